@@ -16,11 +16,12 @@ use anyhow::{Context, ensure};
 
 use crate::command::{root, run};
 
-/// What the members do while they are watched: many clients and one, writes and reads.
-const LOADS: [&str; 5] = [
+/// What the members do while they are watched: many clients and one, in a hurry and at a steady rate, writes and reads.
+const LOADS: [&str; 6] = [
     "put --clients 256 --conns 32 --sequential --total 100000",
     "put --clients 256 --conns 32 --duration 12",
     "range --clients 256 --conns 32 --duration 8",
+    "put --clients 300 --conns 300 --rate 3000 --value-size 1024 --duration 10",
     "put --clients 1 --duration 4",
     "range --clients 1 --duration 2",
 ];

@@ -10,6 +10,7 @@
 //! - Y2  A revision's events are published before anyone is told of the revision.
 //! - Y3  The leader's lessor proposes revokes and never deletes anything itself. One proposal of so many leases is under way
 //!   at a time: a hundred thousand that run out together leave room for clients between them.
+//! - Y4  A stand-in with [`Patience::Medium`] does only what is brief: it neither sweeps nor waits for a load of the engine.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,6 +21,7 @@ use consensus::{CommittedEntry, Entry, EntryKind};
 use kv::{ApplyOutput, CheckpointWriter, Content, Executed, Kv, LeaseChange, LeaseId, Lessor, Outcome};
 use types::{Batch, Epoch, NodeId, SessionId, Slot, Time, Wire};
 
+use crate::brief::are_brief;
 use crate::checkpoints::Checkpoints;
 use crate::config::NodeError;
 use crate::desk::Worker;
@@ -354,10 +356,15 @@ impl<P: Driven> Worker for ApplyThread<P> {
     const NAME: &'static str = "apply";
 
     fn work(&mut self, patience: Patience) -> bool {
-        let mut inputs = std::mem::take(&mut self.inputs);
-        if !self.mailboxes.apply.take_now(&mut inputs) {
+        if patience == Patience::Medium {
+            if self.kv.is_sweep_due() || self.shared.engine.is_loading() {
+                return true; // Y4
+            }
+            self.mailboxes.apply.take_if(&mut self.inputs, are_brief);
+        } else if !self.mailboxes.apply.take_now(&mut self.inputs) {
             return false;
         }
+        let mut inputs = std::mem::take(&mut self.inputs);
         self.patience = patience;
         let done = self.batch(&mut inputs);
         self.inputs = inputs;

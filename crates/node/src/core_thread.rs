@@ -17,6 +17,8 @@
 //! - T5  The core is asked for a revoke only while it leads, in the epoch in which the lessor decided it: any other leader
 //!   may have renewed the lease. What it has appended by then may be committed; its successor sees it before it renews.
 //!   The lessor hears of a deposition after the core, and this thread's own view (T2) is a batch old: the core is asked.
+//! - T6  A leader that is about to answer its own clients does so before it tells its peers what is committed: its bulk frames
+//!   leave with the next batch, which is the report of what was applied at the latest. Control frames never wait.
 
 #[cfg(test)]
 mod tests;
@@ -33,6 +35,7 @@ use consensus::{
 use tokio::sync::oneshot;
 use types::{Epoch, Now, Slot, Time};
 
+use crate::brief::are_brief;
 use crate::desk::{Desk, Worker};
 use crate::handle::{ErrandError, ProposeError, ReadError};
 use crate::inputs::{
@@ -349,15 +352,36 @@ impl<P: Driven> CoreThread<P> {
             self.action(action);
         }
         self.out.actions = actions; // keeps its memory
+        let are_clients_first = self.is_about_to_answer();
         self.pass_on();
-        self.outbox.flush();
+        if are_clients_first {
+            self.outbox.flush_control();
+        } else {
+            self.outbox.flush();
+        }
         if !self.disk.is_empty() {
             self.mailboxes.disk.pass(self.disk.drain(..), self.patience);
         }
     }
 
+    /// T6. With work for the disk there are new entries, which peers should have at once.
+    fn is_about_to_answer(&self) -> bool {
+        let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
+        self.was_leading
+            && self.patience == Patience::Medium
+            && self.waiters.writes() > 0
+            && self.disk.is_empty()
+            && *first == self.applied.next()
+            && are_brief(&self.apply)
+    }
+
     fn pass_on(&mut self) {
-        if !self.apply.is_empty() {
+        if self.apply.is_empty() {
+            return;
+        }
+        if self.patience == Patience::Medium && !are_brief(&self.apply) {
+            self.mailboxes.apply.post_all(self.apply.drain(..));
+        } else {
             self.mailboxes.apply.pass(self.apply.drain(..), self.patience);
         }
     }

@@ -8,7 +8,7 @@
 //! To wake a thread takes longer than most of them then work, and often as long as a disk takes to sync
 //! (`docs/decisions/0012-who-brings-work-does-it.md`).
 
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
 
 use crate::mailbox::{Mailbox, Patience};
@@ -19,7 +19,7 @@ pub(crate) trait Worker: Send + 'static {
     /// The name of its own thread.
     const NAME: &'static str;
 
-    /// Works on everything that is in the inbox. Returns `false` once nothing more will be done.
+    /// Works on everything that is in the inbox, or leaves all of it to its own thread. Returns `false` once nothing more will be done.
     fn work(&mut self, patience: Patience) -> bool;
 
     /// When there is something to do even if nothing comes.
@@ -40,7 +40,8 @@ impl<W: Worker> Desk<W> {
         let (seat, shared) = (Arc::downgrade(&desk), Arc::downgrade(shared));
         let stand_in = move |patience| {
             let _guard = PanicGuard::new(W::NAME, shared.upgrade()?);
-            seat.upgrade()?.serve(patience)?
+            // An owner that has just woken up may work for long, and looks into its inbox afterwards.
+            Desk::serve(seat.upgrade()?.0.try_lock().ok()?, patience)?
         };
         inbox.stand_in(needs, Box::new(stand_in));
         desk
@@ -55,14 +56,14 @@ impl<W: Worker> Desk<W> {
         drop(seat);
         loop {
             inbox.wait(deadline);
-            let Some(next) = self.serve(Patience::Short) else { return };
+            let Ok(seat) = self.0.lock() else { return };
+            let Some(next) = Desk::serve(seat, Patience::Short) else { return };
             deadline = next;
         }
     }
 
     /// One batch. Returns when the next one is due even if nothing comes; `None` if there is no worker any more.
-    fn serve(&self, patience: Patience) -> Option<Option<Instant>> {
-        let mut seat = self.0.lock().ok()?;
+    fn serve(mut seat: MutexGuard<'_, Option<W>>, patience: Patience) -> Option<Option<Instant>> {
         let worker = seat.as_mut()?;
         if worker.work(patience) {
             return Some(worker.wakes_at());

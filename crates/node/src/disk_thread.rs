@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use consensus::{GateQueue, StoreOp};
+use consensus::{GateQueue, StoreOp, WriteSeq};
 use storage::{Disk, Log, LogOp, ReadLogError, WriteLogError};
 use types::{Slot, Wire};
 
@@ -88,9 +88,18 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             self.write(&ops)?;
             self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame)); // D1
             self.outbox.flush();
-            self.mailboxes.core.bring(CoreInput::Durable { upto }, patience);
+            self.report(upto, patience);
         }
         reads.into_iter().try_for_each(|(first, last, bytes_max)| self.read(first, last, bytes_max))
+    }
+
+    /// D2. Who has waited for a sync can wait for a key, too. One with long patience sees to everything later.
+    fn report(&self, upto: WriteSeq, patience: Patience) {
+        let patience = patience.max(Patience::Medium);
+        self.mailboxes.core.bring(CoreInput::Durable { upto }, patience);
+        if patience == Patience::Medium {
+            self.mailboxes.finish(patience);
+        }
     }
 
     fn write(&mut self, ops: &[LogOp]) -> Result<(), NodeError> {

@@ -177,10 +177,14 @@ pub(crate) struct Mailboxes<P: Consensus> {
 }
 
 impl<P: Consensus> Mailboxes<P> {
-    /// Sees to what a batch that ran with [`Patience::Long`] has passed on, and to what comes of that.
-    pub(crate) fn finish(&self) {
-        // Not `||`: both have their turn.
-        while self.disk.see_to(Patience::Long) | self.apply.see_to(Patience::Long) {}
+    /// Sees to what a batch that ran with this patience has passed on, and to what comes of that.
+    pub(crate) fn finish(&self, patience: Patience) {
+        match patience {
+            Patience::Short => {}
+            Patience::Medium => drop(self.apply.see_to(patience)),
+            // Not `||`: both have their turn.
+            Patience::Long => while self.disk.see_to(patience) | self.apply.see_to(patience) {},
+        }
     }
 }
 

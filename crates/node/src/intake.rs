@@ -85,14 +85,16 @@ impl<P: Driven> Deliver for Intake<P> {
             }
         }
         if !inputs.is_empty() {
-            // What a follower is sent in bulk is mostly for its disk. A leader is sent commands, which others can have committed
-            // however slow its own disk is; and nobody's heartbeats must wait for one.
-            let is_for_disk = lane == Lane::Bulk && !self.shared.is_leading();
-            let patience = if is_for_disk { Patience::Long } else { Patience::Short };
+            let patience = match (lane, self.shared.is_leading()) {
+                // Mostly for its disk.
+                (Lane::Bulk, false) => Patience::Long,
+                // Acknowledgements, which clients wait for.
+                (Lane::Control, true) => Patience::Medium,
+                // Commands, which others can have committed however slow the leader's disk is; and a leader's heartbeats.
+                (Lane::Bulk, true) | (Lane::Control, false) => Patience::Short,
+            };
             self.mailboxes.core.post_when_room(lane, inputs, bytes, patience);
-            if patience == Patience::Long {
-                self.mailboxes.finish();
-            }
+            self.mailboxes.finish(patience);
         }
         Ok(())
     }

@@ -12,6 +12,7 @@
 
 mod apply_thread;
 mod audit;
+mod brief;
 mod checkpoints;
 mod cluster;
 mod config;

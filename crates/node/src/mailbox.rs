@@ -14,7 +14,8 @@
 //! - M3  Clients `offer`, and are told at once when there is no room.
 //! - M4  Whoever brings something to an owner that sleeps does its work, if it has a [`StandIn`] and they the patience: to wake
 //!   a thread takes longer than most work. What is only `post`ed is left to the owner.
-//! - M5  Who has [`Patience::Long`] `pass`es on what comes of that work, and then sees to it, too: nobody is woken for it.
+//! - M5  Who has the patience for what comes of that work `pass`es it on, and then sees to it, too: nobody is woken for it.
+//! - M6  What a stand-in leaves inside, the owner is woken for.
 
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -30,6 +31,8 @@ pub(crate) type StandIn = Box<dyn Fn(Patience) -> Option<Instant> + Send + Sync>
 pub(crate) enum Patience {
     /// For what never waits.
     Short,
+    /// Also for a few keys that may have to be read from a disk ([`crate::brief`]).
+    Medium,
     /// Also for a disk, and for what takes long.
     Long,
 }
@@ -114,12 +117,12 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// As `post_all`, but whoever has long patience sees to it afterwards (M5).
+    /// As `post_all`, but whoever has the patience of a stand-in sees to it afterwards (M5).
     pub(crate) fn pass(&self, items: impl IntoIterator<Item = T>, patience: Patience) {
         let mut inner = self.lock();
         if !inner.closed {
             inner.items.extend(items);
-            if patience == Patience::Short {
+            if self.stand_in_with(patience).is_none() {
                 self.wake_owner(inner);
             }
         }
@@ -200,6 +203,14 @@ impl<T> Mailbox<T> {
         self.hand_out(self.lock(), items)
     }
 
+    /// Moves everything into `items`, which must be empty, if it `suits` as a whole; else nothing (M6).
+    pub(crate) fn take_if(&self, items: &mut Vec<T>, suits: impl FnOnce(&[T]) -> bool) {
+        let inner = self.lock();
+        if suits(&inner.items) {
+            self.hand_out(inner, items);
+        }
+    }
+
     fn sleep(&self, deadline: Option<Instant>) -> MutexGuard<'_, Inner<T>> {
         let mut inner = self.lock();
         inner.sleeps_until = deadline;
@@ -244,6 +255,10 @@ impl<T> Mailbox<T> {
         self.room.notify_all();
     }
 
+    fn stand_in_with(&self, patience: Patience) -> Option<&StandIn> {
+        self.stand_in.get().filter(|(needs, _)| patience >= *needs).map(|(_, stand_in)| stand_in)
+    }
+
     fn wake_owner(&self, inner: MutexGuard<'_, Inner<T>>) {
         let asleep = inner.owner_sleeps && !inner.is_served;
         drop(inner); // woken with the lock held, the owner would only go back to sleep on it
@@ -257,7 +272,7 @@ impl<T> Mailbox<T> {
         if !inner.owner_sleeps || inner.is_served {
             return false;
         }
-        let Some((_, stand_in)) = self.stand_in.get().filter(|(needs, _)| patience >= *needs) else {
+        let Some(stand_in) = self.stand_in_with(patience) else {
             self.wake_owner(inner);
             return false;
         };
@@ -431,6 +446,35 @@ mod tests {
         mailbox.close();
         owner.join().unwrap();
         assert_eq!(*done.lock().unwrap(), [(here, 1), (here, 2), (there, 3)]);
+    }
+
+    /// M6.
+    #[test]
+    fn what_does_not_suit_a_stand_in_reaches_the_owner_whole() {
+        let mailbox = Arc::new(Mailbox::new(10, 10));
+        let inside = Arc::downgrade(&mailbox);
+        mailbox.stand_in(
+            Patience::Medium,
+            Box::new(move |_| {
+                inside.upgrade().unwrap().take_if(&mut Vec::new(), |items| items.len() == 1);
+                None
+            }),
+        );
+        let owner = std::thread::spawn({
+            let mailbox = mailbox.clone();
+            move || {
+                let mut items = Vec::new();
+                mailbox.take(&mut items, None);
+                items
+            }
+        });
+        while !mailbox.lock().owner_sleeps {
+            std::thread::yield_now();
+        }
+        mailbox.bring(1, Patience::Medium);
+        mailbox.pass([2, 3], Patience::Medium);
+        mailbox.see_to(Patience::Medium);
+        assert_eq!(owner.join().unwrap(), [2, 3]);
     }
 
     /// A put moves no deadline, and would otherwise wake the owner several times.

@@ -202,7 +202,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     });
 
     let core_desk = Desk::new(&mailboxes.core, Patience::Short, &shared);
-    let apply_desk = Desk::new(&mailboxes.apply, Patience::Long, &shared);
+    let apply_desk = Desk::new(&mailboxes.apply, Patience::Medium, &shared);
     let mut threads = Threads { shared: shared.clone(), stages: Vec::new() };
     let checkpoints =
         Checkpoints::start(staged, engine, mailboxes.clone(), shared.clone(), state_path.clone())

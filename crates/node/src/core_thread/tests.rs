@@ -8,6 +8,7 @@ use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 
 use super::*;
 use crate::StateEngine;
+use crate::brief::tests::{committed, put};
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
 use crate::peers::{Hello, LinkNews, Purpose, Roster, UNSIGNED};
@@ -278,4 +279,26 @@ fn entries_are_applied_as_soon_as_they_are_durable() {
     assert_eq!(thread.passed(), [1, 2], "in the order in which they came");
     thread.batch(2, [CoreInput::Durable { upto: WriteSeq(2) }]);
     assert_eq!(thread.passed(), [3]);
+}
+
+/// T6.
+#[test]
+fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
+    let do_peers_wait = |change: fn(&mut CoreThread<Told>)| {
+        let mut thread = thread();
+        thread.batch(0, [hears_of(1)]);
+        thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0));
+        thread.patience = Patience::Medium;
+        thread.apply = vec![committed(1, put(1, 0))];
+        change(&mut thread);
+        thread.is_about_to_answer()
+    };
+    assert!(do_peers_wait(|_| ()));
+    assert!(!do_peers_wait(|it| it.waiters = Waiters::default()), "the client is a peer's");
+    assert!(!do_peers_wait(|it| it.apply = vec![committed(2, put(1, 0))]), "slot 1 is still being applied");
+    assert!(!do_peers_wait(|it| it.apply.push(committed(2, put(1 << 20, 0)))), "it takes long");
+    assert!(
+        !do_peers_wait(|it| it.disk.push(DiskInput::Write { seq: WriteSeq(1), ops: Vec::new() })),
+        "there are new entries"
+    );
 }

@@ -87,6 +87,10 @@ impl Buffered {
         self.shared.lsm.set_urgent(is_urgent);
     }
 
+    pub(super) fn is_loading(&self) -> bool {
+        self.shared.lock().view.sealed.is_some()
+    }
+
     pub(super) fn replaced_tables(&self) -> usize {
         self.shared.lsm.replaced_tables()
     }

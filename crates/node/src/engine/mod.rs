@@ -70,6 +70,11 @@ impl StateEngine {
         }
     }
 
+    /// Whether rows are on their way from memory to the disk: only then may a write have to wait.
+    pub(crate) fn is_loading(&self) -> bool {
+        matches!(self, StateEngine::Disk(disk) if disk.is_loading())
+    }
+
     /// How many tables are still on the disk, of 4 MiB or more each, that merges have replaced. A view keeps those that it may need.
     pub(crate) fn replaced_tables(&self) -> usize {
         match self {

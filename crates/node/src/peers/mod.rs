@@ -272,23 +272,32 @@ impl Outbox {
 
     /// Sends everything, control frames first. Frames for nodes that are not peers, or no longer, go nowhere.
     pub(crate) fn flush(&mut self) {
+        self.send(&[Lane::Control, Lane::Bulk]);
+        self.is_empty = true;
+    }
+
+    /// Sends the control frames, and keeps the others for the next flush.
+    pub(crate) fn flush_control(&mut self) {
+        self.send(&[Lane::Control]);
+    }
+
+    fn send(&mut self, lanes: &[Lane]) {
         if self.is_empty {
             return;
         }
-        self.is_empty = true;
         let links = self.peers.current();
         let of = |peer: NodeId| links.iter().find(|links| links.peer == peer);
         self.frames.retain(|(peer, _)| of(*peer).is_some());
-        let now = self.peers.shared.clock.mono();
-        for (peer, [control, _]) in &mut self.frames {
-            if let Some(links) = of(*peer).filter(|_| !control.is_empty()) {
-                control.extend(probe::due(links.control.counters(), now));
-                links.control.send(control);
-            }
-        }
-        for (peer, [_, bulk]) in &mut self.frames {
-            if let Some(links) = of(*peer).filter(|_| !bulk.is_empty()) {
-                links.bulk.send(bulk);
+        for lane in lanes {
+            for (peer, [control, bulk]) in &mut self.frames {
+                match (lane, of(*peer)) {
+                    (Lane::Control, Some(links)) if !control.is_empty() => {
+                        control.extend(probe::due(links.control.counters(), self.peers.shared.clock.mono()));
+                        links.control.send(control);
+                    }
+                    (Lane::Bulk, Some(links)) if !bulk.is_empty() => links.bulk.send(bulk),
+                    _ => {}
+                }
             }
         }
     }
