@@ -11,6 +11,8 @@
 //!   others are repaired from.
 //! - A2  If nobody has a majority on its side, nobody can tell who is right: the members raise the `CORRUPT` alarm, and no key is
 //!   read or written until an operator has decided (`docs/decisions/0011-who-is-odd-ends.md`).
+//! - A3  Who ends for being odd tells the others first, and they count the mismatch: it may have been the last to have its digest,
+//!   and nobody reads the metrics of a process that is gone.
 //!
 //! A slot that comes while the one before is still being digested is left out.
 
@@ -36,6 +38,9 @@ use crate::shared::Shared;
 
 /// The question for [`Digests`]; no question about a lease begins with this.
 pub(crate) const QUESTION: &[u8] = &[0xd1];
+
+/// The same question, from a member that ends because its state is odd (A3).
+pub(crate) const LAST_QUESTION: &[u8] = &[0xd3];
 
 /// So many of the latest digests are kept.
 const KEPT: usize = 16;
@@ -192,11 +197,9 @@ impl Auditor {
     /// Compares once. Returns what is left to compare.
     fn compare(&self, slot: Slot, digest: u128, left: u32) -> Option<(Slot, u128, u32)> {
         let members: Vec<NodeId> = self.shared.status().membership.members.keys().copied().collect();
-        let others: Vec<Option<u128>> = members
-            .iter()
-            .filter(|member| **member != self.shared.id)
-            .map(|peer| self.ask(*peer).get(&slot).copied())
-            .collect();
+        let peers = || members.iter().copied().filter(|member| *member != self.shared.id);
+        let others: Vec<Option<u128>> =
+            peers().map(|peer| self.ask(peer, QUESTION).get(&slot).copied()).collect();
         let again = left.checked_sub(1).filter(|left| *left > 0).map(|left| (slot, digest, left));
         match judge(digest, &others) {
             Verdict::Equal => None,
@@ -223,15 +226,18 @@ impl Auditor {
             }
             Verdict::Odd => {
                 self.shared.metrics.state_mismatches.add(1);
+                for (peer, _) in peers().zip(others).filter(|(_, answer)| answer.is_some()) {
+                    self.ask(peer, LAST_QUESTION);
+                }
                 self.shared.fail(NodeError::Diverged { path: self.path.clone(), slot });
                 None
             }
         }
     }
 
-    fn ask(&self, peer: NodeId) -> BTreeMap<Slot, u128> {
+    fn ask(&self, peer: NodeId, question: &'static [u8]) -> BTreeMap<Slot, u128> {
         let (id, mut answer) = self.questions.open();
-        self.peers.send_control(peer, question_frame(id, &Bytes::from_static(QUESTION)));
+        self.peers.send_control(peer, question_frame(id, &Bytes::from_static(question)));
         let until = Instant::now() + ANSWER;
         let answered = loop {
             match answer.try_recv() {

@@ -70,7 +70,11 @@ impl<P: Driven> Deliver for Intake<P> {
                     let message = P::verify(&self.config, from, P::Message::from_bytes(message)?);
                     inputs.extend(message.map(|message| CoreInput::Recv { from, message }));
                 }
-                Frame::Question { id, body } if body == audit::QUESTION => {
+                Frame::Question { id, body } if body == audit::QUESTION || body == audit::LAST_QUESTION => {
+                    if body == audit::LAST_QUESTION {
+                        self.shared.metrics.state_mismatches.add(1);
+                        tracing::error!(peer = %from, "a member ends because its state is not what most have");
+                    }
                     self.peers.send_control(from, answer_frame(id, &self.shared.digests.answer()));
                 }
                 Frame::Question { id, body } if body == PROBE => {

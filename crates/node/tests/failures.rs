@@ -275,6 +275,26 @@ async fn a_member_whose_state_is_odd_ends_and_the_others_go_on() {
     assert!(cluster.handle(0).metrics().state_audits.get() > 0);
 }
 
+/// A3: the others have compared before it could say anything, and it is gone when they ask again.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_others_learn_of_an_odd_member_that_is_the_last_to_compare() {
+    let mut cluster = TestCluster::new(3);
+    cluster.configs.iter_mut().for_each(|config| config.audit_entries = 50);
+    (0..3).for_each(|index| cluster.start(index));
+    put_until_done(&cluster.handle(0), "k", "v").await;
+    until("it has it", || get_local(&cluster.handle(2), "k").is_some()).await;
+    cluster.stop(2).await;
+    add_a_key_behind_its_back(&cluster, 2);
+    while (0..2).any(|index| cluster.handle(index).metrics().state_audits.get() == 0) {
+        put_until_done(&cluster.handle(0), "k", "v").await;
+    }
+    cluster.start(2);
+    let ended = cluster.nodes[2].as_ref().expect("it runs").failed();
+    tokio::time::timeout(PATIENCE, ended).await.expect("it ends");
+    cluster.kill(2);
+    assert!((0..2).all(|index| cluster.handle(index).metrics().state_mismatches.get() > 0));
+}
+
 /// With one against one nobody can tell who is right, so nobody answers for a key. Both can still be told what to do.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_members_that_differ_raise_an_alarm_and_serve_no_key() {
