@@ -7,7 +7,7 @@ use types::{Batch, Epoch, Slot, Wire, buggify};
 use crate::alarm;
 use crate::arena::Arena;
 use crate::auth::{self, Guard, RightsCache};
-use crate::layout::{MEMBERS, MEMBERSHIP_KEY, META, META_KEY, member_key};
+use crate::layout::{LATEST, MEMBERS, MEMBERSHIP_KEY, META, META_KEY, member_key};
 use crate::lease;
 use crate::machine::{ApplyOutput, Content, Executed, LeaseChange, Outcome, RevisionEvents};
 use crate::meta::Meta;
@@ -91,21 +91,43 @@ impl<'k, V: View> Group<'k, V> {
         }
     }
 
-    fn batch(&mut self, batch: Batch) -> Result<(), EngineError> {
+    fn batch(&mut self, mut batch: Batch) -> Result<(), EngineError> {
         self.meta.wall = self.meta.wall.max(batch.wall);
         if self.output.executed.is_empty() || !planted!(self.store.bugs, ExpiresPerGroup) {
             self.sessions.expire(self.meta.wall);
         }
-        for command in batch.commands {
+        let decode = |it: &mut types::Command| Proposal::from_bytes(std::mem::take(&mut it.body)).ok();
+        let proposals: Vec<Option<Proposal>> = batch.commands.iter_mut().map(decode).collect();
+        self.prefetch(&proposals);
+        for (command, proposal) in batch.commands.iter().zip(proposals) {
             let (session, number) = (command.session, command.number);
-            let outcome = self.command(command)?;
+            let outcome = self.command(command, proposal)?;
             self.output.executed.push(Executed { slot: self.meta.applied, session, number, outcome });
         }
         Ok(())
     }
 
-    fn command(&mut self, command: types::Command) -> Result<Outcome, EngineError> {
-        let types::Command { session, number, acked_below, body } = command;
+    /// Most of a put's time is waiting for the pair that it replaces.
+    fn prefetch(&self, proposals: &[Option<Proposal>]) {
+        if proposals.len() < 2 {
+            return;
+        }
+        let mut keys = Vec::with_capacity(proposals.len());
+        keys.extend(proposals.iter().flatten().filter_map(|proposal| match &proposal.command {
+            Command::Put(put) => Some(&put.key[..]),
+            Command::Txn(txn) => txn.compare.first().map(|compare| &compare.key[..]),
+            _ => None,
+        }));
+        self.store.view().prefetch(LATEST, &keys);
+    }
+
+    /// `proposal` is its body, if that can be decoded.
+    fn command(
+        &mut self,
+        command: &types::Command,
+        proposal: Option<Proposal>,
+    ) -> Result<Outcome, EngineError> {
+        let types::Command { session, number, acked_below, .. } = *command;
         if number == 0 {
             self.sessions.open(session, self.meta.wall);
             return Ok(Outcome::SessionOpened);
@@ -113,12 +135,14 @@ impl<'k, V: View> Group<'k, V> {
         Ok(match self.sessions.admit(session, number, acked_below, self.meta.wall) {
             Admission::Duplicate => Outcome::Duplicate,
             Admission::SessionMissing => Outcome::SessionMissing,
-            Admission::Execute => Outcome::Done { result: self.execute(body)?, revision: self.meta.revision },
+            Admission::Execute => {
+                Outcome::Done { result: self.execute(proposal)?, revision: self.meta.revision }
+            }
         })
     }
 
-    fn execute(&mut self, body: Bytes) -> Fallible<Response> {
-        let Ok(Proposal { nonce: _, caller, command }) = Proposal::from_bytes(body) else {
+    fn execute(&mut self, proposal: Option<Proposal>) -> Fallible<Response> {
+        let Some(Proposal { nonce: _, caller, command }) = proposal else {
             return Ok(Err(KvError::Undecodable));
         };
         let checked = match validate(&command, usize::MAX) {

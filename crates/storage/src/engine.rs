@@ -91,6 +91,9 @@ pub trait View: Clone + Send + Sync + 'static {
     /// [`EngineError`] if the underlying store cannot be read; likewise below.
     fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
+    /// A hint that these keys are about to be looked up: several are fetched from memory in little more time than one. Changes nothing.
+    fn prefetch(&self, _space: Space, _keys: &[&[u8]]) {}
+
     /// Returns the keys and values of a range, lazily.
     fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_>;
 }

@@ -285,6 +285,10 @@ impl View for BufferedView {
         Ok(found)
     }
 
+    fn prefetch(&self, space: Space, keys: &[&[u8]]) {
+        self.cache.prefetch(space, keys);
+    }
+
     fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_> {
         let layers = [Some(&self.fresh), self.sealed.as_ref()];
         let layers =

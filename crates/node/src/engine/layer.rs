@@ -16,6 +16,7 @@ use bytes::Bytes;
 use storage::{Scan, Space, WriteBatch};
 
 use super::filter::Filter;
+use super::prefetch::{ROWS_AT_ONCE, prefetch};
 use super::row_key::RowKey;
 use super::row_memory::RowMemory;
 
@@ -146,10 +147,11 @@ impl Layer {
         let spaces: Vec<Space> = self.read().spaces.keys().copied().collect();
         for space in spaces {
             let rows = self.read().spaces.get(&space).map(SpaceRows::to_vec).unwrap_or_default();
-            let order = in_order(&rows);
-            let latest = order.chunk_by(|a, b| rows[*a].0 == rows[*b].0).filter_map(<[_]>::last);
-            for (key, change) in latest.map(|at| &rows[*at]) {
-                take(space, key.borrow(), change)?;
+            for places in latest_in_order(&rows).chunks(ROWS_AT_ONCE) {
+                let next = || places.iter().map(|at| &rows[*at]);
+                prefetch(next().map(|(key, _)| key.borrow()));
+                prefetch(next().filter_map(|(_, change)| change.as_deref()));
+                next().try_for_each(|(key, change)| take(space, key.borrow(), change))?;
             }
         }
         Ok(())
@@ -187,10 +189,10 @@ impl Layer {
     }
 }
 
-/// The places of rows in ascending order of keys, and of changes.
+/// The place of each key's last row, in ascending order of keys.
 ///
 /// Keys are large, and begin alike: what is compared first are eight bytes of each after that, side by side.
-fn in_order(rows: &[(RowKey, Change)]) -> Vec<usize> {
+fn latest_in_order(rows: &[(RowKey, Change)]) -> Vec<usize> {
     let keys = || rows.iter().map(|(key, _)| Borrow::<[u8]>::borrow(key));
     let Some(first) = keys().next() else { return Vec::new() };
     let alike = keys().fold(first.len(), |alike, key| {
@@ -200,7 +202,8 @@ fn in_order(rows: &[(RowKey, Change)]) -> Vec<usize> {
     places.sort_unstable_by(|a, b| {
         a.0.cmp(&b.0).then_with(|| rows[a.1].0.cmp(&rows[b.1].0)).then_with(|| a.1.cmp(&b.1))
     });
-    places.into_iter().map(|(_, place)| place).collect()
+    let of_one_key = places.chunk_by(|a, b| a.0 == b.0 && rows[a.1].0 == rows[b.1].0);
+    of_one_key.filter_map(<[_]>::last).map(|(_, place)| *place).collect()
 }
 
 /// The first ones, as a number that sorts as they do.

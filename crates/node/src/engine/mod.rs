@@ -6,6 +6,7 @@ mod layer;
 mod lsm;
 mod old_tables;
 mod pace;
+mod prefetch;
 mod row_cache;
 mod row_key;
 mod row_memory;
@@ -128,6 +129,12 @@ impl View for StateView {
         match self {
             StateView::Disk(disk) => disk.get(space, key),
             StateView::Memory(memory) => memory.get(space, key),
+        }
+    }
+
+    fn prefetch(&self, space: Space, keys: &[&[u8]]) {
+        if let StateView::Disk(disk) = self {
+            disk.prefetch(space, keys);
         }
     }
 

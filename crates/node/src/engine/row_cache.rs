@@ -15,6 +15,7 @@ use quick_cache::{Equivalent, Weighter};
 use storage::{Space, WriteBatch};
 
 use super::layer::{Change, Version};
+use super::prefetch::{ROWS_AT_ONCE, prefetch};
 use super::row_key::RowKey;
 use super::row_memory::COPIED_MAX;
 
@@ -99,6 +100,7 @@ impl Value {
         match self {
             Value::Small(old) if bytes.len() <= COPIED_MAX => {
                 old.clear();
+                old.reserve_exact(bytes.len()); // or one more byte would double it
                 old.extend_from_slice(bytes);
             }
             old => *old = Value::of(bytes),
@@ -133,6 +135,22 @@ impl RowCache {
         let state = self.lock();
         let row = state.rows.get(&Wanted(space, key)).filter(|row| row.since <= version)?;
         Some(row.value.as_ref().map(Value::to_bytes))
+    }
+
+    /// These are about to be asked for.
+    pub(super) fn prefetch(&self, space: Space, keys: &[&[u8]]) {
+        for keys in keys.chunks(ROWS_AT_ONCE) {
+            let state = self.lock();
+            let mut values: [&[u8]; ROWS_AT_ONCE] = Default::default();
+            for (key, value) in keys.iter().zip(&mut values) {
+                if let Some(Row { value: Some(Value::Small(small)), .. }) =
+                    state.rows.peek(&Wanted(space, key))
+                {
+                    *value = small;
+                }
+            }
+            prefetch(values.into_iter());
+        }
     }
 
     /// A view of `version` has found `value` at `key`. It is kept if it is still the latest: nothing was written since, or, as
@@ -189,6 +207,14 @@ impl RowCache {
 mod tests {
     use super::*;
     use bytes::Bytes;
+
+    /// Every pair does so now and then: its revisions are written with as few bytes as they take.
+    #[test]
+    fn a_value_that_grows_by_a_byte_does_not_take_twice_the_room() {
+        let mut value = Value::of(&vec![0; 300].into());
+        value.replace(&vec![0; 301].into());
+        assert_eq!(value.size_bytes(), 301);
+    }
 
     #[test]
     fn rows_know_since_when_they_are_and_writes_bring_them_up_to_date() {
