@@ -277,6 +277,9 @@ impl<D: Deliver> Acceptor<D> {
         let mut chunk = vec![0; READ_BYTES];
         let mut frames = Vec::new();
         loop {
+            // Nothing ever goes the other way, so the system would confirm each frame with a packet of its own before it lets us
+            // read it. It forgets this wish after every pause, and nothing but time is lost if it refuses.
+            socket2::SockRef::from(stream.socket()).set_tcp_quickack(false).ok();
             let mut count = match stream.read(&mut chunk) {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,
