@@ -222,8 +222,9 @@ impl<P: Driven> ApplyThread<P> {
             // Without receivers by now, nobody misses it.
             self.shared.events.send(Published::Events(events)).ok();
         }
+        let has_changed = self.kv.revision() != self.shared.revision();
         self.shared.set_revision(self.kv.revision());
-        if !is_watched && self.shared.events.receiver_count() > 0 {
+        if has_changed && !is_watched && self.shared.events.receiver_count() > 0 {
             // Who came in between may have seen the revision before.
             self.shared.events.send(Published::Jumped).ok();
         }
