@@ -219,10 +219,19 @@ impl Cluster {
     /// # Errors
     /// If it cannot be started.
     pub fn spawn(&mut self, index: usize) -> anyhow::Result<()> {
+        self.spawn_with(index, &[])
+    }
+
+    /// The same, with more variables in its environment.
+    ///
+    /// # Errors
+    /// As for `spawn`.
+    pub fn spawn_with(&mut self, index: usize, variables: &[(&str, &str)]) -> anyhow::Result<()> {
         let log = File::options().create(true).append(true).open(&self.nodes[index].log)?;
         self.nodes[index].log_len = log.metadata()?.len();
         let process = Command::new(&self.binary)
             .args(self.flags(index))
+            .envs(variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)

@@ -111,6 +111,16 @@ pub fn prometheus() -> anyhow::Result<PathBuf> {
     debian_programs(&["prometheus", "promtool"])
 }
 
+/// Returns the library that sets the clock of a process which preloads it.
+///
+/// # Errors
+/// If it is not installed.
+pub fn libfaketime() -> anyhow::Result<String> {
+    let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
+    anyhow::ensure!(fs::exists(&path)?, "{path} is missing: apt-get install libfaketime");
+    Ok(path)
+}
+
 /// Returns a directory that holds the programs of a Kubernetes control plane, and `kubectl`, fetching them on first use.
 ///
 /// # Errors

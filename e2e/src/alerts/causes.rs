@@ -1,17 +1,18 @@
 //! Harm of many kinds, one after the other, until the alerts about it fire.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
+use storage::{Engine, Space, View, WriteBatch};
 use tls::Options;
 use tokio::runtime::Runtime;
 
-use super::prometheus::Prometheus;
-use super::rules::FACTOR;
+use super::prometheus::{Prometheus, ops};
+use super::rules::{self, FACTOR};
 use super::traffic::{Access, Traffic};
 use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
 use crate::cluster::Cluster;
@@ -27,22 +28,17 @@ pub struct Stage {
     pub access: Access,
     /// What the operator's commands show and believe.
     pub shown: Options,
+    /// What has been caused so far.
+    pub fired: Vec<Alert>,
 }
 
 /// An alert and its severity.
 type Alert = (&'static str, &'static str);
 
-/// Alerts must fire within this time of their cause, and stop when it is gone.
-const LIMIT: Duration = Duration::from_secs(60);
+/// Alerts must fire within this time of their cause, and stop when it is gone. States are compared only every so many thousand entries.
+const LIMIT: Duration = Duration::from_secs(180);
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-
-/// What processes on one machine cannot be made to do.
-const NOT_HERE: [(&str, &str); 3] = [
-    ("AlthingStatesDiffer", "no harm that is known of makes members differ"),
-    ("AlthingMemberBehind", "a member on the same machine keeps up"),
-    ("AlthingClockOff", "members and Prometheus have the same clock"),
-];
 
 /// Causes everything, and prints what fired after how long.
 ///
@@ -51,8 +47,9 @@ const NOT_HERE: [(&str, &str); 3] = [
 pub fn run(mut stage: Stage) -> anyhow::Result<()> {
     println!("\nA minute of the rules is {} second(s) here.\n", 60 / FACTOR);
     println!("| alert | severity | how it was caused | fired after |\n|---|---|---|---|");
-    let all: [fn(&mut Stage) -> anyhow::Result<()>; 11] = [
+    let all: [fn(&mut Stage) -> anyhow::Result<()>; 14] = [
         certificates,
+        wrong_clock,
         few_files,
         restless_leaders,
         slow_peers,
@@ -61,13 +58,17 @@ pub fn run(mut stage: Stage) -> anyhow::Result<()> {
         dead_member,
         damaged_log,
         dead_cluster,
+        odd_state, // while nobody is behind: a checkpoint would mend it
+        stuck_member,
         long_transactions,
         full_quota,
     ];
     all.iter().try_for_each(|cause| cause(&mut stage))?;
-    for (alert, why) in NOT_HERE {
-        println!("| {alert} | | made-up figures (`promtool test rules`): {why} | |");
-    }
+    let rules = fs::read_to_string(ops("prometheus/alerts.yaml"))?;
+    let all = rules::alerts(&rules);
+    let silent: Vec<_> = all.iter().filter(|alert| !is_among(alert, &stage.fired)).collect();
+    ensure!(silent.is_empty(), "nothing here causes {silent:?}");
+    println!("\nall {} alerts have fired", all.len());
     Ok(())
 }
 
@@ -109,6 +110,7 @@ impl Stage {
             });
             std::thread::sleep(LOOK_EVERY);
         }
+        self.fired.extend(alerts);
         Ok(())
     }
 
@@ -150,6 +152,18 @@ fn is_among((name, severity): &(String, String), alerts: &[Alert]) -> bool {
 fn certificates(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingCertificateExpires", "warning"), ("AlthingCertificateExpires", "critical")];
     stage.until_fired("certificates that are good for a day", &alerts, |_| Ok(()))
+}
+
+fn wrong_clock(stage: &mut Stage) -> anyhow::Result<()> {
+    let alerts = [("AlthingClockOff", "warning")];
+    stage.calm(&alerts)?;
+    let (victim, library) = (stage.follower()?, tools::libfaketime()?);
+    stage.cluster.stop(victim, Signal::KILL)?;
+    let ahead = [("LD_PRELOAD", &*library), ("FAKETIME", "+10"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+    stage.cluster.spawn_with(victim, &ahead)?;
+    stage.until_fired("a member's clock is 10 s ahead (libfaketime)", &alerts, |_| Ok(()))?;
+    stage.cluster.stop(victim, Signal::KILL)?;
+    stage.restart(victim)
 }
 
 fn few_files(stage: &mut Stage) -> anyhow::Result<()> {
@@ -271,6 +285,43 @@ fn dead_cluster(stage: &mut Stage) -> anyhow::Result<()> {
     fs::remove_dir_all(&disk)?;
     fs::rename(&aside, &disk)?;
     stage.restart(first)
+}
+
+fn stuck_member(stage: &mut Stage) -> anyhow::Result<()> {
+    let alerts = [("AlthingMemberBehind", "warning")];
+    stage.calm(&alerts)?;
+    let _stuck = Tracer::attach(stage.pid(stage.follower()?)?, "fdatasync:delay_exit=600s")?;
+    let _writes = Traffic::of_writes(&stage.runtime, &stage.access, stage.leader()?, 3)?;
+    stage.until_fired("a member's `fdatasync` does not return (strace); clients write", &alerts, |_| Ok(()))
+}
+
+fn odd_state(stage: &mut Stage) -> anyhow::Result<()> {
+    let alerts = [("AlthingStatesDiffer", "critical")];
+    stage.calm(&alerts)?;
+    let victim = stage.follower()?;
+    let data_dir = stage.cluster.nodes[victim].data_dir.clone();
+    stage.cluster.stop(victim, Signal::TERM)?;
+    set_stray_key(&data_dir, true)?;
+    stage.restart(victim)?;
+    let writes = Traffic::of_writes(&stage.runtime, &stage.access, stage.leader()?, 3)?;
+    let how =
+        "a key is slipped into the state of a member that is down; clients write until states are compared";
+    stage.until_fired(how, &alerts, |_| Ok(()))?;
+    drop(writes);
+    stage.cluster.wait_until_ended(victim)?;
+    set_stray_key(&data_dir, false)?;
+    stage.restart(victim)
+}
+
+/// Adds a key that no command has written to the state of a stopped member, as a bug could; or takes it away again.
+fn set_stray_key(data_dir: &Path, is_there: bool) -> anyhow::Result<()> {
+    const LATEST: Space = Space(1); // docs/state-format.md
+    let engine = node::StateEngine::open(&data_dir.join("member/state"))?;
+    let pair = engine.view().get(LATEST, b"write/0")?.context("the member has no pair to copy")?;
+    let mut batch = WriteBatch::default();
+    batch.changes.push((LATEST, "stray".into(), is_there.then_some(pair)));
+    engine.write(batch)?;
+    Ok(engine.persist()?)
 }
 
 fn long_transactions(stage: &mut Stage) -> anyhow::Result<()> {

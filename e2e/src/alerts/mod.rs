@@ -7,7 +7,7 @@
 //! ```
 //!
 //! The rules are first tested by `promtool` on made-up figures. Then every query of the dashboard must return data. With
-//! `--all`, every alert that processes on one machine can cause is caused, and a table says how.
+//! `--all`, every alert is caused, and a table says how.
 
 mod causes;
 mod dashboard;
@@ -31,7 +31,7 @@ use traffic::{Access, Traffic};
 /// How much of it.
 #[derive(clap::Args)]
 pub struct AlertsOptions {
-    /// Also have every alert fire, which takes about five minutes
+    /// Also have every alert fire, which takes about seven minutes, strace and libfaketime
     #[arg(long)]
     all: bool,
 }
@@ -70,7 +70,7 @@ pub fn run(althing: &Althing, options: &AlertsOptions) -> anyhow::Result<()> {
     println!("all {queries} queries of the dashboard's {panels} panels return data");
     if options.all {
         let binary = althing.binary.clone();
-        causes::run(Stage { binary, cluster, prometheus, runtime, access, shown })?;
+        causes::run(Stage { binary, cluster, prometheus, runtime, access, shown, fired: Vec::new() })?;
     }
     Ok(())
 }

@@ -16,9 +16,22 @@ pub fn shortened(rules: &str) -> String {
     times.replace_all(rules, shorter).into_owned()
 }
 
+/// The name and the severity of every alert.
+pub fn alerts(rules: &str) -> Vec<(String, String)> {
+    let alert = Regex::new(r"(?s)- alert: (\w+).*?severity: (\w+)").expect("it is one");
+    alert.captures_iter(rules).map(|found| (found[1].to_owned(), found[2].to_owned())).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_alert_is_listed_for_each_of_its_severities() {
+        let rules =
+            "- alert: A\n  labels:\n    severity: warning\n- alert: A\n  labels:\n    severity: critical\n";
+        assert_eq!(alerts(rules), ["warning", "critical"].map(|it| ("A".to_owned(), it.to_owned())));
+    }
 
     #[test]
     fn only_times_are_shorter() {
