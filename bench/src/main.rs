@@ -5,12 +5,14 @@
 //!     each: new data, fill, then one workload after the other         `client`
 //!   ──▶ medians over the rounds, ratios                               `etcd`, `protocols`
 //!   or: one bad moment after the other, each on both                  `complaints`
+//!   or: three nodes in this process, without a front-end               `consensus`
 //! ```
 //!
-//! Method and findings: `bench/README.md`. Run it as `cargo xtask bench etcd`, `complaints` or `protocols`.
+//! Method and findings: `bench/README.md`. Run it as `cargo xtask bench etcd`, `complaints`, `consensus` or `protocols`.
 
 mod client;
 mod complaints;
+mod consensus;
 mod etcd;
 mod machine;
 mod protocols;
@@ -20,6 +22,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Parser;
+
+/// The server's, for the nodes that run in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -32,6 +38,8 @@ enum Bench {
     Etcd(etcd::Flags),
     /// Compaction, large ranges, watches and leases: what etcd's users complain about, brought about on both
     Complaints(complaints::Flags),
+    /// Agreement alone: commands of 16 bytes without a front-end, with fsync on
+    Consensus(consensus::Flags),
     /// Every protocol, with so many replicas that one, two and three faults are survived
     Protocols(protocols::Flags),
 }
@@ -47,6 +55,7 @@ fn main() -> anyhow::Result<()> {
     match Bench::parse() {
         Bench::Etcd(flags) => etcd::run(&flags),
         Bench::Complaints(flags) => complaints::run(&flags),
+        Bench::Consensus(flags) => consensus::run(&flags),
         Bench::Protocols(flags) => protocols::run(&flags),
     }
 }

@@ -77,6 +77,12 @@ enum Bench {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Agreement alone: commands of 16 bytes without a front-end, with fsync on
+    Consensus {
+        /// Arguments of the measurement; `--help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Clusters of every protocol by turns, in every size
     Protocols {
         /// Arguments of the comparison; `--help` lists them
@@ -96,6 +102,7 @@ fn main() -> anyhow::Result<()> {
         Task::Nemesis { arguments } => tasks::nemesis(&arguments),
         Task::Bench(Bench::Etcd { arguments }) => tasks::bench("etcd", &arguments),
         Task::Bench(Bench::Complaints { arguments }) => tasks::bench("complaints", &arguments),
+        Task::Bench(Bench::Consensus { arguments }) => tasks::bench("consensus", &arguments),
         Task::Bench(Bench::Protocols { arguments }) => tasks::bench("protocols", &arguments),
         Task::Fuzz(args) => fuzz::fuzz(&args),
         Task::Docs(args) => docs::docs(&args),
