@@ -109,8 +109,9 @@ impl Replica {
         };
         let by_count = Slot(self.checkpoint.0.saturating_sub(retained));
         let by_bytes = self.log.lowest_within(self.checkpoint, self.config.retained_bytes);
-        // A peer that is being sent a checkpoint goes on from where that one stands.
-        let upto = by_count.max(by_bytes).min(self.lowest_transfer()).min(self.writes.durable_slot());
+        let unretained = by_count.max(by_bytes);
+        self.forget_backlogs(unretained);
+        let upto = unretained.min(self.lowest_wanted()).min(self.writes.durable_slot());
         if upto > self.log.base() {
             self.log.compact_to(upto);
             self.writes.compact_to(upto);

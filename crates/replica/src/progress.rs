@@ -46,6 +46,8 @@ pub struct Progress {
     pub priority: Option<u64>,
     /// Whether records for `next` are being read back from the disk.
     pub reading: bool,
+    /// After a checkpoint, until the peer has caught up: the log is kept for it while it lacks no more than so many bytes.
+    pub(crate) backlog_bytes_max: Option<u64>,
     /// Appends under way: last slot and bytes of each.
     inflight: VecDeque<(Slot, u64)>,
     inflight_bytes: u64,
@@ -83,6 +85,7 @@ impl Progress {
             remembers: true,
             priority: None,
             reading: false,
+            backlog_bytes_max: None,
             inflight: VecDeque::new(),
             inflight_bytes: 0,
             matched_before: Slot::ZERO,
@@ -151,6 +154,7 @@ impl Progress {
     /// Send the checkpoint instead.
     pub(crate) fn checkpoint(&mut self, transfer: Transfer) {
         self.forget_inflight();
+        self.backlog_bytes_max = None;
         self.flow = Flow::Checkpoint(transfer);
     }
 

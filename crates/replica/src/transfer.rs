@@ -5,6 +5,9 @@
 //!        ▲                                                          … Appended{at}: go on with entries
 //!        └── no answer for a while: again from the first one missing; still none: give up
 //! ```
+//!
+//! What is written meanwhile is the peer's *backlog*. It stays in the log until the peer has it: if it went with the leader's next
+//! checkpoint, a large state would be sent again and again.
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Dest, Event, Lane, Out, TransferId, WriteSeq};
@@ -37,6 +40,8 @@ pub(crate) struct Transfer {
 const RETRY_AFTER_HEARTBEATS: u64 = 5;
 /// Retries without an answer before the transfer is given up.
 const RETRIES_MAX: u64 = 3;
+/// A peer whose backlog has grown to so many times what it was is not catching up, and the log no longer waits for it.
+const BACKLOG_GROWTH_MAX: u64 = 2;
 
 impl Transfer {
     fn new(id: TransferId) -> Transfer {
@@ -178,6 +183,9 @@ impl Replica {
         let (mut again, mut over) = (Vec::new(), Vec::new());
         for (peer, progress) in &mut leading.progress {
             let Flow::Checkpoint(transfer) = &mut progress.flow else { continue };
+            if transfer.reading {
+                continue; // it waits for this replica's own driver, and so would a new one
+            }
             transfer.idle += 1;
             if transfer.idle < RETRY_AFTER_HEARTBEATS {
                 continue;
@@ -200,8 +208,12 @@ impl Replica {
     /// The peer stands at the checkpoint, or got there in another way.
     pub(crate) fn finish_transfer(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         self.close_transfer(peer, out);
-        if let Some(progress) = self.progress(peer) {
+        if let Some(progress) =
+            self.leading.as_deref_mut().and_then(|leading| leading.progress.get_mut(&peer))
+        {
             progress.replicate();
+            let backlog_bytes = self.log.bytes_above(progress.matched);
+            progress.backlog_bytes_max = Some(backlog_bytes.saturating_mul(BACKLOG_GROWTH_MAX));
         }
     }
 
@@ -229,12 +241,23 @@ impl Replica {
         }
     }
 
-    /// The log above this slot is still wanted by a peer that is being sent a checkpoint.
-    pub(crate) fn lowest_transfer(&self) -> Slot {
+    /// Keeps nothing more for peers that have caught up to `unretained`, where the log would be cut without them, or will not.
+    pub(crate) fn forget_backlogs(&mut self, unretained: Slot) {
+        let Some(leading) = self.leading.as_deref_mut() else { return };
+        for progress in leading.progress.values_mut() {
+            let is_of_use = (self.log.base()..unretained).contains(&progress.matched);
+            progress
+                .backlog_bytes_max
+                .take_if(|max| !is_of_use || self.log.bytes_above(progress.matched) > *max);
+        }
+    }
+
+    /// The log above this slot is still wanted by a peer that is being sent a checkpoint, or its backlog.
+    pub(crate) fn lowest_wanted(&self) -> Slot {
         let Some(leading) = &self.leading else { return Slot(u64::MAX) };
         let wanted = leading.progress.values().filter_map(|progress| match &progress.flow {
             Flow::Checkpoint(transfer) => Some(transfer.at.unwrap_or(self.log.base())),
-            _ => None,
+            _ => progress.backlog_bytes_max.map(|_| progress.matched),
         });
         wanted.min().unwrap_or(Slot(u64::MAX))
     }

@@ -119,6 +119,67 @@ fn half_way() -> World {
     world
 }
 
+fn installations(world: &World) -> usize {
+    let events = world.machines[&n(3)].events.iter();
+    events.filter(|event| matches!(event, Event::InstallCheckpoint { .. })).count()
+}
+
+/// Node 3 has installed a checkpoint, and said so. It is cut off before it gets the 40 entries that were written meanwhile.
+fn with_a_backlog() -> World {
+    let mut world = half_way();
+    world.machine(3).is_lazy = true;
+    propose_many(&mut world, 40);
+    world.machine(3).is_lazy = false;
+    while world.work(3) {}
+    world.deliver_until(|it| it.to == n(3) && matches!(it.message, Message::Common(Common::Append { .. })));
+    world.isolate(3);
+    assert_eq!((installations(&world), world.raft(3).status().last), (1, Slot(42)));
+    world
+}
+
+/// Or a large state would be sent again and again, as long as clients write.
+#[test]
+fn what_was_written_during_a_transfer_stays_until_the_peer_has_it() {
+    let mut world = with_a_backlog();
+    propose_many(&mut world, 20);
+    world.heal();
+    world.run_for(Duration::from_millis(500));
+    assert_eq!(world.applied(3), world.applied(1));
+    assert_eq!(installations(&world), 1);
+
+    // From then on it is a peer like any other.
+    propose_many(&mut world, 10);
+    world.isolate(3);
+    propose_many(&mut world, 20);
+    assert_eq!(world.raft(1).status().first, world.raft(2).status().first);
+    world.assert_sound();
+}
+
+#[test]
+fn the_log_does_not_wait_for_a_peer_whose_backlog_has_doubled() {
+    let mut world = with_a_backlog();
+    propose_many(&mut world, 60);
+    assert_eq!(world.raft(1).status().first, world.raft(2).status().first);
+    world.heal();
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.applied(3), world.applied(1));
+    world.assert_sound();
+}
+
+#[test]
+fn a_transfer_does_not_begin_anew_because_the_leader_reads_slowly() {
+    let mut world = half_way();
+    world.machine(1).is_lazy = true;
+    world.run_for(Duration::from_secs(5));
+    world.machine(1).is_lazy = false;
+    while world.work(1) {}
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.applied(3), world.applied(1));
+    let events = world.machines[&n(1)].events.iter();
+    assert_eq!(events.filter(|event| matches!(event, Event::CloseTransfer { .. })).count(), 1);
+    world.assert_sound();
+}
+
 /// Old chunks may arrive at any time.
 #[test]
 fn an_old_checkpoint_is_not_installed() {
