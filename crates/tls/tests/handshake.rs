@@ -62,27 +62,46 @@ fn whoever_shows_a_good_certificate_is_let_in_by_its_name() {
     assert_eq!(shake(&server, &ann, "127.0.0.1"), Ok(Some("ann".to_owned())));
 }
 
+/// Why a server of `authority` and a client that expects `host` do not come together.
+fn refusal(authority: &Authority, client: Options, host: &str) -> String {
+    shake(&demanding(authority, |_| {}), &Tls::dialing(client).unwrap(), host).unwrap_err()
+}
+
 /// T1.
 #[test]
-fn everybody_else_is_refused() {
-    let authority = Authority::new();
-    let stranger = Authority::named("stranger");
-    let server = demanding(&authority, |_| {});
-    let good = Tls::dialing(authority.options("ann", Wish::default())).unwrap();
-    let refused = |options: Options, why: &str| {
-        let client = Tls::dialing(options).unwrap();
-        let reason = shake(&server, &client, "localhost").unwrap_err();
-        assert!(reason.contains(why), "{reason}");
-    };
+fn a_certificate_of_another_authority_is_refused() {
+    let (authority, stranger) = (Authority::new(), Authority::named("stranger"));
     let foreign = stranger.options("ann", Wish::default());
-    refused(Options { trusted_ca_file: good_ca(&authority), ..foreign }, "UnknownIssuer");
-    refused(authority.options("ann", Wish { expired: true }), "expired");
+    let trusting = Options { trusted_ca_file: good_ca(&authority), ..foreign.clone() };
+    for (client, who_refuses) in [(trusting, "server: "), (foreign, "client: ")] {
+        let reason = refusal(&authority, client, "localhost");
+        assert!(reason.starts_with(who_refuses) && reason.contains("UnknownIssuer"), "{reason}");
+    }
+}
+
+/// T1.
+#[test]
+fn an_expired_certificate_is_refused() {
+    let authority = Authority::new();
+    let reason = refusal(&authority, authority.options("ann", Wish { expired: true }), "localhost");
+    assert!(reason.contains("expired"), "{reason}");
+}
+
+/// T1.
+#[test]
+fn whoever_shows_no_certificate_is_refused() {
+    let authority = Authority::new();
     let nothing = Options { trusted_ca_file: good_ca(&authority), ..Options::default() };
-    refused(nothing, "no certificates");
-    let other_host = shake(&server, &good, "example.com").unwrap_err();
-    assert!(other_host.contains("not valid for name"), "{other_host}");
-    let unknown_server = Tls::dialing(stranger.options("ann", Wish::default())).unwrap();
-    assert!(shake(&server, &unknown_server, "localhost").unwrap_err().starts_with("client: "));
+    let reason = refusal(&authority, nothing, "localhost");
+    assert!(reason.contains("no certificates"), "{reason}");
+}
+
+/// T1.
+#[test]
+fn a_certificate_for_another_host_is_refused() {
+    let authority = Authority::new();
+    let reason = refusal(&authority, authority.options("ann", Wish::default()), "example.com");
+    assert!(reason.contains("not valid for name"), "{reason}");
 }
 
 fn good_ca(authority: &Authority) -> Option<PathBuf> {
