@@ -7,6 +7,13 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use protocols::ProtocolName;
 
+/// Sets the clock of a process that preloads it; from Debian's `libfaketime`.
+pub const LIBFAKETIME: &str = if cfg!(target_arch = "aarch64") {
+    "/usr/lib/aarch64-linux-gnu/faketime/libfaketimeMT.so.1"
+} else {
+    "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1"
+};
+
 /// The Debian release whose programs are unpacked: the first with etcd 3.5.
 const DEBIAN: &str =
     "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian trixie main";
@@ -109,16 +116,6 @@ pub fn etcdctl_certificates(shown: &tls::Options) -> [(&'static str, String); 3]
 /// If the package cannot be had.
 pub fn prometheus() -> anyhow::Result<PathBuf> {
     debian_programs(&["prometheus", "promtool"])
-}
-
-/// Returns the library that sets the clock of a process which preloads it.
-///
-/// # Errors
-/// If it is not installed.
-pub fn libfaketime() -> anyhow::Result<String> {
-    let path = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
-    anyhow::ensure!(fs::exists(&path)?, "{path} is missing: apt-get install libfaketime");
-    Ok(path)
 }
 
 /// Returns a directory that holds the programs of a Kubernetes control plane, and `kubectl`, fetching them on first use.

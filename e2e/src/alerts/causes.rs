@@ -1,13 +1,14 @@
 //! Harm of many kinds, one after the other, until the alerts about it fire.
 
 use std::fs;
+use std::ops::Bound::Unbounded;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
-use storage::{Engine, Space, View, WriteBatch};
+use storage::{Engine, Scan, Space, View, WriteBatch};
 use tls::Options;
 use tokio::runtime::Runtime;
 
@@ -16,7 +17,7 @@ use super::rules::{self, FACTOR};
 use super::traffic::{Access, Traffic};
 use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
 use crate::cluster::Cluster;
-use crate::tools;
+use crate::tools::{self, LIBFAKETIME};
 use crate::tracer::Tracer;
 
 /// A cluster that is watched, and who uses it.
@@ -35,8 +36,11 @@ pub struct Stage {
 /// An alert and its severity.
 type Alert = (&'static str, &'static str);
 
-/// Alerts must fire within this time of their cause, and stop when it is gone. States are compared only every so many thousand entries.
-const LIMIT: Duration = Duration::from_secs(180);
+/// Alerts must fire within this time of their cause, and stop when it is gone.
+const LIMIT: Duration = Duration::from_secs(60);
+
+/// How long it may take to write the entries from one comparison of states to the next.
+const AUDIT_LIMIT: Duration = Duration::from_secs(180);
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -88,12 +92,22 @@ impl Stage {
         &mut self,
         how: &str,
         alerts: &[Alert],
+        harm: impl FnMut(&mut Stage) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        self.until_fired_within(LIMIT, how, alerts, harm)
+    }
+
+    fn until_fired_within(
+        &mut self,
+        limit: Duration,
+        how: &str,
+        alerts: &[Alert],
         mut harm: impl FnMut(&mut Stage) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let started = Instant::now();
         let mut left = alerts.to_vec();
         while !left.is_empty() {
-            ensure!(started.elapsed() < LIMIT, "after {LIMIT:?} of this, {left:?} did not fire: {how}");
+            ensure!(started.elapsed() < limit, "after {limit:?} of this, {left:?} did not fire: {how}");
             harm(self)?;
             let firing = self.prometheus.firing()?;
             left.retain(|alert| {
@@ -157,9 +171,10 @@ fn certificates(stage: &mut Stage) -> anyhow::Result<()> {
 fn wrong_clock(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingClockOff", "warning")];
     stage.calm(&alerts)?;
-    let (victim, library) = (stage.follower()?, tools::libfaketime()?);
+    ensure!(fs::exists(LIBFAKETIME)?, "{LIBFAKETIME} is missing: apt-get install libfaketime");
+    let victim = stage.follower()?;
     stage.cluster.stop(victim, Signal::KILL)?;
-    let ahead = [("LD_PRELOAD", &*library), ("FAKETIME", "+10"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
+    let ahead = [("LD_PRELOAD", LIBFAKETIME), ("FAKETIME", "+10"), ("FAKETIME_DONT_FAKE_MONOTONIC", "1")];
     stage.cluster.spawn_with(victim, &ahead)?;
     stage.until_fired("a member's clock is 10 s ahead (libfaketime)", &alerts, |_| Ok(()))?;
     stage.cluster.stop(victim, Signal::KILL)?;
@@ -200,7 +215,7 @@ fn slow_peers(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingPeersSlow", "warning"), ("AlthingRequestsSlow", "critical")];
     stage.calm(&alerts)?;
     let leader = stage.leader()?;
-    let _writes = Traffic::of_writes(&stage.runtime, &stage.access, leader, 4)?;
+    // No more clients than the steady ones: who writes as fast as it can has 99 of 100 answers while the followers run.
     let followers: Vec<usize> = (0..stage.access.ports.len()).filter(|member| *member != leader).collect();
     let signal =
         |stage: &Stage, signal| followers.iter().try_for_each(|member| stage.cluster.signal(*member, signal));
@@ -306,7 +321,7 @@ fn odd_state(stage: &mut Stage) -> anyhow::Result<()> {
     let writes = Traffic::of_writes(&stage.runtime, &stage.access, stage.leader()?, 3)?;
     let how =
         "a key is slipped into the state of a member that is down; clients write until states are compared";
-    stage.until_fired(how, &alerts, |_| Ok(()))?;
+    stage.until_fired_within(AUDIT_LIMIT, how, &alerts, |_| Ok(()))?;
     drop(writes);
     stage.cluster.wait_until_ended(victim)?;
     set_stray_key(&data_dir, false)?;
@@ -317,7 +332,8 @@ fn odd_state(stage: &mut Stage) -> anyhow::Result<()> {
 fn set_stray_key(data_dir: &Path, is_there: bool) -> anyhow::Result<()> {
     const LATEST: Space = Space(1); // docs/state-format.md
     let engine = node::StateEngine::open(&data_dir.join("member/state"))?;
-    let pair = engine.view().get(LATEST, b"write/0")?.context("the member has no pair to copy")?;
+    let all = Scan { space: LATEST, low: Unbounded, high: Unbounded, descending: false };
+    let (_, pair) = engine.view().scan(all).next().context("the member has no pair to copy")??;
     let mut batch = WriteBatch::default();
     batch.changes.push((LATEST, "stray".into(), is_there.then_some(pair)));
     engine.write(batch)?;

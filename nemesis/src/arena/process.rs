@@ -11,8 +11,8 @@ use anyhow::{Context, bail};
 use e2e::cluster::http_get;
 use rustix::process::{Pid, Signal, kill_process};
 
+use super::Building;
 use super::net::{address, host_name, namespace};
-use super::{Building, needs};
 
 /// Where clients reach every node.
 pub const CLIENT_PORT: u16 = 2379;
@@ -146,7 +146,7 @@ impl Process {
     /// A rate is for the whole life of a process, because the monotonic clock must never jump.
     fn clock_variables(&self) -> Vec<String> {
         let Some(file) = &self.clock_file else { return Vec::new() };
-        let preload = format!("LD_PRELOAD={}", needs::LIBFAKETIME);
+        let preload = format!("LD_PRELOAD={}", e2e::tools::LIBFAKETIME);
         match self.clock {
             Clock::Offset { .. } => vec![
                 preload,
