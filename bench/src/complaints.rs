@@ -83,6 +83,9 @@ struct Figure {
     unit: &'static str,
 }
 
+/// The value of a figure about something that a system does not offer.
+const ABSENT: f64 = f64::NAN;
+
 /// What a scenario showed in one round, or why it did not.
 struct Found(anyhow::Result<Vec<Figure>>);
 
@@ -107,6 +110,9 @@ struct Status {
 
 /// Puts a second that go on while something happens: few enough that nobody is busy with them alone.
 const BACKGROUND_RATE: &str = "500";
+
+/// How often they are measured at most, to see them while nothing happens.
+const IDLE_TRIES: u32 = 12;
 
 /// Measures both, and prints the report.
 ///
@@ -171,9 +177,7 @@ fn rows(found: &[Option<Vec<Figure>>]) -> String {
         write!(text, "| {name} |").expect("a String takes everything");
         for figures in found {
             let figure = figures.as_ref().map(|figures| &figures[at]);
-            let figure = figure.map_or("failed".to_owned(), |Figure { value, unit, .. }| {
-                format!("{} {unit}", number(*value))
-            });
+            let figure = figure.map_or("failed".to_owned(), Figure::amount);
             write!(text, " {figure} |").expect("a String takes everything");
         }
         if let [first, last] = found {
@@ -276,17 +280,20 @@ impl Stage {
     }
 
     /// The same while nothing else happens. What was written before is still being put in order for a while, so this goes on until
-    /// three in a row are much alike.
+    /// three in a row are much alike. If they never are, the best one counts: a bad baseline would flatter what is compared with it.
     fn idle_p99_ms(&self) -> anyhow::Result<f64> {
         let mut last = [f64::INFINITY; 3];
-        loop {
+        let mut best_of_all = f64::INFINITY;
+        for _ in 0..IDLE_TRIES {
             last.rotate_left(1);
             last[2] = self.background_p99_ms()?;
             let [best, middle, worst] = ascending(last);
             if worst < 1.5 * best {
                 return Ok(middle);
             }
+            best_of_all = best_of_all.min(best);
         }
+        Ok(best_of_all)
     }
 
     /// The same while something happens, three times in a row: the middle one, as when idle, and the worst. One alone may show nothing but
@@ -320,14 +327,22 @@ impl Figure {
     fn new(name: impl Into<String>, value: f64, unit: &'static str) -> Figure {
         Figure { name: name.into(), value, unit }
     }
+
+    fn amount(&self) -> String {
+        if self.value.is_nan() {
+            "not offered".to_owned()
+        } else {
+            format!("{} {}", number(self.value), self.unit)
+        }
+    }
 }
 
 impl Display for Found {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Ok(figures) => figures.iter().try_for_each(|Figure { name, value, unit }| {
-                write!(f, "\n  {name}: {} {unit}", number(*value))
-            }),
+            Ok(figures) => {
+                figures.iter().try_for_each(|figure| write!(f, "\n  {}: {}", figure.name, figure.amount()))
+            }
             Err(error) => write!(f, "{error:#}"),
         }
     }
@@ -354,5 +369,7 @@ mod tests {
         assert_eq!(rows(&found), "| p99 | 4.00 ms | 1.00 ms | 0.25 |\n");
         assert_eq!(rows(&found[..1]), "| p99 | 4.00 ms |\n");
         assert_eq!(rows(&[None, found[1].clone()]), "| p99 | failed | 1.00 ms | – |\n");
+        let absent = Some(vec![Figure::new("p99", ABSENT, "ms")]);
+        assert_eq!(rows(&[absent, found[1].clone()]), "| p99 | not offered | 1.00 ms | – |\n");
     }
 }

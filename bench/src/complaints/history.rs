@@ -10,6 +10,7 @@ use super::{Figure, Stage};
 const PUTS: u64 = 1 << 20;
 
 pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+    let new_ms = stage.idle_p99_ms()?;
     stage.client().puts(stage.scaled(PUTS))?;
     let idle_ms = stage.idle_p99_ms()?;
     let revision = stage.runtime.block_on(async {
@@ -21,6 +22,8 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
     })?;
     let [busy_ms, worst_ms] = stage.busy_p99_ms()?;
     Ok(vec![
+        // Where the second is much worse than the first, it is no fair baseline.
+        Figure::new("put p99, idle, without a history", new_ms, "ms"),
         Figure::new("put p99, idle", idle_ms, "ms"),
         Figure::new(format!("put p99 while {revision} revisions are compacted"), busy_ms, "ms"),
         Figure::new("… compared with idle", busy_ms / idle_ms, "×"),

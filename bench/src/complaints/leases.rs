@@ -44,8 +44,10 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
             median(turns.iter().map(|turn| turn.gone_after.as_secs_f64())),
             "s",
         ),
+        Figure::new("put p99 just before", median(turns.iter().map(|turn| turn.idle_ms)), "ms"),
+        Figure::new("put p99 meanwhile", median(turns.iter().map(|turn| turn.busy_ms)), "ms"),
         Figure::new(
-            "put p99 meanwhile, compared with just before",
+            "… compared with just before",
             median(turns.iter().map(|turn| turn.busy_ms / turn.idle_ms)),
             "×",
         ),

@@ -1,4 +1,4 @@
-//! Large ranges: one client lists 1 GiB in one request.
+//! Large ranges: one client lists 1 GiB in one request: in one answer, and as a stream.
 
 use std::time::Instant;
 
@@ -6,8 +6,10 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use etcd::proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
+use tonic::Code;
+use tonic::transport::Channel;
 
-use super::{Figure, Stage, memory};
+use super::{ABSENT, Figure, Stage, memory};
 
 /// Pairs, and bytes of each value: 1 GiB together.
 const PAIRS: u64 = 1 << 12;
@@ -26,22 +28,51 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
             let (key, value) = (Bytes::from(format!("large/{number:08}")), Bytes::from(value));
             kv.put(pb::PutRequest { key, value, ..Default::default() }).await?;
         }
+        // For both: what the first leaves behind is not free for the second.
         let before = memory::bytes(pid)?;
-        memory::forget_peak(pid)?;
-        let started = Instant::now();
-        let request =
-            pb::RangeRequest { key: "large/".into(), range_end: "large0".into(), ..Default::default() };
-        let listed = kv.range(request).await?.into_inner();
-        let seconds = started.elapsed().as_secs_f64();
-        ensure!(listed.kvs.len() as u64 == pairs, "{} of {pairs} pairs were listed", listed.kvs.len());
         let megabytes = (pairs as usize * VALUE_BYTES) as f64 / 1e6;
-        Ok(vec![
-            Figure::new(
-                format!("memory for listing {megabytes:.0} MB"),
-                (memory::peak_bytes(pid)? - before) / 1e6,
+        let mut figures = Vec::new();
+        for (how, answer) in [("in one answer", Answer::Whole), ("as a stream", Answer::Streamed)] {
+            memory::forget_peak(pid)?;
+            let started = Instant::now();
+            let (grown, seconds) = match list(&mut kv, answer).await {
+                Err(status) if status.code() == Code::Unimplemented => (ABSENT, ABSENT),
+                listed => {
+                    let listed = listed? as u64;
+                    ensure!(listed == pairs, "{listed} of {pairs} pairs were listed {how}");
+                    (memory::peak_bytes(pid)? - before, started.elapsed().as_secs_f64())
+                }
+            };
+            figures.push(Figure::new(
+                format!("memory for listing {megabytes:.0} MB {how}"),
+                grown / 1e6,
                 "MB",
-            ),
-            Figure::new("… and how long it took", seconds, "s"),
-        ])
+            ));
+            figures.push(Figure::new("… and how long it took", seconds, "s"));
+        }
+        Ok(figures)
     })
+}
+
+#[derive(Clone, Copy)]
+enum Answer {
+    Whole,
+    /// `RangeStream`, which etcd 3.5 does not have.
+    Streamed,
+}
+
+/// Returns how many pairs came.
+async fn list(kv: &mut KvClient<Channel>, answer: Answer) -> tonic::Result<usize> {
+    let request = pb::RangeRequest { key: "large/".into(), range_end: "large0".into(), ..Default::default() };
+    match answer {
+        Answer::Whole => Ok(kv.range(request).await?.into_inner().kvs.len()),
+        Answer::Streamed => {
+            let mut pieces = kv.range_stream(request).await?.into_inner();
+            let mut pairs = 0;
+            while let Some(piece) = pieces.message().await? {
+                pairs += piece.range_response.map_or(0, |range| range.kvs.len());
+            }
+            Ok(pairs)
+        }
+    }
 }

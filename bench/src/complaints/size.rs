@@ -10,6 +10,7 @@ use pb::cluster_client::ClusterClient;
 use rustix::process::Signal;
 
 use super::{Figure, Stage, memory};
+use crate::turns::median;
 
 const BYTES: u64 = 20 << 30;
 pub const VALUE_BYTES: u32 = 16 << 10;
@@ -35,22 +36,21 @@ pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let added = Instant::now();
     stage.cluster.spawn(newcomer.node)?;
     let (busy_ms, whole_after) = std::thread::scope(|scope| {
-        let load = scope.spawn(|| stage.background_p99_ms());
-        let whole_after = stage.runtime.block_on(async {
-            while let Err(error) = promote(stage, newcomer.id).await {
-                ensure!(added.elapsed() < PATIENCE, "after {PATIENCE:?} the new member is behind: {error}");
-                tokio::time::sleep(Duration::from_millis(500)).await;
-            }
-            anyhow::Ok(added.elapsed())
-        })?;
-        anyhow::Ok((load.join().map_err(|_| anyhow::anyhow!("the load has panicked"))??, whole_after))
+        let copy = scope.spawn(|| stage.runtime.block_on(until_whole(stage, newcomer.id, added)));
+        let mut busy_ms = vec![stage.background_p99_ms()?];
+        while !copy.is_finished() {
+            busy_ms.push(stage.background_p99_ms()?);
+        }
+        anyhow::Ok((busy_ms, copy.join().map_err(|_| anyhow::anyhow!("the wait has panicked"))??))
     })?;
     let gigabytes = f64::from(stage.extent.keys) * f64::from(VALUE_BYTES) / 1e9;
     Ok(vec![
         Figure::new(format!("memory with {gigabytes:.1} GB of data"), kept / 1e6, "MB"),
         Figure::new("… a killed server serves again after", restart.as_secs_f64(), "s"),
         Figure::new("… a new member has everything after", whole_after.as_secs_f64(), "s"),
-        Figure::new("… put p99 meanwhile, compared with idle", busy_ms / idle_ms, "×"),
+        Figure::new("… put p99 before", idle_ms, "ms"),
+        Figure::new("… put p99 meanwhile", median(busy_ms.iter().copied()), "ms"),
+        Figure::new("… in the worst ten seconds", busy_ms.into_iter().fold(0.0, f64::max), "ms"),
     ])
 }
 
@@ -69,6 +69,15 @@ fn add_learner(stage: &mut Stage) -> anyhow::Result<Newcomer> {
         anyhow::Ok(added.into_inner().member.context("an answer without a member")?.id)
     })?;
     Ok(Newcomer { node: stage.cluster.describe_joiner(ports), id })
+}
+
+/// Returns how long after it was `added` a learner could be given a vote.
+async fn until_whole(stage: &Stage, id: u64, added: Instant) -> anyhow::Result<Duration> {
+    while let Err(error) = promote(stage, id).await {
+        ensure!(added.elapsed() < PATIENCE, "after {PATIENCE:?} the new member is behind: {error}");
+        tokio::time::sleep(Duration::from_millis(500)).await;
+    }
+    Ok(added.elapsed())
 }
 
 /// Refused as long as it lacks anything.

@@ -107,7 +107,7 @@ impl<'k, V: View> Group<'k, V> {
         Ok(())
     }
 
-    /// Most of a put's time is waiting for the pair that it replaces.
+    /// A put has to wait for memory to bring the pair that it replaces: those of an entry are asked for together.
     fn prefetch(&self, proposals: &[Option<Proposal>]) {
         if proposals.len() < 2 {
             return;
