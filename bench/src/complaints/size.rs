@@ -35,15 +35,13 @@ pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
     let newcomer = add_learner(stage)?;
     let added = Instant::now();
     stage.cluster.spawn(newcomer.node)?;
-    let (mut busy_ms, mut failed) = (Vec::new(), 0.0);
-    let whole_after = std::thread::scope(|scope| {
+    let (busy_ms, whole_after) = std::thread::scope(|scope| {
         let copy = scope.spawn(|| stage.runtime.block_on(until_whole(stage, newcomer.id, added)));
-        while busy_ms.is_empty() || !copy.is_finished() {
-            let puts = stage.background_of(&stage.client())?;
-            busy_ms.push(puts.number("/latency_us/p99")? / 1000.0);
-            failed += puts.number("/errors")?;
+        let mut busy_ms = vec![stage.background_p99_ms()?];
+        while !copy.is_finished() {
+            busy_ms.push(stage.background_p99_ms()?);
         }
-        copy.join().map_err(|_| anyhow::anyhow!("the wait has panicked"))?
+        anyhow::Ok((busy_ms, copy.join().map_err(|_| anyhow::anyhow!("the wait has panicked"))??))
     })?;
     let gigabytes = f64::from(stage.extent.keys) * f64::from(VALUE_BYTES) / 1e9;
     Ok(vec![
@@ -53,7 +51,6 @@ pub fn measure(stage: &mut Stage) -> anyhow::Result<Vec<Figure>> {
         Figure::new("… put p99 before", idle_ms, "ms"),
         Figure::new("… put p99 meanwhile", median(busy_ms.iter().copied()), "ms"),
         Figure::new("… in the worst ten seconds", busy_ms.into_iter().fold(0.0, f64::max), "ms"),
-        Figure::new("… puts that fail meanwhile", failed, ""),
     ])
 }
 
