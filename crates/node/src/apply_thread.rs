@@ -358,7 +358,7 @@ impl<P: Driven> Worker for ApplyThread<P> {
 
     fn work(&mut self, patience: Patience) -> bool {
         if patience == Patience::Medium {
-            if self.kv.is_sweep_due() || self.shared.engine.is_loading() {
+            if self.kv.is_sweep_due() || self.shared.engine.is_busy() {
                 return true; // Y4
             }
             self.mailboxes.apply.take_if(&mut self.inputs, are_brief);

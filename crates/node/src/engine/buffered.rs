@@ -3,41 +3,31 @@
 //! ```text
 //!   write ──▶ fresh layer ──full──▶ sealed layer ──one load──▶ LSM tree
 //!               │                       │                         │
-//!   view:   changes at a version     changes                a snapshot        merged, the first that knows wins
+//!   view:   changes at a version     changes                its tables        merged, the first that knows wins
 //! ```
 //!
 //! The log is the durable truth, so that a write needs no journal of its own here: a crash loses the layers, and the
 //! log replays them. A load is there whole or not at all, and durable; with every load comes the slot that it reflects.
 
-use std::iter::Peekable;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use bytes::Bytes;
-use storage::{Engine, EngineError, KEY_LEN_MAX, Scan, Space, View, WriteBatch};
+use storage::{Engine, EngineError, KEY_LEN_MAX, WriteBatch};
 
-use super::layer::{Change, Layer, LayerScan, Version};
-use super::lsm::{Lsm, LsmView};
+use super::buffered_view::BufferedView;
+use super::layer::Layer;
+use super::lsm::Lsm;
+use super::pace::{LOADS_FREE, LOADS_MAX, hold_up};
 use super::row_cache::RowCache;
 
 /// Memory that the fresh layer takes before it is sealed. There are two layers at most.
 const LAYER_BYTES: u64 = 12 << 20;
 
-/// The engine on disk. The last clone that is dropped ends its thread; what was not persisted is then gone.
+/// The engine on disk. The last clone that is dropped ends its threads; what was not persisted is then gone.
 #[derive(Clone)]
 pub struct Buffered {
     shared: Arc<Shared>,
-    _loader: Arc<Loader>,
-}
-
-/// A view of a [`Buffered`] engine.
-#[derive(Clone)]
-pub struct BufferedView {
-    version: Version,
-    fresh: Arc<Layer>,
-    sealed: Option<Arc<Layer>>,
-    base: LsmView,
-    cache: Arc<RowCache>,
+    _threads: Arc<Threads>,
 }
 
 struct Shared {
@@ -53,42 +43,69 @@ struct State {
     view: BufferedView,
     /// The last layer that was loaded, to be filled again.
     empty: Option<Layer>,
-    /// Why a load failed: nothing can be written any more.
+    /// Why a load or a merge failed: nothing can be written any more.
     failed: Option<EngineError>,
+    /// Bytes of the fresh layer, as of the last write.
+    fresh_bytes: u64,
+    /// The tree has changed since a merge was last looked for.
+    may_merge: bool,
+    /// The tree may be empty already, which views must not see yet.
+    is_clearing: bool,
     is_stopping: bool,
 }
 
-/// The thread that loads sealed layers into the LSM tree.
-struct Loader {
+/// One loads sealed layers into the LSM tree, and one merges them there.
+struct Threads {
     shared: Arc<Shared>,
-    thread: Option<JoinHandle<()>>,
+    running: Vec<JoinHandle<()>>,
 }
+
+/// What one of them does until the engine stops or fails.
+type Job = fn(&Shared) -> Result<(), EngineError>;
 
 impl Buffered {
     /// # Errors
     /// [`EngineError`] if the system gives no thread.
     pub(super) fn start(lsm: Lsm) -> Result<Buffered, EngineError> {
+        Buffered::with_threads(
+            lsm,
+            &[("state-loader", Shared::load_all), ("state-merger", Shared::merge_all)],
+        )
+    }
+
+    fn with_threads(lsm: Lsm, jobs: &[(&str, Job)]) -> Result<Buffered, EngineError> {
         let (fresh, cache) = <(Arc<Layer>, Arc<RowCache>)>::default();
         let view = BufferedView { version: 0, fresh, sealed: None, base: lsm.view(), cache };
-        let state = Mutex::new(State { view, empty: None, failed: None, is_stopping: false });
-        let shared = Arc::new(Shared { lsm, writer: Mutex::new(()), state, changed: Condvar::new() });
-        let worker = shared.clone();
-        let thread = std::thread::Builder::new().name("state-loader".into()).spawn(move || {
-            let _ended = Ended(&worker);
-            worker.load_all();
+        let state = Mutex::new(State {
+            view,
+            empty: None,
+            failed: None,
+            fresh_bytes: 0,
+            may_merge: true,
+            is_clearing: false,
+            is_stopping: false,
         });
-        let thread =
-            thread.map_err(|error| EngineError { operation: "start a thread", reason: error.to_string() })?;
-        let loader = Arc::new(Loader { shared: shared.clone(), thread: Some(thread) });
-        Ok(Buffered { shared, _loader: loader })
+        let shared = Arc::new(Shared { lsm, writer: Mutex::new(()), state, changed: Condvar::new() });
+        let mut threads = Threads { shared: shared.clone(), running: Vec::new() };
+        for &(name, job) in jobs {
+            let shared = shared.clone();
+            threads.running.push(super::spawn(name, move || {
+                let _ended = Ended(&shared);
+                if let Err(error) = job(&shared) {
+                    shared.lock().failed.get_or_insert(error);
+                }
+            })?);
+        }
+        Ok(Buffered { shared, _threads: Arc::new(threads) })
     }
 
     pub(super) fn set_urgent(&self, is_urgent: bool) {
-        self.shared.lsm.set_urgent(is_urgent);
+        self.shared.lsm.pace.set_urgent(is_urgent);
     }
 
-    pub(super) fn is_loading(&self) -> bool {
-        self.shared.lock().view.sealed.is_some()
+    pub(super) fn is_busy(&self) -> bool {
+        let view = &self.shared.lock().view;
+        view.sealed.is_some() || view.base.waiting() > LOADS_FREE
     }
 
     pub(super) fn replaced_tables(&self) -> usize {
@@ -114,6 +131,8 @@ impl Engine for Buffered {
         let size_bytes = fresh.write(version + 1, batch);
         let mut state = self.shared.lock();
         state.view.version = version + 1;
+        let added = size_bytes - std::mem::replace(&mut state.fresh_bytes, size_bytes);
+        state = self.shared.hold_up(state, added);
         if size_bytes >= LAYER_BYTES {
             state = self.shared.seal(state)?;
         }
@@ -140,9 +159,14 @@ impl Engine for Buffered {
     fn clear(&self) -> Result<(), EngineError> {
         let _writer = self.shared.writer();
         let state = self.shared.seal(self.shared.lock())?;
-        drop(self.shared.wait_until_loaded(state)?);
-        self.shared.lsm.clear()?;
-        let view = &mut self.shared.lock().view;
+        self.shared.wait_until(state, |state| state.view.sealed.is_none() && state.has_room())?.is_clearing =
+            true;
+        let cleared = self.shared.lsm.clear();
+        let mut state = self.shared.lock();
+        (state.is_clearing, state.may_merge) = (false, true);
+        self.shared.changed.notify_all();
+        cleared?;
+        let view = &mut state.view;
         view.renew(Layer::default());
         (view.version, view.base) = (view.version + 1, self.shared.lsm.view());
         view.cache.clear(view.version);
@@ -152,12 +176,16 @@ impl Engine for Buffered {
     fn size_bytes(&self) -> u64 {
         let view = self.view();
         let layers = [Some(view.fresh), view.sealed];
-        self.shared.lsm.size_bytes()
-            + layers.into_iter().flatten().map(|layer| layer.size_bytes()).sum::<u64>()
+        view.base.size_bytes() + layers.into_iter().flatten().map(|layer| layer.size_bytes()).sum::<u64>()
     }
 }
 
 impl State {
+    /// Whether the tree can take another load.
+    fn has_room(&self) -> bool {
+        self.view.base.waiting() < LOADS_MAX
+    }
+
     fn check(&self) -> Result<(), EngineError> {
         match &self.failed {
             Some(error) => Err(error.clone()),
@@ -176,14 +204,32 @@ impl Shared {
         self.writer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn wait_until<'a>(
+        &self,
+        state: MutexGuard<'a, State>,
+        is_so: impl Fn(&State) -> bool,
+    ) -> Result<MutexGuard<'a, State>, EngineError> {
+        let state = self.changed.wait_while(state, |state| state.failed.is_none() && !is_so(state));
+        let state = state.unwrap_or_else(PoisonError::into_inner);
+        state.check().map(|()| state)
+    }
+
     fn wait_until_loaded<'a>(
         &self,
-        mut state: MutexGuard<'a, State>,
+        state: MutexGuard<'a, State>,
     ) -> Result<MutexGuard<'a, State>, EngineError> {
-        while state.failed.is_none() && state.view.sealed.is_some() {
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+        self.wait_until(state, |state| state.view.sealed.is_none())
+    }
+
+    /// While merges are behind, a write of so many bytes waits for its share of what a whole layer has to.
+    fn hold_up<'a>(&self, state: MutexGuard<'a, State>, bytes: u64) -> MutexGuard<'a, State> {
+        let waiting = state.view.base.waiting();
+        if waiting <= LOADS_FREE {
+            return state;
         }
-        state.check().map(|()| state)
+        let share = hold_up(waiting).mul_f64(bytes.min(LAYER_BYTES) as f64 / LAYER_BYTES as f64);
+        let is_behind = |state: &mut State| state.failed.is_none() && state.view.base.waiting() >= waiting;
+        self.changed.wait_timeout_while(state, share, is_behind).unwrap_or_else(PoisonError::into_inner).0
     }
 
     /// Hands the fresh layer to the loader, which takes one at a time. The caller holds the `writer`.
@@ -192,36 +238,27 @@ impl Shared {
         if !state.view.fresh.is_empty() {
             let empty = state.empty.take().unwrap_or_default();
             state.view.sealed = Some(state.view.renew(empty));
+            state.fresh_bytes = 0;
             self.changed.notify_all();
         }
         Ok(state)
     }
 
     /// The loader thread's work.
-    fn load_all(&self) {
+    fn load_all(&self) -> Result<(), EngineError> {
         let mut retired = None;
         let mut state = self.lock();
         loop {
-            if state.is_stopping {
-                return;
-            }
-            let Some(sealed) = state.view.sealed.clone() else {
-                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
-                continue;
+            state = self.wait_until(state, |state| {
+                state.is_stopping || (state.view.sealed.is_some() && state.has_room())
+            })?;
+            let Some(sealed) = state.view.sealed.clone().filter(|_| !state.is_stopping) else {
+                return Ok(());
             };
             drop(state);
-            let loaded = self.lsm.load(&sealed);
+            self.lsm.load(&sealed)?;
             state = self.lock();
-            match loaded {
-                Ok(()) => {
-                    state.view.base = self.lsm.view();
-                    state.view.sealed = None;
-                }
-                Err(error) => {
-                    state.failed = Some(error);
-                    return;
-                }
-            }
+            (state.view.base, state.view.sealed, state.may_merge) = (self.lsm.view(), None, true);
             self.changed.notify_all();
             drop(state);
             // New views do not see the layer any more. To empty it takes milliseconds, which nobody should have to wait for: it happens
@@ -238,113 +275,60 @@ impl Shared {
             state.empty = empty;
         }
     }
+
+    /// The merger thread's work: it goes on until no merge is due, whether or not anybody writes.
+    fn merge_all(&self) -> Result<(), EngineError> {
+        loop {
+            let mut state = self.wait_until(self.lock(), |state| state.is_stopping || state.may_merge)?;
+            if state.is_stopping {
+                return Ok(());
+            }
+            state.may_merge = false;
+            drop(state);
+            self.merge()?;
+        }
+    }
+
+    /// Makes one merge, if any is due.
+    fn merge(&self) -> Result<(), EngineError> {
+        if self.lsm.merge()? {
+            let mut state = self.lock();
+            state.may_merge = true;
+            if !state.is_clearing {
+                // It may have the sealed layer already, which lies over it and says the same.
+                state.view.base = self.lsm.view();
+            }
+            self.changed.notify_all();
+        }
+        Ok(())
+    }
 }
 
-/// However the loader thread ends, nobody waits for it any more.
+/// However a thread ends, nobody waits for it any more.
 struct Ended<'a>(&'a Shared);
 
 impl Drop for Ended<'_> {
     fn drop(&mut self) {
-        let ended =
-            || EngineError { operation: "write", reason: "the thread that loads rows has ended".into() };
+        let ended = || EngineError {
+            operation: "write",
+            reason: "a thread that loads or merges rows has ended".into(),
+        };
         self.0.lock().failed.get_or_insert_with(ended);
         self.0.changed.notify_all();
     }
 }
 
-impl Drop for Loader {
+impl Drop for Threads {
     fn drop(&mut self) {
         self.shared.lock().is_stopping = true;
         self.shared.changed.notify_all();
-        if let Some(thread) = self.thread.take() {
+        self.shared.lsm.pace.stop();
+        for thread in self.running.drain(..) {
             // A panic there has been printed, and nothing is left that needed the thread.
             thread.join().ok();
         }
     }
 }
 
-impl BufferedView {
-    /// Begins a new layer, and returns the one before.
-    fn renew(&mut self, empty: Layer) -> Arc<Layer> {
-        self.fresh.seal();
-        std::mem::replace(&mut self.fresh, Arc::new(empty))
-    }
-}
-
-impl View for BufferedView {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if let Some(known) = self.cache.get(self.version, space, key) {
-            return Ok(known);
-        }
-        let layers = [Some(&self.fresh), self.sealed.as_ref()];
-        let change = layers.into_iter().flatten().find_map(|layer| layer.get(self.version, space, key));
-        let found = change.map_or_else(|| self.base.get(space, key), Ok)?;
-        // A layer that was sealed since says nothing of what was written after that.
-        let is_unchanged = || !self.fresh.is_sealed() && !self.fresh.may_have(space, key);
-        self.cache.insert(self.version, space, key, &found, is_unchanged);
-        Ok(found)
-    }
-
-    fn prefetch(&self, space: Space, keys: &[&[u8]]) {
-        self.cache.prefetch(space, keys);
-    }
-
-    fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_> {
-        let layers = [Some(&self.fresh), self.sealed.as_ref()];
-        let layers =
-            layers.into_iter().flatten().map(|layer| layer.scan(self.version, scan.clone()).peekable());
-        let mut layers: Vec<_> = layers.collect();
-        layers.retain_mut(|layer| layer.peek().is_some());
-        let descending = scan.descending;
-        let base = self.base.scan(scan);
-        if layers.is_empty() { base } else { Box::new(Merged { layers, base: base.peekable(), descending }) }
-    }
-}
-
-type Base<'a> = Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + 'a>;
-
-/// Merges the changes of layers, newest first, with the rows below them.
-struct Merged<'a> {
-    layers: Vec<Peekable<LayerScan>>,
-    base: Peekable<Base<'a>>,
-    descending: bool,
-}
-
-impl Iterator for Merged<'_> {
-    type Item = Result<(Bytes, Bytes), EngineError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let Some(key) = self.next_changed() else { return self.base.next() };
-            match self.base.peek() {
-                Some(Err(_)) => return self.base.next(),
-                Some(Ok((base, _))) if is_before(base, &key, self.descending) => return self.base.next(),
-                Some(Ok((base, _))) if *base == key => drop(self.base.next()),
-                _ => {}
-            }
-            if let Some(value) = self.change(&key) {
-                return Some(Ok((key, value)));
-            }
-        }
-    }
-}
-
-impl Merged<'_> {
-    /// The next key that some layer changes.
-    fn next_changed(&mut self) -> Option<Bytes> {
-        let descending = self.descending;
-        let keys = self.layers.iter_mut().filter_map(|layer| layer.peek().map(|(key, _)| key));
-        keys.reduce(|a, b| if is_before(b, a, descending) { b } else { a }).cloned()
-    }
-
-    /// The newest change of `key`, passing over it in every layer.
-    fn change(&mut self, key: &Bytes) -> Change {
-        let changes = self.layers.iter_mut().map(|layer| layer.next_if(|(next, _)| next == key));
-        let changes: Vec<_> = changes.collect();
-        changes.into_iter().flatten().next().and_then(|(_, change)| change)
-    }
-}
-
-fn is_before(a: &Bytes, b: &Bytes, descending: bool) -> bool {
-    if descending { a > b } else { a < b }
-}
+#[cfg(test)]
+mod tests;

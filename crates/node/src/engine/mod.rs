@@ -1,9 +1,12 @@
 //! The state engines that a node can run on: on disk, or in memory.
 
 mod buffered;
+mod buffered_view;
+mod failure;
 mod filter;
 mod layer;
 mod lsm;
+mod lsm_view;
 mod old_tables;
 mod pace;
 mod prefetch;
@@ -13,11 +16,13 @@ mod row_memory;
 mod write_back;
 
 use std::path::Path;
+use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use storage::{Engine, EngineError, MemEngine, MemView, Scan, Space, View, WriteBatch};
 
-pub use buffered::{Buffered, BufferedView};
+pub use buffered::Buffered;
+pub use buffered_view::BufferedView;
 use lsm::Lsm;
 pub(crate) use pace::hurried;
 
@@ -49,7 +54,7 @@ impl StateEngine {
     /// # Errors
     /// [`EngineError`] if the files cannot be created, read or understood.
     pub fn open(path: &Path) -> Result<StateEngine, EngineError> {
-        // The tree's threads have the priority of the one that opens it.
+        // The engine's threads have the priority of the one that opens it.
         let open = || {
             rustix::process::setpriority_process(None, BACKGROUND_NICE).ok(); // or they share the processors as others do
             Buffered::start(Lsm::open(path)?).map(StateEngine::Disk)
@@ -71,12 +76,12 @@ impl StateEngine {
         }
     }
 
-    /// Whether rows are on their way from memory to the disk: only then may a write have to wait.
-    pub(crate) fn is_loading(&self) -> bool {
-        matches!(self, StateEngine::Disk(disk) if disk.is_loading())
+    /// Whether a write may have to wait: rows are on their way from memory to the disk, or merges are behind.
+    pub(crate) fn is_busy(&self) -> bool {
+        matches!(self, StateEngine::Disk(disk) if disk.is_busy())
     }
 
-    /// How many tables are still on the disk, of 4 MiB or more each, that merges have replaced. A view keeps those that it may need.
+    /// How many tables are still on the disk, of 4 MiB or more each, that merges have replaced. A view keeps those that it reads.
     pub(crate) fn replaced_tables(&self) -> usize {
         match self {
             StateEngine::Disk(disk) => disk.replaced_tables(),
@@ -144,6 +149,11 @@ impl View for StateView {
             StateView::Memory(memory) => memory.scan(scan),
         }
     }
+}
+
+fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, EngineError> {
+    let thread = std::thread::Builder::new().name(name.into()).spawn(work);
+    thread.map_err(|error| EngineError { operation: "start a thread", reason: error.to_string() })
 }
 
 #[cfg(test)]

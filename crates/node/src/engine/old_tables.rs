@@ -1,111 +1,87 @@
-//! Removes the tables that merges have replaced, and keeps account of the room that is taken.
+//! Removes the tables that merges have replaced.
 //!
-//! The LSM tree removes a table's file with the last reference to it, and drops its own ones under a lock that every read needs. After a
-//! large merge that is hundreds of files, and some hundred milliseconds. Here are references that outlive the tree's:
+//! A table's file goes with the last reference to it. After a large merge that is hundreds of files, and some hundred milliseconds,
+//! for whoever happens to drop a view. So the last reference goes to a thread that has the time:
 //!
 //! ```text
-//!   a merge begins ──▶ hold all tables ──▶ it ends, some are replaced ──▶ the tree forgets them ──▶ drop them one by one
-//!                (the merge waits for that)
+//!   a merge replaces a table ──▶ the last view that has it is dropped ──▶ this thread: remove, pause, remove, …
 //! ```
 
-use std::collections::{BTreeMap, VecDeque};
+use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::thread::{Builder, JoinHandle};
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Sender};
+use std::thread::{self, JoinHandle};
+use std::time::Instant;
 
-use fjall::{AbstractTree, Keyspace};
+use lsm_tree::Table;
 use storage::EngineError;
-
-use super::lsm::Size;
-
-/// How often to look what the tree has replaced and forgotten.
-const LOOK: Duration = Duration::from_secs(1);
 
 /// The pause after a table has been removed, in which the disk can do something else: so many times as long as that took.
 const PAUSE_TIMES: u32 = 4;
 
-/// What the thread is told.
-#[derive(Debug)]
-pub(super) enum Event {
-    /// A merge has begun, and goes on once the other end of this is dropped.
-    MergeBegins(Sender<()>),
-    Stop,
-}
-
-/// Has the tables held that a merge has begun to read. The merge must have no lock of the tree.
-pub(super) fn hold_for_merge(events: &Sender<Event>) {
-    let (begun, held) = mpsc::channel();
-    // Nobody hears it when the engine ends.
-    if events.send(Event::MergeBegins(begun)).is_ok() {
-        held.recv().ok();
-    }
-}
-
-/// The thread that holds tables. Dropping this ends it.
+/// The thread that removes tables. Dropping this ends it.
 pub(super) struct OldTables {
-    events: Sender<Event>,
+    /// `None` tells it to end.
+    unwanted: Sender<Option<Table>>,
+    held: Arc<AtomicUsize>,
     thread: Option<JoinHandle<()>>,
 }
 
+/// A table whose file stays as long as this lives. Dropping it takes no time.
+pub(super) struct Held {
+    /// Until it is dropped.
+    table: Option<Table>,
+    unwanted: Sender<Option<Table>>,
+}
+
 impl OldTables {
-    /// `told` hears of each merge, and of what `events` is told.
-    pub(super) fn look_after(
-        rows: Keyspace,
-        size: Arc<Size>,
-        events: Sender<Event>,
-        told: Receiver<Event>,
-    ) -> Result<OldTables, EngineError> {
-        let thread = Builder::new().name("old-tables".into()).spawn(move || hold(&rows, &size, &told));
-        let thread =
-            thread.map_err(|error| EngineError { operation: "start a thread", reason: error.to_string() })?;
-        Ok(OldTables { events, thread: Some(thread) })
+    pub(super) fn start() -> Result<OldTables, EngineError> {
+        let (unwanted, tables) = mpsc::channel::<Option<Table>>();
+        let held = Arc::<AtomicUsize>::default();
+        let count = held.clone();
+        let thread = super::spawn("old-tables", move || {
+            while let Ok(Some(table)) = tables.recv() {
+                let began = Instant::now();
+                drop(table);
+                count.fetch_sub(1, Ordering::Relaxed);
+                thread::sleep(began.elapsed() * PAUSE_TIMES);
+            }
+        })?;
+        Ok(OldTables { unwanted, held, thread: Some(thread) })
+    }
+
+    pub(super) fn hold(&self, table: Table) -> Held {
+        self.held.fetch_add(1, Ordering::Relaxed);
+        Held { table: Some(table), unwanted: self.unwanted.clone() }
+    }
+
+    /// How many tables are held, or wait to be removed.
+    pub(super) fn held(&self) -> usize {
+        self.held.load(Ordering::Relaxed)
     }
 }
 
 impl Drop for OldTables {
     fn drop(&mut self) {
-        self.events.send(Event::Stop).ok(); // it may have ended
+        self.unwanted.send(None).ok(); // it may have ended
         if let Some(thread) = self.thread.take() {
-            // A panic there has been printed, and the tree removes what is left.
+            // A panic there has been printed, and the tree removes what is left when it is opened again.
             thread.join().ok();
         }
     }
 }
 
-fn hold(rows: &Keyspace, size: &Size, told: &Receiver<Event>) {
-    let (mut tables, mut is_merging, mut pause) = (BTreeMap::new(), false, LOOK);
-    // Those that merges have replaced, each with the number of a version that is known to lack it.
-    let mut replaced = VecDeque::new();
-    loop {
-        let event = if is_merging || !replaced.is_empty() {
-            told.recv_timeout(pause)
-        } else {
-            tables.clear();
-            told.recv().map_err(Into::into)
-        };
-        let latest = rows.tree.current_version();
-        let now: BTreeMap<u64, _> = latest.iter_tables().map(|table| (table.id(), table.clone())).collect();
-        for (id, table) in std::mem::replace(&mut tables, now) {
-            if !tables.contains_key(&id) {
-                replaced.push_back((latest.id(), table));
-                is_merging = false;
-            }
-        }
-        match event {
-            Ok(Event::MergeBegins(_begun)) => is_merging = true,
-            Err(RecvTimeoutError::Timeout) => {}
-            Ok(Event::Stop) | Err(RecvTimeoutError::Disconnected) => return,
-        }
-        // The tree knows its latest versions, whose numbers follow each other.
-        let known = latest.id().saturating_sub(rows.tree.version_free_list_len() as u64);
-        pause = LOOK;
-        if replaced.front().is_some_and(|(version, _)| *version <= known) {
-            let began = Instant::now();
-            drop(replaced.pop_front());
-            pause = began.elapsed() * PAUSE_TIMES;
-        }
-        size.measure(rows);
-        size.set_replaced(replaced.len());
+impl Deref for Held {
+    type Target = Table;
+
+    fn deref(&self) -> &Table {
+        self.table.as_ref().expect("it is only taken when this is dropped")
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.unwanted.send(self.table.take()).ok(); // once the engine has ended, it is dropped here
     }
 }

@@ -244,39 +244,6 @@ fn a_merge_keeps_every_row_in_its_latest_state() {
     assert_eq!(rows, expected);
 }
 
-/// They are held for a while, so that the tree does not remove them while others wait to read (`old_tables.rs`), and as long as a view
-/// may need them.
-#[test]
-fn tables_that_were_merged_are_kept_for_views_and_then_removed() {
-    const LOADS: usize = 200;
-    let directory = tempfile::tempdir().unwrap();
-    let engine = StateEngine::open(directory.path()).unwrap();
-    let load = || {
-        write(&engine, 2, &[("a", Some("1"))]);
-        engine.persist().unwrap();
-    };
-    load();
-    let view = engine.view();
-    (1..LOADS).for_each(|_| load());
-    let files = || std::fs::read_dir(directory.path().join("keyspaces/1/tables")).unwrap().count();
-    let until = |what: &str, is_so: &dyn Fn() -> bool| {
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while !is_so() {
-            let (replaced, files) = (engine.replaced_tables(), files());
-            assert!(Instant::now() < deadline, "{what}: {files} files are left, {replaced} were replaced");
-            std::thread::yield_now();
-        }
-    };
-    until("merged", &|| engine.replaced_tables() > LOADS / 2);
-    assert!(files() > LOADS / 2);
-    drop(view);
-    // The tree forgets what only old views needed after some more loads.
-    until("removed", &|| {
-        load();
-        files() < LOADS / 2
-    });
-}
-
 /// Checkpoints are made by another thread than the one that writes. A stress only: what `Shared::writer` excludes takes
 /// too short for this to hit reliably.
 #[test]

@@ -1,0 +1,179 @@
+//! Merges: that they keep up, what happens while they do not, and what views see of them.
+
+use std::ops::Bound;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use storage::{MemEngine, Scan, Space, View};
+use types::Rng;
+
+use super::*;
+
+const ROWS: Space = Space(1);
+const KEYS: u64 = 6000;
+
+fn key(number: u64) -> Bytes {
+    Bytes::from(format!("{number:05}"))
+}
+
+/// One load, of one row that all have.
+fn load(engine: &Buffered, number: usize) -> Result<(), EngineError> {
+    let mut batch = WriteBatch::default();
+    batch.put(ROWS, key(0), Bytes::from(number.to_string()));
+    engine.write(batch)?;
+    engine.persist()
+}
+
+/// An engine that only merges when the test does, with so many loads.
+fn behind(path: &Path, loads: usize) -> Buffered {
+    let engine = Buffered::with_threads(Lsm::tiny(path), &[("loader", Shared::load_all)]).unwrap();
+    (0..loads).for_each(|number| load(&engine, number).unwrap());
+    engine
+}
+
+/// Some 40 KB of changes all over the keys, which cannot be compressed.
+fn scattered(rng: &mut Rng) -> WriteBatch {
+    let mut batch = WriteBatch::default();
+    for number in (rng.below(50)..KEYS).step_by(50) {
+        match rng.below(5) {
+            0 => batch.remove(ROWS, key(number)),
+            _ => batch.put(ROWS, key(number), (0..50).flat_map(|_| rng.next_u64().to_le_bytes()).collect()),
+        }
+    }
+    batch
+}
+
+fn until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + Duration::from_secs(60);
+    while !is_so() {
+        assert!(Instant::now() < deadline, "it never came true that {what}");
+        thread::sleep(Duration::from_millis(1));
+    }
+}
+
+#[test]
+fn merges_go_on_after_the_last_load_until_no_level_is_too_full() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = Buffered::start(Lsm::tiny(directory.path())).unwrap();
+    let mut rng = Rng::new(1);
+    for _ in 0..100 {
+        engine.write(scattered(&mut rng)).unwrap();
+        engine.persist().unwrap();
+    }
+    until("the first level holds 32 tables' worth at most", || {
+        engine.view().base.waiting() < 32
+            && matches!(engine.shared.lsm.levels()[..], [first, _] if first <= 32 * (8 << 10))
+    });
+}
+
+#[test]
+fn views_show_what_they_did_through_merges_of_several_levels() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, memory) = (behind(directory.path(), 0), MemEngine::default());
+    let (mut rng, mut views) = (Rng::new(2), Vec::new());
+    for number in 1..=140 {
+        let batch = scattered(&mut rng);
+        disk.write(batch.clone()).unwrap();
+        memory.write(batch).unwrap();
+        disk.persist().unwrap();
+        (0..3).for_each(|_| disk.shared.merge().unwrap());
+        if number % 20 == 0 {
+            views.push((disk.view().base, memory.view()));
+        }
+    }
+    assert!(disk.shared.lsm.levels().len() > 1);
+    for (disk, memory) in &views {
+        for number in 0..=KEYS {
+            assert_eq!(disk.get(ROWS, &key(number)).unwrap(), memory.get(ROWS, &key(number)).unwrap());
+        }
+        for _ in 0..100 {
+            let low = rng.below(KEYS);
+            let [low, high] = [low, low + rng.below(60)].map(|number| match rng.below(2) {
+                0 => Bound::Included(key(number)),
+                _ => Bound::Excluded(key(number)),
+            });
+            let scan = Scan { space: ROWS, low, high, descending: rng.below(2) == 0 };
+            let found = disk.scan(scan.clone()).map(Result::unwrap);
+            assert!(found.eq(memory.scan(scan.clone()).map(Result::unwrap)), "{scan:?}");
+        }
+    }
+}
+
+#[test]
+fn a_view_keeps_the_tables_that_it_reads_and_no_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let files = || std::fs::read_dir(directory.path().join("keyspaces/1/tables")).unwrap().count();
+    let engine = behind(directory.path(), 3);
+    let view = engine.view();
+    (3..40).for_each(|number| load(&engine, number).unwrap());
+    engine.shared.merge().unwrap();
+    until("three old tables and the merged one are left", || (engine.replaced_tables(), files()) == (3, 4));
+    assert_eq!(view.base.get(ROWS, &key(0)).unwrap().unwrap(), "2");
+    drop(view);
+    until("the merged one is left", || (engine.replaced_tables(), files()) == (0, 1));
+}
+
+#[test]
+fn a_write_waits_for_its_share_while_merges_are_behind() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = behind(directory.path(), 100);
+    assert!(engine.is_busy());
+    let mut batch = WriteBatch::default();
+    batch.put(ROWS, key(0), Bytes::from(vec![0; LAYER_BYTES as usize / 4]));
+    let began = Instant::now();
+    engine.write(batch).unwrap();
+    assert!(began.elapsed() >= hold_up(100) / 4);
+    engine.shared.merge().unwrap();
+    assert!(!engine.is_busy());
+}
+
+#[test]
+fn a_tree_takes_no_more_loads_than_it_can_be_opened_with() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = behind(directory.path(), LOADS_MAX);
+    thread::scope(|scope| {
+        let more = scope.spawn(|| (LOADS_MAX..300).for_each(|number| load(&engine, number).unwrap()));
+        until("a load is due", || engine.view().sealed.is_some());
+        thread::sleep(Duration::from_millis(200)); // time for what must not happen
+        let waiting = engine.view().base.waiting();
+        engine.shared.merge().unwrap();
+        more.join().unwrap();
+        assert_eq!(waiting, LOADS_MAX);
+    });
+    drop(engine);
+    assert_eq!(Lsm::open(directory.path()).unwrap().view().get(ROWS, &key(0)).unwrap().unwrap(), "299");
+}
+
+#[test]
+fn a_merge_that_is_stopped_loses_nothing_and_is_made_after_the_next_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let all = |engine: &Buffered| -> Vec<_> {
+        let scan = Scan { space: ROWS, low: Bound::Unbounded, high: Bound::Unbounded, descending: false };
+        engine.view().scan(scan).map(Result::unwrap).collect()
+    };
+    let (engine, mut rng) = (behind(directory.path(), 0), Rng::new(3));
+    for _ in 0..40 {
+        engine.write(scattered(&mut rng)).unwrap();
+        engine.persist().unwrap();
+    }
+    let before = all(&engine);
+    engine.shared.lsm.pace.stop();
+    assert_eq!(engine.shared.merge().unwrap_err().reason, "the engine stops");
+    drop(engine);
+    let engine = Buffered::start(Lsm::tiny(directory.path())).unwrap();
+    until("the loads are merged", || engine.view().base.waiting() == 0);
+    assert!(all(&engine) == before);
+}
+
+#[test]
+fn a_merge_that_fails_ends_writing() {
+    let directory = tempfile::tempdir().unwrap();
+    drop(behind(directory.path(), 40));
+    let lsm = Lsm::open(directory.path()).unwrap();
+    let table = std::fs::read_dir(directory.path().join("keyspaces/1/tables")).unwrap().next().unwrap();
+    std::fs::remove_file(table.unwrap().path()).unwrap();
+    let engine = Buffered::start(lsm).unwrap();
+    until("a write is refused", || load(&engine, 0).is_err_and(|error| error.operation == "merge"));
+}

@@ -1,0 +1,151 @@
+//! Reading the LSM tree: a view is the list of the tables that the tree had at some time.
+//!
+//! The tree's own snapshots are not used. One keeps every table that is written while it lives, and each read through it takes a lock
+//! that a merge holds while it syncs. Tables are all there is to read, because rows come by loads alone.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use lsm_tree::merge::Merger;
+use lsm_tree::mvcc_stream::MvccStream;
+use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
+use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table};
+use storage::{EngineError, Scan, Space, View};
+
+use super::failure::failed;
+use super::old_tables::{Held, OldTables};
+
+/// Tables in the order of their keys, none of which reaches into another.
+type Run = Vec<Arc<Held>>;
+
+/// The LSM tree as it was.
+#[derive(Clone, Default)]
+pub(super) struct LsmView(Arc<Tables>);
+
+#[derive(Default)]
+struct Tables {
+    /// Of two that have a key, the earlier one has its later change.
+    runs: Vec<Run>,
+    /// How many of them are loads that wait for a merge.
+    waiting: usize,
+    bytes: u64,
+}
+
+impl LsmView {
+    /// The tree as it is now. It shares with this view the tables that both have.
+    pub(super) fn renewed(&self, tree: &AnyTree, old_tables: &OldTables) -> LsmView {
+        let known: BTreeMap<_, _> = self.0.runs.iter().flatten().map(|held| (held.id(), held)).collect();
+        let hold = |table: &Table| match known.get(&table.id()) {
+            Some(held) => Arc::clone(held),
+            None => Arc::new(old_tables.hold(table.clone())),
+        };
+        let version = tree.current_version();
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        LsmView(Arc::new(Tables {
+            runs: runs.map(|run| run.iter().map(hold).collect()).collect(),
+            waiting: version.l0().run_count(),
+            bytes: version.iter_levels().map(|level| level.size()).sum(),
+        }))
+    }
+
+    /// How many loads wait for a merge. Those whose keys lie apart count as one.
+    pub(super) fn waiting(&self) -> usize {
+        self.0.waiting
+    }
+
+    pub(super) fn tables(&self) -> usize {
+        self.0.runs.iter().map(Vec::len).sum()
+    }
+
+    /// What the tables take on the disk.
+    pub(super) fn size_bytes(&self) -> u64 {
+        self.0.bytes
+    }
+
+    /// The living rows between two keys of the tree.
+    pub(super) fn rows(
+        &self,
+        bounds: (Bound<Slice>, Bound<Slice>),
+    ) -> impl DoubleEndedIterator<Item = Result<InternalValue, EngineError>> + Send + '_ {
+        let runs = self.0.runs.iter().map(|run| within(run, &bounds)).filter(|run| !run.is_empty());
+        let runs = runs.map(|run| {
+            let bounds = bounds.clone();
+            run.iter().flat_map(move |table| Box::new(table.range(bounds.clone())))
+        });
+        MvccStream::new(Merger::new(runs.collect()))
+            .filter(|row| !row.as_ref().is_ok_and(InternalValue::is_tombstone))
+            .map(|row| row.map_err(failed("read")))
+    }
+}
+
+impl View for LsmView {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let key = prefixed(space, key);
+        let hash = Bloom::get_hash(&key);
+        for run in &self.0.runs {
+            if let Some(table) = starting_at(run, &key).first()
+                && *table.metadata.key_range.min() <= key
+                && let Some(row) = table.get(&key, SeqNo::MAX, hash).map_err(failed("read"))?
+            {
+                // Copied, so that a small value does not keep a block of the tree's cache alive.
+                return Ok((!row.is_tombstone()).then(|| Bytes::copy_from_slice(&row.value)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_> {
+        if scan.is_empty() {
+            return Box::new(std::iter::empty());
+        }
+        let space = scan.space;
+        let bound = |bound: Bound<Bytes>| bound.map(|key| prefixed(space, &key));
+        let low = match scan.low {
+            Bound::Unbounded => Bound::Included(prefixed(space, &[])),
+            low => bound(low),
+        };
+        let high = match (scan.high, space.0.checked_add(1)) {
+            (Bound::Unbounded, Some(next)) => Bound::Excluded(prefixed(Space(next), &[])),
+            (high, _) => bound(high),
+        };
+        let pairs = self.rows((low, high)).map(|row| pair(&row?));
+        if scan.descending { Box::new(pairs.rev()) } else { Box::new(pairs) }
+    }
+}
+
+/// A key of the tree: its space's number, and then the key.
+pub(super) fn prefixed(space: Space, key: &[u8]) -> Slice {
+    let mut short = [0; 128];
+    match short.get_mut(1..=key.len()) {
+        Some(rest) => {
+            rest.copy_from_slice(key);
+            short[0] = space.0;
+            Slice::from(&short[..=key.len()])
+        }
+        None => Slice::from([&[space.0], key].concat()),
+    }
+}
+
+/// Without the tables that end before `key`.
+fn starting_at<'a>(run: &'a [Arc<Held>], key: &Slice) -> &'a [Arc<Held>] {
+    &run[run.partition_point(|table| table.metadata.key_range.max() < key)..]
+}
+
+/// The tables that may have keys between two bounds.
+fn within<'a>(mut run: &'a [Arc<Held>], (low, high): &(Bound<Slice>, Bound<Slice>)) -> &'a [Arc<Held>] {
+    if let Bound::Included(low) | Bound::Excluded(low) = low {
+        run = starting_at(run, low);
+    }
+    if let Bound::Included(high) | Bound::Excluded(high) = high {
+        run = &run[..run.partition_point(|table| table.metadata.key_range.min() <= high)];
+    }
+    run
+}
+
+fn pair(row: &InternalValue) -> Result<(Bytes, Bytes), EngineError> {
+    let no_space = || EngineError { operation: "read", reason: "a key without its space".into() };
+    let key = row.key.user_key.get(1..).ok_or_else(no_space)?;
+    Ok((Bytes::copy_from_slice(key), Bytes::copy_from_slice(&row.value)))
+}
