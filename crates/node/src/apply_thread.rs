@@ -10,7 +10,9 @@
 //! - Y2  A revision's events are published before anyone is told of the revision.
 //! - Y3  The leader's lessor proposes revokes and never deletes anything itself. One proposal of so many leases is under way
 //!   at a time: a hundred thousand that run out together leave room for clients between them.
-//! - Y4  A stand-in with [`Patience::Medium`] does only what is brief: it neither sweeps nor waits for a load of the engine.
+//! - Y4  A stand-in with [`Patience::Medium`] does only what is brief: it neither sweeps nor waits for the engine.
+//! - Y5  No stand-in works on a checkpoint. A reader that installs one reads nothing for minutes; the leader takes that for silence,
+//!   drops the log that it has kept for this member, and has to send the state again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -153,7 +155,10 @@ impl<P: Driven> ApplyThread<P> {
                 self.apply_group()?;
                 match other {
                     ApplyInput::Committed { .. } => {}
-                    ApplyInput::Checkpoint(event) => self.checkpoint(event)?,
+                    ApplyInput::Checkpoint(event) => {
+                        debug_assert_eq!(self.patience, Patience::Short, "Y5");
+                        self.checkpoint(event)?;
+                    }
                     ApplyInput::Leading(epoch) => self.lead(epoch)?,
                     ApplyInput::Lease(ask) => self.lease(ask),
                 }
@@ -362,6 +367,9 @@ impl<P: Driven> Worker for ApplyThread<P> {
                 return true; // Y4
             }
             self.mailboxes.apply.take_if(&mut self.inputs, are_brief);
+        } else if patience == Patience::Long {
+            let is_checkpoint = |input: &ApplyInput| matches!(input, ApplyInput::Checkpoint(_));
+            self.mailboxes.apply.take_if(&mut self.inputs, |inputs| !inputs.iter().any(is_checkpoint)); // Y5
         } else if !self.mailboxes.apply.take_now(&mut self.inputs) {
             return false;
         }

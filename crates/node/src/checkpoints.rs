@@ -10,8 +10,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
-use std::path::PathBuf;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -20,6 +20,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use consensus::{Event, Request, TransferId};
 use kv::{CheckpointWriter, InstallError, Kv, StagedChunks};
+use rustix::fs::{Advice, fadvise};
 use storage::{Engine, EngineError};
 use types::{NodeId, Slot};
 
@@ -30,6 +31,9 @@ use crate::metrics::Metrics;
 use crate::node::Driven;
 use crate::shared::Shared;
 use crate::{StateEngine, StateView};
+
+/// Staged chunks that the disk reads while an earlier one is worked on.
+const CHUNKS_AHEAD: u64 = 4;
 
 /// The apply thread's side.
 pub(crate) struct Checkpoints<P: Driven> {
@@ -216,7 +220,7 @@ impl Staged {
                 Ok(())
             }
             Staged::Files(directory) => fs::create_dir_all(&directory)
-                .and_then(|()| fs::write(directory.join(index.to_string()), &chunk))
+                .and_then(|()| stage(&directory.join(index.to_string()), &chunk))
                 .map_err(|source| stage_failure(directory, source)),
         }
     }
@@ -240,7 +244,13 @@ impl StagedChunks for &mut Staged {
     fn read(&mut self, index: u64) -> Option<Bytes> {
         match self {
             Staged::Memory(chunks) => chunks.get(&index).cloned(),
-            Staged::Files(directory) => fs::read(directory.join(index.to_string())).ok().map(Bytes::from),
+            Staged::Files(directory) => {
+                // The system reads ahead within a file, and not from one to the next.
+                if let Ok(later) = fs::File::open(directory.join((index + CHUNKS_AHEAD).to_string())) {
+                    fadvise(later, 0, None, Advice::WillNeed).ok(); // or it is read in its turn
+                }
+                fs::read(directory.join(index.to_string())).ok().map(Bytes::from)
+            }
         }
     }
 
@@ -255,7 +265,15 @@ impl StagedChunks for &mut Staged {
     }
 }
 
-fn stage_failure(directory: &std::path::Path, source: io::Error) -> CheckpointFailure {
+/// Writes a chunk, and sends it on its way to the disk. Else hundreds of megabytes would gather and go at once, before any sync.
+fn stage(path: &Path, chunk: &[u8]) -> io::Result<()> {
+    let mut file = fs::File::create(path)?;
+    file.write_all(chunk)?;
+    fadvise(&file, 0, None, Advice::DontNeed).ok(); // or it goes later
+    Ok(())
+}
+
+fn stage_failure(directory: &Path, source: io::Error) -> CheckpointFailure {
     CheckpointFailure::Stage { path: directory.display().to_string(), source }
 }
 

@@ -183,7 +183,9 @@ impl<T> Mailbox<T> {
     /// Has what is inside worked on, by whomever (M4). Returns whether it was done here.
     pub(crate) fn see_to(&self, patience: Patience) -> bool {
         let inner = self.lock();
-        !inner.items.is_empty() && self.serve(inner, patience)
+        // The most patient go on until nothing is done here. They must not spin on what the owner has been woken for (M6).
+        let is_left = inner.is_early && patience == Patience::Long;
+        !inner.items.is_empty() && !is_left && self.serve(inner, patience)
     }
 
     /// Waits until there is something or `deadline` has passed, then moves everything into `items`, which must
@@ -474,6 +476,7 @@ mod tests {
         mailbox.bring(1, Patience::Medium);
         mailbox.pass([2, 3], Patience::Medium);
         mailbox.see_to(Patience::Medium);
+        assert!(!mailbox.see_to(Patience::Long), "it is the owner's now");
         assert_eq!(owner.join().unwrap(), [2, 3]);
     }
 
