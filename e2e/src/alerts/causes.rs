@@ -344,7 +344,9 @@ fn long_transactions(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingStateSlow", "warning")];
     stage.calm(&alerts)?;
     let _long = Traffic::of_long_deletes(&stage.runtime, &stage.access, stage.leader()?, LONG_RANGES)?;
-    stage.until_fired(&format!("transactions that delete {LONG_RANGES} empty ranges"), &alerts, |_| Ok(()))
+    stage.until_fired(&format!("transactions that delete up to {LONG_RANGES} empty ranges"), &alerts, |_| {
+        Ok(())
+    })
 }
 
 /// Takes the state longer than the alert allows, and no room.

@@ -1,7 +1,7 @@
 //! Clients that do a little of everything, so that there is something to see.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
@@ -23,6 +23,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Pause of a client after everything that it does once.
 const PAUSE: Duration = Duration::from_millis(20);
+
+/// How long a large transaction should take. Much longer, and none ends in the five seconds that the shortened rules look back on.
+const TXN_TIME: Duration = Duration::from_secs(2);
 
 /// Clients at work, until this is dropped.
 pub struct Traffic(Vec<JoinHandle<()>>);
@@ -86,7 +89,7 @@ impl Traffic {
         Ok(Traffic((0..count).map(write).collect()))
     }
 
-    /// One client puts `keys` keys in a transaction, again and again.
+    /// One client puts up to `keys` keys in a transaction, again and again.
     ///
     /// # Errors
     /// The member takes no connection.
@@ -100,7 +103,7 @@ impl Traffic {
         Traffic::of_txns(runtime, access, member, 1, (0..keys).map(put))
     }
 
-    /// A few clients delete so many empty ranges in a transaction, again and again: one is always being executed.
+    /// A few clients delete up to so many empty ranges in a transaction, again and again: one is always being executed.
     ///
     /// # Errors
     /// The member takes no connection.
@@ -121,6 +124,7 @@ impl Traffic {
         Traffic::of_txns(runtime, access, member, 4, (0..ranges).map(delete))
     }
 
+    /// Each transaction has as many of `ops` as take [`TXN_TIME`] on this machine, or all.
     fn of_txns(
         runtime: &Runtime,
         access: &Access,
@@ -134,8 +138,14 @@ impl Traffic {
         let repeat = |_| {
             let (mut kv, txn) = (kv.clone().max_decoding_message_size(usize::MAX), txn.clone());
             runtime.spawn(async move {
+                let mut count = txn.success.len() / 8;
                 loop {
-                    kv.txn(txn.clone()).await.ok(); // whatever comes of it
+                    let began = Instant::now();
+                    let part =
+                        pb::TxnRequest { success: txn.success[..count].to_vec(), ..Default::default() };
+                    kv.txn(part).await.ok(); // whatever comes of it
+                    let fitting = count as f64 * TXN_TIME.div_duration_f64(began.elapsed()).clamp(0.5, 2.0);
+                    count = (fitting as usize).clamp(1, txn.success.len());
                 }
             })
         };
