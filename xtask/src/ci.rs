@@ -46,6 +46,8 @@ const STEPS: &[Step] = &[
 /// # Errors
 /// The first that fails.
 pub fn run() -> anyhow::Result<()> {
+    // For the last step. Many tests wait, or use one processor.
+    let _ahead = Profile::Quick.build_ahead(tasks::WHOLE)?;
     let mut took: Vec<(&str, Duration)> = Vec::new();
     let ended = STEPS.iter().try_for_each(|(name, step)| {
         println!("\n── {name}");

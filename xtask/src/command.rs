@@ -1,7 +1,8 @@
 //! Running other programs in the workspace's root, so that what they print is what a person would see.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
@@ -41,6 +42,30 @@ impl Profile {
     pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
         cargo(&[&["build", "--profile", self.name()], arguments].concat())
     }
+
+    /// Begins to build packages, in the time that nobody else wants. It says nothing: whoever needs them calls [`Profile::build`] as
+    /// ever, which waits for this one, and tells what is wrong.
+    ///
+    /// # Errors
+    /// It cannot be started.
+    pub fn build_ahead(self, arguments: &[&str]) -> anyhow::Result<Ahead> {
+        let mut build = Command::new("nice");
+        build
+            .args(["-n", "19"])
+            .arg(cargo_program())
+            .args(["build", "--profile", self.name()])
+            .args(arguments);
+        Ok(Ahead(build.current_dir(root()).stderr(Stdio::null()).spawn().context("cannot start nice")?))
+    }
+}
+
+/// A build that goes on until it is done, or this is dropped.
+pub struct Ahead(Child);
+
+impl Drop for Ahead {
+    fn drop(&mut self) {
+        self.0.kill().and_then(|()| self.0.wait()).ok(); // it may have ended
+    }
 }
 
 /// Runs cargo with these arguments.
@@ -48,7 +73,12 @@ impl Profile {
 /// # Errors
 /// It cannot be started, or fails.
 pub fn cargo(arguments: &[&str]) -> anyhow::Result<()> {
-    run(Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())).args(arguments))
+    run(Command::new(cargo_program()).args(arguments))
+}
+
+/// The cargo that runs us.
+pub fn cargo_program() -> OsString {
+    std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into())
 }
 
 /// Runs a command in the workspace's root.

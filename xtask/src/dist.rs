@@ -14,7 +14,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::command::{root, run};
+use crate::command::{cargo_program, root, run};
 
 /// What the members do while they are watched: many clients and one, in a hurry and at a steady rate, writes and reads.
 const LOADS: [&str; 6] = [
@@ -83,7 +83,7 @@ impl Compiler {
 
     /// Returns where `althing` is. With a target, flags are for the program alone, and not for what runs while it is built.
     fn build(&self, dir: &Path, flags: &str) -> anyhow::Result<PathBuf> {
-        let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+        let mut cargo = Command::new(cargo_program());
         cargo.args(["build", "--release", "--package", "althing", "--target", &self.host]);
         run(cargo.env("RUSTFLAGS", flags).env("CARGO_TARGET_DIR", dir))?;
         Ok(dir.join(&self.host).join("release/althing"))

@@ -11,6 +11,9 @@ use crate::command::{Profile, root, run};
 pub const E2E_SUITES: [&str; 9] =
     ["etcdctl", "differential", "import", "clients", "kubernetes", "alerts", "bad-input", "members", "plug"];
 
+/// What [`whole`] builds.
+pub const WHOLE: &[&str] = &["--package", "althing", "--package", "e2e"];
+
 /// `althing sim`, compiled without the rest of the binary.
 ///
 /// # Errors
@@ -48,7 +51,7 @@ fn replay_arguments(line: &[String]) -> Vec<String> {
 /// # Errors
 /// The build fails.
 pub fn whole() -> anyhow::Result<PathBuf> {
-    Profile::Quick.build(&["--package", "althing", "--package", "e2e"])?;
+    Profile::Quick.build(WHOLE)?;
     Ok(Profile::Quick.dir().join("althing"))
 }
 
