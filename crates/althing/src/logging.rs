@@ -37,6 +37,8 @@ pub fn init(level: &str, format: &str) -> Result<(), Failure> {
     let filter = LIBRARIES.into_iter().fold(Targets::new().with_default(filter), |filter, library| {
         filter.with_target(library, Level::WARN)
     });
+    // It calls a merge failed that was only stopped with the node. One that does fail ends the node, which says why.
+    let filter = filter.with_target("lsm_tree::compaction::worker", LevelFilter::OFF);
     let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
     let registry = tracing_subscriber::registry().with(filter);
     let started = match format {

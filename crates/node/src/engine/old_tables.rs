@@ -10,15 +10,20 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{self, Sender};
+use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
 use lsm_tree::Table;
 use storage::EngineError;
 
+use super::pace::hurried;
+
 /// The pause after a table has been removed, in which the disk can do something else: so many times as long as that took.
 const PAUSE_TIMES: u32 = 4;
+
+/// It is half as long for every so many tables that wait. A view that has lived long leaves thousands, whose room may be needed.
+const TABLES_PER_DOUBLING: usize = 256;
 
 /// The thread that removes tables. Dropping this ends it.
 pub(super) struct OldTables {
@@ -37,17 +42,10 @@ pub(super) struct Held {
 
 impl OldTables {
     pub(super) fn start() -> Result<OldTables, EngineError> {
-        let (unwanted, tables) = mpsc::channel::<Option<Table>>();
+        let (unwanted, tables) = mpsc::channel();
         let held = Arc::<AtomicUsize>::default();
         let count = held.clone();
-        let thread = super::spawn("old-tables", move || {
-            while let Ok(Some(table)) = tables.recv() {
-                let began = Instant::now();
-                drop(table);
-                count.fetch_sub(1, Ordering::Relaxed);
-                thread::sleep(began.elapsed() * PAUSE_TIMES);
-            }
-        })?;
+        let thread = super::spawn("old-tables", move || remove_all(&tables, &count))?;
         Ok(OldTables { unwanted, held, thread: Some(thread) })
     }
 
@@ -83,5 +81,21 @@ impl Deref for Held {
 impl Drop for Held {
     fn drop(&mut self) {
         self.unwanted.send(self.table.take()).ok(); // once the engine has ended, it is dropped here
+    }
+}
+
+/// The thread's work. What still waits when it is told to end goes without a pause.
+fn remove_all(unwanted: &Receiver<Option<Table>>, held: &AtomicUsize) {
+    let mut waiting = Vec::new();
+    loop {
+        let awaited = waiting.is_empty().then(|| unwanted.recv().ok().flatten());
+        for table in awaited.into_iter().chain(unwanted.try_iter()) {
+            let Some(table) = table else { return };
+            waiting.push(table);
+        }
+        let began = Instant::now();
+        drop(waiting.pop());
+        held.fetch_sub(1, Ordering::Relaxed);
+        thread::sleep(hurried(began.elapsed() * PAUSE_TIMES, waiting.len(), TABLES_PER_DOUBLING));
     }
 }
