@@ -39,6 +39,9 @@ pub struct Flags {
     /// So many per cent of the data, watches and leases: to see that it works, not for figures
     #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..))]
     size: u64,
+    /// Puts a second that go on while something happens
+    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
+    rate: u32,
     /// How often each is brought about, on clusters that are new each time: figures are medians
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     rounds: u32,
@@ -69,7 +72,7 @@ enum Scenario {
     Leases,
     /// Every sync of the leader's disk takes 1.5 s
     Disk,
-    /// 20 GiB of data: memory, a restart, a new member. Needs 50 GiB of disk
+    /// 20 GiB of data: memory, a restart, a new member. Needs 50 GiB of disk, and several times what is put meanwhile
     Size,
     /// One client has thousands of puts under way, another one at a time
     Crowd,
@@ -99,6 +102,8 @@ struct Stage {
     extent: Extent,
     /// Per cent of the full size.
     size: u64,
+    /// Puts a second that go on while something happens.
+    rate: u32,
 }
 
 /// What a node says of itself.
@@ -108,10 +113,7 @@ struct Status {
     log_index: u64,
 }
 
-/// Puts a second that go on while something happens: few enough that nobody is busy with them alone.
-const BACKGROUND_RATE: &str = "500";
-
-/// How often they are measured at most, to see them while nothing happens.
+/// How often puts are measured at most, to see them while nothing happens.
 const IDLE_TRIES: u32 = 12;
 
 /// Measures both, and prints the report.
@@ -125,8 +127,9 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         systems.insert(0, System::Etcd(tools::etcd()?));
     }
     let mut report = format!(
-        "{}. Three nodes each, one system after the other; for 20 GiB of data, one node. Medians of {} rounds.\n\n",
+        "{}. Three nodes each, one system after the other; for 20 GiB of data, one node. {} puts a second go on. Medians of {} rounds.\n\n",
         machine::measure()?,
+        flags.rate,
         flags.rounds
     );
     let ratio = if flags.alone { vec![] } else { vec!["ratio".to_owned()] };
@@ -137,7 +140,7 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     let chosen = if flags.only.is_empty() { Scenario::ALL } else { &flags.only };
     for scenario in chosen {
         let rounds = by_turns(&systems, flags.rounds, |system| {
-            let mut stage = Stage::of(*scenario, system, &althing, flags.size)?;
+            let mut stage = Stage::of(*scenario, system, &althing, flags)?;
             Ok(Found(scenario.measure(&mut stage)))
         })?;
         // What others showed in half an hour is worth its table.
@@ -231,7 +234,7 @@ impl Scenario {
 
 impl Stage {
     /// With a cluster that is new.
-    fn of(scenario: Scenario, system: &System, althing: &Althing, size: u64) -> anyhow::Result<Stage> {
+    fn of(scenario: Scenario, system: &System, althing: &Althing, flags: &Flags) -> anyhow::Result<Stage> {
         let nodes = if scenario == Scenario::Size { 1 } else { althing.nodes() };
         Ok(Stage {
             // Without a quota, whatever the default is.
@@ -241,8 +244,9 @@ impl Stage {
                 .started()?,
             runtime: tokio::runtime::Builder::new_current_thread().enable_all().build()?,
             binary: althing.binary.clone(),
-            extent: scenario.extent(size),
-            size,
+            extent: scenario.extent(flags.size),
+            size: flags.size,
+            rate: flags.rate,
         })
     }
 
@@ -263,8 +267,8 @@ impl Stage {
 
     fn background_of(&self, client: &Client<'_>) -> anyhow::Result<Report> {
         std::thread::scope(|scope| {
-            let load =
-                scope.spawn(|| client.attempt("put", &["--rate", BACKGROUND_RATE], self.extent.clients));
+            let load = scope
+                .spawn(|| client.attempt("put", &["--rate", &self.rate.to_string()], self.extent.clients));
             self.runtime.block_on(async {
                 while !load.is_finished() {
                     tokio::time::sleep(Duration::from_millis(50)).await;

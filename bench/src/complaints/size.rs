@@ -14,8 +14,8 @@ use crate::turns::median;
 
 const BYTES: u64 = 20 << 30;
 pub const VALUE_BYTES: u32 = 16 << 10;
-/// How long a start, and copying everything, may take.
-const PATIENCE: Duration = Duration::from_secs(900);
+/// How long a start, and copying everything, may take: a copy moves five times the data to or from one disk.
+const PATIENCE: Duration = Duration::from_secs(1800);
 
 /// How many keys make so many per cent of it.
 pub fn keys(percent: u64) -> u32 {
