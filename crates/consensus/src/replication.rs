@@ -274,7 +274,7 @@ pub enum Event {
         /// Which chunk, from 0.
         index: u64,
     },
-    /// The transfer is over: drop its snapshot.
+    /// No chunk of the transfer will be asked for again: drop its snapshot.
     CloseTransfer {
         /// The transfer.
         transfer: TransferId,

@@ -8,6 +8,9 @@
 //!
 //! What is written meanwhile is the peer's *backlog*. It stays in the log until the peer has it: if it went with the leader's next
 //! checkpoint, a large state would be sent again and again.
+//!
+//! The snapshot is closed as soon as all of it is staged: while the peer installs, which takes as long again, it would keep on the
+//! disk whatever is overwritten here. The last chunk stays in memory, to ask with whether the peer still has everything.
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Dest, Event, Lane, Out, TransferId, WriteSeq};
@@ -28,12 +31,21 @@ pub(crate) struct Transfer {
     reading: bool,
     /// Chunks below this one are staged at the peer.
     acked: u64,
-    /// How many chunks there are; known with the last one.
-    count: Option<u64>,
+    /// The last chunk, once it has been read.
+    last: Option<LastChunk>,
+    /// The driver has been told to drop the snapshot.
+    is_closed: bool,
     /// Heartbeats since anything moved.
     idle: u64,
     /// Times it went back since the peer last answered.
     retries: u64,
+}
+
+#[derive(Clone, Debug, Hash)]
+struct LastChunk {
+    meta: CheckpointMeta,
+    index: u64,
+    chunk: Bytes,
 }
 
 /// Heartbeat intervals without an answer before chunks are sent again.
@@ -45,12 +57,18 @@ const BACKLOG_GROWTH_MAX: u64 = 2;
 
 impl Transfer {
     fn new(id: TransferId) -> Transfer {
-        Transfer { id, at: None, next: 0, reading: false, acked: 0, count: None, idle: 0, retries: 0 }
+        let (reading, is_closed) = (false, false);
+        Transfer { id, at: None, next: 0, reading, acked: 0, last: None, is_closed, idle: 0, retries: 0 }
+    }
+
+    /// Whether the peer has every chunk, and none is being read.
+    fn is_staged(&self) -> bool {
+        !self.reading && self.last.as_ref().is_some_and(|last| self.acked > last.index)
     }
 
     /// The next chunk that the window allows to read.
     fn next_chunk(&mut self, window: u64) -> Option<u64> {
-        let is_read = self.count.is_some_and(|count| self.next >= count);
+        let is_read = self.last.as_ref().is_some_and(|last| self.next > last.index);
         if self.reading || is_read || self.next >= self.acked + window {
             return None;
         }
@@ -63,10 +81,7 @@ impl Transfer {
     fn go_back(&mut self) {
         self.idle = 0;
         self.retries += 1;
-        self.next = match self.count {
-            Some(count) => self.acked.min(count.saturating_sub(1)),
-            None => self.acked,
-        };
+        self.next = self.last.as_ref().map_or(self.acked, |last| self.acked.min(last.index));
     }
 }
 
@@ -110,7 +125,13 @@ impl Replica {
         };
         let Some(Progress { flow: Flow::Checkpoint(transfer), .. }) = self.progress(peer) else { return };
         let id = transfer.id;
-        if let Some(index) = transfer.next_chunk(window) {
+        if transfer.is_staged() {
+            let again = transfer.next_chunk(window).and_then(|_| transfer.last.clone());
+            self.close_transfer(peer, out);
+            if let Some(LastChunk { meta, index, chunk }) = again {
+                self.on_chunk_read(id, meta, (index, chunk, true), out);
+            }
+        } else if let Some(index) = transfer.next_chunk(window) {
             self.emit(Event::ReadChunk { transfer: id, index }, WriteSeq::NONE, out);
         }
     }
@@ -128,7 +149,7 @@ impl Replica {
         transfer.idle = 0;
         transfer.reading = false;
         if last {
-            transfer.count = Some(index + 1);
+            transfer.last = Some(LastChunk { meta: meta.clone(), index, chunk: chunk.clone() });
         }
         let (epoch, wall) = (self.epoch, self.wall);
         let (incarnation, start) = (self.stamp.incarnation, self.start());
@@ -225,8 +246,11 @@ impl Replica {
         }
     }
 
+    /// Has the driver drop the snapshot, once.
     pub(crate) fn close_transfer(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
-        if let Some(Progress { flow: Flow::Checkpoint(transfer), .. }) = self.progress(peer) {
+        if let Some(Progress { flow: Flow::Checkpoint(transfer), .. }) = self.progress(peer)
+            && !std::mem::replace(&mut transfer.is_closed, true)
+        {
             let transfer = transfer.id;
             self.emit(Event::CloseTransfer { transfer }, WriteSeq::NONE, out);
         }

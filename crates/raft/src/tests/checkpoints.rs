@@ -175,8 +175,51 @@ fn a_transfer_does_not_begin_anew_because_the_leader_reads_slowly() {
     while world.work(1) {}
     world.run_for(Duration::from_secs(1));
     assert_eq!(world.applied(3), world.applied(1));
+    assert_eq!(snapshots_closed(&world), 1);
+    world.assert_sound();
+}
+
+fn snapshots_closed(world: &World) -> usize {
     let events = world.machines[&n(1)].events.iter();
-    assert_eq!(events.filter(|event| matches!(event, Event::CloseTransfer { .. })).count(), 1);
+    events.filter(|event| matches!(event, Event::CloseTransfer { .. })).count()
+}
+
+/// Node 3 has staged every chunk, and has been installing them for five seconds.
+fn installing() -> World {
+    let mut world = half_way();
+    world.machine(3).is_lazy = true;
+    while !world.raft(3).replica.is_installing() {
+        world.deliver_all();
+        assert!(world.work(3), "chunks wait to be staged");
+    }
+    world.run_for(Duration::from_secs(5));
+    assert!(world.raft(3).replica.is_installing());
+    world
+}
+
+/// It would keep on the leader's disk whatever is overwritten meanwhile.
+#[test]
+fn the_snapshot_is_closed_while_the_peer_installs_and_the_log_is_kept() {
+    let mut world = installing();
+    assert_eq!(snapshots_closed(&world), 1);
+    propose_many(&mut world, 40);
+    world.machine(3).is_lazy = false;
+    while world.work(3) {}
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.applied(3), world.applied(1));
+    assert_eq!((installations(&world), snapshots_closed(&world)), (1, 1));
+    world.assert_sound();
+}
+
+#[test]
+fn a_peer_that_crashes_while_it_installs_gets_a_new_snapshot() {
+    let mut world = installing();
+    world.crash(3);
+    world.machine(3).is_lazy = false;
+    world.restart(3);
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(world.applied(3), world.applied(1));
+    assert_eq!(snapshots_closed(&world), 2);
     world.assert_sound();
 }
 
