@@ -45,19 +45,30 @@ impl Hub {
 
     /// Offers applied revisions, ascending, to the live watchers. If one was left out, everybody reads
     /// history. Whoever sends what is new in a stream's queue is added to `waiting`: the caller must wake them.
-    pub(crate) fn publish(&self, revisions: &[RevisionEvents], waiting: &mut Vec<Waker>) {
+    ///
+    /// Takes revisions off the front until they come to `offers_max` events for a watcher; returns how many they came to.
+    pub(crate) fn publish(
+        &self,
+        revisions: &mut &[RevisionEvents],
+        offers_max: usize,
+        waiting: &mut Vec<Waker>,
+    ) -> usize {
         let mut registry = self.registry();
-        for revision in revisions {
+        let mut offers = 0;
+        while offers < offers_max
+            && let Some(revision) = revisions.split_off_first()
+        {
             if revision.revision <= registry.published {
                 continue;
             }
             if revision.revision > registry.published + 1 {
                 registry.demote_all();
             }
-            registry.offer(revision, self.fragment_bytes, waiting);
+            offers += registry.offer(revision, self.fragment_bytes, waiting);
             registry.published = revision.revision;
         }
         self.published.send_replace(registry.published);
+        offers
     }
 
     /// Events up to `upto` happened that this hub was not shown: everybody reads history.
@@ -174,8 +185,8 @@ impl Registry {
         std::mem::take(&mut self.live).dissolve(|watcher| watcher.fall_behind(self.published));
     }
 
-    /// Offers one revision to all who want it: to each in one response (W2).
-    fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, waiting: &mut Vec<Waker>) {
+    /// Offers one revision to all who want it: to each in one response (W2). Returns how many events that was for all together.
+    fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, waiting: &mut Vec<Waker>) -> usize {
         let events: Vec<Shared<'_>> = revision.events.iter().map(Shared::new).collect();
         let mut wanted: Vec<(&Arc<Watcher>, usize)> = Vec::new();
         for (at, event) in events.iter().enumerate() {
@@ -192,6 +203,8 @@ impl Registry {
                 full.push(watcher.clone());
             }
         }
+        let offers = wanted.len();
         full.iter().for_each(|watcher| self.remove(watcher));
+        offers
     }
 }

@@ -22,6 +22,9 @@ const GROUPS_AT_ONCE: usize = 64;
 /// Streams that send before other requests get a turn. A thousand at once would make every put wait for all of them.
 const STREAMS_AT_ONCE: usize = 4;
 
+/// The same for events that are put into queues; those of one revision go in together, however many they are.
+const OFFERS_AT_ONCE: usize = 256;
+
 /// The node has stopped.
 struct Stopped;
 
@@ -50,9 +53,9 @@ async fn carry(front: &Front) {
 /// Returns when nobody watches any more.
 async fn deliver(front: &Front, mut events: node::Subscription) -> Result<(), Stopped> {
     while front.hub.is_watched() {
-        let mut waiting = Vec::new();
+        let mut round = Round::default();
         match tokio::time::timeout(QUIET, events.next()).await {
-            Ok(Some(next)) => offer(front, next, &mut waiting),
+            Ok(Some(next)) => round.offer(front, next).await,
             Ok(None) => return Err(Stopped),
             Err(_quiet) => {
                 front.hub.review(front.auth_status());
@@ -60,27 +63,43 @@ async fn deliver(front: &Front, mut events: node::Subscription) -> Result<(), St
             }
         }
         // What came while the streams had their turns goes out in one.
-        let came = std::iter::from_fn(|| events.try_next()).take(GROUPS_AT_ONCE);
-        came.for_each(|next| offer(front, next, &mut waiting));
-        send(waiting).await;
+        for next in std::iter::from_fn(|| events.try_next()).take(GROUPS_AT_ONCE) {
+            round.offer(front, next).await;
+        }
+        round.send().await;
     }
     Ok(())
 }
 
-fn offer(front: &Front, next: Next, waiting: &mut Vec<Waker>) {
-    // What the events were written under is told before they come.
-    front.hub.review(front.auth_status());
-    match next {
-        Next::Events(applied) => front.hub.publish(&applied.revisions, waiting),
-        Next::Missed => skip(front),
-    }
+/// Events go into queues, and then the streams are woken.
+#[derive(Default)]
+struct Round {
+    waiting: Vec<Waker>,
+    /// Since other requests last had a turn.
+    offers: usize,
 }
 
-async fn send(waiting: Vec<Waker>) {
-    for (count, stream) in (1..).zip(waiting) {
-        stream.wake();
-        if count % STREAMS_AT_ONCE == 0 {
-            tokio::task::yield_now().await;
+impl Round {
+    async fn offer(&mut self, front: &Front, next: Next) {
+        // What the events were written under is told before they come.
+        front.hub.review(front.auth_status());
+        let Next::Events(applied) = next else { return skip(front) };
+        let mut revisions = &applied.revisions[..];
+        while !revisions.is_empty() {
+            if self.offers >= OFFERS_AT_ONCE {
+                self.offers = 0;
+                tokio::task::yield_now().await;
+            }
+            self.offers += front.hub.publish(&mut revisions, OFFERS_AT_ONCE - self.offers, &mut self.waiting);
+        }
+    }
+
+    async fn send(self) {
+        for (count, stream) in (1..).zip(self.waiting) {
+            stream.wake();
+            if count % STREAMS_AT_ONCE == 0 {
+                tokio::task::yield_now().await;
+            }
         }
     }
 }

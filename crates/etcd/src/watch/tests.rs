@@ -57,8 +57,8 @@ fn live(hub: &Hub, queue: &Arc<Queue>, watch_id: i64, wish: Wish, next: i64) -> 
 }
 
 /// Nobody sleeps here yet.
-fn publish(hub: &Hub, revisions: &[RevisionEvents]) {
-    hub.publish(revisions, &mut Vec::new());
+fn publish(hub: &Hub, mut revisions: &[RevisionEvents]) {
+    hub.publish(&mut revisions, usize::MAX, &mut Vec::new());
 }
 
 /// Everything that waits, as watch id and the events' revisions.
@@ -83,6 +83,21 @@ async fn a_gap_in_what_is_published_sends_everybody_to_history() {
     publish(&hub, &[revision(4, &["a"], 1)]);
     assert_eq!(queue.lagging().into_iter().collect::<Vec<_>>(), [(0, 3), (1, 9)]);
     assert_eq!(waiting(&queue, &mut output).await, [(0, vec![2])]);
+}
+
+/// W1, W2: whoever publishes can let others go first between two revisions, and never within one.
+#[tokio::test]
+async fn publishing_ends_with_the_revision_that_makes_enough_offers_and_goes_on_from_there() {
+    let (hub, queue, mut output) = stream();
+    live(&hub, &queue, 0, everything(), 2);
+    let all = [revision(2, &["a", "b"], 1), revision(3, &["a", "b"], 1), revision(4, &["a"], 1)];
+    let mut rest = &all[..];
+    assert_eq!((hub.publish(&mut rest, 3, &mut Vec::new()), rest.len()), (4, 1));
+    live(&hub, &queue, 1, key("a"), 4);
+    assert_eq!((hub.publish(&mut rest, 3, &mut Vec::new()), rest.len()), (2, 0));
+    let mut got = waiting(&queue, &mut output).await;
+    got.sort();
+    assert_eq!(got, [(0, vec![2, 2]), (0, vec![3, 3]), (0, vec![4]), (1, vec![4])]);
 }
 
 /// W6.
