@@ -148,6 +148,7 @@ fn debian_programs(packages: &[&str]) -> anyhow::Result<PathBuf> {
                 .current_dir(&prefix)
                 .args(["--option", &format!("Dir::Etc::SourceList={}/sources.list", prefix.display())])
                 .args(["--option", "Dir::Etc::SourceParts=-"])
+                .args(["--option", "Acquire::Languages=none"])
                 .args(["--option", &format!("Dir::State::Lists={}/lists", prefix.display())])
                 .args(["--option", &format!("Dir::Cache={}", prefix.display())])
                 .args(arguments))

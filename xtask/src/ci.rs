@@ -1,9 +1,11 @@
 //! The gate: what must hold before a change lands. It stops at the first step that fails, and says how long each
 //! took.
 
+use std::fmt;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -12,7 +14,7 @@ use campaign::Campaign;
 use consensus::FaultModel;
 use protocols::ProtocolName;
 
-use crate::command::{self, Profile, cargo};
+use crate::command::{Background, Profile, cargo};
 use crate::{deny, docs, tasks};
 
 /// Seeds of the simulator in one run of the gate for the protocol that is the default: more than ten times what the bug
@@ -28,102 +30,61 @@ const SIM_SEEDS_BYZANTINE: u64 = 1_000;
 /// Searches for each bug in one run of the gate. Enough to see that it is caught; the documented figures rest on more.
 const BUGBANK_TRIES: &str = "5";
 
-type Step = (&'static str, fn() -> anyhow::Result<()>);
-
-/// In order of what they cost.
-const STEPS: &[Step] = &[
-    ("formatting", formatting),
-    ("documents", docs::check),
-    ("lints", lints),
-    ("dependencies", deny::run),
-    ("tests", tests),
-    ("stories of bugs", stories),
-    ("whole clusters", whole_clusters),
-];
-
 /// Runs all steps.
 ///
 /// # Errors
 /// The first that fails.
 pub fn run() -> anyhow::Result<()> {
-    // For the last step. Many tests wait, or use one processor.
-    let _ahead = Profile::Quick.build_ahead(tasks::WHOLE)?;
-    let mut took: Vec<(&str, Duration)> = Vec::new();
-    let ended = STEPS.iter().try_for_each(|(name, step)| {
-        println!("\n── {name}");
-        let started = Instant::now();
-        let ended = step();
-        took.push((name, started.elapsed()));
-        ended
-    });
-    println!("\n── {}", if ended.is_ok() { "all steps passed" } else { "the last of these failed" });
-    for (name, time) in took {
-        println!("{name:<15} {:>6.0} s", time.as_secs_f64());
-    }
+    let (times, started) = (Times::default(), Instant::now());
+    let ended = steps(&times);
+    println!("\n── {}", if ended.is_ok() { "all steps passed" } else { "a step failed" });
+    print!("{times}");
+    println!("{:<38} {:>5} s", "from the first to the last", started.elapsed().as_secs());
     ended
 }
 
-fn formatting() -> anyhow::Result<()> {
-    cargo(&["fmt", "--all", "--check"])
+/// Tests wait much of their time, and what a simulation does depends on its seed alone. So simulations take the time that tests leave.
+fn steps(times: &Times) -> anyhow::Result<()> {
+    times.step("formatting", || cargo(&["fmt", "--all", "--check"]))?;
+    times.step("documents", docs::check)?;
+    times.step("lints", lints)?;
+    times.step("dependencies", deny::run)?;
+    let althing = times.step("programs", tasks::whole)?;
+    let background = Background::default();
+    thread::scope(|scope| {
+        let beside = [
+            scope.spawn(|| times.step("simulation (beside tests)", || simulation(&althing, &background))),
+            scope.spawn(|| times.step("bug bank (beside tests)", || bugbank(&background))),
+        ];
+        let tested = times.step("tests", tests).and_then(|()| end_to_end(times));
+        if tested.is_err() {
+            background.cancel();
+        }
+        let ended = beside.map(|step| step.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
+        ended.into_iter().fold(tested, Result::and)
+    })
 }
 
+/// Without the bugs of the bank, as it is shipped, and with them: the tests of `sim` switch them on.
 fn lints() -> anyhow::Result<()> {
-    cargo(&["clippy", "--workspace", "--all-targets", "--", "--deny", "warnings"])?;
-    cargo(&[
-        "clippy",
-        "--package",
-        "sim",
-        "--all-targets",
-        "--features",
-        "planted",
-        "--",
-        "--deny",
-        "warnings",
-    ])
+    let clippy = |packages: &[&str]| {
+        cargo(&[&["clippy", "--all-targets"], packages, &["--", "--deny", "warnings"]].concat())
+    };
+    clippy(&["--workspace", "--exclude", "sim"])?;
+    clippy(&["--package", "sim"])
 }
 
-/// The README's command.
+/// The README's command. Among its tests are those that plant a bug and must see it.
 fn tests() -> anyhow::Result<()> {
     cargo(&["test", "--workspace"])
 }
 
-/// The tests that plant a bug and must see it.
-fn stories() -> anyhow::Result<()> {
-    let mut arguments = vec!["test", "--features", "sim/planted", "--package", "sim"];
-    for package in ["storage", "kv", "consensus", "replica", "raft", "multipaxos", "vsr", "zab", "pbft"] {
-        arguments.extend(["--package", package]);
-    }
-    cargo(&arguments)
-}
-
-/// Simulated and real ones at the same time: most of an end-to-end test is waiting, and what a simulation does depends on its seed alone.
-/// So simulations take the time that nobody else wants.
-fn whole_clusters() -> anyhow::Result<()> {
-    // Before: two builds wait for each other.
-    let (althing, bugbank) = (tasks::whole()?, tasks::bugbank_program()?);
-    thread::scope(|scope| {
-        let simulated = scope.spawn(|| {
-            timed("simulation", || simulation(&althing))?;
-            timed("bug bank", || in_the_background(&bugbank, &["3000", BUGBANK_TRIES]))
-        });
-        let tried = timed("end to end", end_to_end);
-        simulated.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)).and(tried)
-    })
-}
-
-fn timed(name: &str, step: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let started = Instant::now();
-    let ended = step();
-    println!("\n── {name} took {:.0} s", started.elapsed().as_secs_f64());
-    ended
-}
-
-fn in_the_background(program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
-    command::run(Command::new("nice").args(["-n", "19"]).arg(program).args(arguments))
+fn bugbank(background: &Background) -> anyhow::Result<()> {
+    background.run(&tasks::bugbank_program()?, &["3000", BUGBANK_TRIES])
 }
 
 /// Seeds of every protocol. Each named site has to fire in some of them: else it is a claim that nobody tests.
-fn simulation(althing: &Path) -> anyhow::Result<()> {
+fn simulation(althing: &Path, background: &Background) -> anyhow::Result<()> {
     let ledger = Profile::Quick.dir().join("gate.jsonl");
     fs::write(&ledger, "")?;
     let file = ledger.display().to_string();
@@ -135,7 +96,7 @@ fn simulation(althing: &Path) -> anyhow::Result<()> {
         };
         let count = seeds.to_string();
         let words = ["sim", "--protocol", protocol.name(), "--seeds", &count, "--buggify", "--ledger", &file];
-        in_the_background(althing, &words)?;
+        background.run(althing, &words)?;
     }
     let campaigns = campaign::read(&ledger)?;
     let quiet = quiet_everywhere(&campaigns);
@@ -151,16 +112,18 @@ fn quiet_everywhere(campaigns: &[Campaign]) -> Vec<&str> {
 }
 
 /// All suites with the default protocol, etcdctl's in secret; and where members may lie, in the clear and through the proxy.
-fn end_to_end() -> anyhow::Result<()> {
-    for suite in tasks::E2E_SUITES {
-        if suite == "kubernetes" && !has_kubernetes() {
-            println!("left out: {suite}, because micromamba cannot install its programs here");
-            continue;
+fn end_to_end(times: &Times) -> anyhow::Result<()> {
+    let suite = |words: &[&str]| times.step(&format!("e2e {}", words.join(" ")), || tasks::suite(words));
+    for name in tasks::E2E_SUITES {
+        match name {
+            "kubernetes" if !has_kubernetes() => {
+                println!("left out: {name}, because micromamba cannot install its programs here");
+            }
+            "etcdctl" => suite(&[name, "--secure"])?,
+            _ => suite(&[name])?,
         }
-        let secure = (suite == "etcdctl").then_some("--secure");
-        tasks::e2e(&[Some(suite), secure].into_iter().flatten().map(str::to_owned).collect::<Vec<_>>())?;
     }
-    tasks::e2e(&["etcdctl", "--consensus", "pbft", "--proxied"].map(str::to_owned))
+    suite(&["etcdctl", "--consensus", "pbft", "--proxied"])
 }
 
 /// Whether Kubernetes' programs can be had, which are built for conda-forge alone.
@@ -169,6 +132,30 @@ fn has_kubernetes() -> bool {
         ["create", "--dry-run", "--yes", "--quiet", "--prefix", "target/none", "--channel", "conda-forge"];
     let found = Command::new("micromamba").args(look).arg("kubernetes-server").output();
     found.is_ok_and(|output| output.status.success())
+}
+
+/// The steps that have ended: how long each took, and whether it passed.
+#[derive(Default)]
+struct Times(Mutex<Vec<(String, Duration, bool)>>);
+
+impl Times {
+    fn step<T>(&self, name: &str, step: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        println!("\n── {name}");
+        let started = Instant::now();
+        let ended = step();
+        let mut steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        steps.push((name.to_owned(), started.elapsed(), ended.is_ok()));
+        ended
+    }
+}
+
+impl fmt::Display for Times {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let steps = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        steps.iter().try_for_each(|(name, time, passed)| {
+            writeln!(f, "{name:<38} {:>5} s{}", time.as_secs(), if *passed { "" } else { "  did not pass" })
+        })
+    }
 }
 
 #[cfg(test)]

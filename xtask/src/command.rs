@@ -2,37 +2,41 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, ExitStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+
+/// How often a command in the background is looked after.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// The workspace's root.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("xtask lies in the workspace")
 }
 
-/// How a program is compiled before it is run: a profile of the workspace's `Cargo.toml`.
+/// Where cargo builds.
+pub fn target_dir() -> PathBuf {
+    root().join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()))
+}
+
+/// How a program is compiled before it is run.
 #[derive(Clone, Copy)]
 pub enum Profile {
     /// What is shipped, and measured.
     Release,
-    /// As fast for what tests do, and compiled in a fraction of the time.
+    /// Fast enough for tests, and made of the libraries that they have compiled: `.cargo/quick.toml`.
     Quick,
 }
 
 impl Profile {
-    /// Its name.
-    pub fn name(self) -> &'static str {
-        match self {
-            Profile::Release => "release",
-            Profile::Quick => "quick",
-        }
-    }
-
     /// Where its binaries land.
     pub fn dir(self) -> PathBuf {
-        let target = std::env::var_os("CARGO_TARGET_DIR");
-        target.map_or_else(|| root().join("target"), PathBuf::from).join(self.name())
+        target_dir().join(match self {
+            Profile::Release => "release",
+            Profile::Quick => "quick/debug",
+        })
     }
 
     /// Builds packages.
@@ -40,31 +44,46 @@ impl Profile {
     /// # Errors
     /// The build fails.
     pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
-        cargo(&[&["build", "--profile", self.name()], arguments].concat())
-    }
-
-    /// Begins to build packages, in the time that nobody else wants. It says nothing: whoever needs them calls [`Profile::build`] as
-    /// ever, which waits for this one, and tells what is wrong.
-    ///
-    /// # Errors
-    /// It cannot be started.
-    pub fn build_ahead(self, arguments: &[&str]) -> anyhow::Result<Ahead> {
-        let mut build = Command::new("nice");
-        build
-            .args(["-n", "19"])
-            .arg(cargo_program())
-            .args(["build", "--profile", self.name()])
-            .args(arguments);
-        Ok(Ahead(build.current_dir(root()).stderr(Stdio::null()).spawn().context("cannot start nice")?))
+        let mut cargo = Command::new(cargo_program());
+        match self {
+            Profile::Release => cargo.args(["build", "--release"]),
+            // Only the programs lie apart: they must not take the place of those that tests run.
+            Profile::Quick => cargo
+                .args(["build", "--config", ".cargo/quick.toml"])
+                .env("CARGO_BUILD_BUILD_DIR", target_dir())
+                .env("CARGO_TARGET_DIR", target_dir().join("quick")),
+        };
+        run(cargo.args(arguments))
     }
 }
 
-/// A build that goes on until it is done, or this is dropped.
-pub struct Ahead(Child);
+/// Runs commands in the time that nobody else wants.
+#[derive(Default)]
+pub struct Background {
+    is_cancelled: AtomicBool,
+}
 
-impl Drop for Ahead {
-    fn drop(&mut self) {
-        self.0.kill().and_then(|()| self.0.wait()).ok(); // it may have ended
+impl Background {
+    /// Runs a program in the workspace's root.
+    ///
+    /// # Errors
+    /// It cannot be started, fails, or is cancelled.
+    pub fn run(&self, program: &Path, arguments: &[&str]) -> anyhow::Result<()> {
+        let mut command = Command::new("nice");
+        command.args(["-n", "19"]).arg(program).args(arguments).current_dir(root());
+        let mut child = command.spawn().context("cannot start nice")?;
+        while child.try_wait()?.is_none() {
+            if self.is_cancelled.load(Ordering::Relaxed) {
+                child.kill()?;
+            }
+            std::thread::sleep(LOOK_EVERY);
+        }
+        succeeded(&command, child.wait()?)
+    }
+
+    /// Ends what runs, and what is begun later.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
     }
 }
 
@@ -88,6 +107,10 @@ pub fn cargo_program() -> OsString {
 pub fn run(command: &mut Command) -> anyhow::Result<()> {
     let status = command.current_dir(root()).status();
     let status = status.with_context(|| format!("cannot start {}", command.get_program().display()))?;
+    succeeded(command, status)
+}
+
+fn succeeded(command: &Command, status: ExitStatus) -> anyhow::Result<()> {
     ensure!(status.success(), "{} ended with {status}", readable(command));
     Ok(())
 }
@@ -107,6 +130,15 @@ mod tests {
     fn a_failure_names_the_command_as_it_is_typed() {
         let error = run(Command::new("/bin/false").arg("--now")).unwrap_err().to_string();
         assert!(error.starts_with("false --now ended with exit status: 1"), "{error}");
+    }
+
+    #[test]
+    fn what_runs_in_the_background_tells_how_it_ended_and_can_be_cancelled() {
+        let background = Background::default();
+        assert!(background.run(Path::new("true"), &[]).is_ok());
+        assert!(background.run(Path::new("false"), &[]).is_err());
+        background.cancel();
+        assert!(background.run(Path::new("sleep"), &["60"]).is_err());
     }
 
     #[test]

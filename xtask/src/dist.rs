@@ -14,7 +14,7 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::command::{cargo_program, root, run};
+use crate::command::{cargo_program, run, target_dir};
 
 /// What the members do while they are watched: many clients and one, in a hurry and at a steady rate, writes and reads.
 const LOADS: [&str; 6] = [
@@ -55,10 +55,6 @@ pub fn dist() -> anyhow::Result<()> {
     fs::copy(built, &shipped)?;
     println!("{}", shipped.display());
     Ok(())
-}
-
-fn target_dir() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
 /// What is needed of the toolchain.

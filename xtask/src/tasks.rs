@@ -12,7 +12,7 @@ pub const E2E_SUITES: [&str; 9] =
     ["etcdctl", "differential", "import", "clients", "kubernetes", "alerts", "bad-input", "members", "plug"];
 
 /// What [`whole`] builds.
-pub const WHOLE: &[&str] = &["--package", "althing", "--package", "e2e"];
+const WHOLE: &[&str] = &["--package", "althing", "--package", "e2e"];
 
 /// `althing sim`, compiled without the rest of the binary.
 ///
@@ -61,11 +61,19 @@ pub fn whole() -> anyhow::Result<PathBuf> {
 /// A claim does not hold, or the build fails.
 pub fn e2e(arguments: &[String]) -> anyhow::Result<()> {
     whole()?;
-    let e2e = |arguments: &[String]| run(Command::new(Profile::Quick.dir().join("e2e")).args(arguments));
+    let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments.first() {
-        Some(first) if !first.starts_with('-') => e2e(arguments),
-        _ => E2E_SUITES.iter().try_for_each(|suite| e2e(&[&[(*suite).to_owned()], arguments].concat())),
+        Some(first) if !first.starts_with('-') => suite(&arguments),
+        _ => E2E_SUITES.iter().try_for_each(|name| suite(&[&[*name], &arguments[..]].concat())),
     }
+}
+
+/// One suite of `e2e` with its flags, by the programs that [`whole`] has built.
+///
+/// # Errors
+/// A claim does not hold.
+pub fn suite(arguments: &[&str]) -> anyhow::Result<()> {
+    run(Command::new(Profile::Quick.dir().join("e2e")).args(arguments))
 }
 
 /// Real clusters under faults, in network namespaces.
@@ -94,7 +102,8 @@ pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
 /// # Errors
 /// The build fails.
 pub fn bugbank_program() -> anyhow::Result<PathBuf> {
-    Profile::Quick.build(&["--package", "sim", "--features", "planted", "--example", "bugbank"])?;
+    // With those packages, libraries get the features that they have been compiled with.
+    Profile::Quick.build(&[WHOLE, &["--package", "sim", "--example", "bugbank"]].concat())?;
     Ok(Profile::Quick.dir().join("examples/bugbank"))
 }
 

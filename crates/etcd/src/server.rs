@@ -60,9 +60,13 @@ impl Server {
     pub fn serve(
         handle: Handle,
         listeners: impl IntoIterator<Item = impl Into<Listener>>,
-        mut config: ServerConfig,
+        config: ServerConfig,
     ) -> Server {
-        let listeners: Vec<Listener> = listeners.into_iter().map(Into::into).collect();
+        Server::start(handle, listeners.into_iter().map(Into::into).collect(), config)
+    }
+
+    /// Not generic: all that it spawns, which is the whole front-end, would be compiled again for each caller.
+    fn start(handle: Handle, listeners: Vec<Listener>, mut config: ServerConfig) -> Server {
         let shown = listeners.iter().find_map(|listener| listener.tls.clone());
         config.certificates.extend(shown.map(|tls| ("client", tls)));
         let events_to_count = handle.subscribe();

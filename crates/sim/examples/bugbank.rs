@@ -2,16 +2,13 @@
 //! seeds each; exits with 1 if one of them catches nothing: `bugbank [SEEDS_MAX] [STARTS] [PART] [--ledger FILE]`. Only
 //! bugs whose name has PART in it; one whose story a test tells is searched for only if PART is its name.
 
-#[cfg(not(feature = "planted"))]
-fn main() {
-    eprintln!("the bugs are not built in: cargo run -p sim --release --features planted --example bugbank");
-    std::process::exit(2);
-}
+use std::sync::Mutex;
 
-#[cfg(feature = "planted")]
-fn main() {
-    use std::sync::Mutex;
+/// Worlds allocate small things all the time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+fn main() {
     let begun = campaign::Begun::now();
     let mut words: Vec<String> = std::env::args().skip(1).collect();
     let ledger = campaign::taken_from(&mut words);
@@ -62,7 +59,6 @@ fn main() {
 }
 
 /// The campaign, to be written down.
-#[cfg(feature = "planted")]
 fn ledger_line(
     begun: &campaign::Begun,
     searches: u64,
@@ -85,11 +81,9 @@ fn ledger_line(
     }
 }
 
-#[cfg(feature = "planted")]
 type Row = (String, bool);
 
 /// Prints rows as soon as those before them are there; returns those whose bug was missed.
-#[cfg(feature = "planted")]
 fn print_in_order(found: std::sync::mpsc::Receiver<(usize, Row)>) -> Vec<String> {
     let (mut early, mut next, mut missed) = (std::collections::BTreeMap::new(), 0, Vec::new());
     for (at, row) in found {
@@ -105,12 +99,10 @@ fn print_in_order(found: std::sync::mpsc::Receiver<(usize, Row)>) -> Vec<String>
     missed
 }
 
-#[cfg(feature = "planted")]
 fn told(bug: sim::bugbank::Bug, story: &str) -> String {
     format!("| {} | {}: {} | `{story}` | a story | | |", bug.row(), bug.name(), bug.source())
 }
 
-#[cfg(feature = "planted")]
 fn searched(bug: sim::bugbank::Bug, seeds_max: u64, starts: u64) -> Row {
     let mut seeds = Vec::new();
     let mut checks: Vec<&'static str> = Vec::new();

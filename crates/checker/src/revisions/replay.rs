@@ -247,7 +247,7 @@ impl<'a> Replay<'a> {
             };
             self.store.rollback(frame.mark);
             let chosen = std::mem::replace(&mut self.used[frame.candidates[frame.next - 1]], false);
-            debug_assert!(chosen, "a gap that is open has a choice");
+            assert!(chosen, "a gap that is open has a choice");
             widen(plan, &mut failure.reason, &frame.misfits);
             let has_part = touches(plan, frame.candidates[frame.next - 1], &failure.reason);
             frame.independent |= !has_part;
