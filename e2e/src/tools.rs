@@ -176,7 +176,7 @@ pub fn python_with(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
     let wanted = packages.join(" ");
     if fs::read_to_string(&marker).unwrap_or_default() != wanted {
         run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
-        run(Command::new(&python).args(["-m", "pip", "install", "--quiet"]).args(packages))?;
+        run(Command::new(&python).args(["-m", "pip", "install", "--quiet", "--no-compile"]).args(packages))?;
         fs::write(&marker, wanted)?;
     }
     Ok(python)

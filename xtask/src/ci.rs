@@ -4,7 +4,7 @@
 use std::fmt;
 use std::fs;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -14,7 +14,8 @@ use campaign::Campaign;
 use consensus::FaultModel;
 use protocols::ProtocolName;
 
-use crate::command::{Background, Profile, cargo};
+use crate::command::{self, Background, Profile, cargo};
+use crate::tasks::Simulator;
 use crate::{deny, docs, tasks};
 
 /// Seeds of the simulator in one run of the gate for the protocol that is the default: more than ten times what the bug
@@ -26,6 +27,9 @@ const SIM_SEEDS_OTHERS: u64 = 4_000;
 
 /// Seeds where replicas may lie: each takes ten times as long.
 const SIM_SEEDS_BYZANTINE: u64 = 1_000;
+
+/// Seeds of each protocol that are also run by `althing` itself, whose simulator is not optimised here.
+const SAME_SEEDS: &str = "4";
 
 /// Searches for each bug in one run of the gate. Enough to see that it is caught; the documented figures rest on more.
 const BUGBANK_TRIES: &str = "5";
@@ -49,19 +53,17 @@ fn steps(times: &Times) -> anyhow::Result<()> {
     times.step("documents", docs::check)?;
     times.step("lints", lints)?;
     times.step("dependencies", deny::run)?;
-    let althing = times.step("programs", tasks::whole)?;
+    let althing = times.step("server", tasks::whole)?;
     let background = Background::default();
     thread::scope(|scope| {
-        let beside = [
-            scope.spawn(|| times.step("simulation (beside tests)", || simulation(&althing, &background))),
-            scope.spawn(|| times.step("bug bank (beside tests)", || bugbank(&background))),
-        ];
-        let tested = times.step("tests", tests).and_then(|()| end_to_end(times));
+        let simulated = scope.spawn(|| simulated(times, &althing, &background));
+        // Suites first: they build nothing here, and so need not wait for the simulator's build. The second is the README's command;
+        // among its tests are those that plant a bug and must see it.
+        let tested = end_to_end(times).and_then(|()| times.step("tests", || cargo(&["test", "--workspace"])));
         if tested.is_err() {
             background.cancel();
         }
-        let ended = beside.map(|step| step.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)));
-        ended.into_iter().fold(tested, Result::and)
+        tested.and(simulated.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
     })
 }
 
@@ -74,18 +76,33 @@ fn lints() -> anyhow::Result<()> {
     clippy(&["--package", "sim"])
 }
 
-/// The README's command. Among its tests are those that plant a bug and must see it.
-fn tests() -> anyhow::Result<()> {
-    cargo(&["test", "--workspace"])
+fn simulated(times: &Times, althing: &Path, background: &Background) -> anyhow::Result<()> {
+    let Simulator { sim, bugbank } = times.step("meanwhile: simulator", Simulator::build)?;
+    times.step("meanwhile: same without the bank", || same_worlds(&sim, althing))?;
+    times.step("meanwhile: bug bank", || background.run(&bugbank, &["3000", BUGBANK_TRIES]))?;
+    times.step("meanwhile: simulation", || simulation(&sim, background))
 }
 
-fn bugbank(background: &Background) -> anyhow::Result<()> {
-    background.run(&tasks::bugbank_program()?, &["3000", BUGBANK_TRIES])
+/// What the simulator finds with the bank compiled in, `althing` must replay without it.
+fn same_worlds(sim: &Path, althing: &Path) -> anyhow::Result<()> {
+    let file = Profile::Simulator.dir().join("gate.hashes");
+    for protocol in ProtocolName::ALL {
+        let hashes = |command: &mut Command| {
+            command.args(["--protocol", protocol.name(), "--seeds", SAME_SEEDS, "--buggify", "--hashes"]);
+            command::run(command.arg(&file).stdout(Stdio::null()))?;
+            let hashes = fs::read(&file)?;
+            fs::remove_file(&file)?;
+            anyhow::Ok(hashes)
+        };
+        let are_same = hashes(&mut Command::new(sim))? == hashes(Command::new(althing).arg("sim"))?;
+        ensure!(are_same, "the feature `planted` changes worlds of {protocol} in which nothing is planted");
+    }
+    Ok(())
 }
 
 /// Seeds of every protocol. Each named site has to fire in some of them: else it is a claim that nobody tests.
-fn simulation(althing: &Path, background: &Background) -> anyhow::Result<()> {
-    let ledger = Profile::Quick.dir().join("gate.jsonl");
+fn simulation(sim: &Path, background: &Background) -> anyhow::Result<()> {
+    let ledger = Profile::Simulator.dir().join("gate.jsonl");
     fs::write(&ledger, "")?;
     let file = ledger.display().to_string();
     for protocol in ProtocolName::ALL {
@@ -95,8 +112,8 @@ fn simulation(althing: &Path, background: &Background) -> anyhow::Result<()> {
             FaultModel::Crash => SIM_SEEDS_OTHERS,
         };
         let count = seeds.to_string();
-        let words = ["sim", "--protocol", protocol.name(), "--seeds", &count, "--buggify", "--ledger", &file];
-        background.run(althing, &words)?;
+        let words = ["--protocol", protocol.name(), "--seeds", &count, "--buggify", "--ledger", &file];
+        background.run(sim, &words)?;
     }
     let campaigns = campaign::read(&ledger)?;
     let quiet = quiet_everywhere(&campaigns);

@@ -26,8 +26,10 @@ pub fn target_dir() -> PathBuf {
 pub enum Profile {
     /// What is shipped, and measured.
     Release,
-    /// Fast enough for tests, and made of the libraries that they have compiled: `.cargo/quick.toml`.
-    Quick,
+    /// A server that is fast enough for end-to-end tests: `.cargo/server.toml`.
+    Server,
+    /// A simulator at full speed: `.cargo/simulator.toml`.
+    Simulator,
 }
 
 impl Profile {
@@ -35,25 +37,27 @@ impl Profile {
     pub fn dir(self) -> PathBuf {
         target_dir().join(match self {
             Profile::Release => "release",
-            Profile::Quick => "quick/debug",
+            Profile::Server | Profile::Simulator => "quick/debug",
         })
     }
 
-    /// Builds packages.
+    /// Builds what `arguments` select.
     ///
     /// # Errors
     /// The build fails.
     pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
-        let mut cargo = Command::new(cargo_program());
-        match self {
-            Profile::Release => cargo.args(["build", "--release"]),
-            // Only the programs lie apart: they must not take the place of those that tests run.
-            Profile::Quick => cargo
-                .args(["build", "--config", ".cargo/quick.toml"])
-                .env("CARGO_BUILD_BUILD_DIR", target_dir())
-                .env("CARGO_TARGET_DIR", target_dir().join("quick")),
+        let config = match self {
+            Profile::Release => return cargo(&[&["build", "--release"], arguments].concat()),
+            Profile::Server => ".cargo/server.toml",
+            Profile::Simulator => ".cargo/simulator.toml",
         };
-        run(cargo.args(arguments))
+        // As a part of the workspace, a library has the features with which tests have compiled it. Only the programs lie apart:
+        // they must not take the place of those that tests run.
+        run(Command::new(cargo_program())
+            .args(["build", "--workspace", "--config", config])
+            .args(arguments)
+            .env("CARGO_BUILD_BUILD_DIR", target_dir())
+            .env("CARGO_TARGET_DIR", target_dir().join("quick")))
     }
 }
 

@@ -11,16 +11,30 @@ use crate::command::{Profile, root, run};
 pub const E2E_SUITES: [&str; 9] =
     ["etcdctl", "differential", "import", "clients", "kubernetes", "alerts", "bad-input", "members", "plug"];
 
-/// What [`whole`] builds.
-const WHOLE: &[&str] = &["--package", "althing", "--package", "e2e"];
+/// `althing sim` without the rest of the binary, and the bug bank. The bugs are compiled into both, and only the bank plants them.
+pub struct Simulator {
+    /// Takes the arguments of `althing sim`.
+    pub sim: PathBuf,
+    /// `crates/sim/examples/bugbank.rs`.
+    pub bugbank: PathBuf,
+}
 
-/// `althing sim`, compiled without the rest of the binary.
+impl Simulator {
+    /// # Errors
+    /// The build fails.
+    pub fn build() -> anyhow::Result<Simulator> {
+        Profile::Simulator.build(&["--example", "sim", "--example", "bugbank"])?;
+        let examples = Profile::Simulator.dir().join("examples");
+        Ok(Simulator { sim: examples.join("sim"), bugbank: examples.join("bugbank") })
+    }
+}
+
+/// `althing sim`.
 ///
 /// # Errors
 /// A promise was broken, or the build fails.
 pub fn sim(arguments: &[String]) -> anyhow::Result<()> {
-    Profile::Quick.build(&["--package", "simulate", "--example", "sim"])?;
-    run(Command::new(Profile::Quick.dir().join("examples/sim")).args(arguments))
+    run(Command::new(Simulator::build()?.sim).args(arguments))
 }
 
 /// `althing sim --seed N --trace FILE`, from the line that a failure printed.
@@ -51,8 +65,8 @@ fn replay_arguments(line: &[String]) -> Vec<String> {
 /// # Errors
 /// The build fails.
 pub fn whole() -> anyhow::Result<PathBuf> {
-    Profile::Quick.build(WHOLE)?;
-    Ok(Profile::Quick.dir().join("althing"))
+    Profile::Server.build(&["--bin", "althing", "--bin", "e2e"])?;
+    Ok(Profile::Server.dir().join("althing"))
 }
 
 /// One suite of `e2e`, or all of them; flags alone, as `--consensus NAME`, are for each.
@@ -73,7 +87,7 @@ pub fn e2e(arguments: &[String]) -> anyhow::Result<()> {
 /// # Errors
 /// A claim does not hold.
 pub fn suite(arguments: &[&str]) -> anyhow::Result<()> {
-    run(Command::new(Profile::Quick.dir().join("e2e")).args(arguments))
+    run(Command::new(Profile::Server.dir().join("e2e")).args(arguments))
 }
 
 /// Real clusters under faults, in network namespaces.
@@ -97,22 +111,12 @@ pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
     run(Command::new(Profile::Release.dir().join("bench")).env("TMPDIR", data).arg(what).args(arguments))
 }
 
-/// Builds the bug bank, and returns where it is. The bugs are compiled into this program only.
-///
-/// # Errors
-/// The build fails.
-pub fn bugbank_program() -> anyhow::Result<PathBuf> {
-    // With those packages, libraries get the features that they have been compiled with.
-    Profile::Quick.build(&[WHOLE, &["--package", "sim", "--example", "bugbank"]].concat())?;
-    Ok(Profile::Quick.dir().join("examples/bugbank"))
-}
-
 /// The bug bank. `update` before the other arguments writes the table into `docs/simulation.md`.
 ///
 /// # Errors
 /// A planted bug is not caught, or the build fails.
 pub fn bugbank(arguments: &[String]) -> anyhow::Result<()> {
-    let mut bugbank = Command::new(bugbank_program()?);
+    let mut bugbank = Command::new(Simulator::build()?.bugbank);
     let Some(("update", arguments)) = arguments.split_first().map(|(first, rest)| (first.as_str(), rest))
     else {
         return run(bugbank.args(arguments));

@@ -97,7 +97,7 @@ impl<V: View> Store<V> {
 
     /// Whoever reads history has it shown first.
     fn assert_shown(&self, space: Space) {
-        debug_assert!(!matches!(space, VERSIONS | REVISIONS) || self.history.changes.is_empty());
+        assert!(!matches!(space, VERSIONS | REVISIONS) || self.history.changes.is_empty());
     }
 
     pub(crate) fn remove(&mut self, space: Space, key: Bytes) {

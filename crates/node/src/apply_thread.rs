@@ -156,7 +156,7 @@ impl<P: Driven> ApplyThread<P> {
                 match other {
                     ApplyInput::Committed { .. } => {}
                     ApplyInput::Checkpoint(event) => {
-                        debug_assert_eq!(self.patience, Patience::Short, "Y5");
+                        assert_eq!(self.patience, Patience::Short, "Y5");
                         self.checkpoint(event)?;
                     }
                     ApplyInput::Leading(epoch) => self.lead(epoch)?,
