@@ -1,5 +1,5 @@
 //! The gate: what must hold before a change lands. It stops at the first step that fails, and says how long each
-//! took.
+//! took. Tests go on if a simulation beside them fails; the gate then fails at their end.
 
 use std::fmt;
 use std::fs;
@@ -57,7 +57,7 @@ fn steps(times: &Times) -> anyhow::Result<()> {
     let background = Background::default();
     thread::scope(|scope| {
         let simulated = scope.spawn(|| simulated(times, &althing, &background));
-        // Suites first: they build nothing here, and so need not wait for the simulator's build. The second is the README's command;
+        // Suites first: they build nothing here, and so need not wait for the simulator's build. Then the README's command:
         // among its tests are those that plant a bug and must see it.
         let tested = end_to_end(times).and_then(|()| times.step("tests", || cargo(&["test", "--workspace"])));
         if tested.is_err() {

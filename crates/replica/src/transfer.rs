@@ -9,7 +9,7 @@
 //! What is written meanwhile is the peer's *backlog*. It stays in the log until the peer has it: if it went with the leader's next
 //! checkpoint, a large state would be sent again and again.
 //!
-//! The snapshot is closed as soon as all of it is staged: while the peer installs, which takes as long again, it would keep on the
+//! The snapshot is closed as soon as all of it is staged: while the peer installs, which may take minutes, it would keep on the
 //! disk whatever is overwritten here. The last chunk stays in memory, to ask with whether the peer still has everything.
 
 use bytes::Bytes;
