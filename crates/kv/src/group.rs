@@ -99,6 +99,8 @@ impl<'k, V: View> Group<'k, V> {
         let decode = |it: &mut types::Command| Proposal::from_bytes(std::mem::take(&mut it.body)).ok();
         let proposals: Vec<Option<Proposal>> = batch.commands.iter_mut().map(decode).collect();
         self.prefetch(&proposals);
+        self.output.executed.reserve(proposals.len());
+        self.store.expect_changes(proposals.len());
         for (command, proposal) in batch.commands.iter().zip(proposals) {
             let (session, number) = (command.session, command.number);
             let outcome = self.command(command, proposal)?;

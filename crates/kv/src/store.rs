@@ -88,6 +88,11 @@ impl<V: View> Store<V> {
         self.history.put(space, key, value);
     }
 
+    /// Makes room for the history of so many changes, two rows each, and for their pairs, which join it in the batch.
+    pub(crate) fn expect_changes(&mut self, changes: usize) {
+        self.history.changes.reserve(3 * changes);
+    }
+
     /// From now on the history is found that was written so far.
     pub(crate) fn show_history(&mut self) {
         for (space, key, value) in self.history.changes.drain(..) {

@@ -6,7 +6,8 @@
 //!                                          └─────────────────────────────────────┘
 //! ```
 //!
-//! Whoever brings something while the thread sleeps runs the batch in its place ([`crate::desk`]).
+//! Whoever brings something while the thread sleeps runs the batch in its place ([`crate::desk`]). Writes of many clients may wait
+//! for a later batch ([`crate::gathering`]).
 //!
 //! - T1  The core sees nothing but `Input`s, the clocks and its seed.
 //! - T2  Of one batch, what needs no gate leaves first: to the apply thread, because clients wait for that, and to peers. Then
@@ -37,6 +38,7 @@ use types::{Epoch, Now, Slot, Time};
 
 use crate::brief::are_brief;
 use crate::desk::{Desk, Worker};
+use crate::gathering::Gathering;
 use crate::handle::{ErrandError, ProposeError, ReadError};
 use crate::inputs::{
     AppliedReport, ApplyInput, ClientInput, CoreInput, DiskInput, ErrandReply, Fate, HeldFrame, LeaseAsk,
@@ -55,6 +57,8 @@ pub(crate) struct CoreThread<P: Driven> {
     out: Out<P>,
     heartbeat_interval: Duration,
     submitter: Submitter,
+    /// Clients' writes that the submitter does not have yet.
+    gathering: Gathering<Write>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
     /// Events that wait for a write.
@@ -90,6 +94,13 @@ pub(crate) struct CoreThread<P: Driven> {
     inputs: Vec<CoreInput<P>>,
     /// Of whoever runs the batch.
     patience: Patience,
+}
+
+/// A command, until when it is tried, and who hears of it.
+struct Write {
+    body: Bytes,
+    deadline: Time,
+    reply: WriteReply,
 }
 
 /// Commands of this node's clients that may be outstanding; beyond this they are told to try again.
@@ -129,6 +140,7 @@ impl<P: Driven> CoreThread<P> {
             out: start.out,
             heartbeat_interval: start.heartbeat_interval,
             submitter: start.submitter,
+            gathering: Gathering::default(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
             gated: GateQueue::default(),
@@ -211,17 +223,22 @@ impl<P: Driven> CoreThread<P> {
     }
 
     fn write(&mut self, now: Now, body: Bytes, timeout: Duration, reply: WriteReply) {
-        let full = self.waiters.writes() >= WRITES_OUTSTANDING_MAX;
-        if let (WriteReply::Client(_), true) = (&reply, full || self.draining) {
-            let error = if full { ProposeError::Busy } else { ProposeError::Stopped };
-            if let WriteReply::Client(reply) = reply {
+        let is_full = self.writes() >= WRITES_OUTSTANDING_MAX;
+        let deadline = now.mono + timeout;
+        match reply {
+            WriteReply::Client(reply) if is_full || self.draining => {
+                let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
                 drop(reply.send(Err(error))); // a client that went away misses nothing
             }
-            return;
+            WriteReply::Client(_) => self.gathering.add(now.mono, Write { body, deadline, reply }),
+            // The node's own do not wait: a revoke must be where it can be abandoned (T5).
+            _ => Write { body, deadline, reply }.submit(now, &mut self.submitter, &mut self.waiters),
         }
-        let deadline = now.mono + timeout;
-        let ticket = self.submitter.submit(now.mono, SubmitRequest::Write(body), deadline);
-        self.waiters.add_write(ticket, reply);
+    }
+
+    /// How many commands have no answer yet.
+    fn writes(&self) -> usize {
+        self.waiters.writes() + self.gathering.len()
     }
 
     fn read(&mut self, now: Now, timeout: Duration, reply: ReadReply) {
@@ -316,6 +333,9 @@ impl<P: Driven> CoreThread<P> {
     fn settle(&mut self, now: Now) {
         loop {
             self.abandon_revokes();
+            for write in self.gathering.due(now.mono, self.waiters.writes()) {
+                write.submit(now, &mut self.submitter, &mut self.waiters);
+            }
             for request in self.submitter.poll(now.mono) {
                 self.step(now, Input::Request(request));
             }
@@ -327,7 +347,7 @@ impl<P: Driven> CoreThread<P> {
             }
         }
         self.publish_status();
-        if self.waiters.writes() == 0
+        if self.writes() == 0
             && let Some(drained) = self.drained.take()
         {
             drained.send(()).ok();
@@ -504,7 +524,7 @@ impl<P: Driven> CoreThread<P> {
         let metrics = &self.shared.metrics;
         metrics.proposals_committed.set(status.committed.0);
         metrics.proposals_applied.set(status.applied.0);
-        metrics.proposals_pending.set(self.waiters.writes() as u64);
+        metrics.proposals_pending.set(self.writes() as u64);
         let mut published = self.shared.status();
         let moved = (published.role, published.leader) != (status.role, status.leader);
         let leader = status.leader;
@@ -538,13 +558,26 @@ impl<P: Driven> Worker for CoreThread<P> {
 
     fn wakes_at(&self) -> Option<Instant> {
         let placed = self.waiters.has_placed().then(|| self.shared.clock.mono() + PLACED_CHECK_INTERVAL);
-        let all = [self.core.deadline(), self.submitter.deadline(), self.publish_at, placed];
+        let all = [
+            self.core.deadline(),
+            self.submitter.deadline(),
+            self.gathering.deadline(),
+            self.publish_at,
+            placed,
+        ];
         all.into_iter().flatten().min().and_then(|time| self.shared.clock.instant(time))
     }
 
     /// T4.
     fn end(self) {
-        self.waiters.stop(&self.peers);
+        self.waiters.stop(&self.peers); // who is still gathered hears the same, when their reply is dropped
+    }
+}
+
+impl Write {
+    fn submit(self, now: Now, submitter: &mut Submitter, waiters: &mut Waiters) {
+        let ticket = submitter.submit(now.mono, SubmitRequest::Write(self.body), self.deadline);
+        waiters.add_write(ticket, self.reply);
     }
 }
 

@@ -24,6 +24,7 @@ mod engine;
 mod founding;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod gathering;
 mod handle;
 mod identify;
 mod inputs;

@@ -228,8 +228,8 @@ impl<T: Wire> Wire for Vec<T> {
     }
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         let count = input.count(1)?;
-        // Grow as items arrive: an item may be larger in memory than on the wire.
-        let mut items = Vec::new();
+        // An item may be larger in memory than on the wire: beyond the input's length, grow as items arrive.
+        let mut items = Vec::with_capacity(count.min(input.remaining() / size_of::<T>().max(1)));
         for _ in 0..count {
             items.push(T::decode(input)?);
         }

@@ -265,6 +265,25 @@ fn a_revoke_is_not_tried_elsewhere() {
     assert_eq!(thread.asked_in(), [1]);
 }
 
+/// T4, T5: nothing is ever answered here, so that forty writes stay under way.
+#[test]
+fn a_write_that_waits_for_company_goes_on_in_time_and_a_revoke_does_not_wait() {
+    let write = |body| {
+        let reply = WriteReply::Client(oneshot::channel().0);
+        CoreInput::Client(ClientInput::Write { body, timeout: Duration::from_secs(3), reply })
+    };
+    let is_asked = |thread: &CoreThread<Told>| thread.core.asked.iter().any(|(_, it)| it.body == "late");
+    let mut thread = thread();
+    thread.batch(0, [hears_of(1)]);
+    thread.batch(1, (0..40).map(|_| write("early".into())));
+    thread.batch(2, [write("late".into()), revoke(1)]);
+    assert_eq!((is_asked(&thread), thread.asked_in()), (false, vec![1]));
+    assert_eq!(thread.shared.metrics.proposals_pending.get(), 42);
+    assert!(thread.wakes_at().is_some_and(|at| at <= Instant::now() + Duration::from_millis(7)));
+    thread.batch(7, []);
+    assert!(is_asked(&thread));
+}
+
 /// T3: and does not wait for what the disk does after that.
 #[test]
 fn entries_are_applied_as_soon_as_they_are_durable() {
