@@ -65,7 +65,8 @@ impl Frame {
     }
 }
 
-fn on_the_wire(event: &Bytes) -> usize {
+/// Bytes that an event takes in a response.
+pub(super) fn on_the_wire(event: &Bytes) -> usize {
     key_len(EVENTS_FIELD) + encoded_len_varint(event.len() as u64) + event.len()
 }
 

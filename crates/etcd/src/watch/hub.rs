@@ -5,7 +5,6 @@
 //! the last one that it was given, so nothing falls between and nothing comes twice.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::Waker;
 
 use kv::{AuthStatus, Revision, RevisionEvents};
 use tokio::sync::{Notify, watch};
@@ -13,6 +12,7 @@ use tokio::sync::{Notify, watch};
 use super::frame::{Frame, Shared};
 use super::index::Index;
 use super::queue::Queue;
+use super::turns::Turns;
 use super::watcher::Watcher;
 
 /// See the module's description.
@@ -44,14 +44,14 @@ impl Hub {
     }
 
     /// Offers applied revisions, ascending, to the live watchers. If one was left out, everybody reads
-    /// history. Whoever sends what is new in a stream's queue is added to `waiting`: the caller must wake them.
+    /// history. Whoever sends what is new in a stream's queue is added to `turns`: the caller must wake them.
     ///
     /// Takes revisions off the front until they come to `offers_max` events for a watcher; returns how many they came to.
     pub(crate) fn publish(
         &self,
         revisions: &mut &[RevisionEvents],
         offers_max: usize,
-        waiting: &mut Vec<Waker>,
+        turns: &mut Turns,
     ) -> usize {
         let mut registry = self.registry();
         let mut offers = 0;
@@ -64,7 +64,7 @@ impl Hub {
             if revision.revision > registry.published + 1 {
                 registry.demote_all();
             }
-            offers += registry.offer(revision, self.fragment_bytes, waiting);
+            offers += registry.offer(revision, self.fragment_bytes, turns);
             registry.published = revision.revision;
         }
         self.published.send_replace(registry.published);
@@ -186,7 +186,7 @@ impl Registry {
     }
 
     /// Offers one revision to all who want it: to each in one response (W2). Returns how many events that was for all together.
-    fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, waiting: &mut Vec<Waker>) -> usize {
+    fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, turns: &mut Turns) -> usize {
         let events: Vec<Shared<'_>> = revision.events.iter().map(Shared::new).collect();
         let mut wanted: Vec<(&Arc<Watcher>, usize)> = Vec::new();
         for (at, event) in events.iter().enumerate() {
@@ -195,14 +195,16 @@ impl Registry {
         if events.len() > 1 {
             wanted.sort_unstable_by_key(|(watcher, at)| (watcher.watch_id, Arc::as_ptr(watcher), *at));
         }
-        let mut full = Vec::new();
+        let (mut watchers, mut waiting, mut full) = (0, Vec::new(), Vec::new());
         for group in wanted.chunk_by(|a, b| Arc::ptr_eq(a.0, b.0)) {
             let watcher = group[0].0;
             let events = group.iter().map(|(_, at)| &events[*at]);
-            if !watcher.offer(revision.revision, events, fragment_bytes, waiting) {
+            if !watcher.offer(revision.revision, events, fragment_bytes, &mut waiting) {
                 full.push(watcher.clone());
             }
+            watchers += 1;
         }
+        turns.add(watchers, waiting);
         let offers = wanted.len();
         full.iter().for_each(|watcher| self.remove(watcher));
         offers

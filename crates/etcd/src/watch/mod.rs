@@ -30,6 +30,7 @@ mod roll;
 mod service;
 #[cfg(test)]
 mod tests;
+mod turns;
 mod watcher;
 
 #[cfg(feature = "fuzzing")]

@@ -1,11 +1,13 @@
 //! Carries the node's applied events to the hub, and has them sent.
 
 use std::sync::Arc;
-use std::task::Waker;
 use std::time::Duration;
 
 use node::Next;
+use tokio::task::yield_now;
+use tokio::time::{sleep, timeout};
 
+use super::turns::{PAUSE, Turns};
 use crate::front::Front;
 
 /// How long nothing may have come before it is checked whether the state moved on without events, as it does
@@ -19,10 +21,7 @@ const UNWATCHED: Duration = Duration::from_millis(20);
 /// Groups of events that are offered before any is sent.
 const GROUPS_AT_ONCE: usize = 64;
 
-/// Streams that send before other requests get a turn. A thousand at once would make every put wait for all of them.
-const STREAMS_AT_ONCE: usize = 4;
-
-/// The same for events that are put into queues; those of one revision go in together, however many they are.
+/// Events that are put into queues before other requests get a turn; those of one revision go in together, however many they are.
 const OFFERS_AT_ONCE: usize = 256;
 
 /// The node has stopped.
@@ -38,7 +37,7 @@ pub(crate) async fn pump(front: Arc<Front>) {
 
 async fn carry(front: &Front) {
     loop {
-        while tokio::time::timeout(UNWATCHED, front.hub.watched()).await.is_err() {
+        while timeout(UNWATCHED, front.hub.watched()).await.is_err() {
             skip(front);
         }
         // First subscribe, then look: what comes after that revision comes through the subscription.
@@ -50,57 +49,47 @@ async fn carry(front: &Front) {
     }
 }
 
-/// Returns when nobody watches any more.
+/// Returns when nobody watches any more, and all streams have had their turns.
 async fn deliver(front: &Front, mut events: node::Subscription) -> Result<(), Stopped> {
-    while front.hub.is_watched() {
-        let mut round = Round::default();
-        match tokio::time::timeout(QUIET, events.next()).await {
-            Ok(Some(next)) => round.offer(front, next).await,
-            Ok(None) => return Err(Stopped),
-            Err(_quiet) => {
-                front.hub.review(front.auth_status());
-                skip(front);
+    let mut turns = Turns::default();
+    while front.hub.is_watched() || !turns.is_empty() {
+        let mut first = None;
+        if turns.is_empty() {
+            match timeout(QUIET, events.next()).await {
+                Ok(next) => first = Some(next.ok_or(Stopped)?),
+                Err(_quiet) => {
+                    front.hub.review(front.auth_status());
+                    skip(front);
+                }
             }
+        } else if turns.are_paced() {
+            sleep(PAUSE).await;
         }
-        // What came while the streams had their turns goes out in one.
-        for next in std::iter::from_fn(|| events.try_next()).take(GROUPS_AT_ONCE) {
-            round.offer(front, next).await;
+        // What came while streams had their turns goes out in one.
+        let mut offers = 0;
+        for next in first.into_iter().chain(std::iter::from_fn(|| events.try_next()).take(GROUPS_AT_ONCE)) {
+            offer(front, next, &mut offers, &mut turns).await;
         }
-        round.send().await;
+        turns.call_next();
+        while turns.wake_some() {
+            yield_now().await;
+        }
     }
     Ok(())
 }
 
-/// Events go into queues, and then the streams are woken.
-#[derive(Default)]
-struct Round {
-    waiting: Vec<Waker>,
-    /// Since other requests last had a turn.
-    offers: usize,
-}
-
-impl Round {
-    async fn offer(&mut self, front: &Front, next: Next) {
-        // What the events were written under is told before they come.
-        front.hub.review(front.auth_status());
-        let Next::Events(applied) = next else { return skip(front) };
-        let mut revisions = &applied.revisions[..];
-        while !revisions.is_empty() {
-            if self.offers >= OFFERS_AT_ONCE {
-                self.offers = 0;
-                tokio::task::yield_now().await;
-            }
-            self.offers += front.hub.publish(&mut revisions, OFFERS_AT_ONCE - self.offers, &mut self.waiting);
+/// Puts events into queues. `offers` counts them since other requests last had a turn.
+async fn offer(front: &Front, next: Next, offers: &mut usize, turns: &mut Turns) {
+    // What the events were written under is told before they come.
+    front.hub.review(front.auth_status());
+    let Next::Events(applied) = next else { return skip(front) };
+    let mut revisions = &applied.revisions[..];
+    while !revisions.is_empty() {
+        if *offers >= OFFERS_AT_ONCE {
+            *offers = 0;
+            yield_now().await;
         }
-    }
-
-    async fn send(self) {
-        for (count, stream) in (1..).zip(self.waiting) {
-            stream.wake();
-            if count % STREAMS_AT_ONCE == 0 {
-                tokio::task::yield_now().await;
-            }
-        }
+        *offers += front.hub.publish(&mut revisions, OFFERS_AT_ONCE - *offers, turns);
     }
 }
 

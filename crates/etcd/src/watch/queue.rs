@@ -8,20 +8,26 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
 use kv::Revision;
 use tokio::sync::Notify;
 use tokio_stream::Stream;
 use tonic::Status;
 
-use super::frame::Frame;
+use super::frame::{Frame, on_the_wire};
 use crate::metrics::Metrics;
 
 /// Bytes of events that may wait, an event for many watchers of the stream counted once.
 const BYTES_MAX: usize = 4 << 20;
 
-/// Responses that may wait, for each watcher of the stream and besides.
+/// Responses that may wait, for each watcher of the stream and besides. Those that were joined count each.
 const FRAMES_PER_WATCHER: usize = 4;
 const FRAMES_BASE: usize = 1024;
+
+/// Where so many responses wait, a watcher's next revision joins the last one if that is its own, up to about so many bytes. So does
+/// etcd send to a watcher that is behind.
+const JOINED_BEHIND: usize = 4;
+const JOINED_BYTES: usize = 32 << 10;
 
 /// See the module's description.
 #[derive(Debug)]
@@ -35,6 +41,8 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 struct State {
     frames: VecDeque<Queued>,
+    /// Sums over `frames`.
+    responses: usize,
     bytes: usize,
     watchers: usize,
     /// Where each watcher that is behind goes on.
@@ -49,18 +57,20 @@ struct State {
 #[derive(Debug)]
 struct Queued {
     frame: Frame,
-    /// What it was counted as in `State::bytes`.
+    /// How many it was joined of.
+    responses: usize,
+    /// Of its events; none for those that are counted with the frame before.
     bytes: usize,
 }
 
 impl State {
     fn has_room(&self) -> bool {
-        self.bytes < BYTES_MAX && self.frames.len() < FRAMES_BASE + FRAMES_PER_WATCHER * self.watchers
+        self.bytes < BYTES_MAX && self.responses < FRAMES_BASE + FRAMES_PER_WATCHER * self.watchers
     }
 
     /// Whether there is so little left that the driver should put more in.
     fn runs_low(&self) -> bool {
-        self.bytes < BYTES_MAX / 2 && self.frames.len() <= FRAMES_BASE / 2
+        self.bytes < BYTES_MAX / 2 && self.responses <= FRAMES_BASE / 2
     }
 
     /// Returns who must be woken for it.
@@ -72,9 +82,38 @@ impl State {
             _ => false,
         };
         let bytes = if shared { 0 } else { frame.event_bytes() };
+        self.responses += 1;
         self.bytes += bytes;
-        self.frames.push_back(Queued { frame, bytes });
+        self.frames.push_back(Queued { frame, responses: 1, bytes });
         self.waker.take()
+    }
+
+    /// Adds a revision's events to the last response, if that is called for; else gives them back. Nobody must be woken: who sends
+    /// was when that response came.
+    fn join<E: Iterator<Item = Bytes>>(
+        &mut self,
+        watch_id: i64,
+        revision: Revision,
+        events: E,
+    ) -> Result<usize, E> {
+        let is_behind = self.frames.len() >= JOINED_BEHIND;
+        let Some(last) = self.frames.back_mut().filter(|last| is_behind && last.takes_more(watch_id)) else {
+            return Err(events);
+        };
+        let before = last.frame.events.len();
+        last.frame.events.extend(events);
+        last.frame.revision = revision;
+        let joined = &last.frame.events[before..];
+        let bytes: usize = joined.iter().map(on_the_wire).sum();
+        (last.responses, last.bytes) = (last.responses + 1, last.bytes + bytes);
+        (self.responses, self.bytes) = (self.responses + 1, self.bytes + bytes);
+        Ok(joined.len())
+    }
+}
+
+impl Queued {
+    fn takes_more(&self, watch_id: i64) -> bool {
+        self.frame.watch_id == watch_id && (1..JOINED_BYTES).contains(&self.bytes)
     }
 }
 
@@ -92,24 +131,35 @@ impl Queue {
         }
     }
 
-    /// Puts in live events of a watcher; if there is no room the watcher lags from revision `next` on.
-    /// Returns whether they were taken. Who sends them is added to `waiting`, and left asleep.
+    /// Puts in a watcher's live events of one revision, in fragments of `fragment_bytes` if it wants any; if there is no room the
+    /// watcher lags from there on. Returns whether they were taken. Who sends them is added to `waiting`, and left asleep.
     pub(super) fn offer(
         &self,
-        frames: impl FnOnce() -> Vec<Frame>,
         watch_id: i64,
-        next: Revision,
+        revision: Revision,
+        events: impl Iterator<Item = Bytes>,
+        fragment_bytes: Option<usize>,
         waiting: &mut Vec<Waker>,
     ) -> bool {
         let mut state = self.state();
         if !state.has_room() {
-            self.mark_lagging(&mut state, watch_id, next);
+            self.mark_lagging(&mut state, watch_id, revision);
             return false;
         }
-        for frame in frames() {
-            self.metrics.events_sent.add(frame.events.len() as u64);
-            waiting.extend(state.push(frame));
-        }
+        let joined =
+            if fragment_bytes.is_none() { state.join(watch_id, revision, events) } else { Err(events) };
+        let count = joined.unwrap_or_else(|events| {
+            let frame = Frame::of_events(watch_id, revision, events.collect());
+            let count = frame.events.len();
+            match fragment_bytes {
+                None => waiting.extend(state.push(frame)),
+                Some(bytes) => {
+                    waiting.extend(frame.fragments(bytes).into_iter().filter_map(|it| state.push(it)))
+                }
+            }
+            count
+        });
+        self.metrics.events_sent.add(count as u64);
         true
     }
 
@@ -171,7 +221,7 @@ impl Queue {
     pub(super) fn clear(&self) -> bool {
         let mut state = self.state();
         state.frames.clear();
-        state.bytes = 0;
+        (state.responses, state.bytes) = (0, 0);
         let lagged = std::mem::take(&mut state.lagging).len();
         self.metrics.slow_watchers.subtract(lagged as u64);
         lagged > 0
@@ -220,7 +270,8 @@ impl Stream for Output {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         let mut state = self.queue.state();
         let had_low = state.runs_low();
-        if let Some(Queued { frame, bytes }) = state.frames.pop_front() {
+        if let Some(Queued { frame, responses, bytes }) = state.frames.pop_front() {
+            state.responses -= responses;
             state.bytes -= bytes;
             if !had_low && state.runs_low() {
                 self.queue.changed.notify_one();

@@ -13,6 +13,7 @@ use super::frame::Frame;
 use super::index::Target;
 use super::queue::{Output, Queue};
 use super::roll::Roll;
+use super::turns::Turns;
 use super::watcher::{Watcher, Wish};
 use crate::metrics::Metrics;
 use crate::proto::mvccpb;
@@ -58,7 +59,7 @@ fn live(hub: &Hub, queue: &Arc<Queue>, watch_id: i64, wish: Wish, next: i64) -> 
 
 /// Nobody sleeps here yet.
 fn publish(hub: &Hub, mut revisions: &[RevisionEvents]) {
-    hub.publish(&mut revisions, usize::MAX, &mut Vec::new());
+    hub.publish(&mut revisions, usize::MAX, &mut Turns::default());
 }
 
 /// Everything that waits, as watch id and the events' revisions.
@@ -92,9 +93,9 @@ async fn publishing_ends_with_the_revision_that_makes_enough_offers_and_goes_on_
     live(&hub, &queue, 0, everything(), 2);
     let all = [revision(2, &["a", "b"], 1), revision(3, &["a", "b"], 1), revision(4, &["a"], 1)];
     let mut rest = &all[..];
-    assert_eq!((hub.publish(&mut rest, 3, &mut Vec::new()), rest.len()), (4, 1));
+    assert_eq!((hub.publish(&mut rest, 3, &mut Turns::default()), rest.len()), (4, 1));
     live(&hub, &queue, 1, key("a"), 4);
-    assert_eq!((hub.publish(&mut rest, 3, &mut Vec::new()), rest.len()), (2, 0));
+    assert_eq!((hub.publish(&mut rest, 3, &mut Turns::default()), rest.len()), (2, 0));
     let mut got = waiting(&queue, &mut output).await;
     got.sort();
     assert_eq!(got, [(0, vec![2, 2]), (0, vec![3, 3]), (0, vec![4]), (1, vec![4])]);
@@ -153,6 +154,44 @@ async fn a_full_queue_refuses_and_the_watcher_lags_from_there() {
     }
     // Four events of 1 MiB fill 4 MiB: the first watcher gets revision 5, the second does not any more.
     assert_eq!(queue.lagging().into_iter().collect::<Vec<_>>(), [(0, 6), (1, 5)]);
+}
+
+/// W1, W2, W4.
+#[tokio::test]
+async fn revisions_that_wait_behind_others_share_responses_and_fill_the_queue_no_later() {
+    let (hub, queue, mut output) = stream();
+    live(&hub, &queue, 0, everything(), 2);
+    for number in 2..2000 {
+        publish(&hub, &[revision(number, &["a", "b"], 100)]);
+    }
+    assert_eq!(queue.lagging().into_iter().collect::<Vec<_>>(), [(0, 1026)]);
+    let responses: Vec<_> =
+        waiting(&queue, &mut output).await.into_iter().map(|(_, events)| events).collect();
+    assert_eq!(responses[..3], [[2, 2], [3, 3], [4, 4]]);
+    assert_eq!(responses.len(), 3 + 7, "32 KiB are nearly 150 of these revisions");
+    assert!(responses.iter().all(|events| events.len() % 2 == 0));
+    assert!(responses.concat().into_iter().eq((2..1026).flat_map(|number| [number; 2])));
+    assert!(queue.has_room());
+}
+
+/// W3: a client goes on after the revision of the last response that it has seen.
+#[tokio::test]
+async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
+    let (hub, queue, mut output) = stream();
+    let watcher = live(&hub, &queue, 0, key("a"), 2);
+    live(&hub, &queue, 1, key("b"), 2);
+    live(&hub, &queue, 2, Wish { fragment: true, ..key("c") }, 2);
+    let mut numbers = 2..;
+    let mut put = |keys: &[&str]| {
+        keys.iter().zip(&mut numbers).for_each(|(key, number)| publish(&hub, &[revision(number, &[key], 1)]));
+    };
+    put(&["a", "a", "a", "a", "a", "b", "c", "c", "a"]);
+    hub.tick_progress([&watcher, &watcher].into_iter());
+    put(&["a"]);
+    queue.end(Ok(()));
+    let shapes = (&mut output).map(|it| it.map(|it| (it.watch_id, it.revision, it.events.len())).unwrap());
+    let shapes: Vec<_> = shapes.skip(3).collect().await;
+    assert_eq!(shapes, [(0, 6, 2), (1, 7, 1), (2, 8, 1), (2, 9, 1), (0, 10, 1), (0, 10, 0), (0, 11, 1)]);
 }
 
 /// W3.

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::task::Waker;
 
-use bytes::Bytes;
 use kv::{EventKind, Revision};
 
-use super::frame::{Frame, Shared};
+use super::frame::Shared;
 use super::index::{Member, Target};
 use super::queue::Queue;
 
@@ -112,17 +111,13 @@ impl Watcher {
             return true;
         }
         let wish = &self.wish;
-        let wanted = events.filter(|event| wish.admits(event.event().kind));
-        let encoded: Vec<Bytes> = wanted.map(|event| event.encoded(wish.prev_kv)).collect();
-        if encoded.is_empty() {
+        let mut wanted = events.filter(|event| wish.admits(event.event().kind)).peekable();
+        if wanted.peek().is_none() {
             return true;
         }
-        let frame = || {
-            let frame = Frame::of_events(self.watch_id, revision, encoded);
-            if wish.fragment { frame.fragments(fragment_bytes) } else { vec![frame] }
-        };
         self.was_sent.store(true, Ordering::Relaxed);
-        self.queue.offer(frame, self.watch_id, revision, waiting)
+        let encoded = wanted.map(|event| event.encoded(wish.prev_kv));
+        self.queue.offer(self.watch_id, revision, encoded, wish.fragment.then_some(fragment_bytes), waiting)
     }
 }
 

@@ -1,0 +1,175 @@
+//! When streams that have new events are woken to send them.
+//!
+//! To send costs about the same for one event as for fifty. So where events for many streams come faster than they can be sent, more
+//! haste would only take the thread from other requests:
+//!
+//! - A revision that few watchers want is sent at once.
+//! - Streams of any other stand in line, and send a few at a time.
+//! - Once the line has gone round without getting empty, there are pauses in between. Events gather in the queues meanwhile.
+
+use std::collections::VecDeque;
+use std::task::Waker;
+use std::time::Duration;
+
+/// Watchers that are few.
+const FEW: usize = 16;
+
+/// Streams that send before other requests get a turn. A thousand at once would make every put wait for all of them.
+const STREAMS_AT_ONCE: usize = 4;
+
+/// The shortest that the runtime knows.
+pub(super) const PAUSE: Duration = Duration::from_millis(1);
+
+/// Pauses while the line goes round once, at most.
+const PAUSES_MAX: usize = 256;
+
+/// Revisions that gather for a stream in line, at most and on average: far fewer than its queue takes.
+const GATHERED_MAX: usize = 128;
+
+/// See the module's description.
+#[derive(Debug, Default)]
+pub(crate) struct Turns {
+    due: VecDeque<Waker>,
+    line: VecDeque<Waker>,
+    /// Since the line was last empty: the longest that it was, and how many have left it.
+    longest: usize,
+    left: usize,
+    /// Offers to streams in line, since some last left it.
+    offers: usize,
+}
+
+impl Turns {
+    /// A revision was offered to so many `watchers`; these streams slept until now.
+    pub(super) fn add(&mut self, watchers: usize, streams: Vec<Waker>) {
+        if watchers <= FEW {
+            return self.due.extend(streams);
+        }
+        self.line.extend(streams);
+        self.longest = self.longest.max(self.line.len());
+        self.offers += watchers;
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.due.is_empty() && self.line.is_empty()
+    }
+
+    /// Whether the next in line wait for a [`PAUSE`].
+    pub(super) fn are_paced(&self) -> bool {
+        self.left > self.longest
+    }
+
+    /// The next in line are due.
+    pub(super) fn call_next(&mut self) {
+        let next = STREAMS_AT_ONCE.max(self.longest / PAUSES_MAX).max(self.offers / GATHERED_MAX);
+        let next = next.min(self.line.len());
+        self.due.extend(self.line.drain(..next));
+        self.offers = 0;
+        self.left += next;
+        if self.line.is_empty() {
+            (self.longest, self.left) = (0, 0);
+        }
+    }
+
+    /// Wakes some that are due. Returns whether they were so many that other requests should go first now.
+    pub(super) fn wake_some(&mut self) -> bool {
+        let some = self.due.len().min(STREAMS_AT_ONCE);
+        self.due.drain(..some).for_each(Waker::wake);
+        some == STREAMS_AT_ONCE
+    }
+}
+
+/// Nobody else can wake them, not even to tell them that the server stops.
+impl Drop for Turns {
+    fn drop(&mut self) {
+        self.due.drain(..).chain(self.line.drain(..)).for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::task::Wake;
+
+    use super::*;
+
+    /// Counts how many were woken.
+    #[derive(Default)]
+    struct Streams(AtomicUsize);
+
+    impl Wake for Streams {
+        fn wake(self: Arc<Streams>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    impl Streams {
+        fn asleep(self: &Arc<Streams>, count: usize) -> Vec<Waker> {
+            vec![Waker::from(self.clone()); count]
+        }
+
+        /// Since this was last asked.
+        fn woken(&self) -> usize {
+            self.0.swap(0, Ordering::Relaxed)
+        }
+
+        fn woken_next(&self, turns: &mut Turns) -> usize {
+            turns.call_next();
+            while turns.wake_some() {}
+            self.woken()
+        }
+    }
+
+    #[test]
+    fn one_revision_reaches_any_number_of_streams_without_a_pause() {
+        let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
+        for _ in 0..3 {
+            turns.add(10_000, streams.asleep(10_000));
+            let mut woken = 0;
+            while !turns.is_empty() {
+                assert!(!turns.are_paced());
+                woken += streams.woken_next(&mut turns);
+            }
+            assert_eq!(woken, 10_000);
+        }
+    }
+
+    #[test]
+    fn a_line_that_does_not_get_empty_is_paced_until_it_does_but_holds_up_nobody_else() {
+        let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
+        turns.add(100, streams.asleep(100));
+        for _ in 0..=100 / STREAMS_AT_ONCE {
+            assert!(!turns.are_paced());
+            let woken = streams.woken_next(&mut turns);
+            turns.add(100, streams.asleep(woken));
+        }
+        assert!(turns.are_paced());
+        turns.add(FEW, streams.asleep(FEW));
+        assert_eq!(streams.woken_next(&mut turns), FEW + STREAMS_AT_ONCE);
+        while !turns.is_empty() {
+            streams.woken_next(&mut turns);
+        }
+        assert!(!turns.are_paced());
+    }
+
+    #[test]
+    fn more_leave_the_line_at_once_where_it_is_long_or_much_has_come() {
+        let next = |count, revisions| {
+            let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
+            turns.add(count, streams.asleep(count));
+            streams.woken_next(&mut turns);
+            (0..revisions).for_each(|_| turns.add(count, Vec::new()));
+            streams.woken_next(&mut turns)
+        };
+        assert_eq!([next(1000, 0), next(25_600, 0), next(1000, 64)], [STREAMS_AT_ONCE, 100, 500]);
+    }
+
+    #[test]
+    fn nobody_is_left_asleep() {
+        let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
+        turns.add(1, streams.asleep(1));
+        turns.add(100, streams.asleep(100));
+        drop(turns);
+        assert_eq!(streams.woken(), 101);
+    }
+}
