@@ -85,7 +85,7 @@ fn simulated(times: &Times, althing: &Path, background: &Background) -> anyhow::
 
 /// What the simulator finds with the bank compiled in, `althing` must replay without it.
 fn same_worlds(sim: &Path, althing: &Path) -> anyhow::Result<()> {
-    let file = Profile::Simulator.dir().join("gate.hashes");
+    let file = sim.with_extension("hashes");
     for protocol in ProtocolName::ALL {
         let hashes = |command: &mut Command| {
             command.args(["--protocol", protocol.name(), "--seeds", SAME_SEEDS, "--buggify", "--hashes"]);
@@ -180,6 +180,24 @@ mod tests {
     use campaign::{Begun, Kind};
 
     use super::*;
+
+    /// Scripts stand for the programs: each writes the hashes that it is asked for, and one has other ones for ZAB.
+    #[test]
+    fn a_world_that_differs_without_the_bank_is_noticed() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = |name: &str, zab_hash: u8| {
+            let (draft, path) = (dir.path().join("draft"), dir.path().join(name));
+            let hash = format!(r#"case "$*" in *"protocol zab"*) echo {zab_hash};; *) echo 0;; esac"#);
+            fs::write(&draft, format!("#!/bin/sh\nfor file; do :; done\n{hash} > \"$file\"\n")).unwrap();
+            // A file cannot be run while it is open for writing, as ours may be in a process that another test has just started.
+            command::run(Command::new("install").args([&draft, &path])).unwrap();
+            path
+        };
+        let sim = program("sim", 1);
+        same_worlds(&sim, &program("same", 1)).unwrap();
+        let error = same_worlds(&sim, &program("other", 2)).unwrap_err();
+        assert!(error.to_string().contains("changes worlds of zab"), "{error}");
+    }
 
     #[test]
     fn a_site_has_to_fire_somewhere() {
