@@ -88,18 +88,17 @@ impl State {
         self.waker.take()
     }
 
-    /// Adds a revision's events to the last response, if that is called for; else gives them back. Nobody must be woken: who sends
-    /// was when that response came.
-    fn join<E: Iterator<Item = Bytes>>(
-        &mut self,
-        watch_id: i64,
-        revision: Revision,
-        events: E,
-    ) -> Result<usize, E> {
-        let is_behind = self.frames.len() >= JOINED_BEHIND;
-        let Some(last) = self.frames.back_mut().filter(|last| is_behind && last.takes_more(watch_id)) else {
-            return Err(events);
-        };
+    /// Whether a watcher's next revision should join the last response.
+    fn should_join(&self, watch_id: i64) -> bool {
+        let takes_more =
+            |last: &Queued| last.frame.watch_id == watch_id && (1..JOINED_BYTES).contains(&last.bytes);
+        self.frames.len() >= JOINED_BEHIND && self.frames.back().is_some_and(takes_more)
+    }
+
+    /// Adds a revision's events to the last response, and returns how many they were. Nobody must be woken: who sends was when that
+    /// response came.
+    fn join(&mut self, revision: Revision, events: impl Iterator<Item = Bytes>) -> usize {
+        let last = self.frames.back_mut().expect("a response to join");
         let before = last.frame.events.len();
         last.frame.events.extend(events);
         last.frame.revision = revision;
@@ -107,13 +106,7 @@ impl State {
         let bytes: usize = joined.iter().map(on_the_wire).sum();
         (last.responses, last.bytes) = (last.responses + 1, last.bytes + bytes);
         (self.responses, self.bytes) = (self.responses + 1, self.bytes + bytes);
-        Ok(joined.len())
-    }
-}
-
-impl Queued {
-    fn takes_more(&self, watch_id: i64) -> bool {
-        self.frame.watch_id == watch_id && (1..JOINED_BYTES).contains(&self.bytes)
+        joined.len()
     }
 }
 
@@ -146,20 +139,16 @@ impl Queue {
             self.mark_lagging(&mut state, watch_id, revision);
             return false;
         }
-        let joined =
-            if fragment_bytes.is_none() { state.join(watch_id, revision, events) } else { Err(events) };
-        let count = joined.unwrap_or_else(|events| {
-            let frame = Frame::of_events(watch_id, revision, events.collect());
-            let count = frame.events.len();
-            match fragment_bytes {
-                None => waiting.extend(state.push(frame)),
-                Some(bytes) => {
-                    waiting.extend(frame.fragments(bytes).into_iter().filter_map(|it| state.push(it)))
-                }
-            }
-            count
-        });
-        self.metrics.events_sent.add(count as u64);
+        if fragment_bytes.is_none() && state.should_join(watch_id) {
+            self.metrics.events_sent.add(state.join(revision, events) as u64);
+            return true;
+        }
+        let frame = Frame::of_events(watch_id, revision, events.collect());
+        self.metrics.events_sent.add(frame.events.len() as u64);
+        match fragment_bytes {
+            None => waiting.extend(state.push(frame)),
+            Some(bytes) => waiting.extend(frame.fragments(bytes).into_iter().filter_map(|it| state.push(it))),
+        }
         true
     }
 

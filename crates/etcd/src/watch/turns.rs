@@ -1,6 +1,6 @@
 //! When streams that have new events are woken to send them.
 //!
-//! To send costs about the same for one event as for fifty. So where events for many streams come faster than they can be sent, more
+//! Each sending takes a system call, however few events it has. So where events for many streams come faster than they can be sent, more
 //! haste would only take the thread from other requests:
 //!
 //! - A revision that few watchers want is sent at once.
@@ -60,7 +60,7 @@ impl Turns {
 
     /// The next in line are due.
     pub(super) fn call_next(&mut self) {
-        let next = STREAMS_AT_ONCE.max(self.longest / PAUSES_MAX).max(self.offers / GATHERED_MAX);
+        let next = STREAMS_AT_ONCE.max(self.longest.div_ceil(PAUSES_MAX)).max(self.offers / GATHERED_MAX);
         let next = next.min(self.line.len());
         self.due.extend(self.line.drain(..next));
         self.offers = 0;
@@ -162,6 +162,7 @@ mod tests {
             streams.woken_next(&mut turns)
         };
         assert_eq!([next(1000, 0), next(25_600, 0), next(1000, 64)], [STREAMS_AT_ONCE, 100, 500]);
+        assert!(next(1279, 0) * PAUSES_MAX >= 1279);
     }
 
     #[test]
