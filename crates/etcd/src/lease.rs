@@ -93,7 +93,7 @@ pub(crate) async fn keep_alive(front: &Arc<Front>, request: http::Request<Inboun
         let (answers, output) = mpsc::channel(1);
         tokio::spawn(start_renewals(front.clone(), requests, renewals, demands_leader));
         tokio::spawn(finish_renewals(started, answers));
-        (grpc::prost_encoder(), ReceiverStream::new(output))
+        grpc::of_messages(ReceiverStream::new(output))
     })
     .await
 }

@@ -9,9 +9,11 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use http_body_util::StreamBody;
+use prost::Message;
 use tokio_stream::{Stream, StreamExt};
-use tonic::codec::{EncodeBody, Encoder, SingleMessageCompressionOverride};
+use tonic::codec::{BufferSettings, EncodeBody, SingleMessageCompressionOverride};
 use tonic::{Code, Status};
+use tonic_prost::ProstCodec;
 
 use super::Method;
 use crate::front::Front;
@@ -62,22 +64,37 @@ pub(crate) fn in_pieces(pieces: impl Stream<Item = Result<Bytes, Status>> + Send
     Body::Other(Box::pin(StreamBody::new(frames)))
 }
 
+/// A gRPC stream of these messages. The first error ends it.
+pub(crate) fn of_messages<Res: Message + Default + 'static>(
+    messages: impl Stream<Item = Result<Res, Status>> + Send + 'static,
+) -> tonic::body::Body {
+    let encoder = ProstCodec::<Res, Res>::raw_encoder(BufferSettings::default());
+    let uncompressed = SingleMessageCompressionOverride::default();
+    tonic::body::Body::new(EncodeBody::new_server(encoder, messages, None, uncompressed, None))
+}
+
+/// A gRPC stream of messages that are encoded, with their prefixes, and cut anywhere. The first error ends it, and must come between two.
+pub(crate) fn of_pieces(
+    pieces: impl Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static,
+) -> tonic::body::Body {
+    let frames = futures_util::stream::unfold(Some(pieces), async |pieces| {
+        let mut pieces = pieces?;
+        Some(match pieces.next().await {
+            Some(Ok(piece)) => (Ok(Frame::data(piece)), Some(pieces)),
+            Some(Err(status)) => (failure(&status).map(Frame::trailers), None),
+            None => (Ok(Frame::trailers(success())), None),
+        })
+    });
+    tonic::body::Body::new(StreamBody::new(frames.fuse()))
+}
+
 /// A stream, counted when it ends.
-pub(super) fn respond_stream<Enc, Out>(
-    encoder: Enc,
-    output: Out,
+pub(super) fn respond_stream(
+    inner: tonic::body::Body,
     front: Arc<Front>,
     method: Method,
     started: Instant,
-) -> http::Response<Body>
-where
-    Enc: Encoder<Error = Status> + Send + 'static,
-    Enc::Item: Send,
-    Out: Stream<Item = Result<Enc::Item, Status>> + Send + 'static,
-{
-    let uncompressed = SingleMessageCompressionOverride::default();
-    let encoded = EncodeBody::new_server(encoder, output, None, uncompressed, None);
-    let inner = tonic::body::Body::new(encoded);
+) -> http::Response<Body> {
     grpc_response(Body::Stream(Counted { inner, front, method, started, counted: false }))
 }
 
@@ -106,6 +123,12 @@ fn success() -> HeaderMap {
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     trailers
+}
+
+fn failure(status: &Status) -> Result<HeaderMap, Status> {
+    let mut trailers = HeaderMap::new();
+    status.add_header(&mut trailers)?;
+    Ok(trailers)
 }
 
 impl Counted {

@@ -24,12 +24,12 @@ use http::{Extensions, HeaderMap};
 use kv::Caller;
 use prost::Message;
 use tokio_stream::Stream;
-use tonic::codec::{BufferSettings, CompressionEncoding, Encoder};
+use tonic::codec::{BufferSettings, CompressionEncoding};
 use tonic::codegen::Service;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-pub(crate) use body::{Body, in_pieces, in_words};
+pub(crate) use body::{Body, in_pieces, in_words, of_messages, of_pieces};
 pub(crate) use frame::encode_beginning;
 pub(crate) use inbound::Inbound;
 pub(crate) use method::{Kind, Method};
@@ -177,19 +177,13 @@ impl Drop for InFlight<'_> {
 }
 
 /// Opens a bidirectional stream: `open` gets the call, the requests and whether the client demands a leader, and returns
-/// what is sent and how it is encoded.
-pub(crate) async fn stream<Req, Enc, Out>(
+/// what is sent: [`of_messages`], or [`of_pieces`].
+pub(crate) async fn stream<Req: Message + Default + 'static>(
     front: &Arc<Front>,
     method: Method,
     request: http::Request<Inbound>,
-    open: impl FnOnce(Call, Streaming<Req>, bool) -> (Enc, Out),
-) -> http::Response<Body>
-where
-    Req: Message + Default + 'static,
-    Enc: Encoder<Error = Status> + Send + 'static,
-    Enc::Item: Send,
-    Out: Stream<Item = Result<Enc::Item, Status>> + Send + 'static,
-{
+    open: impl FnOnce(Call, Streaming<Req>, bool) -> tonic::body::Body,
+) -> http::Response<Body> {
     let started = front.metrics.rpc_started(method);
     let (head, body) = request.into_parts();
     let call = match Call::admit(front, method, &head.headers, &head.extensions).await {
@@ -202,8 +196,8 @@ where
     let decoder = ProstCodec::<Req, Req>::raw_decoder(BufferSettings::default());
     let encoding = compression::is_gzip(&head.headers).then_some(CompressionEncoding::Gzip);
     let requests = Streaming::new_request(decoder, body, encoding, Some(front.config.receive_bytes_max()));
-    let (encoder, output) = open(call, requests, demands_leader(&head.headers));
-    body::respond_stream(encoder, output, front.clone(), method, started)
+    let output = open(call, requests, demands_leader(&head.headers));
+    body::respond_stream(output, front.clone(), method, started)
 }
 
 /// Answers one request with a stream.
@@ -221,7 +215,7 @@ where
 {
     let started = front.metrics.rpc_started(method);
     match serve_unary(front, method, request, handler).await {
-        Ok(output) => body::respond_stream(prost_encoder(), output, front.clone(), method, started),
+        Ok(output) => body::respond_stream(of_messages(output), front.clone(), method, started),
         Err(status) => {
             front.metrics.rpc_handled(method, status.code(), started);
             status.into_http()
@@ -247,12 +241,6 @@ where
     }
     let Ok(response) = service.call(http::Request::from_parts(head, body)).await;
     body::counted(response, front.clone(), method, started)
-}
-
-/// Encodes messages of a stream.
-pub(crate) fn prost_encoder<Res: Message + Default + 'static>()
--> impl Encoder<Item = Res, Error = Status> + Send {
-    ProstCodec::<Res, Res>::raw_encoder(BufferSettings::default())
 }
 
 async fn serve_unary<Req, Res, Fut>(

@@ -1,17 +1,13 @@
 //! One response of a watch stream, with its events already encoded.
 
 use std::cell::OnceCell;
-use std::sync::Arc;
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
 use kv::{Event, EventKind, Revision};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
-use tonic::Status;
-use tonic::codec::{EncodeBuf, Encoder};
 
 use crate::convert;
-use crate::front::Front;
 use crate::proto::{etcdserverpb as pb, mvccpb};
 
 /// `WatchResponse.events`.
@@ -43,6 +39,21 @@ impl Frame {
         self.events.iter().map(on_the_wire).sum()
     }
 
+    /// The response without its events, and those.
+    pub(super) fn into_parts(self, header: pb::ResponseHeader) -> (pb::WatchResponse, Vec<Bytes>) {
+        let head = pb::WatchResponse {
+            header: Some(header),
+            watch_id: self.watch_id,
+            created: self.created,
+            canceled: self.canceled,
+            compact_revision: self.compact_revision,
+            cancel_reason: self.cancel_reason,
+            fragment: self.fragment,
+            events: Vec::new(),
+        };
+        (head, self.events)
+    }
+
     /// Splits a response whose events take `bytes_max` or more. No part is empty; all but the last are
     /// marked as fragments.
     pub(super) fn fragments(mut self, bytes_max: usize) -> Vec<Frame> {
@@ -68,6 +79,12 @@ impl Frame {
 /// Bytes that an event takes in a response.
 pub(super) fn on_the_wire(event: &Bytes) -> usize {
     key_len(EVENTS_FIELD) + encoded_len_varint(event.len() as u64) + event.len()
+}
+
+/// Writes what stands before an event in a response.
+pub(super) fn announce_event(event: &Bytes, out: &mut Vec<u8>) {
+    encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
+    encode_varint(event.len() as u64, out);
 }
 
 /// An event, encoded at most once with and once without the pair before it (W5).
@@ -105,37 +122,6 @@ fn encode(event: &Event, prev_kv: bool) -> Bytes {
     let message =
         mvccpb::Event { r#type: kind.into(), kv: Some(convert::key_value(event.kv.clone())), prev_kv };
     Bytes::from(message.encode_to_vec())
-}
-
-/// Writes frames as `WatchResponse`s.
-pub(super) struct FrameEncoder(pub(super) Arc<Front>);
-
-impl Encoder for FrameEncoder {
-    type Item = Frame;
-    type Error = Status;
-
-    fn encode(&mut self, frame: Frame, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        let events = frame.events;
-        let head = pb::WatchResponse {
-            // etcd's answer to a watcher whose start is compacted has no revision.
-            header: Some(self.0.header(frame.revision)),
-            watch_id: frame.watch_id,
-            created: frame.created,
-            canceled: frame.canceled,
-            compact_revision: frame.compact_revision,
-            cancel_reason: frame.cancel_reason,
-            fragment: frame.fragment,
-            events: Vec::new(),
-        };
-        out.reserve(head.encoded_len() + events.iter().map(on_the_wire).sum::<usize>());
-        head.encode(out).map_err(|error| Status::internal(error.to_string()))?;
-        for event in events {
-            encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
-            encode_varint(event.len() as u64, out);
-            out.put_slice(&event);
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ mod frame;
 mod hub;
 mod index;
 mod notice;
+mod pieces;
 mod pump;
 mod queue;
 mod ranges;

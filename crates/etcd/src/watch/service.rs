@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::driver::Driver;
-use super::frame::FrameEncoder;
+use super::pieces::Pieces;
 use super::queue::Queue;
 use crate::front::Front;
 use crate::grpc::{self, Body, Inbound, Method};
@@ -14,7 +14,8 @@ pub(crate) async fn watch(front: &Arc<Front>, request: http::Request<Inbound>) -
         let queue = Queue::new(front.metrics.clone());
         let driver = Driver::new(front.clone(), queue.clone(), call);
         tokio::spawn(driver.run(requests, demands_leader));
-        (FrameEncoder(front.clone()), queue.output())
+        let front = front.clone();
+        grpc::of_pieces(Pieces::new(queue.output(), move |revision| front.header(revision)))
     })
     .await
 }
