@@ -184,11 +184,12 @@ fn escape(key: &[u8]) -> Vec<u8> {
 
 fn put_escaped(out: &mut Vec<u8>, key: &[u8]) {
     out.reserve(key.len() + END.len() + 8);
-    for part in key.split_inclusive(|byte| *byte == 0) {
-        out.extend_from_slice(part);
-        if part.ends_with(&[0]) {
-            out.push(ESCAPED[1]);
+    if key.contains(&0) {
+        for &byte in key {
+            if byte == 0 { out.extend_from_slice(&ESCAPED) } else { out.push(byte) }
         }
+    } else {
+        out.extend_from_slice(key);
     }
     out.extend_from_slice(&END);
 }
