@@ -126,6 +126,7 @@ impl Membership {
     }
 
     /// By which disk a member is known, if that is settled.
+    #[inline]
     pub fn disk(&self, node: NodeId) -> Option<u64> {
         self.members.get(&node).map(|member| member.incarnation).filter(|incarnation| *incarnation != 0)
     }

@@ -1,5 +1,7 @@
 //! Layer 2: totally ordered replication of commands, by whichever protocol.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use types::{Command, Epoch, NodeId, Reader, Slot, Wire, WireError};
 
@@ -400,8 +402,8 @@ pub struct Status {
     pub applied: Slot,
     /// Last slot that the state machine holds durably.
     pub checkpoint: Slot,
-    /// Who takes part.
-    pub membership: Membership,
+    /// Who takes part. Shared, because drivers ask after every batch.
+    pub membership: Arc<Membership>,
 }
 
 impl Wire for Entry {

@@ -51,7 +51,7 @@ pub struct Submitter {
     /// Read tickets to be sent by the next poll.
     reads_due: Vec<u64>,
     /// What each `Propose` of the latest poll carried; refusals arrive before the next poll.
-    proposed: BTreeMap<Token, Vec<u64>>,
+    proposed: Vec<(Token, Vec<u64>)>,
     /// Which reads wait for each read token.
     read_rounds: BTreeMap<Token, Vec<u64>>,
     errands: Errands,
@@ -99,7 +99,7 @@ impl Submitter {
             reads: BTreeMap::new(),
             writes_due: Vec::new(),
             reads_due: Vec::new(),
-            proposed: BTreeMap::new(),
+            proposed: Vec::new(),
             read_rounds: BTreeMap::new(),
             errands: Errands::default(),
             check_at: None,
@@ -341,15 +341,18 @@ impl Submitter {
             for number in numbers.iter() {
                 self.writes.get_mut(number).into_iter().for_each(|write| write.attempts_open += 1);
             }
-            self.proposed.insert(token, numbers.clone());
+            self.proposed.push((token, numbers.clone()));
             requests.push(Request::Propose { token, commands: commands.clone() });
         }
         let token = self.token();
-        self.proposed.insert(token, std::mem::take(numbers));
+        self.proposed.push((token, std::mem::take(numbers)));
         requests.push(Request::Propose { token, commands: std::mem::take(commands) });
     }
 
     fn poll_reads(&mut self, now: Time, requests: &mut Vec<Request>) {
+        if self.reads_due.is_empty() {
+            return;
+        }
         let due = std::mem::take(&mut self.reads_due);
         let mut by_level: BTreeMap<ReadLevel, Vec<u64>> = BTreeMap::new();
         for ticket in due {
@@ -378,7 +381,8 @@ impl Submitter {
         self.pacing.reset();
         self.held = false;
         let is_hasty = planted!(self, RefusesTooEarly);
-        for number in self.proposed.remove(&token).unwrap_or_default() {
+        let proposal = self.proposed.iter_mut().find(|(proposed, _)| *proposed == token);
+        for number in proposal.map(|(_, numbers)| std::mem::take(numbers)).unwrap_or_default() {
             let Some(write) = self.writes.get_mut(&number) else { continue };
             write.sent_at = None;
             write.attempts_open -= 1;

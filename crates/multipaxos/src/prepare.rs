@@ -71,7 +71,7 @@ impl MultiPaxos {
 
     /// The latest configuration that this candidate has heard of: nobody else's quorum decides.
     fn heard_membership(&self, preparation: &Preparation) -> Membership {
-        preparation.membership().unwrap_or_else(|| self.configurations.settled().clone())
+        preparation.membership().unwrap_or_else(|| Membership::clone(self.configurations.settled()))
     }
 
     /// Asks whoever votes and has not been asked.

@@ -304,7 +304,7 @@ impl Handle {
         // Until the first leader has written down who takes part, or while a checkpoint is awaited, what is in force
         // is all that is known.
         let is_known = !applied.members.is_empty();
-        let membership = if is_known { applied } else { self.shared.status().membership.clone() };
+        let membership = if is_known { Arc::new(applied) } else { self.shared.status().membership.clone() };
         member::infos(&membership, &self.shared.reader.members().unwrap_or_default())
     }
 

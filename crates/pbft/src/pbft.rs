@@ -150,7 +150,7 @@ impl Consensus for Pbft {
             committed: self.executed,
             applied: self.applied,
             checkpoint: self.durable,
-            membership: self.config.common.membership.clone(),
+            membership: self.config.common.membership.clone().into(),
         }
     }
 
@@ -187,6 +187,10 @@ impl Consensus for Pbft {
 impl Pbft {
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Pbft>) {
         if from == self.config.common.id || !self.config.is_replica(from) {
+            return;
+        }
+        // Proofs are long, and sent again and again: those that can tell nothing are not worth checking.
+        if self.has_outgrown(&message.body) {
             return;
         }
         // Nothing unchecked gets further than this (P8).

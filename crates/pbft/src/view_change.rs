@@ -53,6 +53,11 @@ impl Views {
     pub fn change_of(&self, node: NodeId) -> Option<&ViewChange> {
         self.changes.get(&node)
     }
+
+    /// Whether this or a later one of the same replica is known.
+    fn knows(&self, change: &ViewChange) -> bool {
+        self.change_of(change.by).is_some_and(|known| known.view >= change.view)
+    }
 }
 
 impl Pbft {
@@ -119,7 +124,7 @@ impl Pbft {
     }
 
     pub(crate) fn on_view_change(&mut self, now: Now, change: ViewChange) {
-        if self.views.changes.get(&change.by).is_some_and(|known| known.view >= change.view) {
+        if self.views.knows(&change) {
             return;
         }
         self.views.changes.insert(change.by, change);
@@ -128,6 +133,17 @@ impl Pbft {
         let wanted = self.views.changes.values().filter(is_wanted).count();
         if !self.meta.active && wanted >= self.config.quorum() {
             self.views.quorum_since.get_or_insert(now.mono);
+        }
+    }
+
+    /// Whether a message is of a view change, and no news.
+    pub(crate) fn has_outgrown(&self, body: &Body) -> bool {
+        match body {
+            Body::ViewChange(change) => self.views.knows(change),
+            Body::NewView(new) => {
+                new.view < self.meta.view || (new.view == self.meta.view && self.meta.active)
+            }
+            _ => false,
         }
     }
 
@@ -158,12 +174,8 @@ impl Pbft {
         }
     }
 
+    /// Takes one that this replica has not [outgrown](Pbft::has_outgrown).
     pub(crate) fn on_new_view(&mut self, now: Now, new_view: NewView) {
-        let is_news =
-            new_view.view > self.meta.view || (new_view.view == self.meta.view && !self.meta.active);
-        if !is_news {
-            return;
-        }
         if planted!(self, RefusesLaterCheckpoint) && new_view.low() > self.low() {
             return self.leave_for(now, new_view.view + 1);
         }

@@ -10,6 +10,7 @@
 //! be applied first, a slow state machine could elect two leaders in one epoch (etcd #7280, #11284).
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use consensus::Membership;
 use types::{NodeId, Slot};
@@ -19,7 +20,7 @@ use types::{NodeId, Slot};
 pub struct Configurations {
     /// Never empty. The first is the latest at or below the commit index, which nothing can take back; the others
     /// are above it, in order.
-    known: VecDeque<(Slot, Membership)>,
+    known: VecDeque<(Slot, Arc<Membership>)>,
     /// Grows whenever another configuration is in force.
     version: u64,
 }
@@ -27,22 +28,22 @@ pub struct Configurations {
 impl Configurations {
     /// `membership` is settled. It came with `slot` or an earlier one, or with no slot at all if that is `ZERO`.
     pub fn new(slot: Slot, membership: Membership) -> Configurations {
-        Configurations { known: [(slot, membership)].into(), version: 1 }
+        Configurations { known: [(slot, Arc::new(membership))].into(), version: 1 }
     }
 
     /// A checkpoint at `slot` takes the place of the log.
     pub fn reset(&mut self, slot: Slot, membership: Membership) {
-        self.known = [(slot, membership)].into();
+        self.known = [(slot, Arc::new(membership))].into();
         self.version += 1;
     }
 
     /// The configuration in force.
-    pub fn current(&self) -> &Membership {
+    pub fn current(&self) -> &Arc<Membership> {
         &self.latest().1
     }
 
     /// The latest configuration that nothing can take back.
-    pub fn settled(&self) -> &Membership {
+    pub fn settled(&self) -> &Arc<Membership> {
         &self.known.front().expect("a configuration is always in force").1
     }
 
@@ -69,15 +70,15 @@ impl Configurations {
         self.known.iter().any(|(_, membership)| membership.votes(node))
     }
 
-    fn latest(&self) -> &(Slot, Membership) {
+    fn latest(&self) -> &(Slot, Arc<Membership>) {
         self.known.back().expect("a configuration is always in force")
     }
 
     /// The log holds `membership` at `slot`, above every other; or again, which changes nothing.
     pub fn append(&mut self, slot: Slot, membership: Membership) {
-        if !self.known.iter().any(|(at, known)| *at == slot && *known == membership) {
+        if !self.known.iter().any(|(at, known)| *at == slot && **known == membership) {
             self.truncate_from(slot);
-            self.known.push_back((slot, membership));
+            self.known.push_back((slot, Arc::new(membership)));
             self.version += 1;
         }
     }
@@ -118,13 +119,13 @@ mod tests {
         let mut configurations = Configurations::new(Slot::ZERO, of(1));
         configurations.append(Slot(4), of(2));
         configurations.append(Slot(9), of(3));
-        assert_eq!((configurations.current(), configurations.slot()), (&of(3), Slot(9)));
+        assert_eq!((&**configurations.current(), configurations.slot()), (&of(3), Slot(9)));
         configurations.truncate_from(Slot(10));
         assert_eq!(configurations.slot(), Slot(9), "below the cut");
         configurations.truncate_from(Slot(5));
-        assert_eq!((configurations.current(), configurations.slot()), (&of(2), Slot(4)));
+        assert_eq!((&**configurations.current(), configurations.slot()), (&of(2), Slot(4)));
         configurations.truncate_from(Slot(1));
-        assert_eq!(configurations.current(), &of(1));
+        assert_eq!(**configurations.current(), of(1));
     }
 
     #[test]
@@ -134,6 +135,6 @@ mod tests {
         configurations.append(Slot(9), of(3));
         configurations.commit(Slot(8));
         configurations.truncate_from(Slot(1));
-        assert_eq!((configurations.current(), configurations.slot()), (&of(2), Slot(4)));
+        assert_eq!((&**configurations.current(), configurations.slot()), (&of(2), Slot(4)));
     }
 }

@@ -71,7 +71,7 @@ impl Replica {
             return;
         }
         let next = self.founded();
-        if next.is_pinned() && next != *self.configurations.current() {
+        if next.is_pinned() && next != **self.configurations.current() {
             self.append_membership(now, &next);
         }
     }
@@ -86,7 +86,7 @@ impl Replica {
 
     /// The configuration in force with the disks of all voters that have been heard.
     pub(crate) fn founded(&self) -> Membership {
-        let mut next = self.configurations.current().clone();
+        let mut next = Membership::clone(self.configurations.current());
         let Some(leading) = &self.leading else { return next };
         for (node, member) in &mut next.members {
             let stamp = match leading.progress.get(node) {

@@ -223,10 +223,9 @@ impl Log {
 
     /// Whether epochs grow along the log and memory holds what it should (promise R8).
     pub fn check(&self) -> Result<(), String> {
-        let epochs: Vec<Epoch> =
-            std::iter::once(self.base_epoch).chain(self.runs.iter().map(|run| run.epoch)).collect();
-        if !epochs.is_sorted() {
-            return Err(format!("epochs decrease along the log: {epochs:?}"));
+        let epochs = || std::iter::once(self.base_epoch).chain(self.runs.iter().map(|run| run.epoch));
+        if !epochs().is_sorted() {
+            return Err(format!("epochs decrease along the log: {:?}", Vec::from_iter(epochs())));
         }
         let cached = self.cache.len() as u64;
         if self.last < self.base || self.last.next().above(self.cache_first) != cached {

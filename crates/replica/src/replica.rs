@@ -1,5 +1,7 @@
 //! One replica as far as every protocol knows it.
 
+use std::sync::Arc;
+
 use consensus::{
     Action, CheckpointMeta, Config, Consensus, Dest, Event, Lane, Membership, Out, Refusal, Request, Role,
     Status, Token, WriteSeq,
@@ -104,7 +106,7 @@ impl Replica {
             committed: self.commit,
             applied: self.applied,
             checkpoint: self.checkpoint,
-            membership: self.membership().clone(),
+            membership: self.in_force().clone(),
         }
     }
 
@@ -214,6 +216,10 @@ impl Replica {
 
     /// The configuration in force.
     pub fn membership(&self) -> &Membership {
+        self.in_force()
+    }
+
+    fn in_force(&self) -> &Arc<Membership> {
         if planted!(self, ChangesLate) {
             return self.configurations.settled();
         }

@@ -106,7 +106,7 @@ impl Scene {
     fn new(nodes: Vec<Standing>, fault: FaultModel) -> Scene {
         let latest = nodes.iter().filter_map(Standing::up).max_by_key(|up| up.status.committed);
         let membership = match latest {
-            Some(up) => up.status.membership.clone(),
+            Some(up) => Membership::clone(&up.status.membership),
             None => Membership::of(nodes.iter().map(|node| node.id)),
         };
         Scene { nodes, membership, fault }
@@ -412,7 +412,7 @@ mod tests {
             committed,
             applied,
             checkpoint: Slot::ZERO,
-            membership: Membership::of([1, 2, 3].map(NodeId)),
+            membership: Membership::of([1, 2, 3].map(NodeId)).into(),
         };
         let up = Up { status, applied, waiting: Waiting::default() };
         Standing { id: NodeId(id), is_well: true, is_rotten: true, process: Process::Up(Box::new(up)) }

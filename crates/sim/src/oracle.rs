@@ -421,7 +421,7 @@ mod tests {
             committed: Slot::ZERO,
             applied: Slot::ZERO,
             checkpoint: Slot::ZERO,
-            membership: Membership::default(),
+            membership: Membership::default().into(),
         }
     }
 

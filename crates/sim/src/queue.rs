@@ -11,19 +11,16 @@ use types::Time;
 pub(crate) struct Queue<E> {
     now: Time,
     scheduled: u64,
-    heap: BinaryHeap<Reverse<Slotted<E>>>,
-}
-
-#[derive(Debug)]
-struct Slotted<E> {
-    at: Time,
-    order: u64,
-    event: E,
+    /// The moment, the order, and the place in `events`: a heap moves what it holds again and again, and events are large.
+    heap: BinaryHeap<Reverse<(Time, u64, usize)>>,
+    events: Vec<Option<E>>,
+    /// Places in `events` that are empty.
+    free: Vec<usize>,
 }
 
 impl<E> Queue<E> {
     pub(crate) fn new() -> Queue<E> {
-        Queue { now: Time(0), scheduled: 0, heap: BinaryHeap::new() }
+        Queue { now: Time(0), scheduled: 0, heap: BinaryHeap::new(), events: Vec::new(), free: Vec::new() }
     }
 
     /// The moment of the event that came out last: time since the world began.
@@ -35,35 +32,24 @@ impl<E> Queue<E> {
     pub(crate) fn at(&mut self, at: Time, event: E) {
         let at = at.max(self.now);
         self.scheduled += 1;
-        self.heap.push(Reverse(Slotted { at, order: self.scheduled, event }));
+        let place = self.free.pop().unwrap_or(self.events.len());
+        match self.events.get_mut(place) {
+            Some(empty) => *empty = Some(event),
+            None => self.events.push(Some(event)),
+        }
+        self.heap.push(Reverse((at, self.scheduled, place)));
     }
 
     /// Takes the next event that comes before `limit` and moves time to it; or moves time to `limit`.
     pub(crate) fn next_before(&mut self, limit: Time) -> Option<E> {
-        if self.heap.peek().is_none_or(|Reverse(next)| next.at >= limit) {
+        if self.heap.peek().is_none_or(|Reverse((at, ..))| *at >= limit) {
             self.now = self.now.max(limit);
             return None;
         }
-        let Reverse(next) = self.heap.pop()?;
-        self.now = next.at;
-        Some(next.event)
-    }
-}
-
-impl<E> PartialEq for Slotted<E> {
-    fn eq(&self, other: &Self) -> bool {
-        (self.at, self.order) == (other.at, other.order)
-    }
-}
-impl<E> Eq for Slotted<E> {}
-impl<E> PartialOrd for Slotted<E> {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl<E> Ord for Slotted<E> {
-    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
-        (self.at, self.order).cmp(&(other.at, other.order))
+        let Reverse((at, _, place)) = self.heap.pop()?;
+        self.now = at;
+        self.free.push(place);
+        self.events[place].take()
     }
 }
 

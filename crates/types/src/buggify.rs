@@ -77,14 +77,14 @@ pub struct Coverage {
 }
 
 struct Table {
-    seed: u64,
-    who: u64,
     sites: [Tally; SITES.len()],
     rests: AtomicBool,
 }
 
 struct Tally {
     ppm: u32,
+    /// With the number of an occasion, it tells whether that one fires.
+    occasions: Rng,
     reached: AtomicU64,
     fired: AtomicU64,
 }
@@ -95,12 +95,8 @@ impl Buggify {
     pub fn draw(seed: u64, who: u64) -> Buggify {
         let mut rng = Rng::keyed(seed, &[SITES.len() as u64]);
         let share_ppm = *rng.pick(&[0, 50_000, 250_000, 500_000]).unwrap_or(&0);
-        let table = Table {
-            seed,
-            who,
-            sites: std::array::from_fn(|at| Tally::draw(share_ppm, &mut Rng::keyed(seed, &[at as u64, 1]))),
-            rests: AtomicBool::new(false),
-        };
+        let sites = std::array::from_fn(|at| Tally::draw(share_ppm, seed, at as u64, who));
+        let table = Table { sites, rests: AtomicBool::new(false) };
         Buggify { table: Some(Arc::new(table)) }
     }
 
@@ -124,27 +120,31 @@ impl Buggify {
 }
 
 impl Table {
-    #[cold] // in a server
+    #[inline]
     fn fires(&self, Site(at): Site) -> bool {
         let tally = &self.sites[at];
         let count = tally.reached.load(Ordering::Relaxed);
         tally.reached.store(count + 1, Ordering::Relaxed);
-        if tally.ppm == 0 || self.rests.load(Ordering::Relaxed) {
-            return false;
-        }
-        let fires = Rng::keyed(self.seed, &[at as u64, 2, self.who, count]).chance_ppm(tally.ppm);
-        if fires {
-            tally.fired.store(tally.fired.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        }
-        fires
+        tally.ppm != 0 && !self.rests.load(Ordering::Relaxed) && tally.fires(count)
     }
 }
 
 impl Tally {
-    fn draw(share_ppm: u32, rng: &mut Rng) -> Tally {
+    fn draw(share_ppm: u32, seed: u64, site: u64, who: u64) -> Tally {
+        let mut rng = Rng::keyed(seed, &[site, 1]);
         let often_ppm = *rng.pick(&[5_000, 50_000, 250_000]).unwrap_or(&0);
         let ppm = if rng.chance_ppm(share_ppm) { often_ppm } else { 0 };
-        Tally { ppm, reached: AtomicU64::new(0), fired: AtomicU64::new(0) }
+        let occasions = Rng::keyed(seed, &[site, 2, who]);
+        Tally { ppm, occasions, reached: AtomicU64::new(0), fired: AtomicU64::new(0) }
+    }
+
+    #[cold] // in a server
+    fn fires(&self, occasion: u64) -> bool {
+        let fires = self.occasions.keyed_further(occasion).chance_ppm(self.ppm);
+        if fires {
+            self.fired.store(self.fired.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        }
+        fires
     }
 
     fn coverage(&self) -> Coverage {

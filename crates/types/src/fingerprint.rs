@@ -52,10 +52,13 @@ impl Hasher for Fingerprinter {
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.absorb(u64::from_le_bytes(word) ^ ((chunk.len() as u64) << 56));
+        let (words, rest) = bytes.as_chunks();
+        for word in words {
+            self.absorb(u64::from_le_bytes(*word) ^ (8 << 56));
+        }
+        if !rest.is_empty() {
+            let word = rest.iter().rev().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            self.absorb(word ^ ((rest.len() as u64) << 56));
         }
     }
 

@@ -29,11 +29,15 @@ impl Rng {
     }
 
     /// The generator of one keyed purpose under `seed`.
+    #[inline]
     pub fn keyed(seed: u64, key: &[u64]) -> Rng {
-        let state = key.iter().fold(mix(seed), |state, part| {
-            mix(state.wrapping_add(GOLDEN_GAMMA) ^ mix(part.wrapping_add(GOLDEN_GAMMA)))
-        });
-        Rng { state }
+        key.iter().fold(Rng { state: mix(seed) }, |rng, part| rng.keyed_further(*part))
+    }
+
+    /// Of a generator that [`keyed`](Rng::keyed) gave, and nobody has drawn from: the one whose key is longer by `part`.
+    #[inline]
+    pub(crate) fn keyed_further(&self, part: u64) -> Rng {
+        Rng { state: mix(self.state.wrapping_add(GOLDEN_GAMMA) ^ mix(part.wrapping_add(GOLDEN_GAMMA))) }
     }
 
     /// A uniformly distributed 64-bit number.

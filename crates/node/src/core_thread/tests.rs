@@ -86,7 +86,7 @@ impl Consensus for Told {
             committed: Slot(0),
             applied: Slot(0),
             checkpoint: Slot(0),
-            membership: Membership::default(),
+            membership: Membership::default().into(),
         }
     }
 

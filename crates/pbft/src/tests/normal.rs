@@ -22,7 +22,11 @@ fn what_any_replica_is_asked_for_is_executed_by_all() {
     }
     assert_eq!([1, 2].map(|id| world.pbft(id).status().role), [Role::Leader, Role::Follower]);
     let first = &world.machines[&3].state[0].entry;
-    assert_eq!(first.membership(), Some(world.pbft(3).status().membership), "slot 1 says who takes part");
+    assert_eq!(
+        first.membership().as_ref(),
+        Some(&*world.pbft(3).status().membership),
+        "slot 1 says who takes part"
+    );
 }
 
 /// Prepared is the primary's proposal and 2f that agree; committed is 2f + 1 that prepared it.

@@ -281,7 +281,7 @@ fn install(world: &mut World, at: Slot) {
     let state = world.machines[&n(1)].state[..at.0 as usize].to_vec();
     let epoch = state[state.len() - 1].epoch;
     let chunk = super::stage::encode(&state);
-    let membership = world.raft(1).status().membership;
+    let membership = (*world.raft(1).status().membership).clone();
     let message = Message::Common(Common::Chunk {
         epoch: Epoch::of(1),
         incarnation: 1,

@@ -47,8 +47,10 @@ pub(super) fn name(number: u64) -> String {
 
 /// The number of the segment of this name; `None` if it is no segment's name.
 pub(super) fn number(file_name: &str) -> Option<u64> {
-    let number = u64::from_str_radix(file_name.strip_prefix("log-")?, 16).ok()?;
-    (name(number) == file_name).then_some(number)
+    let digits = file_name.strip_prefix("log-")?;
+    let is_ours =
+        digits.len() == 16 && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
+    u64::from_str_radix(digits, 16).ok().filter(|_| is_ours)
 }
 
 /// Creates a segment, durably, without batches.

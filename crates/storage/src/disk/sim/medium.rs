@@ -61,6 +61,10 @@ impl FileState {
                 return Err(io::Error::other("simulated read error"));
             }
         }
+        if self.pending.is_empty() && self.cached.is_empty() {
+            copy_from(&self.durable, usize::try_from(offset).unwrap_or(usize::MAX), out);
+            return Ok(());
+        }
         let mut done = 0;
         while done < out.len() {
             let (number, within) = place(offset + done as u64);
@@ -110,7 +114,10 @@ impl FileState {
             let mut seen = self.sector(number);
             seen[within..within + step].copy_from_slice(&bytes[done..done + step]);
             let medium = way.of(number - first, &seen);
-            self.pending.entry(number).or_default().push(Version { seen, medium });
+            self.pending
+                .entry(number)
+                .or_insert_with(|| Vec::with_capacity(1))
+                .push(Version { seen, medium });
             self.cached.remove(&number);
             done += step;
         }
@@ -155,9 +162,8 @@ impl FileState {
     fn store(&mut self, number: u64, sector: &Sector) {
         let at = start(number);
         if at as u64 <= self.durable_len {
-            let before = sector_of(&self.durable, number);
             self.previous.resize(self.previous.len().max(at + SECTOR), 0);
-            self.previous[at..at + SECTOR].copy_from_slice(&before);
+            copy_from(&self.durable, at, &mut self.previous[at..at + SECTOR]);
             self.put_down(at as u64, sector);
             self.unreadable.remove(&number);
         }
@@ -254,11 +260,16 @@ fn sectors(offset: u64, len: usize) -> std::ops::Range<u64> {
 /// A sector of some bytes; what is beyond their end is zero.
 fn sector_of(bytes: &[u8], number: u64) -> Sector {
     let mut sector = [0; SECTOR];
-    if let Some(bytes) = bytes.get(start(number)..) {
-        let len = bytes.len().min(SECTOR);
-        sector[..len].copy_from_slice(&bytes[..len]);
-    }
+    copy_from(bytes, start(number), &mut sector);
     sector
+}
+
+/// Fills `out` with the bytes from `start` on, and with zeros beyond their end.
+fn copy_from(bytes: &[u8], start: usize, out: &mut [u8]) {
+    let bytes = bytes.get(start..).unwrap_or_default();
+    let (within, beyond) = out.split_at_mut(bytes.len().min(out.len()));
+    within.copy_from_slice(&bytes[..within.len()]);
+    beyond.fill(0);
 }
 
 fn start(number: u64) -> usize {
