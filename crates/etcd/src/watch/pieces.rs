@@ -52,9 +52,6 @@ impl<Frames, Header: Fn(Revision) -> ResponseHeader> Pieces<Frames, Header> {
     }
 
     fn add(&mut self, event: Bytes, piece: &mut Vec<u8>) {
-        if piece.is_empty() {
-            piece.reserve(PIECE_BYTES);
-        }
         announce_event(&event, piece);
         if event.len() < ROOM_BYTES / 2 {
             piece.extend_from_slice(&event)
