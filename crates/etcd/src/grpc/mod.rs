@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   POST /service/method ─▶ find ─▶ unary:  frame ─▶ message ─▶ handler ─▶ message ─▶ frame, trailers
-//!                                └▶ stream: tonic's own machinery, counted on its way out
+//!                                └▶ stream: tonic's codec, or pieces that are encoded; counted on its way out
 //! ```
 //!
 //! Unary calls do not go through tonic's server, whose generated code boxes every call's future and body and
