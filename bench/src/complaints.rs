@@ -5,6 +5,7 @@
 //!            └─▶ cluster of Althing, new ▶ figures ┴─▶ one table, with ratios
 //! ```
 
+mod behind;
 mod crowd;
 mod deaf;
 mod disk;
@@ -66,6 +67,8 @@ enum Scenario {
     Watches,
     /// A thousand clients watch everything, and do not read what they are sent
     Deaf,
+    /// A thousand clients watch everything from long ago, and read a tenth of what is written
+    Behind,
     /// A million leases that are kept alive
     Keepalives,
     /// 100,000 leases run out at once while clients write
@@ -200,6 +203,7 @@ impl Scenario {
         Scenario::Listing,
         Scenario::Watches,
         Scenario::Deaf,
+        Scenario::Behind,
         Scenario::Keepalives,
         Scenario::Leases,
         Scenario::Crowd,
@@ -223,6 +227,7 @@ impl Scenario {
             Scenario::Listing => listing::measure(stage),
             Scenario::Watches => watches::measure(stage),
             Scenario::Deaf => deaf::measure(stage),
+            Scenario::Behind => behind::measure(stage),
             Scenario::Keepalives => keepalives::measure(stage),
             Scenario::Leases => leases::measure(stage),
             Scenario::Crowd => crowd::measure(stage),

@@ -1,22 +1,29 @@
 //! Deaf watchers: a thousand clients watch everything, and do not read what they are sent.
 
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, ensure};
 use etcd::proto::etcdserverpb as pb;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
-use tokio_stream::{StreamExt, pending};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Endpoint;
 
 use super::{Figure, Stage, memory};
 use crate::turns::median;
 
-const WATCHERS: u64 = 1_000;
+pub const WATCHERS: u64 = 1_000;
 /// What a client's library takes from the network without being asked: as little as HTTP/2 knows.
 const WINDOW: u32 = 65_535;
 
 /// How often they come and go. A disk that others use, too, is now fast and now slow for as long as a measurement takes: only what comes
 /// back in most turns is theirs.
-const TURNS: u32 = 5;
+pub const TURNS: u32 = 5;
+
+/// How long it may take a server to see that they have gone, and by how many its other files may have grown since they came.
+const PATIENCE: Duration = Duration::from_secs(120);
+const FILES_MORE_MAX: usize = 30;
 
 /// What puts took before they came, while they were still sent something, and once they took nothing more.
 struct Turn {
@@ -53,11 +60,11 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
 fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
     let pid = stage.cluster.pid(0).context("the first node does not run")?;
     let idle_ms = stage.background_p99_ms()?;
-    let before = memory::bytes(pid)?;
+    let (before, files) = (memory::bytes(pid)?, open_files(pid)?);
     let streams = stage.runtime.block_on(async {
         let mut streams = Vec::new();
         for _ in 0..watchers {
-            streams.push(open(stage.endpoint(0)).await?);
+            streams.push(open(stage.endpoint(0), 0).await?);
         }
         anyhow::Ok(streams)
     })?;
@@ -66,21 +73,44 @@ fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
     let deaf_ms = stage.background_p99_ms()?;
     let grown = memory::bytes(pid)? - before;
     drop(streams);
+    until_gone(stage, pid, files)?;
     Ok(Turn { idle_ms, filling_ms, deaf_ms, grown })
 }
 
-/// A connection with one watch of all keys that are written, which is confirmed.
-async fn open(endpoint: String) -> anyhow::Result<tonic::Streaming<pb::WatchResponse>> {
+/// A connection with one watch of all keys that are written. It ends when this is dropped.
+pub struct Watch {
+    pub answers: tonic::Streaming<pb::WatchResponse>,
+    /// While more may be asked, the stream stays open, even if nobody is left to read it.
+    _requests: mpsc::Sender<pb::WatchRequest>,
+}
+
+/// Returns when the watch is confirmed. `start_revision` is 0 for the present.
+pub async fn open(endpoint: String, start_revision: i64) -> anyhow::Result<Watch> {
     let endpoint = Endpoint::from_shared(endpoint)?
         .initial_stream_window_size(WINDOW)
         .initial_connection_window_size(WINDOW);
     let mut client = WatchClient::new(endpoint.connect().await?);
     let (key, range_end) = ("bench/".into(), "bench0".into());
-    let create = pb::WatchCreateRequest { key, range_end, ..Default::default() };
-    let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let requests = tokio_stream::once(create).chain(pending());
-    let mut answers = client.watch(requests).await?.into_inner();
+    let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+    let (requests, sent) = mpsc::channel(1);
+    requests.send(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await?;
+    let mut answers = client.watch(ReceiverStream::new(sent)).await?.into_inner();
     let answer = answers.message().await?.context("the stream has ended")?;
     ensure!(answer.created && !answer.canceled, "a watch was refused: {answer:?}");
-    Ok(answers)
+    Ok(Watch { answers, _requests: requests })
+}
+
+/// Waits until the server has closed what it had for watchers that were dropped: the next turn compares with none.
+pub fn until_gone(stage: &Stage, pid: u32, files_before: usize) -> anyhow::Result<()> {
+    let dropped = Instant::now();
+    while open_files(pid)? > files_before + FILES_MORE_MAX {
+        ensure!(dropped.elapsed() < PATIENCE, "watchers that were dropped are still connected");
+        stage.runtime.block_on(async { tokio::time::sleep(Duration::from_millis(100)).await });
+    }
+    Ok(())
+}
+
+/// Connections among them.
+pub fn open_files(pid: u32) -> anyhow::Result<usize> {
+    Ok(std::fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }

@@ -1,0 +1,90 @@
+//! Watchers that are behind: a thousand clients watch everything from long ago, and read more slowly than it is written.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use tokio::task::JoinSet;
+
+use super::deaf::{TURNS, WATCHERS, Watch, open, open_files, until_gone};
+use super::{Figure, Stage, memory};
+use crate::turns::median;
+
+/// A client reads one event while so many are written.
+const SLOWER: u32 = 10;
+
+/// What puts took before the watchers came, right after that, and later.
+struct Turn {
+    idle_ms: f64,
+    come_ms: f64,
+    later_ms: f64,
+    /// By how much the server's memory grew, bytes.
+    grown: f64,
+    /// What all of them read together: a server must not look good by starving them.
+    events_per_second: f64,
+}
+
+pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
+    stage.client().fill()?;
+    let watchers = stage.scaled(WATCHERS);
+    let turns = (0..TURNS).map(|_| turn(stage, watchers)).collect::<anyhow::Result<Vec<Turn>>>()?;
+    let middle = |figure: fn(&Turn) -> f64| median(turns.iter().map(figure));
+    Ok(vec![
+        Figure::new(
+            format!("memory for each of {watchers} watchers that read history slowly"),
+            // Later ones use what the first have left.
+            turns[0].grown / watchers as f64 / 1e3,
+            "kB",
+        ),
+        Figure::new(
+            "… put p99 when they have come, compared with none",
+            middle(|it| it.come_ms / it.idle_ms),
+            "×",
+        ),
+        Figure::new("… ten seconds later", middle(|it| it.later_ms / it.idle_ms), "×"),
+        Figure::new("… events that they read", middle(|it| it.events_per_second), "/s"),
+    ])
+}
+
+fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
+    let pid = stage.cluster.pid(0).context("the first node does not run")?;
+    let idle_ms = stage.background_p99_ms()?;
+    let (before, files) = (memory::bytes(pid)?, open_files(pid)?);
+    let (began, events) = (Instant::now(), Arc::new(AtomicU64::new(0)));
+    let each = Duration::from_secs(SLOWER.into()) / stage.rate;
+    let mut readers = JoinSet::new();
+    stage.runtime.block_on(async {
+        for number in 1..=watchers {
+            // Each from a revision of its own, and at times of its own.
+            let watch = open(stage.endpoint(0), number.try_into()?).await?;
+            let first = each.mul_f64(number as f64 / watchers as f64);
+            readers.spawn(read_slowly(watch, [first, each], events.clone()));
+        }
+        anyhow::Ok(())
+    })?;
+    let come_ms = stage.background_p99_ms()?;
+    let later_ms = stage.background_p99_ms()?;
+    let grown = memory::bytes(pid)? - before;
+    let events_per_second = events.load(Ordering::Relaxed) as f64 / began.elapsed().as_secs_f64();
+    readers.try_join_next().transpose()?.transpose()?;
+    stage.runtime.block_on(readers.shutdown());
+    until_gone(stage, pid, files)?;
+    Ok(Turn { idle_ms, come_ms, later_ms, grown, events_per_second })
+}
+
+/// Takes so long for each event of the first response, and of every other one. Ends with an error only.
+async fn read_slowly(
+    mut watch: Watch,
+    [mut each, later]: [Duration; 2],
+    events: Arc<AtomicU64>,
+) -> anyhow::Result<()> {
+    loop {
+        let answer = watch.answers.message().await?.context("a stream has ended")?;
+        ensure!(!answer.canceled, "a watch has ended: {}", answer.cancel_reason);
+        let count = u32::try_from(answer.events.len())?;
+        drop(answer);
+        events.fetch_add(count.into(), Ordering::Relaxed);
+        tokio::time::sleep(std::mem::replace(&mut each, later) * count).await;
+    }
+}
