@@ -18,7 +18,7 @@ use crate::manner::Manner;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::quota::Quota;
-use crate::watch::Hub;
+use crate::watch::{Hub, Pages};
 
 /// Shared by all connections of a server.
 pub(crate) struct Front {
@@ -29,6 +29,7 @@ pub(crate) struct Front {
     pub(crate) config: ServerConfig,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hub: Arc<Hub>,
+    pub(crate) pages: Pages,
     pub(crate) quota: Quota,
     pub(crate) admission: Admission,
     pub(crate) started: Instant,
@@ -46,6 +47,8 @@ impl Front {
             tokens: Tokens::new(config.auth_token_ttl, config.jwt.clone()),
             passwords: Passwords::new(config.bcrypt_cost),
             hub: Arc::new(Hub::new(handle.revision(), config.receive_bytes_max())),
+            // As many as there are threads for clients: that leaves processors for everything else.
+            pages: Pages::new(tokio::runtime::Handle::current().metrics().num_workers()),
             metrics: Arc::default(),
             quota: Quota::default(),
             admission: Admission::new(&config),

@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::{AuthStatus, EventsError, EventsPage, Need, Revision};
+use kv::{AuthStatus, EventsError, Need, Revision};
 use tonic::{Code, Status, Streaming};
 
 use super::frame::Frame;
 use super::index::Target;
+use super::pages::{Page, Place};
 use super::queue::Queue;
 use super::ranges::{End, KeyRange};
 use super::replay::Replay;
@@ -61,7 +62,7 @@ impl Driver {
                 return self.queue.end(Err(status));
             }
             let room = self.queue.has_room();
-            let behind = self.queue.has_lagging();
+            let wants_history = self.queue.wants_history();
             tokio::select! {
                 biased;
                 status = &mut interrupted => return self.queue.end(Err(status)),
@@ -72,7 +73,7 @@ impl Driver {
                 },
                 _ = ticks.tick() => self.tick(),
                 () = self.queue.changed.notified() => {}
-                () = std::future::ready(()), if behind && room => self.catch_up().await,
+                () = std::future::ready(()), if wants_history => self.catch_up().await,
             }
         }
     }
@@ -212,9 +213,8 @@ impl Driver {
     async fn catch_up(&mut self) {
         let mut behind: Vec<(i64, Revision)> = self.queue.lagging().into_iter().collect();
         let Some(from) = behind.iter().map(|(_, next)| *next).min() else { return };
-        let upto = self.front.handle.revision();
-        let page = match self.read(&behind, from, upto).await {
-            Ok(page) => page,
+        let (page, upto) = match self.read(&behind, from).await {
+            Ok(read) => read,
             Err(EventsError::Compacted { compacted, .. }) => {
                 return self.cancel_compacted(&behind, compacted);
             }
@@ -225,33 +225,28 @@ impl Driver {
         }
         behind.retain(|(watch_id, _)| self.watchers.get(*watch_id).is_some());
         let wishes = behind.iter().filter_map(|(id, next)| Some((*id, *next, &self.watchers.get(*id)?.wish)));
-        Replay::new(wishes, self.front.config.receive_bytes_max())
-            .run(&page, upto)
-            .into_iter()
-            .for_each(|frame| self.queue.push(frame));
+        self.queue.push_history(Replay::new(wishes, self.front.config.receive_bytes_max()).run(&page, upto));
         for (watch_id, next) in behind {
             self.advance(watch_id, next.max(page.next), upto);
         }
+        // Pages that are kept come without a wait.
+        tokio::task::yield_now().await;
     }
 
+    /// A page, and the store's revision.
     async fn read(
         &self,
         behind: &[(i64, Revision)],
         from: Revision,
-        upto: Revision,
-    ) -> Result<EventsPage, EventsError> {
-        if from > upto {
-            return Ok(EventsPage { events: Vec::new(), next: from });
-        }
+    ) -> Result<(Arc<Page>, Revision), EventsError> {
         let only = if let [(only, _)] = behind { self.watchers.get(*only) } else { None };
-        let (key, end) = only.map_or((ALL, ALL), |only| bounds(&only.wish.target));
-        let (key, end) = (key.to_vec(), end.to_vec());
+        let (key, range_end) = only.map_or((ALL, ALL), |only| bounds(&only.wish.target));
+        let prev_kv = behind.iter().filter_map(|(id, _)| self.watchers.get(*id)).any(|it| it.wish.prev_kv);
         let reader = self.front.own_reader().clone();
-        let read = move || reader.events(&key, &end, from, upto, PAGE_EVENTS);
-        match tokio::task::spawn_blocking(read).await {
-            Ok(result) => result,
-            Err(_stopping) => Err(EventsError::Read(kv::ReadError::Incomplete)),
-        }
+        let compacted = reader.compact_revision()?;
+        let place = Place { key: key.to_vec(), range_end: range_end.to_vec(), from, prev_kv, compacted };
+        let read = move |at: &Place, upto| reader.events(&at.key, &at.range_end, at.from, upto, PAGE_EVENTS);
+        self.front.pages.at(place, || self.front.handle.revision(), read).await
     }
 
     /// This watcher needs nothing below `next`. Up to `upto` is history, whether the hub has been shown it or not.

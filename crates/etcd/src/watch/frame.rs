@@ -106,22 +106,26 @@ impl<'a> Shared<'a> {
 
     pub(super) fn encoded(&self, prev_kv: bool) -> Bytes {
         if prev_kv && self.event.prev_kv.is_some() {
-            self.with_prev.get_or_init(|| encode(self.event, true)).clone()
+            self.with_prev.get_or_init(|| encode(self.event, true).0).clone()
         } else {
-            self.plain.get_or_init(|| encode(self.event, false)).clone()
+            self.plain.get_or_init(|| encode(self.event, false).0).clone()
         }
     }
 }
 
-fn encode(event: &Event, prev_kv: bool) -> Bytes {
+/// As an `mvccpb.Event`, and how many of its bytes stand before `prev_kv`.
+pub(super) fn encode(event: &Event, prev_kv: bool) -> (Bytes, usize) {
     let kind = match event.kind {
         EventKind::Put => mvccpb::event::EventType::Put,
         EventKind::Delete => mvccpb::event::EventType::Delete,
     };
-    let prev_kv = if prev_kv { event.prev_kv.clone().map(convert::key_value) } else { None };
-    let message =
-        mvccpb::Event { r#type: kind.into(), kv: Some(convert::key_value(event.kv.clone())), prev_kv };
-    Bytes::from(message.encode_to_vec())
+    let kv = Some(convert::key_value(event.kv.clone()));
+    let mut message = mvccpb::Event { r#type: kind.into(), kv, prev_kv: None };
+    let plain_bytes = message.encoded_len();
+    if prev_kv {
+        message.prev_kv = event.prev_kv.clone().map(convert::key_value);
+    }
+    (message.encode_to_vec().into(), plain_bytes)
 }
 
 #[cfg(test)]

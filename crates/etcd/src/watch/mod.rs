@@ -13,7 +13,7 @@
 //! - W2  All events of one revision stand in one response, unless the watcher asked for fragments.
 //! - W3  A progress response at revision r follows every event up to r.
 //! - W4  Memory is bounded by the number of watchers, not by how slow they are: a slow one keeps a revision
-//!   to go on from, and reads history when its client has caught up.
+//!   to go on from, and reads a page of history whenever its client has begun with the one before.
 //! - W5  An event is matched by looking its key up, and encoded once for all who want it.
 //! - W6  Nobody is sent what was written after they lost the right to see it.
 
@@ -22,6 +22,7 @@ mod frame;
 mod hub;
 mod index;
 mod notice;
+mod pages;
 mod pieces;
 mod pump;
 mod queue;
@@ -38,6 +39,7 @@ mod watcher;
 pub(crate) use driver::fuzzing as read_request;
 pub(crate) use hub::Hub;
 pub(crate) use notice::{Change, Notice};
+pub(crate) use pages::Pages;
 pub(crate) use pump::pump;
 pub(crate) use ranges::prefix_end;
 pub(crate) use service::watch;

@@ -33,7 +33,7 @@ const JOINED_BYTES: usize = 32 << 10;
 #[derive(Debug)]
 pub(super) struct Queue {
     state: Mutex<State>,
-    /// Tells the driver that there is room again, that a watcher lags, or that the client is gone.
+    /// Tells the driver that there is room again, that history is taken, that a watcher lags, or that the client is gone.
     pub(super) changed: Notify,
     pub(super) metrics: Arc<Metrics>,
 }
@@ -44,6 +44,8 @@ struct State {
     /// Sums over `frames`.
     responses: usize,
     bytes: usize,
+    /// How many of `frames` must be taken until none of history is among them.
+    history: usize,
     watchers: usize,
     /// Where each watcher that is behind goes on.
     lagging: BTreeMap<i64, Revision>,
@@ -122,6 +124,24 @@ impl Queue {
         if let Some(waker) = self.state().push(frame) {
             waker.wake();
         }
+    }
+
+    /// Puts in the responses of a page of history.
+    pub(super) fn push_history(&self, frames: Vec<Frame>) {
+        for frame in frames {
+            self.metrics.events_sent.add(frame.events.len() as u64);
+            let mut state = self.state();
+            let waker = state.push(frame);
+            state.history = state.frames.len();
+            drop(state);
+            waker.into_iter().for_each(Waker::wake);
+        }
+    }
+
+    /// Whether a watcher is behind, and the client has begun with all history that was read for it (W4).
+    pub(super) fn wants_history(&self) -> bool {
+        let state = self.state();
+        !state.lagging.is_empty() && state.history == 0 && state.has_room()
     }
 
     /// Puts in a watcher's live events of one revision, in fragments of `fragment_bytes` if it wants any; if there is no room the
@@ -210,7 +230,7 @@ impl Queue {
     pub(super) fn clear(&self) -> bool {
         let mut state = self.state();
         state.frames.clear();
-        (state.responses, state.bytes) = (0, 0);
+        (state.responses, state.bytes, state.history) = (0, 0, 0);
         let lagged = std::mem::take(&mut state.lagging).len();
         self.metrics.slow_watchers.subtract(lagged as u64);
         lagged > 0
@@ -262,7 +282,9 @@ impl Stream for Output {
         if let Some(Queued { frame, responses, bytes }) = state.frames.pop_front() {
             state.responses -= responses;
             state.bytes -= bytes;
-            if !had_low && state.runs_low() {
+            let was_last_of_history = state.history == 1;
+            state.history = state.history.saturating_sub(1);
+            if was_last_of_history || (!had_low && state.runs_low()) {
                 self.queue.changed.notify_one();
             }
             return Poll::Ready(Some(Ok(frame)));

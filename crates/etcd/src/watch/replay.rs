@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use kv::{EventsPage, Revision, RevisionEvents};
+use kv::Revision;
 
-use super::frame::{Frame, Shared};
+use super::frame::Frame;
 use super::index::{Index, Member, Target};
+use super::pages::{Page, Recorded};
 use super::watcher::Wish;
 
 /// A response is closed at the end of a revision once its events take so many bytes.
@@ -61,8 +62,8 @@ impl<'a> Replay<'a> {
 
     /// The responses with the page's events: whole revisions, several to a response (W2). `revision` is the
     /// store's at the time of reading.
-    pub(super) fn run(mut self, page: &EventsPage, revision: Revision) -> Vec<Frame> {
-        for of_revision in &page.events {
+    pub(super) fn run(mut self, page: &Page, revision: Revision) -> Vec<Frame> {
+        for of_revision in page.events.chunk_by(|a, b| a.revision == b.revision) {
             self.replay(of_revision);
         }
         for at in 0..self.watchers.len() {
@@ -74,14 +75,13 @@ impl<'a> Replay<'a> {
         self.done
     }
 
-    fn replay(&mut self, of_revision: &RevisionEvents) {
+    fn replay(&mut self, of_revision: &[Recorded]) {
         let mut touched = BTreeSet::new();
-        for event in &of_revision.events {
-            let event = Shared::new(event);
+        for event in of_revision {
             let Replay { index, watchers, .. } = self;
-            index.wanting(&event.event().kv.key, |Place { at, .. }| {
+            index.wanting(&event.key, |Place { at, .. }| {
                 let Some(watcher) = watchers.get_mut(*at) else { return };
-                if of_revision.revision >= watcher.next && watcher.wish.admits(event.event().kind) {
+                if event.revision >= watcher.next && watcher.wish.admits(event.kind) {
                     let encoded = event.encoded(watcher.wish.prev_kv);
                     watcher.open_bytes += encoded.len();
                     watcher.open.events.push(encoded);

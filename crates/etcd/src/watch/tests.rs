@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use kv::{AuthStatus, Event, EventKind, KeyValue, RevisionEvents};
 use prost::Message;
 use tokio_stream::StreamExt;
@@ -192,6 +193,26 @@ async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
     let shapes = (&mut output).map(|it| it.map(|it| (it.watch_id, it.revision, it.events.len())).unwrap());
     let shapes: Vec<_> = shapes.skip(3).collect().await;
     assert_eq!(shapes, [(0, 6, 2), (1, 7, 1), (2, 8, 1), (2, 9, 1), (0, 10, 1), (0, 10, 0), (0, 11, 1)]);
+}
+
+/// W4. Live events that come later must not keep history waiting.
+#[tokio::test]
+async fn history_is_read_no_further_than_one_page_ahead_of_the_client() {
+    let (hub, queue, mut output) = stream();
+    live(&hub, &queue, 0, key("a"), 2);
+    assert!(!queue.wants_history());
+    publish(&hub, &[revision(2, &["a"], 1)]);
+    queue.lag(1, 1);
+    queue.changed.notified().await;
+    assert!(queue.wants_history());
+    queue.push_history(vec![Frame::of_events(1, 2, vec!["event".into()]); 2]);
+    publish(&hub, &[revision(3, &["a"], 1)]);
+    for watch_id in [0, 1, 1] {
+        assert!(!queue.wants_history());
+        assert_eq!(output.next().await.unwrap().unwrap().watch_id, watch_id);
+    }
+    assert!(queue.wants_history());
+    assert!(queue.changed.notified().now_or_never().is_some(), "the driver is told");
 }
 
 /// W3.

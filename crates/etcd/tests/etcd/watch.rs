@@ -354,6 +354,29 @@ async fn a_slow_watcher_falls_behind_and_still_gets_everything_once() {
     assert_eq!(server.metric("etcd_debugging_mvcc_slow_watcher_total").await, 0, "it is live again");
 }
 
+/// W1, W5: whoever comes second is given the pages that were read for the first.
+#[tokio::test]
+async fn history_that_was_read_for_others_is_as_each_asks_for_it_and_gone_once_it_is_compacted() {
+    const LAST: i64 = 300;
+    let mut server = TestServer::start().await;
+    for n in 2..=LAST {
+        server.put("k", &n.to_string()).await;
+    }
+    let from = |start_revision, prev_kv| pb::WatchCreateRequest { start_revision, prev_kv, ..key("k") };
+    for prev_kv in [false, true, false, true] {
+        let mut stream = Stream::open(&server.channel).await;
+        stream.create(from(3, prev_kv)).await;
+        let events = stream.events(LAST as usize - 2).await;
+        assert!(revisions(&events).into_iter().eq(3..=LAST));
+        assert!(events.iter().all(|event| event.prev_kv.is_some() == prev_kv));
+    }
+    server.kv.compact(pb::CompactionRequest { revision: 10, physical: false }).await.unwrap();
+    let mut stream = Stream::open(&server.channel).await;
+    stream.create(from(3, false)).await;
+    let ended = stream.next().await;
+    assert_eq!((ended.canceled, ended.compact_revision, ended.events.len()), (true, 10, 0));
+}
+
 #[tokio::test]
 async fn a_stream_that_demands_a_leader_is_refused_and_ended_without_one() {
     let election_timeout = Duration::from_millis(50);

@@ -1,0 +1,282 @@
+//! History in pages, which the streams that are behind share.
+//!
+//! Watchers fall behind in crowds: all clients of a member that was restarted come back at once, and from about the same revision. So
+//! few pages are read at a time, however many streams wait for one, and a page that was read and encoded is kept for the next (W5).
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use kv::{Event, EventKind, EventsError, EventsPage, Revision};
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use tokio::sync::Semaphore;
+
+use super::frame::encode;
+
+/// Bytes of pages that are kept.
+const KEPT_BYTES: u64 = 32 << 20;
+
+/// How many pages that may be: a hint for the cache.
+const KEPT_PAGES: usize = 1024;
+
+/// Where more revisions than this are left, a page ends before the next multiple of it: streams that began at different ones fall into step.
+const STEP: Revision = 256;
+
+/// See the module's description.
+#[derive(Debug)]
+pub(crate) struct Pages {
+    readers: Semaphore,
+    kept: Mutex<Cache<Place, Arc<Page>, PageWeight>>,
+}
+
+/// All that decides what stands in a page.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) struct Place {
+    pub(super) key: Vec<u8>,
+    pub(super) range_end: Vec<u8>,
+    pub(super) from: Revision,
+    /// Whether anybody wants the pairs before the changes.
+    pub(super) prev_kv: bool,
+    /// The store's compacted revision: nobody is given what was read before a compaction.
+    pub(super) compacted: Revision,
+}
+
+/// The events of whole revisions, ascending.
+#[derive(Debug)]
+pub(super) struct Page {
+    pub(super) events: Vec<Recorded>,
+    /// Where to go on.
+    pub(super) next: Revision,
+}
+
+/// An event of history. It has its own copy of everything: a slice would keep a whole block of the engine.
+#[derive(Debug)]
+pub(super) struct Recorded {
+    pub(super) revision: Revision,
+    pub(super) kind: EventKind,
+    pub(super) key: Box<[u8]>,
+    encoded: Bytes,
+    /// How much of `encoded` is without the pair before the change, which is the last field.
+    plain_bytes: usize,
+}
+
+#[derive(Clone, Debug)]
+struct PageWeight;
+
+impl Weighter<Place, Arc<Page>> for PageWeight {
+    fn weight(&self, place: &Place, page: &Arc<Page>) -> u64 {
+        let events = page.events.iter().map(|it| size_of::<Recorded>() + it.key.len() + it.encoded.len());
+        let place = size_of::<(Place, Page)>() + place.key.len() + place.range_end.len();
+        (place + events.sum::<usize>()) as u64
+    }
+}
+
+impl Pages {
+    /// So many pages are read at a time.
+    pub(crate) fn new(readers: usize) -> Pages {
+        let kept = Cache::with_weighter(KEPT_PAGES, KEPT_BYTES, PageWeight);
+        Pages { readers: Semaphore::new(readers), kept: Mutex::new(kept) }
+    }
+
+    /// The page at a place, and the `present` revision, which is none too early for it. If it is not kept, `read` is called on another
+    /// thread, with the last revision that the page may have.
+    pub(super) async fn at(
+        &self,
+        place: Place,
+        present: impl FnOnce() -> Revision,
+        read: impl FnOnce(&Place, Revision) -> Result<EventsPage, EventsError> + Send + 'static,
+    ) -> Result<(Arc<Page>, Revision), EventsError> {
+        let _turn = self.readers.acquire().await.map_err(|_| stopping())?;
+        // Only after the wait: who reads up to what was the present before it never catches up.
+        let kept = self.kept().get(&place).cloned();
+        let present = present();
+        if let Some(page) = kept {
+            return Ok((page, present));
+        }
+        if place.from > present {
+            return Ok((Arc::new(Page { events: Vec::new(), next: place.from }), present));
+        }
+        let upto = if place.from > present - STEP { present } else { place.from | (STEP - 1) };
+        let read = tokio::task::spawn_blocking(move || {
+            let page = Page::new(&read(&place, upto)?, place.prev_kv);
+            Ok::<_, EventsError>((place, Arc::new(page)))
+        });
+        let (place, page) = read.await.map_err(|_| stopping())??;
+        // One that ends with the present would be longer for the next.
+        if (place.from + 1..=present).contains(&page.next) {
+            self.kept().insert(place, page.clone());
+        }
+        Ok((page, present))
+    }
+
+    fn kept(&self) -> MutexGuard<'_, Cache<Place, Arc<Page>, PageWeight>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn stopping() -> EventsError {
+    EventsError::Read(kv::ReadError::Incomplete)
+}
+
+impl Page {
+    fn new(read: &EventsPage, prev_kv: bool) -> Page {
+        let events = read.events.iter().flat_map(|of_revision| {
+            of_revision.events.iter().map(|event| Recorded::new(of_revision.revision, event, prev_kv))
+        });
+        Page { events: events.collect(), next: read.next }
+    }
+}
+
+impl Recorded {
+    fn new(revision: Revision, event: &Event, prev_kv: bool) -> Recorded {
+        let (encoded, plain_bytes) = encode(event, prev_kv);
+        Recorded { revision, kind: event.kind, key: event.kv.key[..].into(), encoded, plain_bytes }
+    }
+
+    /// As an `mvccpb.Event`.
+    pub(super) fn encoded(&self, prev_kv: bool) -> Bytes {
+        if prev_kv { self.encoded.clone() } else { self.encoded.slice(..self.plain_bytes) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering::Relaxed};
+
+    use futures_util::future::join_all;
+    use kv::{KeyValue, RevisionEvents};
+    use prost::Message;
+
+    use super::*;
+    use crate::proto::mvccpb;
+
+    /// Revisions in a page of the [`History`].
+    const PAGE: Revision = 100;
+
+    /// Has a put in every revision, and counts how often it is read.
+    struct History {
+        pages: Pages,
+        present: AtomicI64,
+        reads: Arc<AtomicUsize>,
+        value: Bytes,
+    }
+
+    impl History {
+        fn upto(present: Revision) -> History {
+            History {
+                pages: Pages::new(1),
+                present: present.into(),
+                reads: Arc::default(),
+                value: "v".into(),
+            }
+        }
+
+        async fn page(&self, place: Place) -> Arc<Page> {
+            let (reads, value) = (self.reads.clone(), self.value.clone());
+            let read = move |place: &Place, upto: Revision| {
+                reads.fetch_add(1, Relaxed);
+                let next = (place.from + PAGE).min(upto + 1);
+                Ok(EventsPage { events: (place.from..next).map(|it| put(it, &value)).collect(), next })
+            };
+            self.pages.at(place, || self.present.load(Relaxed), read).await.unwrap().0
+        }
+
+        /// The revisions that a stream is given, from one on.
+        async fn follow(&self, mut next: Revision) -> Vec<Revision> {
+            let mut got = Vec::new();
+            while next <= self.present.load(Relaxed) {
+                let page = self.page(from(next)).await;
+                got.extend(page.events.iter().map(|event| event.revision));
+                next = page.next;
+            }
+            got
+        }
+
+        /// Since this was last asked.
+        fn reads(&self) -> usize {
+            self.reads.swap(0, Relaxed)
+        }
+    }
+
+    fn put(revision: Revision, value: &Bytes) -> RevisionEvents {
+        let pair = |mod_revision| KeyValue {
+            key: "k".into(),
+            mod_revision,
+            value: value.clone(),
+            ..KeyValue::default()
+        };
+        let event = Event { kind: EventKind::Put, kv: pair(revision), prev_kv: Some(pair(revision - 1)) };
+        RevisionEvents { revision, events: vec![event] }
+    }
+
+    fn from(from: Revision) -> Place {
+        Place { key: b"k".to_vec(), range_end: Vec::new(), from, prev_kv: false, compacted: 0 }
+    }
+
+    /// W1, W5.
+    #[tokio::test]
+    async fn streams_that_begin_at_different_revisions_fall_into_step_and_share_what_is_read() {
+        let history = History::upto(10 * STEP);
+        let starts = STEP - 20..STEP;
+        for (start, got) in starts.clone().zip(join_all(starts.map(|start| history.follow(start))).await) {
+            assert!(got.into_iter().eq(start..=10 * STEP), "from {start}");
+        }
+        assert_eq!(history.reads(), 20 + 26 + 20, "only the first and the last page are each one's own");
+    }
+
+    /// As from etcd, it comes in one response.
+    #[tokio::test]
+    async fn a_short_history_is_not_cut() {
+        assert_eq!(History::upto(STEP + 5).page(from(STEP - 5)).await.next, STEP + 6);
+    }
+
+    #[tokio::test]
+    async fn a_page_is_for_its_own_keys_and_wishes_and_until_the_next_compaction() {
+        let history = History::upto(STEP);
+        let places = [
+            from(1),
+            Place { key: b"l".to_vec(), ..from(1) },
+            Place { range_end: b"l".to_vec(), ..from(1) },
+            Place { prev_kv: true, ..from(1) },
+            Place { compacted: 1, ..from(1) },
+        ];
+        for place in places {
+            history.page(place.clone()).await;
+            history.page(place.clone()).await;
+            assert_eq!(history.reads(), 1, "{place:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn who_has_waited_for_a_turn_reads_up_to_the_present() {
+        let history = History::upto(5);
+        assert_eq!(history.page(from(1)).await.next, 6);
+        let turn = history.pages.readers.acquire().await.unwrap();
+        let (page, ()) = tokio::join!(biased; history.page(from(1)), async {
+            history.present.store(9, Relaxed);
+            drop(turn);
+        });
+        assert_eq!(page.next, 10);
+    }
+
+    /// W4.
+    #[tokio::test]
+    async fn what_is_kept_is_bounded() {
+        let history = History { value: vec![7; 40_000].into(), ..History::upto(STEP) };
+        let mut pages = Vec::new();
+        for start in 1..=20 {
+            pages.push(Arc::downgrade(&history.page(from(start)).await));
+        }
+        let kept = pages.iter().filter_map(std::sync::Weak::upgrade).count();
+        assert!((1..=8).contains(&kept), "{kept} pages of 4 MB");
+    }
+
+    #[tokio::test]
+    async fn one_encoding_serves_those_who_want_the_pair_before_and_those_who_do_not() {
+        let page = History::upto(5).page(Place { prev_kv: true, ..from(5) }).await;
+        let [plain, whole] =
+            [false, true].map(|prev_kv| mvccpb::Event::decode(page.events[0].encoded(prev_kv)).unwrap());
+        assert_eq!(plain, mvccpb::Event { prev_kv: None, ..whole.clone() });
+        assert_eq!([whole.kv, whole.prev_kv].map(|pair| pair.unwrap().mod_revision), [5, 4]);
+    }
+}
