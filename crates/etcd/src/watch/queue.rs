@@ -129,12 +129,9 @@ impl Queue {
     /// Puts in the responses of a page of history.
     pub(super) fn push_history(&self, frames: Vec<Frame>) {
         for frame in frames {
-            self.metrics.events_sent.add(frame.events.len() as u64);
+            self.push(frame);
             let mut state = self.state();
-            let waker = state.push(frame);
             state.history = state.frames.len();
-            drop(state);
-            waker.into_iter().for_each(Waker::wake);
         }
     }
 
