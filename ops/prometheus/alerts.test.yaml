@@ -443,6 +443,30 @@ tests:
         exp_samples:
           - labels: '{alertname="AlthingQuotaNearlyFull", severity="critical"}'
             value: 1
+  - name: a store that merges take below its quota again and again
+    interval: 1m
+    input_series:
+      - series: 'etcd_mvcc_db_total_size_in_bytes{job="althing", instance="a"}'
+        values: '1010x5 900x1 1010x5 900x1 1010x5'
+      - series: 'etcd_server_quota_backend_bytes{job="althing", instance="a"}'
+        values: '1000x30'
+    promql_expr_test:
+      - expr: count by (severity) (ALERTS{alertname="AlthingQuotaNearlyFull", alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - labels: '{severity="critical"}'
+            value: 1
+  - name: a store that was nearly full for a moment
+    interval: 1m
+    input_series:
+      - series: 'etcd_mvcc_db_total_size_in_bytes{job="althing", instance="a"}'
+        values: '970x1 600x30'
+      - series: 'etcd_server_quota_backend_bytes{job="althing", instance="a"}'
+        values: '1000x30'
+    promql_expr_test:
+      - expr: ALERTS{alertname="AlthingQuotaNearlyFull", alertstate="firing"}
+        eval_time: 10m
+        exp_samples: []
   - name: a store that will be too large within hours
     interval: 1m
     input_series:

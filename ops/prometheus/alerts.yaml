@@ -213,9 +213,10 @@ groups:
 
   - name: althing-data
     rules:
+      # The largest size, where etcd's rule takes the last: a merge takes a full store below the mark until writes have filled it again.
       - alert: AlthingQuotaNearlyFull
         expr: >-
-          last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*(althing|etcd).*"}[5m])
+          max_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*(althing|etcd).*"}[5m])
           / last_over_time(etcd_server_quota_backend_bytes[5m]) > 0.95
         for: 10m
         labels:

@@ -39,8 +39,8 @@ type Alert = (&'static str, &'static str);
 /// Alerts must fire within this time of their cause, and stop when it is gone.
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// How long it may take to write the entries from one comparison of states to the next.
-const AUDIT_LIMIT: Duration = Duration::from_secs(180);
+/// The same where much has to be written first: the entries from one comparison of states to the next, or a quota's worth.
+const WRITING_LIMIT: Duration = Duration::from_secs(180);
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
@@ -321,7 +321,7 @@ fn odd_state(stage: &mut Stage) -> anyhow::Result<()> {
     let writes = Traffic::of_writes(&stage.runtime, &stage.access, stage.leader()?, 3)?;
     let how =
         "a key is slipped into the state of a member that is down; clients write until states are compared";
-    stage.until_fired_within(AUDIT_LIMIT, how, &alerts, |_| Ok(()))?;
+    stage.until_fired_within(WRITING_LIMIT, how, &alerts, |_| Ok(()))?;
     drop(writes);
     stage.cluster.wait_until_ended(victim)?;
     set_stray_key(&data_dir, false)?;
@@ -364,5 +364,6 @@ fn full_quota(stage: &mut Stage) -> anyhow::Result<()> {
     ];
     stage.calm(&alerts[1..])?;
     let _giants = Traffic::of_giants(&stage.runtime, &stage.access, stage.leader()?, GIANT_KEYS)?;
-    stage.until_fired("writes until the quota is full, and then more", &alerts, |_| Ok(()))
+    let how = "writes until the quota is full, and then more";
+    stage.until_fired_within(WRITING_LIMIT, how, &alerts, |_| Ok(()))
 }

@@ -176,7 +176,7 @@ impl Engine for Buffered {
     fn size_bytes(&self) -> u64 {
         let view = self.view();
         let layers = [Some(view.fresh), view.sealed];
-        view.base.size_bytes() + layers.into_iter().flatten().map(|layer| layer.size_bytes()).sum::<u64>()
+        view.base.size_bytes() + layers.into_iter().flatten().map(|layer| layer.data_bytes()).sum::<u64>()
     }
 }
 
@@ -266,7 +266,7 @@ impl Shared {
             let mut empty = None;
             for layer in retired.take().into_iter().chain([sealed]) {
                 match Arc::try_unwrap(layer) {
-                    Ok(layer) if layer.size_bytes() > 2 * LAYER_BYTES => drop(layer), // one huge batch: it would keep as much memory
+                    Ok(layer) if layer.memory_bytes() > 2 * LAYER_BYTES => drop(layer), // one huge batch: it would keep as much memory
                     Ok(layer) => empty = Some(layer.emptied()),
                     Err(layer) => retired = Some(layer),
                 }

@@ -52,7 +52,15 @@ pub(super) struct Layer {
 struct Rows {
     spaces: BTreeMap<Space, SpaceRows>,
     memory: RowMemory,
-    size_bytes: u64,
+    count: u64,
+    /// Of keys and values.
+    data_bytes: u64,
+}
+
+impl Rows {
+    fn memory_bytes(&self) -> u64 {
+        self.data_bytes + self.count * ROW_BYTES
+    }
 }
 
 #[derive(Debug, Default)]
@@ -107,13 +115,14 @@ impl Layer {
     /// Adds an announced batch; `version` is higher than of any before it. Returns what the layer takes in memory now.
     pub(super) fn write(&self, version: Version, batch: WriteBatch) -> u64 {
         let mut rows = self.rows.write().unwrap_or_else(PoisonError::into_inner);
-        let Rows { spaces, memory, size_bytes } = &mut *rows;
+        let Rows { spaces, memory, count, data_bytes } = &mut *rows;
+        *count += batch.changes.len() as u64;
         for (space, key, change) in batch.changes {
-            *size_bytes += (key.len() + change.as_ref().map_or(0, Bytes::len)) as u64 + ROW_BYTES;
+            *data_bytes += (key.len() + change.as_ref().map_or(0, Bytes::len)) as u64;
             let (key, change) = (RowKey::of(key, memory), change.map(|value| memory.keep(value)));
             spaces.entry(space).or_default().unsorted.push_back((key, (version, change)));
         }
-        *size_bytes
+        rows.memory_bytes()
     }
 
     /// The layer without its rows, to be filled again.
@@ -124,7 +133,7 @@ impl Layer {
             unsorted.clear();
         }
         rows.memory.start_over();
-        rows.size_bytes = 0;
+        (rows.count, rows.data_bytes) = (0, 0);
         self.keys.clear();
         self.filtered = std::mem::take(self.wanted.get_mut());
         *self.is_sealed.get_mut() = false;
@@ -164,11 +173,16 @@ impl Layer {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.read().size_bytes == 0
+        self.read().count == 0
     }
 
-    pub(super) fn size_bytes(&self) -> u64 {
-        self.read().size_bytes
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.read().memory_bytes()
+    }
+
+    /// Its keys and values alone: about what a load of it adds to the disk.
+    pub(super) fn data_bytes(&self) -> u64 {
+        self.read().data_bytes
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Rows> {

@@ -218,6 +218,21 @@ fn full_layers_are_loaded_while_writes_go_on() {
     }
 }
 
+/// Quotas go by this size: small rows must not fill one only because they are still in memory.
+#[test]
+fn rows_are_about_as_large_before_their_load_as_after_it() {
+    let (_directory, [disk, _]) = engines();
+    let (mut batch, mut rng) = (WriteBatch::default(), Rng::new(1));
+    for _ in 0..10_000 {
+        batch.put(Space(2), bytes(&format!("{:016x}", rng.next_u64())), bytes("a small value"));
+    }
+    disk.write(batch).unwrap();
+    let before = disk.size_bytes();
+    disk.persist().unwrap();
+    let after = disk.size_bytes();
+    assert!((after / 2..after * 3 / 2).contains(&before), "{before} bytes, then {after}");
+}
+
 #[test]
 fn a_merge_keeps_every_row_in_its_latest_state() {
     let directory = tempfile::tempdir().unwrap();
