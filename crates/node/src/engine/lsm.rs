@@ -4,6 +4,7 @@
 use std::ops::Bound;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
 
 use bytes::Bytes;
 use fjall::compaction::Leveled;
@@ -109,6 +110,7 @@ impl Lsm {
             .map_err(failed("write"))
         })?;
         load.finish().map_err(failed("write"))?;
+        self.pace.loaded(Instant::now());
         self.renew();
         Ok(())
     }

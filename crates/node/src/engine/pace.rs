@@ -1,10 +1,11 @@
-//! Merges take their time: at full speed they keep the disk busy for seconds, and every sync of the log waits behind them. They hurry
-//! as loads gather, and if that is not enough, writes slow down.
+//! Merges take their time: at full speed they keep the disk busy for seconds, and every sync of the log waits behind them. They keep
+//! step with the loads, hurry as those gather, and if that is not enough, writes slow down.
 
+use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use fjall::compaction::filter::{
@@ -13,12 +14,18 @@ use fjall::compaction::filter::{
 
 use super::write_back::WriteBack;
 
-/// What a merge writes between two pauses, and how long that takes at least, pause included: 4 MiB a second.
+/// What a merge writes between two pauses, and how long that takes while little is written, pause included: 4 MiB a second.
 const STEP_BYTES: u64 = 256 << 10;
 const STEP: Duration = Duration::from_millis(64);
 
-/// Merges go at twice the speed for every so many tables more that wait.
-const TABLES_PER_DOUBLING: usize = 2;
+/// Steps that merges may take in the time between two loads, where that is faster: 32 MiB.
+const STEPS_PER_LOAD: u32 = 128;
+
+/// Loads over which that time is averaged. A checkpoint makes one right after another, which is no reason to hurry.
+const RECENT_LOADS: u32 = 8;
+
+/// Merges go at twice the speed for every so many tables more that wait: at sixteen times when writes begin to be held up.
+const TABLES_PER_DOUBLING: usize = 8;
 
 /// Loads that may wait to be merged. The tree notes their number in one byte, so that it could not be opened again with 256 of them.
 pub(super) const LOADS_MAX: usize = 240;
@@ -33,6 +40,8 @@ const HOLD_UP: Duration = Duration::from_micros(500);
 /// What merges must know of their engine.
 #[derive(Debug, Default)]
 pub(super) struct Pace {
+    /// When the recent loads were made, the oldest first.
+    loads: Mutex<VecDeque<Instant>>,
     late_tables: AtomicUsize,
     is_urgent: AtomicBool,
     is_stopping: AtomicBool,
@@ -41,6 +50,15 @@ pub(super) struct Pace {
 }
 
 impl Pace {
+    /// A load has been made.
+    pub(super) fn loaded(&self, now: Instant) {
+        let mut loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        if loads.len() == RECENT_LOADS as usize {
+            loads.pop_front();
+        }
+        loads.push_back(now);
+    }
+
     /// `late` tables wait to be merged that came since a merge was due.
     pub(super) fn set_late(&self, late: usize) {
         self.late_tables.store(late, Ordering::Relaxed);
@@ -75,11 +93,18 @@ impl Pace {
     }
 
     /// How long a step should take.
-    fn step(&self) -> Duration {
+    fn step(&self, now: Instant) -> Duration {
         if self.is_urgent.load(Ordering::Relaxed) {
             return Duration::ZERO;
         }
-        hurried(STEP, self.late_tables.load(Ordering::Relaxed), TABLES_PER_DOUBLING)
+        let steady = self.between_loads(now).map_or(STEP, |between| STEP.min(between / STEPS_PER_LOAD));
+        hurried(steady, self.late_tables.load(Ordering::Relaxed), TABLES_PER_DOUBLING)
+    }
+
+    /// The time from one recent load to the next, which grows while none comes. Unknown until there have been enough.
+    fn between_loads(&self, now: Instant) -> Option<Duration> {
+        let loads = self.loads.lock().unwrap_or_else(PoisonError::into_inner);
+        (loads.len() == RECENT_LOADS as usize).then(|| now.duration_since(loads[0]) / RECENT_LOADS)
     }
 }
 
@@ -119,7 +144,7 @@ impl CompactionFilter for Merge {
             if self.pace.is_stopping.load(Ordering::Relaxed) {
                 return Err(io::Error::other("the engine stops").into());
             }
-            std::thread::sleep(self.pace.step().saturating_sub(self.since.elapsed()));
+            std::thread::sleep(self.pace.step(Instant::now()).saturating_sub(self.since.elapsed()));
             self.since = Instant::now();
         }
         Ok(Verdict::Keep)
@@ -128,6 +153,8 @@ impl CompactionFilter for Merge {
 
 #[cfg(test)]
 mod tests {
+    use super::super::layer::Layer;
+    use super::super::lsm::Lsm;
     use super::*;
 
     #[test]
@@ -141,13 +168,51 @@ mod tests {
 
     #[test]
     fn merges_hurry_as_tables_gather_and_do_not_pause_when_awaited() {
-        let pace = Pace::default();
-        let steps = [0, 1, 2, 10, 1000].map(|late| {
+        let (pace, now) = (Pace::default(), Instant::now());
+        let steps = [0, 7, 8, 32, 1000].map(|late| {
             pace.set_late(late);
-            pace.step()
+            pace.step(now)
         });
-        assert_eq!(steps, [STEP, STEP, STEP / 2, STEP / 32, STEP / 65536]);
+        assert_eq!(steps, [STEP, STEP, STEP / 2, STEP / 16, STEP / 65536]);
         pace.set_urgent(true);
-        assert_eq!(pace.step(), Duration::ZERO);
+        assert_eq!(pace.step(now), Duration::ZERO);
+    }
+
+    /// MiB a second that merges write after loads that were followed by these pauses, in ms.
+    fn speed_after(pauses_ms: &[u64]) -> u128 {
+        let (pace, mut now) = (Pace::default(), Instant::now());
+        for pause_ms in pauses_ms {
+            pace.loaded(now);
+            now += Duration::from_millis(*pause_ms);
+        }
+        (u128::from(STEP_BYTES) * 1_000_000 / pace.step(now).as_micros()) >> 20
+    }
+
+    #[test]
+    fn merges_keep_step_with_loads_that_come_fast() {
+        assert_eq!([500, 2_000, 60_000].map(|pause_ms| speed_after(&[pause_ms; 20])), [64, 16, 3]);
+    }
+
+    #[test]
+    fn merges_slow_down_when_loads_stop_coming() {
+        let after = |silence_ms| speed_after(&[&[500; 20][..], &[silence_ms]].concat());
+        assert_eq!([500, 12_500, 120_000].map(after), [64, 16, 3]);
+    }
+
+    #[test]
+    fn the_tree_tells_of_each_load() {
+        let directory = tempfile::tempdir().unwrap();
+        let lsm = Lsm::tiny(directory.path());
+        for _ in 0..RECENT_LOADS {
+            assert_eq!(lsm.pace.between_loads(Instant::now()), None);
+            lsm.load(&Layer::default()).unwrap();
+        }
+        assert!(lsm.pace.between_loads(Instant::now()).is_some());
+    }
+
+    #[test]
+    fn two_loads_in_a_row_do_not_make_merges_hurry() {
+        assert_eq!(speed_after(&[1, 1]), 3, "just started");
+        assert_eq!(speed_after(&[&[20_000; 20][..], &[1, 1]].concat()), 3);
     }
 }
