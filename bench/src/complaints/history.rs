@@ -5,9 +5,14 @@ use etcd::proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 
 use super::{Figure, Stage};
+use crate::client::Client;
+use crate::turns::Extent;
 
 /// Puts that make the history, of 1 KiB each.
 const PUTS: u64 = 1 << 20;
+
+/// Long enough for loads to gather and be merged, so that work which is only put off shows, too.
+const LATER_SECONDS: u64 = 300;
 
 pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
     let new_ms = stage.idle_p99_ms()?;
@@ -21,6 +26,9 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
         anyhow::Ok(header.revision)
     })?;
     let [busy_ms, worst_ms] = stage.busy_p99_ms()?;
+    let later = Extent { seconds: stage.scaled(LATER_SECONDS).try_into()?, ..stage.extent.clone() };
+    let later = stage.background_of(&Client::of(&stage.binary, &stage.cluster, &later))?;
+    let later_ms = later.whole()?.load()?.p99_us / 1000.0;
     Ok(vec![
         // Where the second is much worse than the first, it is no fair baseline.
         Figure::new("put p99, idle, without a history", new_ms, "ms"),
@@ -28,5 +36,7 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
         Figure::new(format!("put p99 while {revision} revisions are compacted"), busy_ms, "ms"),
         Figure::new("… compared with idle", busy_ms / idle_ms, "×"),
         Figure::new("… in the worst ten seconds of thirty", worst_ms, "ms"),
+        Figure::new(format!("put p99 in the {} s after those", stage.scaled(LATER_SECONDS)), later_ms, "ms"),
+        Figure::new("… compared with idle", later_ms / idle_ms, "×"),
     ])
 }
