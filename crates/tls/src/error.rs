@@ -1,6 +1,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use crate::Version;
+
 /// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
@@ -51,6 +53,22 @@ pub enum TlsError {
         /// All that there are.
         known: String,
     },
+    /// Text that names no supported version of TLS.
+    #[error("unknown TLS version {0:?}: use TLS1.2 or TLS1.3")]
+    UnknownVersion(String),
+    /// No version lies between the limits.
+    #[error("the minimum TLS version, {min}, is above the maximum, {max}")]
+    VersionRange {
+        /// The minimum.
+        min: Version,
+        /// The maximum.
+        max: Version,
+    },
+    /// A list of cipher suites would have no effect.
+    #[error(
+        "cipher suites cannot be chosen when the minimum TLS version is TLS1.3: they apply to TLS1.2 only"
+    )]
+    CipherSuitesWithoutTls12,
     /// A certificate could not be made or kept.
     #[error("cannot make a certificate in {}: {reason}", path.display())]
     Make {

@@ -22,6 +22,7 @@ mod reload;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod verify;
+mod versions;
 
 use std::path::PathBuf;
 
@@ -30,6 +31,7 @@ pub use made::make_self_signed;
 pub use names::{common_name, expires_at};
 pub use reload::Tls;
 pub use rustls;
+pub use versions::Version;
 
 /// What one side shows, and whom it believes.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +54,10 @@ pub struct Options {
     pub allowed_hostnames: Vec<String>,
     /// Cipher suites by their IANA names; empty: all good ones.
     pub cipher_suites: Vec<String>,
+    /// The oldest version of TLS that is spoken; `None`: 1.2.
+    pub min_version: Option<Version>,
+    /// The newest version of TLS that is spoken; `None`: 1.3.
+    pub max_version: Option<Version>,
     /// What can be spoken inside, the best first (ALPN); empty: whatever both know of.
     pub protocols: Vec<String>,
 }

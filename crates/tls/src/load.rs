@@ -15,13 +15,13 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::names::expires_at;
 use crate::verify::{Clients, Servers};
-use crate::{Options, TlsError};
+use crate::{Options, TlsError, versions};
 
 /// For who accepts connections.
 pub(crate) fn server(options: &Arc<Options>) -> Result<ServerConfig, TlsError> {
     let provider = Arc::new(provider(&options.cipher_suites)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&versions::enabled(options)?)
         .map_err(|source| mismatch(options, source))?;
     let builder = if options.requires_certificate && !options.believes_anybody {
         let path = options.trusted_ca_file.as_ref().ok_or(TlsError::NoAuthority)?;
@@ -49,7 +49,7 @@ pub(crate) fn client(options: &Arc<Options>) -> Result<ClientConfig, TlsError> {
     let genuine = if options.believes_anybody { None } else { Some(servers(options, provider.clone())?) };
     let verifier = Servers { genuine, provider: provider.clone(), options: options.clone() };
     let builder = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(&versions::enabled(options)?)
         .map_err(|source| mismatch(options, source))?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));

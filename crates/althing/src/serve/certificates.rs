@@ -91,6 +91,8 @@ impl Certificates {
             allowed_common_names: flags.allowed_cn.into_iter().flat_map(list).collect(),
             allowed_hostnames: list(flags.allowed_hostname).collect(),
             cipher_suites: list("cipher-suites").collect(),
+            min_version: None,
+            max_version: None,
             protocols: Vec::new(),
         };
         if options.cert_file.is_some() && options.key_file.is_some() {
