@@ -67,6 +67,9 @@ pub enum Command {
         /// For which shell.
         shell: Shell,
     },
+    /// Print the manual page, in roff
+    #[command(hide = true)]
+    Man,
     /// Print the version
     Version,
 }

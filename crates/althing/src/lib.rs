@@ -10,6 +10,7 @@ mod doctor;
 pub mod fuzzing;
 mod import;
 mod logging;
+mod man;
 mod pages;
 mod protocol;
 mod proxy;
@@ -22,7 +23,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use cli::{Cli, Command};
 use terminal::failure::{self, Outcome};
-use terminal::output;
+use terminal::{output, table};
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
@@ -57,6 +58,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Sim(args) => simulate::run(&args, client.json),
         Command::Bench(args) => bench::run(&client, &args),
         Command::Completions { shell } => completions(shell),
+        Command::Man => man::run(),
         Command::Version => version(client.json),
     }
 }

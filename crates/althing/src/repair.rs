@@ -6,7 +6,8 @@ use clap::Args;
 use node::{Patient, Survey};
 
 use crate::failure::{Failure, Outcome, chain};
-use crate::output::{self, table};
+use crate::output;
+use crate::table::Table;
 
 /// `althing repair-quorum`.
 #[derive(Clone, Debug, Args)]
@@ -49,7 +50,7 @@ fn show(survey: &Survey) -> Outcome {
     if survey.damaged > 0 {
         output::line(format_args!("{} slots above are damaged and would be given up", survey.damaged))?;
     }
-    let mut rows = table(&["id", "name", "peers", ""]);
+    let mut rows = Table::new(&["id", "name", "peers", ""]);
     for member in &survey.members {
         let fate = if member.id == survey.member { "stays" } else { "would be removed" };
         rows.add_row([
@@ -59,7 +60,7 @@ fn show(survey: &Survey) -> Outcome {
             fate.to_owned(),
         ]);
     }
-    output::line(rows.trim_fmt())?;
+    output::line(rows)?;
     output::line(
         "A quorum of the others may have acknowledged writes that are not in this log: they would be lost. Nobody can \
          tell from here.\nLook at the data of every survivor, and repair the one whose log ends at the latest term, and \

@@ -16,7 +16,8 @@ use sim::{ProtocolName, Report};
 use super::interrupt;
 use super::search::lock;
 use terminal::failure::{Failure, Outcome};
-use terminal::output::{self, progress_bar, table, verdict_cell};
+use terminal::output::{self, progress_bar};
+use terminal::table::{Cell, Table};
 
 /// `althing sim compare`.
 #[derive(Clone, Debug, Args)]
@@ -144,7 +145,7 @@ fn as_json(args: &CompareArgs, compared: &Compared) -> serde_json::Value {
 fn costs(compared: &Compared) -> String {
     let titles =
         ["protocol", "messages", "bytes", "ways to commit", "elsewhere", "latency p50", "p90", "p99"];
-    let mut rows = table(&titles);
+    let mut rows = Table::new(&titles);
     let ways = |ways: Option<f64>| ways.map_or("–".to_owned(), |ways| format!("{ways:.1}"));
     for (protocol, figures) in compared {
         let Figures { messages_per_write, bytes_per_write, latency, .. } = figures;
@@ -161,22 +162,22 @@ fn costs(compared: &Compared) -> String {
             p99,
         ]);
     }
-    format!("For each write:\n{}", rows.trim_fmt())
+    format!("For each write:\n{}", rows)
 }
 
 /// How long it takes to get over what goes wrong, a row for each scenario.
 fn recoveries(compared: &Compared) -> String {
     let names: Vec<&str> = compared.iter().map(|(protocol, _)| protocol.name()).collect();
-    let mut rows = table(&[&["back after"], names.as_slice()].concat());
+    let mut rows = Table::new(&[&["back after"], names.as_slice()].concat());
     for scenario in Scenario::ALL.iter().filter(|it| matches!(it.aim, Aim::Answer | Aim::Whole)) {
-        let mut row = vec![comfy_table::Cell::new(scenario.title)];
+        let mut row = vec![Cell::new(scenario.title)];
         row.extend(compared.iter().map(|(_, figures)| match figures.recovery.get(scenario.name) {
-            Some(recovery) => verdict_cell(in_words(recovery), recovery.recovered == recovery.runs),
-            None => comfy_table::Cell::new("–"),
+            Some(recovery) => Cell::verdict(in_words(recovery), recovery.recovered == recovery.runs),
+            None => Cell::new("–"),
         }));
         rows.add_row(row);
     }
-    format!("{}\n\nMedian and worst; then writes answered meanwhile, of as many as before.", rows.trim_fmt())
+    format!("{}\n\nMedian and worst; then writes answered meanwhile, of as many as before.", rows)
 }
 
 fn in_words(recovery: &Recovery) -> String {

@@ -14,7 +14,8 @@ use sim::{Options, ProtocolName};
 use super::interrupt;
 use super::ledger::LedgerArgs;
 use terminal::failure::{Failure, Outcome};
-use terminal::output::{self, bad, good, table};
+use terminal::output::{self, bad};
+use terminal::table::{Cell, Table};
 
 /// `althing sim explore`.
 #[derive(Clone, Debug, Args)]
@@ -173,7 +174,7 @@ fn walk(bounds: &Bounds, options: &Options, path: &std::path::Path) -> Outcome {
 fn summary(explored: &Explored, elapsed: Duration) -> String {
     let Progress { states, transitions, depth, nodes, messages } = explored.progress;
     let seconds = elapsed.as_secs_f64();
-    let mut rows = table(&["explored", "count"]);
+    let mut rows = Table::new(&["explored", "count"]);
     let mut row = |name: &str, value: String| {
         rows.add_row([name.to_owned(), value]);
     };
@@ -184,9 +185,9 @@ fn summary(explored: &Explored, elapsed: Duration) -> String {
     row("states of single nodes", nodes.to_string());
     row("messages", messages.to_string());
     row("all within the bounds", if explored.exhausted { "yes" } else { "no" }.to_owned());
-    let promises = explored.violation.as_ref().map_or_else(|| good("none"), |(broken, _)| bad(broken.check));
-    row("broken promises", promises);
-    rows.trim_fmt()
+    let broken = explored.violation.as_ref().map(|(broken, _)| broken.check);
+    rows.add_row([Cell::new("broken promises"), Cell::verdict(broken.unwrap_or("none"), broken.is_none())]);
+    rows.to_string()
 }
 
 #[cfg(test)]

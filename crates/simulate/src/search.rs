@@ -14,7 +14,8 @@ use sim::{Counters, Options, Report};
 use super::ledger::LedgerArgs;
 use super::{hashes, interrupt, replay};
 use terminal::failure::{Failure, Outcome};
-use terminal::output::{self, bad, good, progress_bar, table};
+use terminal::output::{self, bad, progress_bar};
+use terminal::table::{Cell, Table};
 
 /// The search ends when it has found this many failures: more of the same would help nobody.
 const FAILURES_MAX: usize = 10;
@@ -171,6 +172,11 @@ fn report_failures(search: &Search, found: &Found) -> Outcome {
         .next(format_args!("{command}   (the trace of seed {})", first.seed)))
 }
 
+/// How many runs failed, for a summary table.
+pub(super) fn broken_cell(count: usize) -> Cell {
+    if count == 0 { Cell::verdict("none", true) } else { Cell::verdict(count, false) }
+}
+
 fn summary(found: &Found, elapsed: Duration, jobs: usize) -> String {
     let Counters {
         events,
@@ -189,7 +195,7 @@ fn summary(found: &Found, elapsed: Duration, jobs: usize) -> String {
         ..
     } = found.counters;
     let seconds = elapsed.as_secs_f64();
-    let mut rows = table(&["simulated", "count"]);
+    let mut rows = Table::new(&["simulated", "count"]);
     let mut row = |name: &str, value: String| {
         rows.add_row([name.to_owned(), value]);
     };
@@ -211,8 +217,8 @@ fn summary(found: &Found, elapsed: Duration, jobs: usize) -> String {
         row("named sites", sites);
     }
     let failed = found.failures.len();
-    row("broken promises", if failed == 0 { good("none") } else { bad(failed) });
-    rows.trim_fmt()
+    rows.add_row([Cell::new("broken promises"), broken_cell(failed)]);
+    rows.to_string()
 }
 
 /// Which of the named sites fired; nothing if nobody asked for them.

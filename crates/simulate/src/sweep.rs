@@ -16,9 +16,10 @@ use types::NodeId;
 
 use super::interrupt;
 use super::ledger::LedgerArgs;
-use super::search::lock;
+use super::search::{broken_cell, lock};
 use terminal::failure::{Failure, Outcome};
-use terminal::output::{self, bad, good, progress_bar, table};
+use terminal::output::{self, progress_bar};
+use terminal::table::{Cell, Table};
 
 /// More findings than this help nobody.
 const FINDINGS_MAX: usize = 20;
@@ -172,7 +173,7 @@ fn campaign(found: &Found, options: &Options, jobs: usize, begun: &Begun) -> Cam
 }
 
 fn summary(found: &Found) -> String {
-    let mut rows = table(&["scenario", "whole", "refused", "halted", "forgot", "broken promises"]);
+    let mut rows = Table::new(&["scenario", "whole", "refused", "halted", "forgot", "broken promises"]);
     for scenario in Scenario::ALL {
         let count = |verdict| found.verdicts.get(&(scenario, verdict)).copied().unwrap_or(0);
         let counts = [Verdict::Whole, Verdict::Refused, Verdict::Halted, Verdict::Forgot].map(count);
@@ -180,11 +181,10 @@ fn summary(found: &Found) -> String {
         if counts.iter().sum::<u64>() == 0 && broken == 0 {
             continue;
         }
-        let broken = if broken == 0 { good("none") } else { bad(broken) };
-        let counts = counts.map(|count| count.to_string());
-        rows.add_row([&[scenario.to_string()][..], &counts[..], &[broken][..]].concat());
+        let broken = broken_cell(broken);
+        rows.add_row([Cell::new(scenario)].into_iter().chain(counts.map(Cell::new)).chain([broken]));
     }
-    rows.trim_fmt()
+    rows.to_string()
 }
 
 impl FromStr for Place {

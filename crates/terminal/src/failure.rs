@@ -8,6 +8,8 @@
 use std::fmt;
 use std::process::ExitCode;
 
+use crate::escape;
+
 /// What every command returns: the process's exit code, or why it failed.
 pub type Outcome = Result<ExitCode, Failure>;
 
@@ -47,11 +49,16 @@ impl Failure {
         &self.what
     }
 
+    /// The advice alone.
+    pub fn advice(&self) -> Option<&str> {
+        self.next.as_deref()
+    }
+
     /// Prints it on standard error, and returns what the process ends with.
     pub fn report(&self) -> ExitCode {
-        eprintln!("error: {}", self.what);
+        eprintln!("error: {}", printable(&self.what));
         if let Some(next) = &self.next {
-            eprintln!("  help: {next}");
+            eprintln!("  help: {}", printable(next));
         }
         ExitCode::from(self.code)
     }
@@ -64,6 +71,11 @@ impl fmt::Display for Failure {
             None => f.write_str(&self.what),
         }
     }
+}
+
+/// Messages quote paths, names and what servers say. Only their line breaks may act on the terminal.
+fn printable(message: &str) -> String {
+    message.split('\n').map(escape::controls).collect::<Vec<_>>().join("\n")
 }
 
 /// The error and its causes on one line, outermost first, without repeating a cause that is already quoted.

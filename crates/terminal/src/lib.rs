@@ -1,4 +1,8 @@
-//! How commands speak to whoever typed them: tables, progress bars, colour, JSON, and errors that name the next command.
+//! Input and output of commands: text files, sizes, tables, progress and errors.
 
+pub mod escape;
 pub mod failure;
+pub mod input;
 pub mod output;
+pub mod size;
+pub mod table;

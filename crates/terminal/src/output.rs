@@ -1,4 +1,4 @@
-//! Printing: tables for people, JSON for machines, colour only on terminals.
+//! Printing: text for people, JSON for machines, colour only on terminals.
 //!
 //! A closed pipe (`althing get … | head`) is not an error: whoever closed it has what they wanted.
 
@@ -6,11 +6,11 @@ use std::fmt;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 
-use comfy_table::{Attribute, Cell, Color, ContentArrangement, Table};
 use indicatif::{ProgressBar, ProgressStyle};
 use owo_colors::{OwoColorize, Style};
 use serde_json::Value;
 
+use crate::escape;
 use crate::failure::{Failure, Outcome};
 
 /// Prints one line on standard output.
@@ -19,6 +19,11 @@ use crate::failure::{Failure, Outcome};
 /// Standard output cannot be written.
 pub fn line(text: impl fmt::Display) -> Outcome {
     bytes(format!("{text}\n").as_bytes())
+}
+
+/// Prints a warning on standard error.
+pub fn warning(text: impl fmt::Display) {
+    eprintln!("warning: {}", escape::controls(text));
 }
 
 /// Prints one JSON value on a line of its own.
@@ -75,39 +80,12 @@ pub fn faint(text: impl fmt::Display) -> String {
     styled(text, Style::new().dimmed())
 }
 
-/// A table with these column titles. It fits a terminal's width, and never cuts text that goes elsewhere.
-pub fn table(titles: &[&str]) -> Table {
-    let mut table = Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
-    let title = |text: &&str| {
-        let cell = Cell::new(text.to_uppercase());
-        if coloured() { cell.add_attribute(Attribute::Bold) } else { cell }
-    };
-    table.set_header(titles.iter().map(title));
-    let arrangement =
-        if io::stdout().is_terminal() { ContentArrangement::Dynamic } else { ContentArrangement::Disabled };
-    table.set_content_arrangement(arrangement);
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    table
-}
-
-/// A table's cell that says that something is well, or not.
-pub fn verdict_cell(text: impl fmt::Display, well: bool) -> Cell {
-    match (coloured(), well) {
-        (true, true) => Cell::new(text).fg(Color::Green),
-        (true, false) => Cell::new(text).fg(Color::Red),
-        (false, _) => Cell::new(text),
-    }
-}
-
 /// Bytes as people read them: UTF-8 as it is, the rest and control characters escaped.
 pub fn readable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for c in chunk.valid().chars() {
-            if c.is_control() || c == '\\' { text.extend(c.escape_default()) } else { text.push(c) }
+            if escape::is_control(c) || c == '\\' { text.extend(c.escape_default()) } else { text.push(c) }
         }
         for byte in chunk.invalid() {
             text.push_str(&format!("\\x{byte:02x}"));

@@ -8,7 +8,8 @@ use super::load::Measured;
 use super::processes::Usage;
 use super::{BenchArgs, Workload};
 use crate::failure::Outcome;
-use crate::output::{self, size, table, verdict_cell};
+use crate::output::{self, size};
+use crate::table::{Cell, Table};
 
 /// Prints the report. Succeeds only if no request failed.
 ///
@@ -39,7 +40,7 @@ fn cpu_us_per_operation(usage: &Usage, measured: &Measured) -> f64 {
 
 fn text_report(args: &BenchArgs, measured: &Measured, server: &Usage, client: &Usage) -> String {
     let latency = |quantile: f64| millis(measured.latency_us.value_at_quantile(quantile));
-    let mut rows = table(&["measured", "value"]);
+    let mut rows = Table::new(&["measured", "value"]);
     let mut row = |name: &str, value: String| {
         rows.add_row([name.to_owned(), value]);
     };
@@ -65,8 +66,8 @@ fn text_report(args: &BenchArgs, measured: &Measured, server: &Usage, client: &U
     if !measured.latency_us.is_empty() {
         row("client CPU", format!("{:.1} µs/operation", cpu_us_per_operation(client, measured)));
     }
-    rows.add_row([comfy_table::Cell::new("errors"), verdict_cell(measured.errors, measured.errors == 0)]);
-    rows.trim_fmt()
+    rows.add_row([Cell::new("errors"), Cell::verdict(measured.errors, measured.errors == 0)]);
+    rows.to_string()
 }
 
 fn json_report(args: &BenchArgs, measured: &Measured, server: &Usage, client: &Usage) -> Value {

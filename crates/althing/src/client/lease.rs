@@ -11,7 +11,8 @@ use super::proto::pb::{self, lease_client::LeaseClient};
 use super::session::keep_alive;
 use super::show::{lease_id, parse_lease_id};
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, json_bytes, readable, table};
+use crate::output::{self, json_bytes, readable};
+use crate::table::Table;
 
 /// `althing lease`.
 #[derive(Clone, Debug, Subcommand)]
@@ -117,11 +118,11 @@ async fn list(client: &Client) -> Outcome {
     if client.json {
         return output::json(&json!({ "leases": ids.collect::<Vec<_>>() }));
     }
-    let mut rows = table(&["lease"]);
+    let mut rows = Table::new(&["lease"]);
     ids.for_each(|id| {
         rows.add_row([id]);
     });
-    output::line(rows.trim_fmt())
+    output::line(rows)
 }
 
 async fn revoke(client: &Client, id: i64) -> Outcome {

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 use super::connect::Client;
 use super::proto::pb::{self, cluster_client::ClusterClient};
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, table};
+use crate::output;
+use crate::table::Table;
 
 /// `althing members`.
 #[derive(Clone, Debug, Args)]
@@ -104,14 +105,14 @@ async fn list(client: &Client) -> Outcome {
     if client.json {
         return output::json(&json!({ "members": members.iter().map(as_json).collect::<Vec<_>>() }));
     }
-    let mut rows = table(&["id", "name", "role", "peers", "clients"]);
+    let mut rows = Table::new(&["id", "name", "role", "peers", "clients"]);
     for member in &members {
         let name = if member.name.is_empty() { "(not started)" } else { &member.name };
         let role = if member.is_learner { "learner" } else { "voter" };
         let (peers, clients) = (member.peer_urls.join(","), member.client_urls.join(","));
         rows.add_row([&id(member), name, role, &peers, &clients]);
     }
-    output::line(rows.trim_fmt())
+    output::line(rows)
 }
 
 async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool) -> Outcome {

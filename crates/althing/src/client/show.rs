@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::proto::{mvccpb, pb};
-use crate::output::{faint, json_bytes, readable, table};
+use crate::output::{faint, json_bytes, readable};
+use crate::table::Table;
 
 /// A pair as JSON.
 pub fn pair(kv: &mvccpb::KeyValue) -> Value {
@@ -35,7 +36,7 @@ pub fn pairs(kvs: &[mvccpb::KeyValue], keys_only: bool) -> String {
     if keys_only {
         return kvs.iter().map(|kv| readable(&kv.key)).collect::<Vec<_>>().join("\n");
     }
-    let mut rows = table(&["key", "value", "revision", "version", "lease"]);
+    let mut rows = Table::new(&["key", "value", "revision", "version", "lease"]);
     for kv in kvs {
         let lease = if kv.lease == 0 { String::new() } else { lease_id(kv.lease) };
         rows.add_row([
@@ -46,7 +47,7 @@ pub fn pairs(kvs: &[mvccpb::KeyValue], keys_only: bool) -> String {
             lease,
         ]);
     }
-    rows.trim_fmt()
+    rows.to_string()
 }
 
 /// `… 3 of 10 keys` below a table that a limit cut.

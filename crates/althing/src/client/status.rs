@@ -2,14 +2,14 @@
 
 use std::process::ExitCode;
 
-use comfy_table::Cell;
 use serde_json::json;
 
 use super::connect::Client;
 use super::proto::pb::{self, maintenance_client::MaintenanceClient};
 use super::show;
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, size, table, verdict_cell};
+use crate::output::{self, size};
+use crate::table::{Cell, Table};
 
 /// How one member is doing.
 #[derive(Clone, Debug)]
@@ -68,7 +68,7 @@ impl Client {
 /// # Errors
 /// Standard output cannot be written.
 pub async fn run(client: &Client) -> Outcome {
-    let mut rows = table(&[
+    let mut rows = Table::new(&[
         "endpoint",
         "member",
         "role",
@@ -93,7 +93,7 @@ pub async fn run(client: &Client) -> Outcome {
             Err(failure) => {
                 let why = failure.to_string();
                 let why = why.split("; help:").next().unwrap_or_default().to_owned();
-                rows.add_row([Cell::new(&endpoint), Cell::new(""), verdict_cell("unreachable", false)]);
+                rows.add_row([Cell::new(&endpoint), Cell::new(""), Cell::verdict("unreachable", false)]);
                 eprintln!("{endpoint}: {why}");
                 members.push(json!({ "endpoint": endpoint, "error": why }));
             }
@@ -102,7 +102,7 @@ pub async fn run(client: &Client) -> Outcome {
     if client.json {
         members.iter().try_for_each(|member| output::json(member).map(drop))?;
     } else {
-        output::line(rows.trim_fmt())?;
+        output::line(rows)?;
     }
     Ok(if all_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
@@ -120,14 +120,14 @@ fn row(endpoint: &str, status: &ServerStatus) -> Vec<Cell> {
     vec![
         Cell::new(endpoint),
         Cell::new(format_args!("{:x}", status.member)),
-        verdict_cell(role, status.leader != 0),
+        Cell::verdict(role, status.leader != 0),
         Cell::new(&status.version),
         Cell::new(&status.consensus),
         Cell::new(size(status.size_bytes)),
         Cell::new(status.term),
         Cell::new(status.index),
         Cell::new(status.revision),
-        verdict_cell(status.errors.join(", "), false),
+        Cell::verdict(status.errors.join(", "), false),
     ]
 }
 

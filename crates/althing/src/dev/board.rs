@@ -4,12 +4,11 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
-use comfy_table::Cell;
-
 use super::nodes::{Death, Nodes, RESTART_DELAY};
 use super::plan::Plan;
 use crate::client::{Client, ServerStatus};
-use crate::output::{bad, faint, good, table, verdict_cell};
+use crate::output::{bad, faint, good};
+use crate::table::{Cell, Table};
 
 /// How long a node may take to tell how it is doing.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -99,7 +98,7 @@ impl Board {
     }
 
     fn show_table(&mut self, nodes: &Nodes) {
-        let mut rows = table(&["node", "clients", "peers", "pid", "state", "log"]);
+        let mut rows = Table::new(&["node", "clients", "peers", "pid", "state", "log"]);
         for (index, node) in nodes.plan().nodes.iter().enumerate() {
             let leads = self.last[index].as_ref().is_some_and(|status| status.leader == status.member);
             rows.add_row([
@@ -107,13 +106,13 @@ impl Board {
                 Cell::new(node.endpoint()),
                 Cell::new(format_args!("127.0.0.1:{}", node.peer_port)),
                 Cell::new(nodes.pid(index).unwrap_or_default()),
-                verdict_cell(if leads { "ready, leads" } else { "ready" }, true),
+                Cell::verdict(if leads { "ready, leads" } else { "ready" }, true),
                 Cell::new(node.log.display()),
             ]);
         }
         let endpoints = nodes.plan().endpoints();
         let althing = std::env::args().next().unwrap_or_else(|| "althing".to_owned());
-        print(&format!("\n{}\n\nTry, in another terminal:", rows.trim_fmt()));
+        print(&format!("\n{}\n\nTry, in another terminal:", rows));
         print(&format!("  export ALTHING_ENDPOINTS={endpoints}"));
         print(&format!("  {althing} put greeting hello"));
         print(&format!("  {althing} watch greeting"));

@@ -20,12 +20,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use comfy_table::Cell;
 use serde_json::json;
 
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, faint, table, verdict_cell};
+use crate::output;
+use crate::table::{Cell, Table};
 use facts::{Facts, Finding, Verdict};
 
 /// `althing doctor`.
@@ -73,13 +73,13 @@ fn print(findings: &[Finding], as_json: bool) -> Result<(), Failure> {
         };
         return findings.iter().try_for_each(|finding| output::json(&row(finding)).map(drop));
     }
-    let mut rows = table(&["", "about", "finding", "what to do"]);
+    let mut rows = Table::new(&["", "about", "finding", "what to do"]);
     for Finding { about, verdict, what, remedy } in findings {
         let mark = match verdict {
-            Verdict::Unknown => Cell::new(faint(verdict.word())),
-            _ => verdict_cell(verdict.word(), *verdict == Verdict::Fine),
+            Verdict::Unknown => Cell::faint(verdict.word()),
+            _ => Cell::verdict(verdict.word(), *verdict == Verdict::Fine),
         };
         rows.add_row([mark, Cell::new(about), Cell::new(what), Cell::new(remedy.as_deref().unwrap_or(""))]);
     }
-    output::line(rows.trim_fmt()).map(drop)
+    output::line(rows).map(drop)
 }
