@@ -20,6 +20,8 @@
 //! - C8  **Unknown is an outcome**: a proposal that was not answered may still commit.
 //! - C9  **Total on input**: no bytes from a peer, client or disk make a core panic or loop.
 //! - C10 **Invariants are checked** by `check_invariants`, after every step in the simulator.
+//!
+//! A driver serves no client until its [`RestartGate`] is open.
 
 #[macro_use]
 mod planted;
@@ -34,6 +36,7 @@ mod membership;
 mod pacing;
 mod protocol;
 mod replication;
+mod restart_gate;
 mod submitter;
 
 pub use config::Config;
@@ -48,4 +51,5 @@ pub use replication::{
     Capabilities, CheckpointMeta, CommittedEntry, Consensus, Entry, EntryKind, Event, Extra, FaultModel,
     ReadLevel, ReconfigureMode, Refusal, Request, Role, Status, Token, TransferId,
 };
+pub use restart_gate::{RestartGate, Waiting};
 pub use submitter::{Outcome, SubmitRequest, Submitter, SubmitterConfig};

@@ -23,6 +23,7 @@
 
 #[cfg(test)]
 mod tests;
+mod waiting_log;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -31,11 +32,12 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus::{
     Action, CommittedEntry, Errand, Event, GateQueue, Input, Membership, Out, Outcome, ReadLevel, Request,
-    Role, Standing, Status, SubmitRequest, Submitter, WriteSeq,
+    RestartGate, Role, Standing, Status, SubmitRequest, Submitter, Waiting, WriteSeq,
 };
 use tokio::sync::oneshot;
 use types::{Epoch, Now, Slot, Time};
 
+use self::waiting_log::WaitingLog;
 use crate::brief::are_brief;
 use crate::desk::{Desk, Worker};
 use crate::gathering::Gathering;
@@ -79,6 +81,10 @@ pub(crate) struct CoreThread<P: Driven> {
     publication: Bytes,
     /// When to publish again, if that is outstanding.
     publish_at: Option<Time>,
+    is_published: bool,
+    restart_gate: RestartGate,
+    /// `None` once the member serves clients.
+    waiting_log: Option<WaitingLog>,
     /// Clients are refused: the node stops.
     draining: bool,
     /// Who waits for the last outcome.
@@ -135,6 +141,7 @@ pub(crate) struct CoreStart<P: Driven> {
 impl<P: Driven> CoreThread<P> {
     pub(crate) fn new(start: CoreStart<P>) -> CoreThread<P> {
         let applied = start.core.status().applied;
+        let waiting_log = Some(WaitingLog::new(start.shared.clock.mono()));
         CoreThread {
             core: start.core,
             out: start.out,
@@ -155,6 +162,9 @@ impl<P: Driven> CoreThread<P> {
             applying_paused: false,
             publication: start.publication,
             publish_at: Some(Time(0)),
+            is_published: false,
+            restart_gate: RestartGate::default(),
+            waiting_log,
             draining: false,
             drained: None,
             was_leading: false,
@@ -283,6 +293,7 @@ impl<P: Driven> CoreThread<P> {
             self.mailboxes.core.pause(false);
         }
         self.applied = self.applied.max(report.upto);
+        self.restart_gate.handle_applied(self.applied);
         self.step(now, Input::Request(Request::Applied { upto: report.upto }));
         for outcome in report.own {
             self.own_outcome(now, outcome);
@@ -325,7 +336,7 @@ impl<P: Driven> CoreThread<P> {
         match ended {
             Ended::Answered => {}
             Ended::PublicationFailed => self.publish_at = Some(now.mono + PUBLISH_PAUSE),
-            Ended::Published => drop(self.shared.published.send_replace(true)),
+            Ended::Published => self.is_published = true,
         }
     }
 
@@ -335,6 +346,9 @@ impl<P: Driven> CoreThread<P> {
             self.abandon_revokes();
             for write in self.gathering.due(now.mono, self.waiters.writes()) {
                 write.submit(now, &mut self.submitter, &mut self.waiters);
+            }
+            if !self.restart_gate.is_open() {
+                self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
             }
             for request in self.submitter.poll(now.mono) {
                 self.step(now, Input::Request(request));
@@ -347,6 +361,7 @@ impl<P: Driven> CoreThread<P> {
             }
         }
         self.publish_status();
+        self.publish_readiness(now.mono);
         if self.writes() == 0
             && let Some(drained) = self.drained.take()
         {
@@ -496,6 +511,7 @@ impl<P: Driven> CoreThread<P> {
     fn finish_outcomes(&mut self, now: Now) {
         let mut outcomes = std::mem::take(&mut self.outcomes);
         for outcome in outcomes.drain(..) {
+            self.restart_gate.handle_outcome(now.mono, &outcome, self.applied);
             let (ticket, refusal) = match outcome {
                 Outcome::ReadAt { ticket, at } => {
                     if let Some(reply) = self.waiters.place(ticket, at, self.applied) {
@@ -517,6 +533,19 @@ impl<P: Driven> CoreThread<P> {
         }
         self.outcomes = outcomes;
         self.pass_on();
+    }
+
+    /// Besides the restart gate the member waits for its publication, so that no member list lacks its client URLs.
+    fn publish_readiness(&mut self, now: Time) {
+        let Some(log) = &mut self.waiting_log else { return };
+        let has_leader = self.shared.leader.borrow().is_some();
+        let unpublished = (!self.is_published).then(|| Waiting::for_quorum(has_leader));
+        let waiting = self.restart_gate.waiting(has_leader, self.applied).or(unpublished);
+        self.shared.waiting.send_if_modified(|known| std::mem::replace(known, waiting) != waiting);
+        match waiting {
+            Some(waiting) => log.report(now, waiting),
+            None => self.waiting_log = None,
+        }
     }
 
     fn publish_status(&self) {
@@ -563,6 +592,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.submitter.deadline(),
             self.gathering.deadline(),
             self.publish_at,
+            self.restart_gate.deadline(),
             placed,
         ];
         all.into_iter().flatten().min().and_then(|time| self.shared.clock.instant(time))

@@ -1,5 +1,7 @@
 //! What a front-end can ask of a running node. Clonable, usable from any task.
 
+mod reconfigure;
+
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,7 +9,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus::{Change, ChangeRefusal, Errand, Refusal};
+use consensus::{Errand, Refusal, Waiting};
 use kv::LeaseId;
 use protocols::ProtocolNumber;
 use storage::Engine;
@@ -308,29 +310,18 @@ impl Handle {
         member::infos(&membership, &self.shared.reader.members().unwrap_or_default())
     }
 
+    /// As [`members`](Handle::members), for an answer that must not be incomplete.
+    ///
+    /// # Errors
+    /// The state cannot be read, for instance while a checkpoint replaces it.
+    pub fn applied_members(&self) -> Result<Vec<MemberInfo>, kv::ReadError> {
+        let membership = stores::membership(self.shared.reader.membership()?);
+        Ok(member::infos(&membership, &self.shared.reader.members()?))
+    }
+
     /// Whether this member takes part without a vote, as its operator asked.
     pub fn is_learner(&self) -> bool {
         self.shared.is_learner.load(Ordering::Relaxed)
-    }
-
-    /// Changes the membership, all of `changes` in one step, and waits until this node has applied the outcome. Any
-    /// node may be asked. Waits while there is no leader, or another change is under way.
-    ///
-    /// # Errors
-    /// [`ErrandError`].
-    pub async fn reconfigure(&self, changes: &[Change], timeout: Duration) -> Result<(), ErrandError> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            let errand = Errand::Reconfigure(changes.to_vec());
-            match self.errand(errand, left).await {
-                // Nothing has happened, and soon it may.
-                Err(ErrandError::Refused(
-                    Refusal::NoLeader | Refusal::NotLeader | Refusal::Change(ChangeRefusal::Pending),
-                )) if left > ASK_AGAIN_AFTER => tokio::time::sleep(ASK_AGAIN_AFTER).await,
-                outcome => return outcome,
-            }
-        }
     }
 
     /// Lets another voter lead, `None`: whoever is furthest. Only the leader can be asked.
@@ -398,13 +389,19 @@ impl Handle {
         self.shared.engine.set_urgent(is_urgent);
     }
 
-    /// Waits until a leader is known and has accepted this member's publication of its name: the node then
-    /// serves. Returns `false` if the node stopped before.
+    /// What this member waits for before it may serve clients; `None` once it may. Until then [`reader`](Handle::reader)
+    /// and [`revision`](Handle::revision) may show an older state than before the restart.
+    pub fn waiting(&self) -> Option<Waiting> {
+        *self.shared.waiting.borrow()
+    }
+
+    /// Waits until this member may serve clients: it has applied all that it may have served before, and published its name
+    /// and client URLs. Returns `false` if the node failed before.
     pub async fn wait_ready(&self) -> bool {
-        let mut published = self.shared.published.subscribe();
+        let mut waiting = self.shared.waiting.subscribe();
         let mut failure = self.shared.failure.subscribe();
         tokio::select! {
-            ready = published.wait_for(|published| *published) => ready.is_ok(),
+            ready = waiting.wait_for(Option::is_none) => ready.is_ok(),
             _ = failure.wait_for(Option::is_some) => false,
         }
     }

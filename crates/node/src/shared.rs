@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
-use consensus::{FaultModel, Status};
+use consensus::{FaultModel, Status, Waiting};
 use nix::time::ClockId;
 use protocols::ProtocolNumber;
 use tokio::sync::{broadcast, watch};
@@ -114,8 +114,8 @@ pub(crate) struct Shared {
     pub(crate) is_learner: AtomicBool,
     /// Whether a full store waits for the room that removed rows take.
     pub(crate) wants_room: AtomicBool,
-    /// Whether this member's name has been published since the start.
-    pub(crate) published: watch::Sender<bool>,
+    /// What this member waits for; `None` from the moment it serves clients.
+    pub(crate) waiting: watch::Sender<Option<Waiting>>,
     pub(crate) leader: watch::Sender<Option<NodeId>>,
     pub(crate) failure: watch::Sender<Option<NodeError>>,
     status: Mutex<Status>,
@@ -150,7 +150,7 @@ impl Shared {
             recollections: may_lie.then(Recollections::default),
             is_learner: AtomicBool::new(false),
             wants_room: AtomicBool::new(false),
-            published: watch::channel(false).0,
+            waiting: watch::channel(Some(Waiting::Leader)).0,
             leader: watch::channel(None).0,
             failure: watch::channel(None).0,
             status: Mutex::new(status),

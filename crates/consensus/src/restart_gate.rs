@@ -1,0 +1,201 @@
+//! When a replica that has just started may serve clients.
+//!
+//! ```text
+//!   start ──a leader is known──▶ ask for a read index ──answered──▶ apply up to it ──▶ open
+//!                 ▲                      │ refused
+//!                 └──────────────────────┘
+//! ```
+//!
+//! A state machine is made durable only now and then, so a process starts from a state that is older than what it served
+//! before: older revisions, members and permissions. Everything it served was committed, and a read index obtained after the
+//! start is at or above all that was committed by then. A replica that has applied it has therefore caught up with its own past.
+//!
+//! The rule trusts nothing on the local disk. The end of the local log would be the wrong target: its tail may never be
+//! committed, and it says nothing after damage or on an empty disk.
+
+use std::time::Duration;
+
+use types::{Slot, Time};
+
+use crate::{Outcome, ReadLevel, SubmitRequest, Submitter};
+
+/// Closed when a process starts; open for good once it has applied all that it may have served before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestartGate {
+    state: State,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Idle,
+    Asked {
+        ticket: u64,
+    },
+    Refused {
+        retry_at: Time,
+    },
+    Applying {
+        target: Slot,
+    },
+    Open,
+}
+
+/// What a member that has started waits for before it serves clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Waiting {
+    /// No leader is known.
+    #[error("waiting for a leader, which takes a quorum of the members")]
+    Leader,
+    /// A leader is known, but no quorum has confirmed it to this member.
+    #[error("waiting for a quorum of the members to answer")]
+    Quorum,
+    /// The state is behind what was committed when this member started.
+    #[error("applied the log up to index {} of {}", applied.0, target.0)]
+    Apply {
+        /// The last applied slot.
+        applied: Slot,
+        /// The slot to reach.
+        target: Slot,
+    },
+}
+
+impl Waiting {
+    /// What a request that needs a quorum waits for.
+    pub fn for_quorum(has_leader: bool) -> Waiting {
+        if has_leader { Waiting::Quorum } else { Waiting::Leader }
+    }
+}
+
+/// The pause after a refusal.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+
+impl RestartGate {
+    /// Asks for the read index if that is due. Call it in every batch, before [`Submitter::poll`].
+    pub fn poll(&mut self, now: Time, has_leader: bool, submitter: &mut Submitter) {
+        if self.deadline().is_some_and(|retry_at| retry_at <= now) {
+            self.state = State::Idle;
+        }
+        if self.state == State::Idle && has_leader {
+            // No deadline: the submitter repeats the request until a quorum answers.
+            let ticket = submitter.submit(now, SubmitRequest::Read(ReadLevel::ReadIndex), Time(u64::MAX));
+            self.state = State::Asked { ticket };
+        }
+    }
+
+    /// Takes an outcome of the submitter, and ignores those of other requests.
+    pub fn handle_outcome(&mut self, now: Time, outcome: &Outcome, applied: Slot) {
+        let State::Asked { ticket: asked } = self.state else { return };
+        match *outcome {
+            Outcome::ReadAt { ticket, at } if ticket == asked => {
+                self.state = State::Applying { target: at };
+                self.handle_applied(applied);
+            }
+            Outcome::Refused { ticket, .. } | Outcome::Unknown { ticket } if ticket == asked => {
+                self.state = State::Refused { retry_at: now + RETRY_AFTER };
+            }
+            _ => {}
+        }
+    }
+
+    /// Readers now see the state up to `applied`, from entries or from a checkpoint.
+    pub fn handle_applied(&mut self, applied: Slot) {
+        if matches!(self.state, State::Applying { target } if target <= applied) {
+            self.state = State::Open;
+        }
+    }
+
+    /// When [`poll`](RestartGate::poll) must be called even if nothing else happens.
+    pub fn deadline(&self) -> Option<Time> {
+        match self.state {
+            State::Refused { retry_at } => Some(retry_at),
+            _ => None,
+        }
+    }
+
+    /// Why the gate is closed; `None` if it is open.
+    pub fn waiting(&self, has_leader: bool, applied: Slot) -> Option<Waiting> {
+        match self.state {
+            State::Open => None,
+            State::Applying { target } if has_leader => Some(Waiting::Apply { applied, target }),
+            _ => Some(Waiting::for_quorum(has_leader)),
+        }
+    }
+
+    /// Whether clients may be served.
+    pub fn is_open(&self) -> bool {
+        self.state == State::Open
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use types::SessionId;
+
+    use super::*;
+    use crate::{Event, Refusal, Request, SubmitterConfig, Token};
+
+    #[test]
+    fn the_gate_opens_when_the_read_index_is_applied_and_not_before() {
+        let mut driver = Driver::new();
+        assert_eq!(driver.poll(Time(0), false), None, "there is nobody to ask");
+        driver.gate.handle_applied(Slot(100));
+        assert!(!driver.gate.is_open(), "applying alone proves nothing");
+        let token = driver.poll(Time(0), true).unwrap();
+        driver.event(Event::ReadReady { token, at: Slot(120) }, Slot(100));
+        driver.gate.handle_applied(Slot(119));
+        assert_eq!(
+            driver.gate.waiting(true, Slot(119)),
+            Some(Waiting::Apply { applied: Slot(119), target: Slot(120) })
+        );
+        driver.gate.handle_applied(Slot(500));
+        assert!(driver.gate.is_open());
+        assert_eq!(driver.poll(Time(0), true), None, "it asks once");
+    }
+
+    #[test]
+    fn the_answer_to_another_read_does_not_count() {
+        let mut driver = Driver::new();
+        driver.poll(Time(0), true).unwrap();
+        driver.gate.handle_outcome(Time(0), &Outcome::ReadAt { ticket: 99, at: Slot(1) }, Slot(1));
+        assert!(!driver.gate.is_open());
+    }
+
+    #[test]
+    fn a_refused_request_is_repeated_after_a_pause() {
+        let mut driver = Driver::new();
+        let token = driver.poll(Time(0), true).unwrap();
+        driver.event(Event::Refused { token, refusal: Refusal::Busy }, Slot(7));
+        assert_eq!(driver.poll(Time(1), true), None);
+        let token = driver.poll(driver.gate.deadline().unwrap(), true).unwrap();
+        driver.event(Event::ReadReady { token, at: Slot(7) }, Slot(7));
+        assert!(driver.gate.is_open());
+    }
+
+    struct Driver {
+        gate: RestartGate,
+        submitter: Submitter,
+    }
+
+    impl Driver {
+        fn new() -> Driver {
+            let submitter = Submitter::new(SessionId(1), SubmitterConfig::default());
+            Driver { gate: RestartGate::default(), submitter }
+        }
+
+        /// The token of the read index that is asked for, if one is.
+        fn poll(&mut self, now: Time, has_leader: bool) -> Option<Token> {
+            self.gate.poll(now, has_leader, &mut self.submitter);
+            match self.submitter.poll(now)[..] {
+                [Request::Read { token, level: ReadLevel::ReadIndex }] => Some(token),
+                _ => None,
+            }
+        }
+
+        fn event(&mut self, event: Event, applied: Slot) {
+            let mut outcomes = Vec::new();
+            self.submitter.event(&event, &mut outcomes);
+            outcomes.iter().for_each(|outcome| self.gate.handle_outcome(Time(0), outcome, applied));
+        }
+    }
+}

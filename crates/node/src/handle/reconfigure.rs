@@ -1,0 +1,104 @@
+//! A change of membership from request to known outcome, also when the leader changes meanwhile.
+//!
+//! The leader's answer can be lost, and a leader that removes itself loses it often: its successor may be elected, and its
+//! connections closed, before the answer arrives. So after an unanswered attempt this member reads the membership behind a read
+//! barrier, and asks again only if the change is missing. A repeated change does nothing twice, because ids are never reused.
+
+use std::time::{Duration, Instant};
+
+use consensus::{Change, ChangeRefusal, Errand, Refusal, Standing};
+use types::{NodeId, Wire};
+
+use super::{ASK_AGAIN_AFTER, ErrandError, Handle, ReadError};
+use crate::{MemberContext, MemberInfo, NodeError};
+
+/// How long one attempt waits for its answer while the leader stays the same.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Handle {
+    /// Changes the membership, all of `changes` in one step, and waits until this node has applied the outcome. Any
+    /// node may be asked. Waits while there is no leader, or another change is under way.
+    ///
+    /// # Errors
+    /// [`ErrandError`].
+    pub async fn reconfigure(&self, changes: &[Change], timeout: Duration) -> Result<(), ErrandError> {
+        match self.attempt_until(changes, Instant::now() + timeout).await {
+            // A member that learns of its removal stops, possibly before the answer arrives.
+            Err(ErrandError::Stopped) if self.is_removed_by(changes) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    async fn attempt_until(&self, changes: &[Change], deadline: Instant) -> Result<(), ErrandError> {
+        let left = || deadline.saturating_duration_since(Instant::now());
+        let mut may_have_happened = false;
+        loop {
+            let error = match self.attempt(changes, left()).await {
+                Ok(()) => return Ok(()),
+                Err(error) => error,
+            };
+            may_have_happened |= error == ErrandError::Unknown;
+            if may_have_happened && self.has_happened(changes, left()).await? {
+                return Ok(());
+            }
+            if !is_transient(error) {
+                return Err(error);
+            }
+            if left() <= ASK_AGAIN_AFTER {
+                return Err(if may_have_happened { ErrandError::Unknown } else { error });
+            }
+            tokio::time::sleep(ASK_AGAIN_AFTER).await;
+        }
+    }
+
+    /// Asks once, and stops waiting when the leader changes.
+    async fn attempt(&self, changes: &[Change], timeout: Duration) -> Result<(), ErrandError> {
+        let mut leader = self.shared.leader.subscribe();
+        let asked = *leader.borrow();
+        tokio::select! {
+            biased;
+            outcome = self.errand(Errand::Reconfigure(changes.to_vec()), timeout.min(ATTEMPT_TIMEOUT)) => outcome,
+            _ = leader.wait_for(|leader| asked.is_some() && *leader != asked) => Err(ErrandError::Unknown),
+        }
+    }
+
+    async fn has_happened(&self, changes: &[Change], timeout: Duration) -> Result<bool, ErrandError> {
+        self.read_barrier(timeout).await.map_err(|error| match error {
+            ReadError::Stopped => ErrandError::Stopped,
+            ReadError::NoLeader | ReadError::TimedOut => ErrandError::Unknown,
+        })?;
+        let is_applied = |members: Vec<MemberInfo>| changes.iter().all(|change| shows(&members, change));
+        Ok(self.applied_members().is_ok_and(is_applied))
+    }
+
+    fn is_removed_by(&self, changes: &[Change]) -> bool {
+        changes.contains(&Change::Remove { node: self.id() })
+            && matches!(*self.shared.failure.borrow(), Some(NodeError::Removed))
+    }
+}
+
+/// Whether another attempt may end differently.
+fn is_transient(error: ErrandError) -> bool {
+    matches!(
+        error,
+        ErrandError::Unknown
+            | ErrandError::Refused(
+                Refusal::NoLeader | Refusal::NotLeader | Refusal::Change(ChangeRefusal::Pending)
+            )
+    )
+}
+
+/// Whether `members` are as `change` leaves them.
+fn shows(members: &[MemberInfo], change: &Change) -> bool {
+    let find = |node: &NodeId| members.iter().find(|member| member.id == *node);
+    match change {
+        Change::Remove { node } => find(node).is_none(),
+        Change::Promote { node } => find(node).is_some_and(|member| member.standing == Standing::Voter),
+        Change::AddLearner { node, context }
+        | Change::AddVoter { node, context }
+        | Change::Describe { node, context } => {
+            let wanted = MemberContext::from_bytes(context.clone()).ok();
+            find(node).zip(wanted).is_some_and(|(member, wanted)| member.peer_urls == wanted.peer_urls)
+        }
+    }
+}
