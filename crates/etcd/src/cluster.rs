@@ -17,9 +17,6 @@ use crate::front::Front;
 use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
 
-/// Learners that a cluster may have (etcd's `--experimental-max-learners`).
-const LEARNERS_MAX: usize = 1;
-
 pub(crate) async fn member_list(
     front: &Front,
     call: Call,
@@ -42,7 +39,9 @@ pub(crate) async fn member_add(
     }
     let present = look(front, &call).await?;
     are_free(&peer_urls, &present)?;
-    if request.is_learner && present.iter().filter(|member| member.is_learner()).count() >= LEARNERS_MAX {
+    if request.is_learner
+        && present.iter().filter(|member| member.is_learner()).count() >= front.config.max_learners
+    {
         return Err(errors::TOO_MANY_LEARNERS.into());
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -26,6 +26,18 @@ pub struct ServerConfig {
     pub max_txn_ops: usize,
     /// The most concurrent streams of one connection (`--max-concurrent-streams`).
     pub max_concurrent_streams: u32,
+    /// The most learners that the cluster may have when one is added here (`--max-learners`).
+    pub max_learners: usize,
+    /// When silent HTTP/2 clients are pinged and dropped; `None`: never.
+    pub keepalive: Option<Keepalive>,
+    /// How often a client may ping; `None`: as often as it likes (`--grpc-keepalive-min-time`).
+    pub ping_interval_min: Option<Duration>,
+    /// How long a new connection may take for its TLS handshake, and again to show which HTTP version it speaks.
+    pub handshake_timeout: Duration,
+    /// How long an HTTP/1 client may take to send the headers of a request.
+    pub header_timeout: Duration,
+    /// Whether the JSON gateway is served (`--enable-grpc-gateway`).
+    pub enable_gateway: bool,
     /// The cluster's election timeout: bounds how long a request waits for a leader, and how short a lease
     /// may be.
     pub election_timeout: Duration,
@@ -59,12 +71,30 @@ pub struct ServerConfig {
     pub auto_compaction: Option<AutoCompaction>,
 }
 
+/// HTTP/2 pings from the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keepalive {
+    /// How long a connection is silent before it is pinged (`--grpc-keepalive-interval`).
+    pub interval: Duration,
+    /// How long the answer may take before the connection is closed (`--grpc-keepalive-timeout`).
+    pub timeout: Duration,
+}
+
 impl Default for ServerConfig {
     fn default() -> Self {
         ServerConfig {
             max_request_bytes: 1536 * 1024,
             max_txn_ops: 128,
             max_concurrent_streams: u32::MAX,
+            max_learners: 1,
+            keepalive: Some(Keepalive {
+                interval: Duration::from_secs(2 * 3600),
+                timeout: Duration::from_secs(20),
+            }),
+            ping_interval_min: None,
+            handshake_timeout: Duration::from_secs(10),
+            header_timeout: Duration::from_secs(30),
+            enable_gateway: true,
             election_timeout: Duration::from_millis(1000),
             watch_progress_interval: Duration::from_secs(600),
             quota_bytes: 0,

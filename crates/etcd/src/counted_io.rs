@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
+use crate::listener::Stream;
 use crate::metrics::Metrics;
 
 #[derive(Debug)]
 pub(crate) struct CountedIo {
-    stream: TcpStream,
+    stream: Stream,
     metrics: Arc<Metrics>,
 }
 
 impl CountedIo {
-    pub(crate) fn new(stream: TcpStream, metrics: Arc<Metrics>) -> CountedIo {
+    pub(crate) fn new(stream: Stream, metrics: Arc<Metrics>) -> CountedIo {
         CountedIo { stream, metrics }
     }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{Request, Response, header};
+use http::{Request, Response};
 use tonic::Status;
 
 use crate::front::Front;
@@ -11,14 +11,11 @@ use crate::proto::etcdserverpb as pb;
 use crate::recipes::{election, lock};
 use crate::{
     auth, cluster, errors, health, history, kv_service, lease, maintenance, range_stream, reflection,
-    snapshot, watch, web,
+    snapshot, watch,
 };
 
-/// Answers one request. It stays where it is for the busiest: a future that holds it is moved several times before it runs.
+/// Answers one gRPC request. It stays where it is for the busiest: a future that holds it is moved several times before it runs.
 pub(crate) async fn route(f: &Arc<Front>, request: &mut Request<Inbound>) -> Response<Body> {
-    if !is_grpc(request) {
-        return Box::pin(web::answer(f.clone(), std::mem::take(request))).await;
-    }
     let Some(method) = Method::find(request.uri().path()) else {
         return unknown(request.uri().path()).into_http();
     };
@@ -129,11 +126,6 @@ async fn refuse(
         Err::<pb::WatchProgressRequest, _>(status)
     })
     .await
-}
-
-fn is_grpc(request: &Request<Inbound>) -> bool {
-    let content_type = request.headers().get(header::CONTENT_TYPE);
-    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
 /// As grpc-go words it.

@@ -5,15 +5,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::{Request, Response, StatusCode, header};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use node::Handle;
 use tls::rustls::ServerConfig as ServerTls;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use crate::admission;
@@ -23,27 +24,17 @@ use crate::config::ServerConfig;
 use crate::counted_io::CountedIo;
 use crate::front::Front;
 use crate::gathered_io::GatheredIo;
-use crate::grpc::Inbound;
-use crate::listener::{Listener, Offer};
+use crate::grpc::{Body, Inbound, in_words};
+use crate::guarded_io::GuardedIo;
+use crate::listener::{Accepted, Listener, Offer};
 use crate::router::route;
 use crate::watch::pump;
-use crate::{plain, quota};
+use crate::{gateway, plain, quota, web};
 
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
 /// One request of the largest size and its neighbours fit.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
-
-/// A connection on which nothing comes is asked whether it is alive after this time, and closed if it does not
-/// answer (etcd's `--grpc-keepalive-interval` and `-timeout`).
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2 * 3600);
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// How long a client of plain HTTP may take to send its request's head.
-const HTTP1_HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// How long a client may take to agree on keys.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Before accepting again when the system refuses, most often because the process has no file descriptors left.
 const ACCEPT_AGAIN_AFTER: Duration = Duration::from_millis(100);
@@ -88,20 +79,21 @@ impl Server {
     pub async fn stop(mut self, patience: Duration) {
         self.stopping.send_replace(true);
         let ended = async { while self.tasks.join_next().await.is_some() {} };
-        if tokio::time::timeout(patience, ended).await.is_err() {
+        if timeout(patience, ended).await.is_err() {
             tracing::warn!("closed client connections whose requests were not answered within {patience:?}");
         }
     }
 }
 
-async fn accept(front: Arc<Front>, Listener { socket, tls, offer }: Listener) {
+async fn accept(front: Arc<Front>, Listener { socket, tls, allows_plaintext, offer }: Listener) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
             accepted = socket.accept() => match accepted {
-                Ok((stream, peer)) => {
-                    let connection = (stream, tls.as_ref().map(|tls| tls.latest()));
-                    connections.spawn(serve_connection(front.clone(), connection, peer, offer));
+                Ok((stream, address)) => {
+                    let tls = tls.as_ref().map(|tls| tls.latest());
+                    let connection = Connection { stream, address, tls, allows_plaintext, offer };
+                    connections.spawn(serve_connection(front.clone(), connection));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a client connection");
@@ -116,17 +108,32 @@ async fn accept(front: Arc<Front>, Listener { socket, tls, offer }: Listener) {
     while connections.join_next().await.is_some() {}
 }
 
-type Accepted = (TcpStream, Option<Arc<ServerTls>>);
+/// A new connection, and how its listener serves it.
+struct Connection {
+    stream: Accepted,
+    address: SocketAddr,
+    tls: Option<Arc<ServerTls>>,
+    allows_plaintext: bool,
+    offer: Offer,
+}
 
-async fn serve_connection(front: Arc<Front>, (stream, tls): Accepted, address: SocketAddr, offer: Offer) {
-    if let Err(error) = stream.set_nodelay(true) {
-        return tracing::debug!(%address, %error, "a client connection was closed at once");
+async fn serve_connection(front: Arc<Front>, connection: Connection) {
+    let Connection { stream, address, mut tls, allows_plaintext, offer } = connection;
+    if allows_plaintext {
+        match timeout(front.config.handshake_timeout, stream.is_plaintext()).await {
+            Ok(Ok(true)) => tls = None,
+            Ok(Ok(false)) => {}
+            _ => return tracing::debug!(%address, "a client sent nothing"),
+        }
     }
-    let stream = CountedIo::new(stream, front.metrics.clone());
+    let stream = match stream.into_stream() {
+        Ok(stream) => CountedIo::new(stream, front.metrics.clone()),
+        Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
+    };
     let Some(tls) = tls else {
         return speak(front, stream, Peer { address, is_secure: false, common_name: None }, offer).await;
     };
-    let shaken = tokio::time::timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(tls).accept(stream)).await;
+    let shaken = timeout(front.config.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
     match shaken {
         Ok(Ok(stream)) => {
             let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
@@ -148,17 +155,18 @@ async fn speak(
     peer: Peer,
     offer: Offer,
 ) {
+    let stream = GuardedIo::new(stream, front.config.handshake_timeout, front.config.ping_interval_min);
     let io = TokioIo::new(GatheredIo::new(stream));
     let builder = builder(&front.config);
-    let service = service_fn(|mut request: http::Request<_>| {
+    let service = service_fn(|mut request: Request<_>| {
         let front = front.clone();
         request.extensions_mut().insert(peer.clone());
         let mut request = request.map(Inbound::Wire);
         // Boxed, because hyper moves it several times before it runs.
         Box::pin(async move {
             Ok::<_, Infallible>(match offer {
-                Offer::Everything => route(&front, &mut request).await,
-                Offer::Metrics => Box::pin(plain::answer(&front, &request)).await,
+                Offer::Everything | Offer::Grpc if is_grpc(&request) => route(&front, &mut request).await,
+                _ => Box::pin(answer_http(front, request, offer)).await,
             })
         })
     });
@@ -176,6 +184,29 @@ async fn speak(
     }
 }
 
+fn is_grpc(request: &Request<Inbound>) -> bool {
+    let content_type = request.headers().get(header::CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+}
+
+/// Answers what is not gRPC, or what arrives where gRPC is not served.
+async fn answer_http(front: Arc<Front>, request: Request<Inbound>, offer: Offer) -> Response<Body> {
+    let refusal =
+        |status, text: &'static str| in_words(status, "text/plain; charset=utf-8", Body::Plain(text.into()));
+    match offer {
+        Offer::Metrics => plain::answer(&front, &request).await,
+        Offer::Grpc => refusal(
+            StatusCode::UNSUPPORTED_MEDIA_TYPE,
+            "only gRPC is served here; HTTP is served on --listen-client-http-urls\n",
+        ),
+        _ if is_grpc(&request) => refusal(StatusCode::NOT_FOUND, "gRPC is served on --listen-client-urls\n"),
+        _ if !front.config.enable_gateway && gateway::is_ours(request.uri().path()) => {
+            refusal(StatusCode::NOT_FOUND, "the JSON gateway is turned off by --enable-grpc-gateway=false\n")
+        }
+        Offer::Everything | Offer::Http => web::answer(front, request).await,
+    }
+}
+
 fn builder(config: &ServerConfig) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
@@ -184,10 +215,11 @@ fn builder(config: &ServerConfig) -> auto::Builder<TokioExecutor> {
         .auto_date_header(false)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(config.max_concurrent_streams)
-        .keep_alive_interval(KEEPALIVE_INTERVAL)
-        .keep_alive_timeout(KEEPALIVE_TIMEOUT);
-    builder.http1().timer(TokioTimer::new()).header_read_timeout(HTTP1_HEAD_TIMEOUT);
+        .max_concurrent_streams(config.max_concurrent_streams);
+    if let Some(keepalive) = config.keepalive {
+        builder.http2().keep_alive_interval(keepalive.interval).keep_alive_timeout(keepalive.timeout);
+    }
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(config.header_timeout);
     builder
 }
 
@@ -201,6 +233,7 @@ fn report(peer: SocketAddr, error: &(dyn std::error::Error + 'static)) {
     }
     let reason = causes.join(": ");
     let went_away = error.downcast_ref::<hyper::Error>().is_some_and(is_ordinary)
+        || error.source().is_some_and(|cause| cause.is::<std::io::Error>())
         || error.downcast_ref::<std::io::Error>().is_some();
     if went_away {
         tracing::debug!(%peer, reason, "a client went away");

@@ -25,6 +25,8 @@ pub struct Config {
     pub storage: Storage,
     /// Where peers are awaited: `http://host:port`, or `https://host:port` for those who speak in secret.
     pub listen_peers: Vec<String>,
+    /// Whether other sockets may listen on the same ports (etcd's `--socket-reuse-port`).
+    pub reuse_port: bool,
     /// What members show each other, wherever a peer URL is `https://`.
     pub peer_tls: Option<PeerTls>,
     /// What this member tells the others about where its clients reach it.
@@ -313,6 +315,7 @@ impl Config {
             consensus: None,
             storage,
             listen_peers: urls,
+            reuse_port: false,
             peer_tls: None,
             client_urls: Vec::new(),
             heartbeat_interval: Duration::from_millis(100),

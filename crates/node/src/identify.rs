@@ -123,6 +123,17 @@ fn check_same_member(found: &MemberIdentity, config: &Config, log_path: &Path) -
     Ok(())
 }
 
+/// Whether a member has used this data directory before.
+pub fn holds_member(directory: &Path) -> bool {
+    let member = directory.join("member");
+    !matches!(MemberIdentity::read(&member), Ok(None)) && member.is_dir() || holds_log(&member.join("log"))
+}
+
+/// The `--initial-cluster-token` that the data in this directory was created with, if that can be read.
+pub fn stored_token(directory: &Path) -> Option<String> {
+    Some(MemberIdentity::read(&directory.join("member")).ok()??.token)
+}
+
 /// Whether a member has kept its log here before.
 pub(crate) fn holds_log(directory: &Path) -> bool {
     let is_segment = |entry: std::fs::DirEntry| entry.file_name().to_string_lossy().starts_with("log-");

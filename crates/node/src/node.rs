@@ -5,7 +5,6 @@
 //!   stop:  drain clients ─▶ core ─▶ connections ─▶ disk (writes and syncs the rest) ─▶ apply ─▶ state synced
 //! ```
 
-use std::net::{TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -30,6 +29,7 @@ use crate::inputs::{ClientInput, ClientPort, CoreInput, Mailboxes};
 use crate::intake::Intake;
 use crate::mailbox::{Mailbox, Patience};
 use crate::member_file::MemberIdentity;
+use crate::net::{BindError, bind_tcp};
 use crate::peers::{
     Acceptor, Hello, LinkNews, Listening, Outbox, Peers, Purpose, Roster, UNSIGNED, introduction_frame,
 };
@@ -414,23 +414,25 @@ fn disk_body<P: Driven, D: Disk>(
 }
 
 fn listen(config: &Config) -> Result<Vec<Listening>, StartError> {
-    let mut listeners = Vec::new();
+    let (mut authorities, mut secure) = (Vec::new(), Vec::new());
     for url in &config.listen_peers {
         let Address { is_secure, authority } = Address::of(url)?;
-        let refused = |source| StartError::Listen { address: authority.clone(), source };
         if is_secure && config.peer_tls.is_none() {
             return Err(StartError::PeerUrl {
                 url: url.clone(),
                 reason: "that needs --peer-cert-file and its key",
             });
         }
-        let resolved: Vec<_> = authority.to_socket_addrs().map_err(refused)?.collect();
-        let socket = TcpListener::bind(&resolved[..]).map_err(refused)?;
-        // `accept` is called when `poll` says so; a connection that is gone by then must not block it.
-        socket.set_nonblocking(true).map_err(refused)?;
-        listeners.push(Listening { socket, is_secure });
+        authorities.push(authority);
+        secure.push(is_secure);
     }
-    Ok(listeners)
+    let refused =
+        |BindError { index, source }| StartError::Listen { address: authorities[index].clone(), source };
+    let sockets = bind_tcp(&authorities, config.reuse_port).map_err(refused)?;
+    let listening = |(sockets, is_secure): (Vec<_>, bool)| {
+        sockets.into_iter().map(move |socket| Listening { socket, is_secure })
+    };
+    Ok(sockets.into_iter().zip(secure).flat_map(listening).collect())
 }
 
 /// What this member tells about itself. Where its peers reach it is for the membership to say.
