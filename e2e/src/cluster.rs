@@ -96,6 +96,11 @@ impl Cluster {
         self
     }
 
+    /// Nodes that are started from now on run this program.
+    pub fn set_binary(&mut self, binary: &Path) {
+        self.binary = binary.to_owned();
+    }
+
     /// Starts every node and waits until all serve.
     ///
     /// # Errors

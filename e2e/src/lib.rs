@@ -15,5 +15,7 @@ pub mod load;
 pub mod members;
 pub mod plug;
 pub mod process;
+pub mod released;
 pub mod tools;
 pub mod tracer;
+pub mod upgrade;

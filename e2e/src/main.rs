@@ -47,6 +47,10 @@ enum Suite {
     Alerts(e2e::alerts::AlertsOptions),
     /// Garbage, wrong directories, full disks, flipped bits: a clear error each, and nothing lost.
     BadInput,
+    /// Data directories that the released version wrote open whole.
+    Released(e2e::released::ReleasedOptions),
+    /// Replace released members one at a time under load, and back; no request may fail.
+    Upgrade(e2e::upgrade::UpgradeOptions),
 }
 
 fn main() -> anyhow::Result<()> {
@@ -63,6 +67,8 @@ fn main() -> anyhow::Result<()> {
         Suite::Plug(options) => e2e::plug::run(&althing, &options),
         Suite::Members(options) => e2e::members::run(&althing, &options),
         Suite::Alerts(options) => e2e::alerts::run(&althing, &options),
+        Suite::Released(options) => e2e::released::run(&althing, &options),
+        Suite::Upgrade(options) => e2e::upgrade::run(&althing, &options),
         Suite::BadInput => e2e::bad_input::run(&althing),
     }
 }
