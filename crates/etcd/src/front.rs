@@ -140,7 +140,8 @@ impl Front {
         call: &Call,
         command: kv::Command,
     ) -> Result<(kv::Response, kv::Revision), Status> {
-        if call.message_bytes > self.config.max_request_bytes {
+        // An import has a limit of its own, which was checked when it was received.
+        if call.message_bytes > self.config.max_request_bytes && !matches!(command, kv::Command::Import(_)) {
             return Err(errors::REQUEST_TOO_LARGE.into());
         }
         kv::validate(&command, self.config.max_txn_ops).map_err(errors::of_kv)?;

@@ -41,6 +41,10 @@ use crate::errors;
 use crate::front::Front;
 use crate::manner::Manner;
 
+/// An import takes a revision in one request, and one small range delete at the source makes a revision of any size. This
+/// is half of what a frame between peers may hold.
+const IMPORT_BYTES_MAX: usize = 32 << 20;
+
 /// What a call's headers and size say, apart from its message.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
@@ -263,7 +267,10 @@ async fn receive<Req: Message + Default>(
     request: &mut http::Request<Inbound>,
 ) -> Result<(Call, Req), Status> {
     let call = Call::admit(front, method, request.headers(), request.extensions()).await?;
-    let bytes_max = front.config.receive_bytes_max();
+    let bytes_max = match method {
+        Method::Import => front.config.receive_bytes_max().max(IMPORT_BYTES_MAX),
+        _ => front.config.receive_bytes_max(),
+    };
     let received = frame::read(request.body_mut(), bytes_max).await?;
     let bytes = match received.is_compressed {
         false => received.message,
