@@ -1,7 +1,7 @@
 //! A member's life: configured, started, serving, stopped.
 //!
 //! ```text
-//!   sockets bound ─▶ node started ─▶ front-end serves ─▶ a leader is known: "ready" ─▶ signal ─▶ drained, stopped
+//!   sockets bound ─▶ node started ─▶ front-end serves ─▶ it has caught up: "ready"  ─▶ signal ─▶ drained, stopped
 //!                                                                                  ├▶ failed disk: exit 1
 //!                                                                                  └▶ removed: exit 3
 //! ```
@@ -102,6 +102,7 @@ async fn serve(
     notify::tell("STOPPING=1");
     handle.hand_over(config.election_timeout).await;
     server.stop(DRAIN_TIMEOUT).await;
+    handle.hand_over(config.election_timeout).await; // it may have been elected again while it drained
     node.stop().await;
     std::mem::forget(handle); // closing the state would wait for the end of a merge, and everything is on the disk
     tracing::info!("stopped");
