@@ -20,7 +20,6 @@ use std::time::Instant;
 use bytes::Bytes;
 use consensus::{Event, Request, TransferId};
 use kv::{CheckpointWriter, InstallError, Kv, StagedChunks};
-use rustix::fs::{Advice, fadvise};
 use storage::{Engine, EngineError};
 use types::{NodeId, Slot};
 
@@ -247,7 +246,7 @@ impl StagedChunks for &mut Staged {
             Staged::Files(directory) => {
                 // The system reads ahead within a file, and not from one to the next.
                 if let Ok(later) = fs::File::open(directory.join((index + CHUNKS_AHEAD).to_string())) {
-                    fadvise(later, 0, None, Advice::WillNeed).ok(); // or it is read in its turn
+                    os::read_ahead(&later);
                 }
                 fs::read(directory.join(index.to_string())).ok().map(Bytes::from)
             }
@@ -269,7 +268,7 @@ impl StagedChunks for &mut Staged {
 fn stage(path: &Path, chunk: &[u8]) -> io::Result<()> {
     let mut file = fs::File::create(path)?;
     file.write_all(chunk)?;
-    fadvise(&file, 0, None, Advice::DontNeed).ok(); // or it goes later
+    os::evict(&file, 0, chunk.len() as u64);
     Ok(())
 }
 

@@ -3,15 +3,18 @@
 //! Whole sectors go straight to the device where the file system lets them: nobody reads the log back soon, and by way of the
 //! system's cache a write costs the processor more.
 
+mod hard_links;
+
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::FlockOperation;
 use storage::{Disk, DiskError, DiskFile};
 
 use crate::removed::Removed;
+pub(crate) use hard_links::unshare;
 
 /// Locked while the directory is in use; its content means nothing.
 const LOCK_NAME: &str = "lock";
@@ -46,6 +49,8 @@ pub struct RealFile {
     path: PathBuf,
     /// `None` if the file system has no such thing.
     direct: Option<Direct>,
+    /// Whether it has been written since it was opened.
+    is_written: bool,
 }
 
 /// The same file, past the system's cache.
@@ -121,7 +126,7 @@ impl RealDisk {
         match options.open(&path) {
             Ok(file) => {
                 let direct = Direct::open(&path);
-                Ok(RealFile { file, path, direct })
+                Ok(RealFile { file, path, direct, is_written: false })
             }
             Err(source) => Err(DiskError::new(operation, path.display(), source)),
         }
@@ -195,23 +200,25 @@ impl Disk for RealDisk {
 }
 
 impl RealFile {
+    /// Before the first write, parts from any hard-linked copy. Later batches would otherwise change the copy's log under its state.
+    fn begin_writing(&mut self) -> Result<(), DiskError> {
+        if !self.is_written && unshare(&self.path).map_err(self.failed("copy"))? {
+            self.file =
+                OpenOptions::new().read(true).write(true).open(&self.path).map_err(self.failed("open"))?;
+            self.direct = Direct::open(&self.path);
+        }
+        self.is_written = true;
+        Ok(())
+    }
+
     fn failed(&self, operation: &'static str) -> impl Fn(io::Error) -> DiskError {
         move |source| DiskError::new(operation, self.path.display(), source)
     }
 }
 
 impl Direct {
-    #[cfg(target_os = "linux")]
     fn open(path: &Path) -> Option<Direct> {
-        let flags = rustix::fs::OFlags::DIRECT.bits().cast_signed();
-        let file = OpenOptions::new().write(true).custom_flags(flags).open(path).ok()?;
-        Some(Direct { file, buffer: Vec::new() })
-    }
-
-    /// Elsewhere it is done otherwise, if at all.
-    #[cfg(not(target_os = "linux"))]
-    fn open(_: &Path) -> Option<Direct> {
-        None
+        Some(Direct { file: os::open_direct(path)?, buffer: Vec::new() })
     }
 
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
@@ -241,12 +248,12 @@ impl DiskFile for RealFile {
     fn read_medium_at(&self, offset: u64, buf: &mut [u8]) -> Result<(), DiskError> {
         let start = offset / PAGE_BYTES * PAGE_BYTES;
         let len = (offset + buf.len() as u64).next_multiple_of(PAGE_BYTES) - start;
-        rustix::fs::fadvise(&self.file, start, std::num::NonZeroU64::new(len), rustix::fs::Advice::DontNeed)
-            .ok();
+        os::evict(&self.file, start, len);
         self.read_at(offset, buf)
     }
 
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError> {
+        self.begin_writing()?;
         let is_whole = bytes.len().is_multiple_of(SECTOR_BYTES) && offset.is_multiple_of(SECTOR_BYTES as u64);
         if is_whole && let Some(direct) = &mut self.direct {
             match direct.write_at(offset, bytes) {
@@ -261,6 +268,7 @@ impl DiskFile for RealFile {
     /// Writes real zeros: space that is merely reserved is marked "unwritten", and every later write into it
     /// would change metadata, which makes its sync about twice as slow.
     fn allocate(&mut self, len: u64) -> Result<(), DiskError> {
+        self.begin_writing()?;
         let zeros = vec![0; ZEROS_BYTES];
         let mut at = self.size()?;
         while at < len {
@@ -337,6 +345,21 @@ mod tests {
             assert!(found == expected, "after write {fill}");
         }
         file.sync().unwrap();
+    }
+
+    #[test]
+    fn a_hard_linked_copy_does_not_change_with_the_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::open(&directory.path().join("log")).unwrap();
+        disk.create("y").unwrap().write_at(0, &[1; 1024]).unwrap();
+        let (path, copy) = (directory.path().join("log/y"), directory.path().join("copy"));
+        fs::hard_link(&path, &copy).unwrap();
+        let mut file = disk.open("y").unwrap();
+        file.write_at(512, &[2; 512]).unwrap();
+        file.write_at(0, &[3]).unwrap();
+        assert_eq!(fs::read(&copy).unwrap(), [1; 1024]);
+        assert_eq!(fs::read(&path).unwrap(), [&[3][..], &[1; 511], &[2; 512]].concat());
+        assert_eq!(disk.list().unwrap(), ["lock", "y"]);
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 use std::fs::File;
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
@@ -38,7 +39,11 @@ fn free(files: Receiver<File>) {
 }
 
 fn shrink(file: &File) -> io::Result<()> {
-    let mut len = file.metadata()?.len();
+    let metadata = file.metadata()?;
+    if metadata.nlink() > 0 {
+        return Ok(()); // the bytes belong to a hard-linked copy now
+    }
+    let mut len = metadata.len();
     while len > 0 {
         len = len.saturating_sub(STEP_BYTES);
         file.set_len(len)?;
@@ -53,6 +58,18 @@ mod tests {
     use std::time::Instant;
 
     use super::*;
+
+    #[test]
+    fn a_file_with_another_name_keeps_its_bytes() {
+        let directory = tempfile::tempdir().unwrap();
+        let (path, copy) = (directory.path().join("x"), directory.path().join("copy"));
+        std::fs::write(&path, "bytes").unwrap();
+        std::fs::hard_link(&path, &copy).unwrap();
+        let file = OpenOptions::new().write(true).open(&path).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        shrink(&file).unwrap();
+        assert_eq!(std::fs::read(&copy).unwrap(), b"bytes");
+    }
 
     #[test]
     fn the_space_of_a_file_is_freed_soon() {

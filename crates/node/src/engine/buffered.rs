@@ -103,6 +103,12 @@ impl Buffered {
         self.shared.lsm.pace.set_urgent(is_urgent);
     }
 
+    /// The damage that a read has met, or else why a load or a merge failed.
+    pub(super) fn failure(&self) -> Option<EngineError> {
+        let state = self.shared.lock();
+        state.view.base.damage().or(state.failed.as_ref()).cloned()
+    }
+
     pub(super) fn is_busy(&self) -> bool {
         let view = &self.shared.lock().view;
         view.sealed.is_some() || view.base.waiting() > LOADS_FREE

@@ -20,10 +20,14 @@ use super::layer::Layer;
 use super::lsm_view::{LsmView, prefixed};
 use super::old_tables::OldTables;
 use super::pace::{Merges, Pace};
+use super::verify;
 use super::write_back::WriteBack;
 
 /// The one key space.
 const KEYSPACE: &str = "state";
+
+/// fjall's journal. It stays empty, but fjall truncates it when it opens.
+const JOURNAL: &str = "0.jnl";
 
 /// Bytes of recently read blocks kept in memory.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
@@ -64,6 +68,8 @@ pub(super) struct Lsm {
 
 impl Lsm {
     pub(super) fn open(path: &Path) -> Result<Lsm, EngineError> {
+        verify::manifests(path)?;
+        crate::disk::unshare(&path.join(JOURNAL)).ok(); // there is none at first
         let pace = Arc::<Pace>::default();
         let merges = Arc::new(Merges(pace.clone()));
         let database = Database::builder(path)
@@ -72,10 +78,7 @@ impl Lsm {
             .worker_threads_unchecked(0)
             .with_compaction_filter_factories(Arc::new(move |_| Some(merges.clone())))
             .open()
-            .map_err(|error| EngineError {
-                operation: "open",
-                reason: format!("{}: {error}", path.display()),
-            })?;
+            .map_err(|error| verify::at(path, failed("open")(error)))?;
         let rows = database.keyspace(KEYSPACE, options).map_err(failed("open"))?;
         pace.set_tables(rows.path().join("tables"));
         let lsm = Lsm {

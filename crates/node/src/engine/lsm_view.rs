@@ -5,16 +5,16 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table};
+use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table, TableId};
 use storage::{EngineError, Scan, Space, View};
 
-use super::failure::failed;
+use super::failure::{failed, is_damage};
 use super::old_tables::{Held, OldTables};
 
 /// Tables in the order of their keys, none of which reaches into another.
@@ -31,6 +31,8 @@ struct Tables {
     /// How many of them are loads that wait for a merge.
     waiting: usize,
     bytes: u64,
+    /// The first damage that was met. All views of a tree share it.
+    damage: Arc<OnceLock<EngineError>>,
 }
 
 impl LsmView {
@@ -47,6 +49,7 @@ impl LsmView {
             runs: runs.map(|run| run.iter().map(hold).collect()).collect(),
             waiting: version.l0().run_count(),
             bytes: version.iter_levels().map(|level| level.size()).sum(),
+            damage: self.0.damage.clone(),
         }))
     }
 
@@ -57,6 +60,26 @@ impl LsmView {
 
     pub(super) fn tables(&self) -> usize {
         self.0.runs.iter().map(Vec::len).sum()
+    }
+
+    pub(super) fn table_ids(&self) -> Vec<TableId> {
+        self.0.runs.iter().flatten().map(|table| table.id()).collect()
+    }
+
+    pub(super) fn table(&self, id: TableId) -> Option<Arc<Held>> {
+        self.0.runs.iter().flatten().find(|table| table.id() == id).cloned()
+    }
+
+    pub(super) fn damage(&self) -> Option<&EngineError> {
+        self.0.damage.get()
+    }
+
+    /// Passes on the error of a read, and remembers it if it is damage.
+    pub(super) fn noted(&self, error: EngineError) -> EngineError {
+        if is_damage(&error) {
+            self.0.damage.get_or_init(|| error.clone());
+        }
+        error
     }
 
     /// What the tables take on the disk.
@@ -76,7 +99,7 @@ impl LsmView {
         });
         MvccStream::new(Merger::new(runs.collect()))
             .filter(|row| !row.as_ref().is_ok_and(InternalValue::is_tombstone))
-            .map(|row| row.map_err(failed("read")))
+            .map(|row| row.map_err(|error| self.noted(failed("read")(error))))
     }
 }
 
@@ -87,7 +110,8 @@ impl View for LsmView {
         for run in &self.0.runs {
             if let Some(table) = starting_at(run, &key).first()
                 && *table.metadata.key_range.min() <= key
-                && let Some(row) = table.get(&key, SeqNo::MAX, hash).map_err(failed("read"))?
+                && let Some(row) =
+                    table.get(&key, SeqNo::MAX, hash).map_err(|error| self.noted(failed("read")(error)))?
             {
                 // Copied, so that a small value does not keep a block of the tree's cache alive.
                 return Ok((!row.is_tombstone()).then(|| Bytes::copy_from_slice(&row.value)));

@@ -13,6 +13,7 @@ mod prefetch;
 mod row_cache;
 mod row_key;
 mod row_memory;
+mod verify;
 mod write_back;
 
 use std::path::Path;
@@ -23,6 +24,7 @@ use storage::{Engine, EngineError, MemEngine, MemView, Scan, Space, View, WriteB
 
 pub use buffered::Buffered;
 pub use buffered_view::BufferedView;
+pub(crate) use failure::is_damage;
 use lsm::Lsm;
 pub(crate) use pace::hurried;
 
@@ -56,7 +58,7 @@ impl StateEngine {
     pub fn open(path: &Path) -> Result<StateEngine, EngineError> {
         // The engine's threads have the priority of the one that opens it.
         let open = || {
-            rustix::process::setpriority_process(None, BACKGROUND_NICE).ok(); // or they share the processors as others do
+            os::set_thread_nice(BACKGROUND_NICE);
             Buffered::start(Lsm::open(path)?).map(StateEngine::Disk)
         };
         std::thread::scope(|scope| {
@@ -73,6 +75,29 @@ impl StateEngine {
     pub fn set_urgent(&self, is_urgent: bool) {
         if let StateEngine::Disk(disk) = self {
             disk.set_urgent(is_urgent);
+        }
+    }
+
+    /// The first damage that a read, a merge or a scrub has met in the engine's files.
+    pub fn damage(&self) -> Option<String> {
+        match self {
+            StateEngine::Disk(disk) => disk.failure().filter(is_damage).map(|error| error.reason),
+            StateEngine::Memory(_) => None,
+        }
+    }
+
+    /// Reads every table from the disk and verifies its checksum; [`damage`](StateEngine::damage) tells the result. `go_on` is told
+    /// the size of each piece that was read, and ends the scrub by returning `false`.
+    pub fn scrub(&self, mut go_on: impl FnMut(u64) -> bool) {
+        let StateEngine::Disk(disk) = self else { return };
+        // One table at a time: a view would keep every table that merges replace meanwhile.
+        let ids = disk.view().base.table_ids();
+        for id in ids {
+            let Some(table) = disk.view().base.table(id) else { continue };
+            let verified = verify::table(&table, &mut go_on);
+            if !matches!(verified.map_err(|error| disk.view().base.noted(error)), Ok(true)) {
+                return;
+            }
         }
     }
 

@@ -5,8 +5,6 @@ use std::fs::{self, File};
 use std::num::NonZeroU64;
 use std::path::Path;
 
-use rustix::fs::{Advice, fadvise};
-
 /// How much of a table is on its way to the disk.
 #[derive(Debug, Default)]
 pub(super) struct WriteBack {
@@ -25,9 +23,8 @@ impl WriteBack {
             (self.table, self.bytes) = (newest(tables), 0);
         }
         // Who says that it does not need dirty pages has them written; they stay in memory, because they are not clean yet.
-        if let (Some(grown), Some(table)) = (self.grown(), &self.table)
-            && fadvise(table, self.bytes, Some(grown), Advice::DontNeed).is_ok()
-        {
+        if let (Some(grown), Some(table)) = (self.grown(), &self.table) {
+            os::evict(table, self.bytes, grown.get());
             self.bytes += grown.get();
         }
     }

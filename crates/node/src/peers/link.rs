@@ -14,13 +14,13 @@
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
-use std::os::fd::OwnedFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use os::Wakeup;
 use protocols::ProtocolNumber;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use tls::rustls::Connection;
 use types::NodeId;
 
@@ -39,7 +39,7 @@ pub(crate) struct Link {
     /// The first frame of every connection.
     introduction: Bytes,
     /// Wakes the link's thread: something is queued, the peer is back, or it is time to stop.
-    wake: OwnedFd,
+    wake: Wakeup,
     counters: Arc<PeerMetrics>,
 }
 
@@ -116,7 +116,7 @@ impl Link {
         introduction: Bytes,
         counters: Arc<PeerMetrics>,
     ) -> io::Result<Link> {
-        let wake = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
+        let wake = Wakeup::new()?;
         Ok(Link { hello, addresses, tls, state: Mutex::default(), introduction, wake, counters })
     }
 
@@ -151,14 +151,14 @@ impl Link {
         }
         drop(state);
         if was_idle {
-            self.wake_up();
+            self.wake.wake();
         }
     }
 
     /// The peer was heard from: dial now if there is no connection.
     pub(crate) fn peer_is_back(&self) {
         if self.lock().stream.is_none() {
-            self.wake_up();
+            self.wake.wake();
         }
     }
 
@@ -170,7 +170,7 @@ impl Link {
             shut(&stream);
         }
         drop(state);
-        self.wake_up();
+        self.wake.wake();
     }
 
     /// Dials, keeps the connection, and dials again, until [`stop`](Link::stop).
@@ -236,7 +236,7 @@ impl Link {
     fn dial_at(&self, address: &Address, resolved: SocketAddr) -> Result<Dialed, DialError> {
         let stream = TcpStream::connect_timeout(&resolved, CONNECT_TIMEOUT)?;
         stream.set_nodelay(true)?;
-        socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))?;
+        os::set_unacknowledged_timeout(&stream, UNACKNOWLEDGED_TIMEOUT)?;
         stream.set_read_timeout(Some(VERDICT_TIMEOUT))?;
         stream.set_write_timeout(Some(VERDICT_TIMEOUT))?;
         let mut conduit = Conduit::dial(&stream, address, self.tls.as_ref())?;
@@ -289,7 +289,7 @@ impl Link {
 
     /// Waits until there is something to do for the connection, and does it. Returns whether it goes on.
     fn serve(&self, stream: &Arc<TcpStream>) -> bool {
-        let mut interest = PollFlags::IN | PollFlags::RDHUP;
+        let mut interest = PollFlags::IN;
         {
             let state = self.lock();
             // A failed write by a sender, or `stop`, has taken the stream away.
@@ -304,9 +304,9 @@ impl Link {
         }
         let (socket, wake) = (fds[0].revents(), fds[1].revents());
         if !wake.is_empty() {
-            self.clear_wake();
+            self.wake.clear();
         }
-        if socket.intersects(PollFlags::RDHUP | PollFlags::HUP | PollFlags::ERR) {
+        if socket.intersects(PollFlags::HUP | PollFlags::ERR) {
             return false;
         }
         // The peer never sends anything on this connection: whatever can be read is its end, or housekeeping of TLS.
@@ -346,21 +346,12 @@ impl Link {
     }
 
     fn sleep(&self, pause: Duration) {
-        let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: i64::from(pause.subsec_nanos()) };
+        let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: pause.subsec_nanos().into() };
         let mut fds = [PollFd::new(&self.wake, PollFlags::IN)];
         // Woken early or interrupted: dialing early is harmless.
         if poll(&mut fds, Some(&timeout)).is_ok_and(|ready| ready > 0) {
-            self.clear_wake();
+            self.wake.clear();
         }
-    }
-
-    fn wake_up(&self) {
-        // It can only fail when the counter is at its limit, and then the thread has been woken already.
-        rustix::io::write(&self.wake, &1u64.to_ne_bytes()).ok();
-    }
-
-    fn clear_wake(&self) {
-        rustix::io::read(&self.wake, &mut [0; 8]).ok();
     }
 
     fn count_lost(&self, frames: usize) {

@@ -12,15 +12,15 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use consensus::Lane;
+use os::Wakeup;
 use protocols::ProtocolNumber;
-use rustix::event::{EventfdFlags, PollFd, PollFlags, eventfd, poll};
+use rustix::event::{PollFd, PollFlags, poll};
 use types::{NodeId, Wire};
 
 use super::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
@@ -63,7 +63,7 @@ pub(crate) struct Acceptor<D> {
     metrics: Arc<Metrics>,
     connections: Mutex<Connections>,
     greetings: AtomicUsize,
-    stop: OwnedFd,
+    stop: Wakeup,
 }
 
 #[derive(Default)]
@@ -126,7 +126,7 @@ impl<D: Deliver> Acceptor<D> {
             metrics,
             connections: Mutex::default(),
             greetings: AtomicUsize::new(0),
-            stop: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
+            stop: Wakeup::new()?,
         })
     }
 
@@ -161,7 +161,7 @@ impl<D: Deliver> Acceptor<D> {
         connections.stopping = true;
         connections.open.values().for_each(|stream| shut(stream));
         drop(connections);
-        rustix::io::write(&self.stop, &1u64.to_ne_bytes()).ok();
+        self.stop.wake();
     }
 
     fn welcome(self: &Arc<Self>, stream: TcpStream, address: SocketAddr, is_secure: bool) {
@@ -228,6 +228,7 @@ impl<D: Deliver> Acceptor<D> {
 
     fn greet(&self, stream: &mut Conduit<'_>) -> Result<Hello, Ended> {
         let socket = stream.socket();
+        socket.set_nonblocking(false)?; // on BSD and macOS it inherits the mode of the listener
         socket.set_read_timeout(Some(HELLO_TIMEOUT))?;
         socket.set_write_timeout(Some(HELLO_TIMEOUT))?;
         let mut bytes = [0; HELLO_LEN];
@@ -279,7 +280,7 @@ impl<D: Deliver> Acceptor<D> {
         loop {
             // Nothing ever goes the other way, so the system would confirm each frame with a packet of its own before it lets us
             // read it. It forgets this wish after every pause, and nothing but time is lost if it refuses.
-            socket2::SockRef::from(stream.socket()).set_tcp_quickack(false).ok();
+            os::delay_acks(stream.socket());
             let mut count = match stream.read(&mut chunk) {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,
