@@ -145,6 +145,8 @@ pub(crate) fn of_kv(error: kv::KvError) -> Status {
     let refusal = match error {
         KvError::EmptyKey => EMPTY_KEY,
         KvError::KeyTooLong => REQUEST_TOO_LARGE,
+        KvError::NameTooLong => return Status::invalid_argument(format!("etcdserver: {error}")),
+        KvError::ResponseTooLarge => return Status::resource_exhausted(format!("etcdserver: {error}")),
         KvError::KeyNotFound => KEY_NOT_FOUND,
         KvError::ValueProvided => VALUE_PROVIDED,
         KvError::LeaseProvided => LEASE_PROVIDED,

@@ -385,6 +385,12 @@ pub enum KvError {
     /// A key is longer than [`crate::KEY_LEN_MAX`]. Answer as for a request that is too large.
     #[error("key is longer than {} bytes", crate::KEY_LEN_MAX)]
     KeyTooLong,
+    /// The name of a new user or role is longer than [`crate::NAME_LEN_MAX`].
+    #[error("name is longer than {} bytes", crate::NAME_LEN_MAX)]
+    NameTooLong,
+    /// The ranges of a transaction found more than one answer can hold. Unlike after any other error, its writes have taken effect.
+    #[error("the transaction was executed, but its response is too large")]
+    ResponseTooLarge,
     /// `ignore_value` or `ignore_lease` on a key that does not exist, or an operation without a member.
     #[error("key not found")]
     KeyNotFound,

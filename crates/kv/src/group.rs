@@ -14,6 +14,7 @@ use crate::meta::Meta;
 use crate::session::{Admission, Sessions};
 use crate::store::Store;
 use crate::txn::run_txn;
+use crate::usage::{LEASE_BYTES, Ledger};
 use crate::write::{Fallible, Writer};
 use crate::{Caller, Command, ImportRequest, KvError, Proposal, Response, Revision, needs_of, validate};
 
@@ -22,6 +23,7 @@ pub(crate) struct Group<'k, V> {
     meta: Meta,
     sessions: &'k mut Sessions,
     rights: &'k RightsCache,
+    ledger: &'k mut Ledger,
     is_watched: bool,
     output: ApplyOutput,
 }
@@ -32,6 +34,7 @@ impl<'k, V: View> Group<'k, V> {
         meta: Meta,
         sessions: &'k mut Sessions,
         rights: &'k RightsCache,
+        ledger: &'k mut Ledger,
         is_watched: bool,
     ) -> Group<'k, V> {
         Group {
@@ -39,6 +42,7 @@ impl<'k, V: View> Group<'k, V> {
             meta: Meta { complete: true, ..meta },
             sessions,
             rights,
+            ledger,
             is_watched,
             output: ApplyOutput::default(),
         }
@@ -197,6 +201,7 @@ impl<'k, V: View> Group<'k, V> {
         let mut writer = Writer::new(&mut self.store, self.meta.revision, self.is_watched);
         let result = run(&mut writer)?;
         self.meta.revision = writer.revision();
+        writer.charge(self.ledger);
         if let Some(events) = writer.into_events() {
             let revision = self.meta.revision;
             if planted!(self.store.bugs, EventsTwice) && events.len() > 1 {
@@ -245,6 +250,7 @@ impl<'k, V: View> Group<'k, V> {
         // Rows of the last floor were kept even where the sweep has passed them: they go now.
         self.meta.sweep_at = self.meta.sweep_at.min((self.meta.compacted.max(0), 0));
         self.meta.compacted = revision;
+        self.ledger.compact(revision);
         self.output.compacted = Some(revision);
         Ok(Response::Compact)
     }
@@ -252,6 +258,7 @@ impl<'k, V: View> Group<'k, V> {
     fn grant(&mut self, id: i64, ttl_seconds: i64) -> Fallible<Response> {
         let granted = lease::grant(&mut self.store, id, ttl_seconds)?;
         Ok(granted.map(|()| {
+            self.ledger.charge(LEASE_BYTES);
             self.output.leases.push(LeaseChange::Granted { id, ttl_seconds });
             Response::LeaseGrant { id, ttl_seconds }
         }))
@@ -263,6 +270,7 @@ impl<'k, V: View> Group<'k, V> {
             // Or somebody else has revoked it.
             if let Some(keys) = existing.remove(&id) {
                 self.write(|writer| lease::remove(writer, id, keys).map(Ok))?.ok();
+                self.ledger.release(LEASE_BYTES);
                 self.output.leases.push(LeaseChange::Revoked { id });
             }
         }
@@ -272,6 +280,7 @@ impl<'k, V: View> Group<'k, V> {
     fn revoke(&mut self, id: i64) -> Fallible<Response> {
         let revoked = self.write(|writer| lease::revoke(writer, id))?;
         Ok(revoked.map(|()| {
+            self.ledger.release(LEASE_BYTES);
             self.output.leases.push(LeaseChange::Revoked { id });
             Response::LeaseRevoke
         }))

@@ -42,6 +42,7 @@ mod session;
 mod store;
 mod sweep;
 mod txn;
+mod usage;
 mod validate;
 mod varint;
 mod write;
@@ -67,4 +68,5 @@ pub use machine::{ApplyOutput, Content, Executed, Kv, LeaseChange, OpenKvError, 
 pub use planted::Planted;
 pub use proposal::Proposal;
 pub use reader::{EventsError, EventsPage, LeaseInfo, ReadError, Reader};
-pub use validate::{KEY_LEN_MAX, is_read_only, validate, validate_range, validate_txn};
+pub use usage::Usage;
+pub use validate::{KEY_LEN_MAX, NAME_LEN_MAX, is_read_only, validate, validate_range, validate_txn};

@@ -175,6 +175,7 @@ impl<E: Engine> Kv<E> {
         let buggify = Buggify::default();
         let reader = Reader::new(engine.clone(), buggify.clone());
         reader.tell_auth(meta.auth);
+        reader.meter().open(&engine, meta.applied == Slot::ZERO);
         let arena = Arena::default();
         Ok(Kv { engine, reader, meta, sessions, arena, is_watched: true, bugs, buggify })
     }
@@ -183,6 +184,7 @@ impl<E: Engine> Kv<E> {
     pub fn with_buggify(self, buggify: Buggify) -> Kv<E> {
         let reader = Reader::new(self.engine.clone(), buggify.clone());
         reader.tell_auth(self.meta.auth);
+        reader.meter().open(&self.engine, self.meta.applied == Slot::ZERO);
         Kv { reader, buggify, ..self }
     }
 
@@ -241,16 +243,18 @@ impl<E: Engine> Kv<E> {
             self.meta = Meta::load(store.view())?.unwrap_or(self.meta.clone());
         }
         let (meta, rights) = (self.meta.clone(), self.reader.rights());
-        let mut group = Group::new(store, meta, &mut self.sessions, rights, self.is_watched);
-        for (epoch, content) in entries {
-            group.entry(*epoch, content.clone())?;
-        }
-        let (meta, (batch, arena), output) = group.finish();
-        self.arena = arena;
-        self.reader.publish(|| self.engine.write(batch))?;
-        self.reader.tell_auth(meta.auth);
-        self.meta = meta;
-        Ok(output)
+        self.reader.meter().update(|ledger| {
+            let mut group = Group::new(store, meta, &mut self.sessions, rights, ledger, self.is_watched);
+            for (epoch, content) in entries {
+                group.entry(*epoch, content.clone())?;
+            }
+            let (meta, (batch, arena), output) = group.finish();
+            self.arena = arena;
+            self.reader.publish(|| self.engine.write(batch))?;
+            self.reader.tell_auth(meta.auth);
+            self.meta = meta;
+            Ok(output)
+        })
     }
 
     /// Whether compaction has left something to [`sweep`](Kv::sweep) away.
@@ -310,7 +314,12 @@ impl<E: Engine> Kv<E> {
         if buggify!(self.buggify, "kv.install.verifies_twice") {
             install::verify(expected, &mut chunks)?;
         }
-        self.reader.publish(|| install::replace(&self.engine, self.bugs, &self.buggify, &mut chunks))?;
+        self.reader.meter().update(|ledger| {
+            let replaced =
+                self.reader.publish(|| install::replace(&self.engine, self.bugs, &self.buggify, &mut chunks));
+            ledger.reset(self.engine.size_bytes());
+            replaced
+        })?;
         let store = Store::new(self.engine.view());
         self.meta = Meta::load(&self.engine.view())?.unwrap_or_else(Meta::fresh);
         self.sessions = Sessions::load(&store)?;

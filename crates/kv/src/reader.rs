@@ -13,6 +13,7 @@ use crate::auth::{self, Guard, RightsCache};
 use crate::layout::{MEMBERS, MEMBERSHIP_KEY, META, undecodable};
 use crate::meta::Meta;
 use crate::store::Store;
+use crate::usage::{Meter, Usage};
 use crate::write::Writer;
 use crate::{
     Alarm, AuthStatus, Backup, Caller, KeyRange, KvError, KvHash, LeaseId, Listing, Member, Need, Permission,
@@ -38,6 +39,7 @@ struct Shared<E: Engine> {
     rights: RightsCache,
     /// [`AuthStatus`] in one number: twice the revision, and one more if it is enabled.
     auth: AtomicU64,
+    meter: Meter,
     buggify: Buggify,
 }
 
@@ -104,7 +106,8 @@ impl<E: Engine> fmt::Debug for Reader<E> {
 impl<E: Engine> Reader<E> {
     pub(crate) fn new(engine: E, buggify: Buggify) -> Reader<E> {
         let (latest, rights, auth) = (Mutex::new(None), RightsCache::default(), AtomicU64::new(0));
-        Reader { shared: Arc::new(Shared { engine, latest, rights, auth, buggify }), caller: Caller::Server }
+        let shared = Shared { engine, latest, rights, auth, meter: Meter::default(), buggify };
+        Reader { shared: Arc::new(shared), caller: Caller::Server }
     }
 
     /// The same, on behalf of somebody.
@@ -114,6 +117,43 @@ impl<E: Engine> Reader<E> {
 
     pub(crate) fn rights(&self) -> &RightsCache {
         &self.shared.rights
+    }
+
+    pub(crate) fn meter(&self) -> &Meter {
+        &self.shared.meter
+    }
+
+    /// The size of the store as a quota counts it, without reading anything.
+    pub fn usage(&self) -> Usage {
+        self.shared.meter.usage()
+    }
+
+    /// The same, after a look at the engine's size, which bounds it.
+    pub fn measure_usage(&self) -> Usage {
+        self.shared.meter.measure(&self.shared.engine);
+        self.usage()
+    }
+
+    /// Reads everything, so that [`usage`](Reader::usage) is counted from then on. `goes_on` is asked after each row, and may end it.
+    ///
+    /// # Errors
+    /// [`EngineError`] if the state cannot be read.
+    pub fn count_usage(&self, goes_on: impl FnMut() -> bool) -> Result<(), EngineError> {
+        self.shared.meter.count(&self.shared.engine, goes_on)
+    }
+
+    /// The last compacted revision whose rows this replica has removed; -1 if there is none.
+    ///
+    /// # Errors
+    /// [`EngineError`] if the state cannot be read.
+    pub fn swept_revision(&self) -> Result<Revision, EngineError> {
+        // Not from the cached snapshot: a sweep does not renew it.
+        Ok(Meta::load(&self.shared.engine.view())?.map_or(-1, |meta| meta.swept))
+    }
+
+    /// Drops the cached view of the engine. Until the next write it would keep files that the engine has replaced.
+    pub fn drop_cached_view(&self) {
+        *self.lock() = None;
     }
 
     pub(crate) fn tell_auth(&self, status: AuthStatus) {

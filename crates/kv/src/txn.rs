@@ -15,9 +15,13 @@ use crate::record::Pair;
 use crate::store::Store;
 use crate::write::{Fallible, Writer, lease_exists};
 use crate::{
-    Compare, CompareResult, CompareTarget, DeleteRangeRequest, KeyRange, KvError, PutRequest, RangeRequest,
-    RequestOp, ResponseOp, Revision, TxnRequest, TxnResponse,
+    Compare, CompareResult, CompareTarget, DeleteRangeRequest, KeyRange, KeyValue, KvError, PutRequest,
+    RangeRequest, RequestOp, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
+
+/// Bytes that the ranges of one transaction may return together: the most that a gRPC client of etcd receives. A small request can ask
+/// for the whole store thousands of times, and every member builds that answer, again at each restart.
+const RESPONSE_BYTES_MAX: usize = 2 << 30;
 
 /// A transaction whose branches are chosen.
 struct Resolved<'t> {
@@ -44,10 +48,12 @@ pub(crate) fn run_txn<V: View>(
         Ok(()) => check_ranges(writer.begin, compacted, &resolved),
         refused => refused,
     };
-    match checked {
-        Ok(()) => Ok(Ok(run(writer, resolved)?)),
-        Err(refusal) => Ok(Err(refusal)),
+    if let Err(refusal) = checked {
+        return Ok(Err(refusal));
     }
+    let mut response_bytes = 0;
+    let response = run(writer, resolved, &mut response_bytes)?;
+    Ok(if response_bytes > RESPONSE_BYTES_MAX { Err(KvError::ResponseTooLarge) } else { Ok(response) })
 }
 
 fn resolve<'t, V: View>(store: &Store<V>, request: &'t TxnRequest) -> Result<Resolved<'t>, EngineError> {
@@ -139,15 +145,23 @@ fn check_ranges(begin: Revision, compacted: Revision, resolved: &Resolved<'_>) -
     Ok(())
 }
 
-fn run<V: View>(writer: &mut Writer<'_, V>, resolved: Resolved<'_>) -> Result<TxnResponse, EngineError> {
+/// Ranges are skipped once `response_bytes` is over the limit. Writes never are: the limit must not change the state.
+fn run<V: View>(
+    writer: &mut Writer<'_, V>,
+    resolved: Resolved<'_>,
+    response_bytes: &mut usize,
+) -> Result<TxnResponse, EngineError> {
     let mut responses = Vec::with_capacity(resolved.steps.len());
     for step in resolved.steps {
         responses.push(match step {
+            Step::Range(_) if *response_bytes > RESPONSE_BYTES_MAX => continue,
             Step::Range(range) => {
                 if range.revision > 0 {
                     writer.store.show_history();
                 }
                 let response = range_unchecked(writer.store, writer.revision(), range)?;
+                let bytes = |kv: &KeyValue| size_of::<KeyValue>() + kv.key.len() + kv.value.len();
+                *response_bytes += response.kvs.iter().map(bytes).sum::<usize>();
                 ResponseOp::Range(writer.revision(), response)
             }
             Step::Put(put) => {
@@ -158,7 +172,7 @@ fn run<V: View>(writer: &mut Writer<'_, V>, resolved: Resolved<'_>) -> Result<Tx
                 let response = writer.delete_range(delete)?;
                 ResponseOp::DeleteRange(writer.revision(), response)
             }
-            Step::Txn(nested) => ResponseOp::Txn(run(writer, nested)?),
+            Step::Txn(nested) => ResponseOp::Txn(run(writer, nested, response_bytes)?),
         });
     }
     Ok(TxnResponse { succeeded: resolved.succeeded, responses })

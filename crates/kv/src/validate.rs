@@ -20,6 +20,10 @@ use crate::{
 /// engines take. (etcd's only bound is the size of the request.)
 pub const KEY_LEN_MAX: usize = 32_000;
 
+/// The longest name of a user or role, in bytes: its row's key is one byte longer. Lowering it would make members of different
+/// versions diverge.
+pub const NAME_LEN_MAX: usize = storage::KEY_LEN_MAX - 1;
+
 /// The highest revision that can be imported: there must be room for what follows.
 const IMPORTED_REVISION_MAX: Revision = 1 << 62;
 

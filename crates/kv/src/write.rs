@@ -10,6 +10,7 @@ use crate::layout::{
 use crate::range::{latest, visit_latest};
 use crate::record::{Change, OldPair, Pair};
 use crate::store::Store;
+use crate::usage::{Ledger, version_bytes};
 use crate::{
     DeleteRangeRequest, DeleteRangeResponse, Event, EventKind, ImportedChange, KeyRange, KeyValue, KvError,
     LeaseId, PutRequest, PutResponse, Revision,
@@ -27,6 +28,9 @@ pub(crate) struct Writer<'s, V> {
     changes: u32,
     /// What was changed so far, in order, if anybody wants to know.
     events: Option<Vec<Event>>,
+    /// What the versions are charged that were put, and those that were replaced or deleted (`usage.rs`).
+    put_bytes: u64,
+    superseded_bytes: u64,
 }
 
 /// A refusal, or a failure of the engine.
@@ -34,7 +38,14 @@ pub(crate) type Fallible<T> = Result<Result<T, KvError>, EngineError>;
 
 impl<'s, V: View> Writer<'s, V> {
     pub(crate) fn new(store: &'s mut Store<V>, begin: Revision, is_watched: bool) -> Writer<'s, V> {
-        Writer { store, begin, changes: 0, events: is_watched.then(|| Vec::with_capacity(1)) }
+        let events = is_watched.then(|| Vec::with_capacity(1));
+        Writer { store, begin, changes: 0, events, put_bytes: 0, superseded_bytes: 0 }
+    }
+
+    /// Enters the command's changes in the account of the store's size.
+    pub(crate) fn charge(&self, ledger: &mut Ledger) {
+        ledger.charge(self.put_bytes);
+        ledger.supersede(self.revision(), self.superseded_bytes);
     }
 
     /// The store revision: one more than at the beginning as soon as something was changed.
@@ -93,6 +104,7 @@ impl<'s, V: View> Writer<'s, V> {
         // The engine may keep the key for long: not as a slice of the whole log entry.
         let key = Bytes::copy_from_slice(key);
         self.move_lease(&key, before.as_ref().map_or(0, |old| old.lease), pair.lease);
+        self.put_bytes += version_bytes(&key, &pair);
         let encoded = pair.encode();
         let old = self.record(EventKind::Put, &key, before, is_old_wanted, |key| pair.with_key(key));
         self.store.put(LATEST, key, encoded);
@@ -178,6 +190,7 @@ impl<'s, V: View> Writer<'s, V> {
             |out| Change::encode_to(kind, previous, key, out),
         );
         let old = before.map(|pair| {
+            self.superseded_bytes += version_bytes(key, &pair);
             let old = OldPair { superseded: revision, pair };
             self.store.put_history(
                 VERSIONS,

@@ -8,14 +8,18 @@ use crate::layout::{AUTH, ROLE, TOKEN_SECRET_KEY, USER, named_key};
 use crate::store::Store;
 use crate::validate::validate_keys;
 use crate::write::Fallible;
-use crate::{KeyRange, KvError};
+use crate::{KeyRange, KvError, NAME_LEN_MAX};
 
 /// Checks what does not depend on the state.
 pub(crate) fn validate_change(change: &AuthChange) -> Result<(), KvError> {
-    let named = |name: &str, empty: AuthError| if name.is_empty() { Err(empty) } else { Ok(()) };
+    let named = |name: &str, empty: AuthError| match name.len() {
+        0 => Err(empty.into()),
+        1..=NAME_LEN_MAX => Ok(()),
+        _ => Err(KvError::NameTooLong),
+    };
     match change {
-        AuthChange::UserAdd { name, .. } => Ok(named(name, AuthError::UserEmpty)?),
-        AuthChange::RoleAdd { name } => Ok(named(name, AuthError::RoleEmpty)?),
+        AuthChange::UserAdd { name, .. } => named(name, AuthError::UserEmpty),
+        AuthChange::RoleAdd { name } => named(name, AuthError::RoleEmpty),
         AuthChange::RoleGrantPermission { permission: Permission { key, range_end, .. }, .. } => {
             match KeyRange::new(key, range_end) {
                 KeyRange::Empty => Err(AuthError::InvalidManagement.into()),

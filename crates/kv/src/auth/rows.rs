@@ -5,15 +5,21 @@ use storage::{EngineError, View};
 use types::{Reader, Wire, WireError};
 
 use super::{Permission, PermissionKind, Secret, User};
+use crate::NAME_LEN_MAX;
 use crate::layout::{AUTH, ROLE, TOKEN_SECRET_KEY, USER, named_bounds, named_key, undecodable};
 use crate::store::Store;
 
 pub(crate) fn user<V: View>(store: &Store<V>, name: &str) -> Result<Option<User>, EngineError> {
-    store.get(AUTH, &named_key(USER, name))?.map(|row| decode(row, "user")).transpose()
+    row(store, USER, name)?.map(|row| decode(row, "user")).transpose()
 }
 
 pub(crate) fn role<V: View>(store: &Store<V>, name: &str) -> Result<Option<Vec<Permission>>, EngineError> {
-    store.get(AUTH, &named_key(ROLE, name))?.map(|row| decode(row, "role")).transpose()
+    row(store, ROLE, name)?.map(|row| decode(row, "role")).transpose()
+}
+
+/// Names come from requests, tokens and certificates: the engine is not asked for one that it cannot hold.
+fn row<V: View>(store: &Store<V>, kind: u8, name: &str) -> Result<Option<Bytes>, EngineError> {
+    if name.len() > NAME_LEN_MAX { Ok(None) } else { store.get(AUTH, &named_key(kind, name)) }
 }
 
 /// Every user's name, sorted, and the user.
