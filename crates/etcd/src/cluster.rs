@@ -25,7 +25,12 @@ pub(crate) async fn member_list(
     if request.linearizable {
         front.barrier(&call).await?;
     }
-    Ok(pb::MemberListResponse { header: header(front), members: members(front) })
+    // While a checkpoint replaces the state, names and client URLs are not known.
+    let members = front.handle.applied_members().map_err(errors::of_read)?;
+    Ok(pb::MemberListResponse {
+        header: header(front),
+        members: members.into_iter().map(convert::member).collect(),
+    })
 }
 
 pub(crate) async fn member_add(
@@ -65,7 +70,9 @@ pub(crate) async fn member_remove(
     let node = NodeId(request.id);
     find(&look(front, &call).await?, node)?;
     reconfigure(front, &call, Change::Remove { node }).await?;
-    Ok(pb::MemberRemoveResponse { header: header(front), members: members(front) })
+    // A member that removes itself may stop before it has applied that.
+    let members = members(front).into_iter().filter(|member| member.id != node.0).collect();
+    Ok(pb::MemberRemoveResponse { header: header(front), members })
 }
 
 pub(crate) async fn member_update(

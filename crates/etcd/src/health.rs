@@ -1,4 +1,4 @@
-//! gRPC's health-checking protocol: a member serves while it knows a leader.
+//! gRPC's health-checking protocol: a member serves while it knows a leader, once it has caught up.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,6 +64,7 @@ async fn tell(front: Arc<Front>, news: mpsc::Sender<Answer>) {
 }
 
 fn now(front: &Front) -> pb::HealthCheckResponse {
-    let status = if front.has_leader() { ServingStatus::Serving } else { ServingStatus::NotServing };
+    let is_serving = front.has_leader() && front.handle.waiting().is_none();
+    let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
     pb::HealthCheckResponse { status: status.into() }
 }

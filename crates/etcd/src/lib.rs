@@ -12,11 +12,13 @@
 //! - E1  Codes and texts of refusals are etcd's (`errors.rs`); what differs stands in `docs/etcd-compat.md`.
 //! - E2  A write that may have happened is never answered with something that clients retry by themselves.
 //! - E3  Bytes from clients are decoded in place and never trusted: whatever comes, the answer is a status.
+//! - E4  No client is answered from the state before the member has caught up after its start (`catch_up`).
 //!
 //! Not here: what requests mean (`kv`), how they are replicated (`node`).
 
 mod admission;
 mod auth;
+mod catch_up;
 mod cluster;
 mod compactor;
 mod config;

@@ -19,6 +19,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::admission;
 use crate::auth::Peer;
+use crate::catch_up::hold_handshake;
 use crate::compactor::compact_by_itself;
 use crate::config::ServerConfig;
 use crate::counted_io::CountedIo;
@@ -155,6 +156,7 @@ async fn speak(
     peer: Peer,
     offer: Offer,
 ) {
+    let Some(stream) = hold_handshake(&front, stream).await else { return };
     let stream = GuardedIo::new(stream, front.config.handshake_timeout, front.config.ping_interval_min);
     let io = TokioIo::new(GatheredIo::new(stream));
     let builder = builder(&front.config);

@@ -37,6 +37,7 @@ pub(crate) use method::{Kind, Method};
 pub(crate) use {compression::inflate, frame::read as read_message};
 
 use crate::auth::{self, Peer};
+use crate::catch_up::hold_request;
 use crate::errors;
 use crate::front::Front;
 use crate::manner::Manner;
@@ -84,6 +85,10 @@ impl Call {
     ) -> Result<Call, Status> {
         front.metrics.clients.count(method.describe().2, headers);
         check_leader(front, headers)?;
+        if front.handle.waiting().is_some() {
+            // Boxed, so that the future of every call stays small.
+            Box::pin(hold_request(front, method)).await?;
+        }
         let (caller, unknown) = match auth::admit(front, method, headers, extensions).await {
             Ok(caller) => (caller, None),
             Err(status) if auth::door(method) == auth::Door::Stream => (Caller::Nobody, Some(status)),

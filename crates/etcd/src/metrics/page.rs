@@ -162,6 +162,11 @@ fn members(text: &mut Text, front: &Front) {
     );
     labelled(text, "etcd_server_id", "This member's id.", "server_id", &front.handle.id().to_string());
     labelled(text, "althing_build_info", "This program's version.", "version", env!("CARGO_PKG_VERSION"));
+    text.gauge(
+        "althing_catching_up",
+        "Whether this member serves no clients yet, because it has not caught up since it started.",
+        u8::from(front.handle.waiting().is_some()),
+    );
     let is_recovering = front.handle.status().replication.role == Role::Recovering;
     text.gauge(
         "althing_recovering",

@@ -120,6 +120,9 @@ async fn unhealthy(front: &Front, request: &Request<Inbound>) -> Option<String> 
     if !front.has_leader() {
         return Some("RAFT NO LEADER".to_owned());
     }
+    if let Some(waiting) = front.handle.waiting() {
+        return Some(crate::catch_up::reason(waiting));
+    }
     Check::LinearizableRead.run(front).await.err().map(|why| format!("RANGE ERROR:{why}"))
 }
 

@@ -38,6 +38,12 @@ pub(crate) async fn answer(front: &Front, request: &Request<Inbound>) -> Respons
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n");
     }
+    // Who may see /debug depends on the authentication state, which may be an old one.
+    if let Some(waiting) = front.handle.waiting()
+        && (path.starts_with("/debug/") || path.starts_with("/readyz"))
+    {
+        return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, crate::catch_up::reason(waiting) + "\n");
+    }
     match page {
         Page::Variables => debug::variables(front),
         Page::Profile if front.config.enable_pprof => debug::profile(front, request).await,

@@ -13,6 +13,7 @@ mod members;
 mod metrics;
 mod plain;
 mod recipes;
+mod restart;
 mod tls;
 mod walk;
 mod watch;

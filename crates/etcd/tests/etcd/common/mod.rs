@@ -55,20 +55,25 @@ impl TestServer {
     }
 
     pub async fn with(config: ServerConfig) -> TestServer {
-        TestServer::of_members("alone=http://127.0.0.1:1", config, true).await
-    }
-
-    /// A server whose node never finds a leader: the other two members do not exist.
-    pub async fn leaderless(config: ServerConfig) -> TestServer {
-        let members = "alone=http://127.0.0.1:1,b=http://127.0.0.1:2,c=http://127.0.0.1:3";
-        TestServer::of_members(members, config, false).await
-    }
-
-    async fn of_members(members: &str, config: ServerConfig, ready: bool) -> TestServer {
-        let cluster = Cluster::parse(members, "test").expect("a cluster");
+        let cluster = Cluster::parse("alone=http://127.0.0.1:1", "test").expect("a cluster");
         let mut node_config = Config::new("alone", cluster, Storage::Ephemeral);
         node_config.listen_peers = vec!["http://127.0.0.1:0".to_owned()];
-        TestServer::of(node_config, config, ready).await
+        TestServer::of(node_config, config, true).await
+    }
+
+    /// A server that has served, and then lost the only other member and with it the leader.
+    pub async fn leaderless(config: ServerConfig) -> TestServer {
+        let [first, second] = pair();
+        let other = Node::start(&second).expect("the node starts");
+        let server = TestServer::of(first, config, true).await;
+        drop(other);
+        within(async {
+            while server.node.handle().leader().is_some() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        })
+        .await;
+        server
     }
 
     /// Two servers, of which the second has been added to the first as a learner.
@@ -113,7 +118,8 @@ impl TestServer {
         TestServer::of_listener(node_config, server_config, true, listen).await
     }
 
-    async fn of(node_config: Config, config: ServerConfig, ready: bool) -> TestServer {
+    /// A server of this node; `ready`: returns once it serves.
+    pub async fn of(node_config: Config, config: ServerConfig, ready: bool) -> TestServer {
         TestServer::of_listener(node_config, config, ready, Listener::from).await
     }
 
@@ -176,6 +182,17 @@ impl TestServer {
     pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Status> {
         self.kv.range(request).await.map(tonic::Response::into_inner)
     }
+}
+
+/// The two members of a cluster, in memory.
+pub fn pair() -> [Config; 2] {
+    let cluster = Cluster::parse(&format!("a={},b={}", free_url(), free_url()), "test").expect("a cluster");
+    ["a", "b"].map(|name| {
+        let mut config = Config::new(name, cluster.clone(), Storage::Ephemeral);
+        config.heartbeat_interval = Duration::from_millis(20);
+        config.election_timeout = Duration::from_millis(100);
+        config
+    })
 }
 
 fn free_url() -> String {

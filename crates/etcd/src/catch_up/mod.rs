@@ -1,0 +1,44 @@
+//! What clients get from a member that has started and not caught up yet ([`Waiting`]).
+//!
+//! Its state may be older than what it served before, permissions included, so nothing is answered from it. A request waits for
+//! the member, and is refused without effect if that takes too long. Health checks and metrics are answered at once.
+
+mod handshake;
+
+use consensus::Waiting;
+use tonic::Status;
+
+pub(crate) use handshake::hold_handshake;
+
+use crate::errors;
+use crate::front::Front;
+use crate::grpc::Method;
+
+/// Waits until the member may answer `method`.
+///
+/// # Errors
+/// `Unavailable`, with what the member waits for.
+pub(crate) async fn hold_request(front: &Front, method: Method) -> Result<(), Status> {
+    use Method::*;
+    if matches!(method, HealthCheck | HealthWatch | Reflect | ReflectAlpha) {
+        return Ok(());
+    }
+    // Operators' tools ask these two to find out what is wrong.
+    let is_diagnosis = matches!(method, Status | MemberList);
+    let limit = if is_diagnosis { front.config.election_timeout } else { front.config.request_timeout() };
+    tokio::select! {
+        _ = tokio::time::timeout(limit, front.handle.wait_ready()) => {}
+        () = front.stopped() => {}
+    }
+    match front.handle.waiting() {
+        None => Ok(()),
+        // Client libraries know this text, and that it means "no effect".
+        Some(Waiting::Leader) if !is_diagnosis => Err(errors::NO_LEADER.into()),
+        Some(waiting) => Err(tonic::Status::unavailable(format!("etcdserver: {}", reason(waiting)))),
+    }
+}
+
+/// Why the member does not serve, for people.
+pub(crate) fn reason(waiting: Waiting) -> String {
+    format!("member is catching up: {waiting}")
+}
