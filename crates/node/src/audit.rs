@@ -171,6 +171,7 @@ impl Auditor {
                 Some((slot, digest))
             }
             Ok(None) => None,
+            Err(_) if self.shared.engine.damage().is_some() => None, // `rebuild` takes over
             Err(error) => {
                 let (path, reason) = (self.path.clone(), error.to_string());
                 self.shared.fail(NodeError::State { path, reason });

@@ -24,6 +24,7 @@ use storage::{Engine, EngineError};
 use types::{NodeId, Slot};
 
 use crate::config::NodeError;
+use crate::engine::is_damage;
 use crate::inputs::{CoreInput, Mailboxes};
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
@@ -313,7 +314,11 @@ impl<P: Driven> Helper<P> {
                 self.writers.remove(&transfer);
                 return Ok(());
             }
-            Job::Read { transfer, index } => self.read(transfer, index)?,
+            Job::Read { transfer, index } => match self.read(transfer, index) {
+                // The peer that waits cannot vote: this member has to stay until another one leads.
+                Err(error) if is_damage(&error) => Request::ChunkLost { transfer },
+                read => read?,
+            },
         };
         self.core.post(CoreInput::Reply(answer));
         Ok(())

@@ -46,7 +46,7 @@ pub struct Config {
     pub retained_entries: u64,
     /// Size of one segment file of the log, in bytes.
     pub log_segment_bytes: u64,
-    /// How fast the log is read again in the background to find damage, in bytes a second; 0: not at all.
+    /// How fast the log and the state are each read again in the background to find damage, in bytes a second; 0: not at all.
     pub scrub_bytes_per_second: u64,
     /// After every so many slots the states of the members are compared, at the scrub's pace.
     pub audit_entries: u64,
@@ -185,6 +185,16 @@ pub enum StartError {
         #[source]
         source: kv::OpenKvError,
     },
+    /// The state is damaged, and cannot be rebuilt.
+    #[error("the state in {path} is damaged ({reason}); {advice}")]
+    StateDamaged {
+        /// The directory.
+        path: String,
+        /// What is damaged.
+        reason: String,
+        /// Why it is not rebuilt, and what to do.
+        advice: String,
+    },
     /// The state does not say who takes part.
     #[error("cannot read who takes part from the state in {path}")]
     Members {
@@ -284,6 +294,24 @@ pub enum NodeError {
         path: String,
         /// What the engine said.
         reason: String,
+    },
+    /// The state is damaged. The next start rebuilds it, so whoever runs the node should start it again at once.
+    #[error("the state in {path} is damaged ({reason}); it is rebuilt at the next start")]
+    Rebuild {
+        /// The directory.
+        path: String,
+        /// What is damaged.
+        reason: String,
+    },
+    /// The state is too damaged to apply entries to, and cannot be rebuilt.
+    #[error("the state in {path} is damaged ({reason}); {advice}")]
+    StateDamaged {
+        /// The directory.
+        path: String,
+        /// What is damaged.
+        reason: String,
+        /// Why it is not rebuilt, and what to do.
+        advice: String,
     },
     /// A thread of the node ended by a bug.
     #[error("the {thread} thread panicked; this is a bug, please report it with the lines above")]

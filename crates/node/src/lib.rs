@@ -42,6 +42,7 @@ mod node;
 mod peers;
 mod probe;
 mod questions;
+mod rebuild;
 mod recollections;
 mod removed;
 mod repair;
@@ -64,5 +65,6 @@ pub use metrics::{Counter, Histogram, HistogramSnapshot, Metrics, Operations, Pe
 pub use net::{BindError, bind_tcp};
 pub use node::Node;
 pub use peers::PeerTls;
+pub use rebuild::StateFault;
 pub use repair::{Patient, RepairError, Survey};
 pub use shared::AppliedEvents;

@@ -55,6 +55,12 @@ pub struct Metrics {
     pub scrub_bytes: Counter,
     /// Damaged sectors that were found so (`althing_scrub_damage_total`).
     pub scrub_damage: Counter,
+    /// Bytes of the state's tables that were read again to find damage (`althing_state_scrub_bytes_total`).
+    pub state_scrub_bytes: Counter,
+    /// Whether a damaged state was set aside and the new one has not caught up.
+    pub state_rebuilding: AtomicBool,
+    /// Rebuilds of a damaged state that were completed (`althing_state_rebuilds_total`).
+    pub state_rebuilds: Counter,
     /// States that were digested, to be compared with the other members' (`althing_state_audits_total`).
     pub state_audits: Counter,
     /// Comparisons that found another state at some member (`althing_state_mismatches_total`).

@@ -34,6 +34,7 @@ use crate::peers::{
     Acceptor, Hello, LinkNews, Listening, Outbox, Peers, Purpose, Roster, UNSIGNED, introduction_frame,
 };
 use crate::questions::Questions;
+use crate::rebuild::{Monitor, Rebuilder};
 use crate::shared::{Clock, PanicGuard, Shared};
 use crate::stores::{AnyLog, Stores, members, recovered};
 
@@ -53,6 +54,7 @@ pub struct Node {
     handle: Handle,
     shared: Arc<Shared>,
     port: Arc<dyn ClientPort>,
+    rebuilder: Option<Rebuilder>,
     stages: Vec<Stage>,
 }
 
@@ -94,10 +96,11 @@ impl Node {
     pub async fn failed(&self) -> NodeError {
         let mut failure = self.shared.failure.subscribe();
         let error = failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
-        match error {
-            Some(error) => error,
+        match (error, &self.rebuilder) {
+            (Some(error), Some(rebuilder)) => rebuilder.after_failure(error, &self.shared),
+            (Some(error), None) => error,
             // The sender lives in `self.shared`.
-            None => std::future::pending().await,
+            (None, _) => std::future::pending().await,
         }
     }
 
@@ -151,7 +154,8 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     };
     let stores = Stores::open(config, whose)?;
     stores.log_report();
-    let Stores { identity, member_dir, log, recovery, engine, kv, staged, log_path, state_path } = stores;
+    let Stores { identity, member_dir, log, recovery, engine, kv, staged, rebuilder, log_path, state_path } =
+        stores;
     let id = identity.member;
 
     let clock = Clock::start();
@@ -170,6 +174,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     let (leader, leading) = (status.leader, status.role == Role::Leader);
     let shared = Arc::new(Shared::new(identity, member_dir, clock, engine.clone(), &kv, status));
     shared.metrics.damaged_at_start.add(damaged);
+    let rebuilder = rebuilder.map(|rebuilder| rebuilder.attached(&shared));
     if leader.is_some() {
         shared.leadership(leader, leading); // by who is in turn, without an election
     }
@@ -272,9 +277,13 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     });
 
     let port: Arc<dyn ClientPort> = mailboxes.core.clone();
+    if let Some(rebuilder) = &rebuilder {
+        let (monitor, stop) = Monitor::new(config, rebuilder.clone(), shared.clone(), port.clone());
+        threads.stage(Box::new(stop), [("state-monitor", Box::new(|| monitor.run()) as Body)])?;
+    }
     let handle = Handle::new(shared.clone(), port.clone(), peers, questions);
     threads.stages.reverse();
-    Ok(Node { handle, shared, port, stages: threads.stages })
+    Ok(Node { handle, shared, port, rebuilder, stages: threads.stages })
 }
 
 /// What a core is told, by whichever protocol.

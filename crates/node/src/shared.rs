@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use consensus::{FaultModel, Status, Waiting};
-use nix::time::ClockId;
+use os::since_boot;
 use protocols::ProtocolNumber;
 use tokio::sync::{broadcast, watch};
 use types::{NodeId, Now, Slot, Time, WallTime};
@@ -18,22 +18,11 @@ use crate::member_file::MemberIdentity;
 use crate::metrics::Metrics;
 use crate::recollections::Recollections;
 
-/// Both clocks of this run of the node. The monotonic one counts the time that the machine is suspended
-/// (`CLOCK_BOOTTIME`): a lease must not outlive its time because nobody was awake.
+/// Both clocks of this run of the node. The monotonic one counts the time that the machine is suspended:
+/// a lease must not outlive its time because nobody was awake.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     started: Duration,
-}
-
-#[cfg(target_os = "linux")]
-const CLOCK: ClockId = ClockId::CLOCK_BOOTTIME;
-/// Elsewhere it counts suspension itself.
-#[cfg(not(target_os = "linux"))]
-const CLOCK: ClockId = ClockId::CLOCK_MONOTONIC;
-
-fn since_boot() -> Duration {
-    // Every system that can run this has the clock.
-    nix::time::clock_gettime(CLOCK).map_or(Duration::ZERO, Duration::from)
 }
 
 impl Clock {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use consensus::{Consensus, Membership, Recovered};
 use kv::Kv;
 use protocols::ProtocolNumber;
-use storage::{Disk, Engine, Identity, Log, LogOptions, OpenLogError, Recovery};
+use storage::{Disk, Identity, Log, LogOptions, OpenLogError, Recovery};
 use types::{Epoch, Slot, SlotState, Wire};
 
 use crate::checkpoints::Staged;
@@ -13,6 +13,7 @@ use crate::config::{Config, StartError, Storage};
 use crate::identify::Whose;
 use crate::mem_disk::MemDisk;
 use crate::member_file::MemberIdentity;
+use crate::rebuild::{self, Rebuilder};
 use crate::{RealDisk, StateEngine};
 
 /// The log of a node, wherever it is.
@@ -31,6 +32,8 @@ pub(crate) struct Stores {
     pub(crate) engine: StateEngine,
     pub(crate) kv: Kv<StateEngine>,
     pub(crate) staged: Staged,
+    /// `None` in memory.
+    pub(crate) rebuilder: Option<Rebuilder>,
     /// Where the log and the state are, for messages.
     pub(crate) log_path: String,
     pub(crate) state_path: String,
@@ -65,11 +68,7 @@ impl Stores {
             identity.write(&member)?; // after the log has turned out to be ours
         }
         let state_text = state_path.display().to_string();
-        let state_error = |source| StartError::State { path: state_text.clone(), source };
-        let engine = StateEngine::open(&state_path).map_err(|error| state_error(error.into()))?;
-        let kv = Kv::open(engine.clone()).map_err(state_error)?;
-        // What a killed process left in the system's cache is shown as well, and the log is believed to end above it.
-        engine.persist().map_err(|error| state_error(error.into()))?;
+        let (engine, kv, rebuilder) = rebuild::open_state(&member, &recovery)?;
         let mut staged = Staged::Files(member.join("staged"));
         staged.clear().map_err(|source| StartError::System {
             what: "to remove what an earlier run had staged",
@@ -83,6 +82,7 @@ impl Stores {
             engine,
             kv,
             staged,
+            rebuilder: Some(rebuilder),
             log_path: log_path.display().to_string(),
             state_path: state_text,
         })
@@ -104,6 +104,7 @@ impl Stores {
             engine,
             kv,
             staged: Staged::Memory(std::collections::BTreeMap::new()),
+            rebuilder: None,
             log_path: path.display().to_string(),
             state_path: path.display().to_string(),
         })

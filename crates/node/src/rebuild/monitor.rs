@@ -1,0 +1,201 @@
+//! The thread that scrubs the state's tables and, once any thread has met damage, picks the moment to rebuild.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use consensus::{Errand, FaultModel};
+use tokio::sync::oneshot;
+use types::NodeId;
+
+use super::{Obstacle, Rebuilder, Source};
+use crate::config::{Config, NodeError};
+use crate::inputs::{ClientInput, ClientPort};
+use crate::shared::Shared;
+
+/// How often it looks for damage that other threads met.
+const POLL: Duration = Duration::from_millis(100);
+
+/// From the end of one scrub to the start of the next.
+const REST: Duration = Duration::from_secs(600);
+
+/// Election timeouts between two attempts to hand over leadership: one that fails holds up writes.
+const HAND_OVER_TIMEOUTS: u32 = 5;
+
+/// Election timeouts before the lack of another leader is worth a log line.
+const QUIET_TIMEOUTS: u32 = 10;
+
+/// See the module's description.
+pub(crate) struct Monitor {
+    rebuilder: Rebuilder,
+    shared: Arc<Shared>,
+    port: Arc<dyn ClientPort>,
+    /// A message ends the thread.
+    stop: Receiver<()>,
+    /// 0: no scrub.
+    scrub_bytes_per_second: u64,
+    election_timeout: Duration,
+}
+
+impl Monitor {
+    /// A monitor, and the function that ends its thread.
+    pub(crate) fn new(
+        config: &Config,
+        rebuilder: Rebuilder,
+        shared: Arc<Shared>,
+        port: Arc<dyn ClientPort>,
+    ) -> (Monitor, impl Fn() + Send + Sync + use<>) {
+        let (stopper, stop) = mpsc::channel();
+        let Config { scrub_bytes_per_second, election_timeout, .. } = *config;
+        let monitor = Monitor { rebuilder, shared, port, stop, scrub_bytes_per_second, election_timeout };
+        (monitor, move || stopper.send(()).unwrap_or_default())
+    }
+
+    /// Works until the node ends.
+    pub(crate) fn run(self) {
+        while self.scrub() && self.watch_for(REST) {}
+        if let Some(reason) = self.shared.engine.damage()
+            && let Some(error) = self.request_rebuild(&reason)
+        {
+            self.shared.fail(error);
+        }
+    }
+
+    /// Reads every table once. Returns what [`watch_for`](Monitor::watch_for) does.
+    fn scrub(&self) -> bool {
+        let mut goes_on = true;
+        if self.scrub_bytes_per_second > 0 {
+            self.shared.engine.scrub(|bytes| {
+                self.shared.metrics.state_scrub_bytes.add(bytes);
+                goes_on =
+                    self.watch_for(Duration::from_micros(bytes * 1_000_000 / self.scrub_bytes_per_second));
+                goes_on
+            });
+        }
+        goes_on
+    }
+
+    /// Waits. Returns `false`, early, if the state is damaged or the node ends.
+    fn watch_for(&self, time: Duration) -> bool {
+        let until = Instant::now() + time;
+        while self.shared.engine.damage().is_none() {
+            self.finish_rebuild();
+            let left = until.saturating_duration_since(Instant::now());
+            if !self.sleep(left.min(POLL)) {
+                break;
+            }
+            if left <= POLL {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns `false`, early, if the node ends.
+    fn sleep(&self, time: Duration) -> bool {
+        self.stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout) && !self.shared.has_failed()
+    }
+
+    /// KeepsOnlyCopy: a member that serves has everything that was committed before.
+    fn finish_rebuild(&self) {
+        let metrics = &self.shared.metrics;
+        if !metrics.state_rebuilding.load(Ordering::Relaxed) || self.shared.waiting.borrow().is_some() {
+            return;
+        }
+        metrics.state_rebuilds.add(1);
+        metrics.state_rebuilding.store(false, Ordering::Relaxed);
+        match self.rebuilder.directory.remove_set_aside() {
+            Ok(()) => tracing::info!("the state is rebuilt"),
+            Err(error) => {
+                tracing::warn!("the state is rebuilt, but member/damaged-state cannot be removed: {error}")
+            }
+        }
+    }
+
+    /// Waits until a rebuild is safe, and requests it. `None` if the node ends before.
+    fn request_rebuild(&self, reason: &str) -> Option<NodeError> {
+        let found_at = Instant::now();
+        let (mut blocked_at, mut hand_over_at, mut hand_overs) = (found_at, found_at, 0);
+        let mut reported = None;
+        loop {
+            let heirs = self.connected_voters();
+            let may_rebuild = self.rebuilder.check_rate();
+            if may_rebuild.is_ok()
+                && self.shared.is_leading()
+                && !heirs.is_empty()
+                && Instant::now() >= hand_over_at
+            {
+                self.hand_over(heirs[hand_overs % heirs.len()])?;
+                (hand_over_at, hand_overs) =
+                    (Instant::now() + self.election_timeout * HAND_OVER_TIMEOUTS, hand_overs + 1);
+            }
+            let obstacle = match may_rebuild.and_then(|()| self.source()) {
+                Ok(Source::Peers) if blocked_at.elapsed() < self.stagger() => None,
+                Ok(source) => match self.rebuilder.request(source, reason) {
+                    Ok(error) => return Some(error),
+                    Err(obstacle) => Some(obstacle),
+                },
+                Err(obstacle) => Some(obstacle),
+            };
+            if let Some(obstacle) = obstacle {
+                blocked_at = Instant::now();
+                let may_pass = obstacle == Obstacle::NeededForQuorum
+                    && found_at.elapsed() < self.election_timeout * QUIET_TIMEOUTS;
+                if !may_pass && reported.as_ref() != Some(&obstacle) {
+                    let path = self.rebuilder.directory.state();
+                    tracing::error!(path = %path.display(), "the state is damaged ({reason}); {obstacle}");
+                    reported = Some(obstacle);
+                }
+            }
+            self.sleep(POLL).then_some(())?;
+        }
+    }
+
+    /// KeepsQuorum.
+    fn source(&self) -> Result<Source, Obstacle> {
+        if self.rebuilder.is_log_complete(&self.shared) {
+            return Ok(Source::Log);
+        }
+        let voters = self.voters();
+        if voters.iter().all(|voter| *voter == self.shared.id) {
+            return Err(Obstacle::OnlyCopy);
+        }
+        let fault = self.shared.protocol().name().unwrap_or_default().capabilities().fault;
+        // Under BFT a leader cannot hand over, and any member can send the state.
+        let has_sender = fault == FaultModel::Byzantine
+            || self.shared.leader.borrow().is_some_and(|leader| leader != self.shared.id);
+        let has_quorum = self.connected_voters().len() as u64 >= fault.quorum(voters.len() as u64);
+        if has_sender && has_quorum { Ok(Source::Peers) } else { Err(Obstacle::NeededForQuorum) }
+    }
+
+    /// How long a rebuild must have been safe. It differs from member to member, so that two that are damaged do not leave together.
+    fn stagger(&self) -> Duration {
+        self.voters().iter().filter(|voter| **voter < self.shared.id).map(|_| self.election_timeout).sum()
+    }
+
+    /// Asks `heir` to lead, and waits until it does or the attempt is over. `None` if the node ends.
+    fn hand_over(&self, heir: NodeId) -> Option<()> {
+        let (reply, mut answer) = oneshot::channel();
+        let errand = Errand::TransferLeadership(Some(heir));
+        if self.port.offer(ClientInput::Errand { errand, timeout: self.election_timeout, reply }).is_ok() {
+            self.port.see_to();
+        }
+        while answer.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
+            self.sleep(POLL).then_some(())?;
+        }
+        Some(())
+    }
+
+    fn voters(&self) -> Vec<NodeId> {
+        self.shared.status().membership.voters().collect()
+    }
+
+    /// The other voters that this member is connected to.
+    fn connected_voters(&self) -> Vec<NodeId> {
+        let is_connected = |voter: &NodeId| {
+            *voter != self.shared.id && self.shared.metrics.peer(*voter).lanes_connected.get() > 0
+        };
+        self.voters().into_iter().filter(is_connected).collect()
+    }
+}
