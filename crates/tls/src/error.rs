@@ -23,21 +23,21 @@ pub enum TlsError {
         /// What was looked for.
         what: &'static str,
     },
-    /// The certificate's key is another one, or nothing that can sign.
-    #[error("{} does not fit {}", key.display(), cert.display())]
+    /// The key belongs to another certificate.
+    #[error("{} is not the key of the first certificate in {}", key.display(), cert.display())]
     Mismatch {
         /// The certificate.
         cert: PathBuf,
         /// The key.
         key: PathBuf,
-        /// Why.
-        #[source]
-        source: rustls::Error,
     },
-    /// Certificates are to be demanded, and nothing says which are good.
-    #[error("certificates are demanded, but no authority is named that gives them out")]
+    /// Client certificates are required, and no CA is named.
+    #[error(
+        "client certificates are required, but no CA is trusted: name its certificate with --trusted-ca-file \
+         (for peers, --peer-trusted-ca-file)"
+    )]
     NoAuthority,
-    /// The authorities or revocations make no sense.
+    /// A file holds the right kind of thing, in a form that cannot be used.
     #[error("{} cannot be used: {reason}", path.display())]
     Unusable {
         /// The file.
@@ -46,13 +46,18 @@ pub enum TlsError {
         reason: String,
     },
     /// A cipher suite that does not exist here.
-    #[error("there is no cipher suite {name}; there are {known}")]
+    #[error("unknown cipher suite {name:?}: use {known}")]
     CipherSuite {
         /// The name.
         name: String,
         /// All that there are.
         known: String,
     },
+    /// The list leaves nothing to speak.
+    #[error(
+        "the maximum TLS version is TLS1.2, and no listed cipher suite is offered for it: add one with ECDHE and GCM"
+    )]
+    NoCipherSuite,
     /// Text that names no supported version of TLS.
     #[error("unknown TLS version {0:?}: use TLS1.2 or TLS1.3")]
     UnknownVersion(String),

@@ -11,14 +11,23 @@
 //!   name, is refused before a byte of theirs is read.
 //! - T2  A bad file at the start is an error that names it; a bad file later is a line in the log, and nothing else changes.
 //! - T3  Keys are never printed.
+//! - T4  Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A refusal names its
+//!   cause ([`explain`]).
 //!
 //! Not here: sockets (`etcd`, `node`), and what a name may do (`kv`).
 
+mod certificate;
+mod chain;
+mod ciphers;
+mod constraints;
 mod error;
+mod files;
 mod load;
 mod made;
 mod names;
+mod refusal;
 mod reload;
+mod revocation;
 #[cfg(feature = "testing")]
 pub mod testing;
 mod verify;
@@ -27,8 +36,10 @@ mod versions;
 use std::path::PathBuf;
 
 pub use error::TlsError;
+pub use files::clean_pem;
 pub use made::make_self_signed;
 pub use names::{common_name, expires_at};
+pub use refusal::explain;
 pub use reload::Tls;
 pub use rustls;
 pub use versions::Version;
@@ -42,7 +53,7 @@ pub struct Options {
     pub key_file: Option<PathBuf>,
     /// PEM: the authorities that are believed; without it, whoever dials believes those of the system.
     pub trusted_ca_file: Option<PathBuf>,
-    /// PEM: certificates that are void although they have not expired.
+    /// PEM or DER: certificate revocation lists.
     pub crl_file: Option<PathBuf>,
     /// Whether those who dial us must show a certificate.
     pub requires_certificate: bool,
@@ -52,7 +63,7 @@ pub struct Options {
     pub allowed_common_names: Vec<String>,
     /// Host names, one of which a shown certificate must be valid for; empty: any.
     pub allowed_hostnames: Vec<String>,
-    /// Cipher suites by their IANA names; empty: all good ones.
+    /// The cipher suites of TLS 1.2, by Go's names; empty: all. Those of TLS 1.3 are always on.
     pub cipher_suites: Vec<String>,
     /// The oldest version of TLS that is spoken; `None`: 1.2.
     pub min_version: Option<Version>,

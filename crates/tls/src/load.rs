@@ -1,86 +1,68 @@
-//! From files to what rustls works with.
+//! From options to the configurations of rustls.
+//!
+//! Sessions are never resumed where a certificate is verified: resumption skips the verification, so a certificate could outlive its
+//! expiry for as long as its holder keeps reconnecting.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::ServerCertVerifier;
-use rustls::crypto::{CryptoProvider, aws_lc_rs};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
-use rustls::server::WebPkiClientVerifier;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, ServerConfig};
 
+use crate::certificate::Certificate;
+use crate::chain::Trust;
+use crate::files::{self, unusable};
 use crate::names::expires_at;
-use crate::verify::{Clients, Servers};
-use crate::{Options, TlsError, versions};
+use crate::verify::Verifier;
+use crate::{Options, TlsError, ciphers, versions};
 
-/// For who accepts connections.
+/// For the side that accepts connections.
 pub(crate) fn server(options: &Arc<Options>) -> Result<ServerConfig, TlsError> {
-    let provider = Arc::new(provider(&options.cipher_suites)?);
+    let provider = Arc::new(ciphers::provider(options)?);
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions::enabled(options)?)
-        .map_err(|source| mismatch(options, source))?;
-    let builder = if options.requires_certificate && !options.believes_anybody {
-        let path = options.trusted_ca_file.as_ref().ok_or(TlsError::NoAuthority)?;
-        let genuine = WebPkiClientVerifier::builder_with_provider(Arc::new(roots(path)?), provider)
-            .with_crls(revoked(options)?)
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(|error| unusable(path, &error))?;
-        builder.with_client_cert_verifier(Arc::new(Clients { genuine, options: options.clone() }))
+        .map_err(|_| TlsError::NoCipherSuite)?;
+    let verifies_clients = options.requires_certificate && !options.believes_anybody;
+    let builder = if verifies_clients {
+        // The system's CAs would let in everybody who owns a domain.
+        options.trusted_ca_file.as_ref().ok_or(TlsError::NoAuthority)?;
+        builder.with_client_cert_verifier(verifier(options, &provider)?)
     } else {
         builder.with_no_client_auth()
     };
-    let (chain, key) = shown(options)?.ok_or_else(|| TlsError::Missing {
+    let identity = identity(options, &provider)?.ok_or_else(|| TlsError::Missing {
         path: options.cert_file.clone().unwrap_or_default(),
         what: "certificate",
     })?;
-    let mut config = builder.with_single_cert(chain, key).map_err(|source| mismatch(options, source))?;
+    let mut config = builder.with_cert_resolver(identity);
     config.alpn_protocols = protocols(options);
+    if verifies_clients {
+        config.session_storage = Arc::new(NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     Ok(config)
 }
 
-/// For who dials.
+/// For the side that dials.
 pub(crate) fn client(options: &Arc<Options>) -> Result<ClientConfig, TlsError> {
-    let provider = Arc::new(provider(&options.cipher_suites)?);
-    let genuine = if options.believes_anybody { None } else { Some(servers(options, provider.clone())?) };
-    let verifier = Servers { genuine, provider: provider.clone(), options: options.clone() };
-    let builder = ClientConfig::builder_with_provider(provider)
+    let provider = Arc::new(ciphers::provider(options)?);
+    let builder = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&versions::enabled(options)?)
-        .map_err(|source| mismatch(options, source))?
+        .map_err(|_| TlsError::NoCipherSuite)?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier));
-    let mut config = match shown(options)? {
-        Some((chain, key)) => {
-            builder.with_client_auth_cert(chain, key).map_err(|source| mismatch(options, source))?
-        }
+        .with_custom_certificate_verifier(verifier(options, &provider)?);
+    let mut config = match identity(options, &provider)? {
+        Some(identity) => builder.with_client_cert_resolver(identity),
         None => builder.with_no_client_auth(),
     };
     config.alpn_protocols = protocols(options);
+    config.resumption = Resumption::disabled();
     Ok(config)
-}
-
-/// Judges those whom we dial by the named authorities, or by those that the system believes.
-fn servers(
-    options: &Options,
-    provider: Arc<CryptoProvider>,
-) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
-    let (path, roots) = match &options.trusted_ca_file {
-        Some(path) => (path.clone(), roots(path)?),
-        None => (PathBuf::from("the system's store of authorities"), systems()),
-    };
-    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-        .with_crls(revoked(options)?)
-        .allow_unknown_revocation_status()
-        .build();
-    Ok(verifier.map_err(|error| unusable(&path, &error))?)
-}
-
-fn protocols(options: &Options) -> Vec<Vec<u8>> {
-    options.protocols.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
 
 /// Every file that matters: when one of them changes, all are read again.
@@ -88,79 +70,52 @@ pub(crate) fn files(options: &Options) -> impl Iterator<Item = &PathBuf> {
     [&options.cert_file, &options.key_file, &options.trusted_ca_file, &options.crl_file].into_iter().flatten()
 }
 
-type Chain = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
-
-fn shown(options: &Options) -> Result<Option<Chain>, TlsError> {
-    let (Some(cert), Some(key)) = (&options.cert_file, &options.key_file) else { return Ok(None) };
-    let chain = certificates(cert)?;
-    let private = PrivateKeyDer::from_pem_slice(&read(key)?)
-        .map_err(|_| TlsError::Missing { path: key.clone(), what: "private key" })?;
-    Ok(Some((chain, private)))
-}
-
 /// Until when everything that is shown is good; `None` if nothing is.
 pub(crate) fn expiry(options: &Options) -> Option<SystemTime> {
-    let chain = certificates(options.cert_file.as_ref()?).ok()?;
+    let chain = files::certificates(options.cert_file.as_ref()?).ok()?;
     chain.iter().filter_map(expires_at).min()
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    match all {
-        Ok(all) if !all.is_empty() => Ok(all),
-        _ => Err(TlsError::Missing { path: path.to_owned(), what: "certificate" }),
+fn protocols(options: &Options) -> Vec<Vec<u8>> {
+    options.protocols.iter().map(|name| name.as_bytes().to_vec()).collect()
+}
+
+fn verifier(options: &Arc<Options>, provider: &CryptoProvider) -> Result<Arc<Verifier>, TlsError> {
+    let algorithms = provider.signature_verification_algorithms;
+    let trust = if options.believes_anybody {
+        None
+    } else {
+        let revocations =
+            options.crl_file.as_deref().map(files::revocations).transpose()?.unwrap_or_default();
+        Some(Trust { anchors: anchors(options)?, revocations, algorithms: algorithms.all })
+    };
+    Ok(Arc::new(Verifier::new(trust, algorithms, options.clone())))
+}
+
+/// The certificates of the named file, or those that the system trusts and that can be parsed.
+fn anchors(options: &Options) -> Result<Vec<Certificate>, TlsError> {
+    let Some(path) = &options.trusted_ca_file else {
+        let system = rustls_native_certs::load_native_certs().certs;
+        return Ok(system.iter().filter_map(|der| Certificate::parse(der).ok()).collect());
+    };
+    files::certificates(path)?.iter().map(|der| parse(path, der)).collect()
+}
+
+/// The certificate chain and key that this side presents. rustls would compare the two only for certificates of version 3.
+fn identity(options: &Options, provider: &CryptoProvider) -> Result<Option<Arc<SingleCertAndKey>>, TlsError> {
+    let (Some(cert), Some(key)) = (&options.cert_file, &options.key_file) else { return Ok(None) };
+    let chain = files::certificates(cert)?;
+    let leaf = parse(cert, &chain[0])?;
+    leaf.check_key_size().map_err(|refusal| unusable(cert, refusal))?;
+    let signer = provider.key_provider.load_private_key(files::private_key(key)?).map_err(|_| {
+        unusable(key, "the key is not RSA of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521, or Ed25519")
+    })?;
+    if signer.public_key().is_some_and(|public| *public != *leaf.key.der) {
+        return Err(TlsError::Mismatch { cert: cert.clone(), key: key.clone() });
     }
+    Ok(Some(Arc::new(CertifiedKey::new(chain, signer).into())))
 }
 
-fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(path)? {
-        roots.add(certificate).map_err(|error| unusable(path, &error))?;
-    }
-    Ok(roots)
-}
-
-fn systems() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    // What cannot be used is left out: others believe it, we do not.
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
-}
-
-fn revoked(options: &Options) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-    let Some(path) = &options.crl_file else { return Ok(Vec::new()) };
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&read(path)?).collect();
-    match lists {
-        Ok(lists) if !lists.is_empty() => Ok(lists),
-        _ => Err(TlsError::Missing { path: path.clone(), what: "list of revocations" }),
-    }
-}
-
-fn provider(wanted: &[String]) -> Result<CryptoProvider, TlsError> {
-    let mut provider = aws_lc_rs::default_provider();
-    if wanted.is_empty() {
-        return Ok(provider);
-    }
-    // Go writes TLS_AES_128_GCM_SHA256 for what is TLS13_AES_128_GCM_SHA256 here.
-    let name =
-        |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-    let known: Vec<String> = provider.cipher_suites.iter().map(name).collect();
-    if let Some(unknown) = wanted.iter().find(|wanted| !known.contains(wanted)) {
-        return Err(TlsError::CipherSuite { name: unknown.clone(), known: known.join(", ") });
-    }
-    provider.cipher_suites.retain(|suite| wanted.contains(&name(suite)));
-    Ok(provider)
-}
-
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source })
-}
-
-fn unusable(path: &Path, error: &dyn std::error::Error) -> TlsError {
-    TlsError::Unusable { path: path.to_owned(), reason: error.to_string() }
-}
-
-fn mismatch(options: &Options, source: rustls::Error) -> TlsError {
-    let [cert, key] = [&options.cert_file, &options.key_file].map(|path| path.clone().unwrap_or_default());
-    TlsError::Mismatch { cert, key, source }
+fn parse(path: &Path, der: &CertificateDer<'_>) -> Result<Certificate, TlsError> {
+    Certificate::parse(der).map_err(|refusal| unusable(path, refusal))
 }

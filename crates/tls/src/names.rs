@@ -1,20 +1,33 @@
-//! What a certificate says of its bearer.
+//! What a certificate says about its holder, and whether those are the names that are wanted.
 
+use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use rustls::CertificateError;
-use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::ParsedCertificate;
+use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::Tag;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::Options;
+use crate::certificate::Certificate;
+use crate::constraints::Name;
+use crate::refusal::{Cause, Refusal};
 
-/// The common name of the certificate's subject.
+/// How many of a certificate's names a message lists.
+const NAMES_SHOWN_MAX: usize = 10;
+
+/// The common name of the certificate's subject. Of several it is the last, as in etcd: `CN=Users, CN=ann` is `ann`.
 pub fn common_name(certificate: &CertificateDer<'_>) -> Option<String> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
-    let name = parsed.subject().iter_common_name().next()?.as_str().ok()?;
-    Some(name.to_owned())
+    let name = parsed.subject().iter_common_name().last()?;
+    let bytes = name.as_slice();
+    match name.attr_value().tag() {
+        Tag::T61String => Some(bytes.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+        }
+        _ => name.as_str().ok().map(str::to_owned),
+    }
 }
 
 /// Until when the certificate is good.
@@ -24,24 +37,73 @@ pub fn expires_at(certificate: &CertificateDer<'_>) -> Option<SystemTime> {
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds))
 }
 
-/// Whether the certificate, which is genuine, is one of those that are wanted.
-pub(crate) fn check(options: &Options, certificate: &CertificateDer<'_>) -> Result<(), rustls::Error> {
+/// Holds a trusted certificate against the lists of allowed names.
+pub(crate) fn check_allowed(options: &Options, certificate: &Certificate) -> Result<(), Refusal> {
     let Options { allowed_common_names, allowed_hostnames, .. } = options;
-    let refused = rustls::Error::InvalidCertificate(CertificateError::NotValidForName);
-    if !allowed_common_names.is_empty()
-        && !common_name(certificate).is_some_and(|name| allowed_common_names.contains(&name))
-    {
-        return Err(refused);
+    let is_allowed = |name: String| allowed_common_names.contains(&name);
+    if !allowed_common_names.is_empty() && !common_name(&certificate.der[..].into()).is_some_and(is_allowed) {
+        return Err(certificate.refused(Cause::CommonName));
     }
-    if !allowed_hostnames.is_empty() {
-        let parsed = ParsedCertificate::try_from(certificate)?;
-        let is_for = |name: &String| {
-            let name = ServerName::try_from(name.as_str());
-            name.is_ok_and(|name| verify_server_name(&parsed, &name).is_ok())
-        };
-        if !allowed_hostnames.iter().any(is_for) {
-            return Err(refused);
+    if allowed_hostnames.is_empty() { Ok(()) } else { check_host(certificate, allowed_hostnames) }
+}
+
+/// Checks that the certificate is valid for one of `hosts`, which are DNS names or IP addresses.
+pub(crate) fn check_host(certificate: &Certificate, hosts: &[String]) -> Result<(), Refusal> {
+    let names = &certificate.extensions.names;
+    if hosts.iter().any(|host| names.iter().any(|name| is_for(name, host))) {
+        return Ok(());
+    }
+    let wanted = hosts.join(" or ");
+    let held: Vec<_> = names.iter().take(NAMES_SHOWN_MAX).map(Name::to_string).collect();
+    Err(certificate.refused(match held.is_empty() {
+        true => Cause::NoHost { wanted },
+        false => Cause::WrongHost { wanted, held: held.join(", ") },
+    }))
+}
+
+/// An address matches only an address. A `*` stands for exactly one label, and only as the whole first one.
+fn is_for(name: &Name, host: &str) -> bool {
+    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    if let Ok(address) = bare.parse::<IpAddr>() {
+        return name.address() == Some(address.to_canonical());
+    }
+    let Name::Dns(pattern) = name else { return false };
+    let host = host.to_ascii_lowercase();
+    let relative = host.strip_suffix('.').unwrap_or(&host);
+    let matches_wildcard =
+        |parent| relative.split_once('.').is_some_and(|(label, rest)| !label.is_empty() && rest == parent);
+    !relative.is_empty()
+        && (*pattern == host
+            || pattern == relative
+            || pattern.strip_prefix("*.").is_some_and(matches_wildcard))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_match_as_in_go() {
+        for (pattern, host, expected) in [
+            ("a.com", "A.com", true),
+            ("a.com", "a.com.", true),
+            ("a.com.", "a.com.", true),
+            ("a.com", "b.a.com", false),
+            ("*.svc", "etcd.svc", true),
+            ("*.a.com", "*.a.com", true),
+            ("*.a.com", "a.com", false),
+            ("*.a.com", ".a.com", false),
+            ("*.a.com", "c.b.a.com", false),
+            ("b*.a.com", "bc.a.com", false),
+            ("b.*.com", "b.a.com", false),
+            ("127.0.0.1", "127.0.0.1", false),
+            ("*.0.0.1", "127.0.0.1", false),
+            ("", "", false),
+        ] {
+            assert_eq!(is_for(&Name::Dns(pattern.to_owned()), host), expected, "{pattern} for {host}");
         }
+        let loopback = Name::Ip(vec![127, 0, 0, 1]);
+        assert!(is_for(&loopback, "127.0.0.1") && is_for(&loopback, "[::ffff:127.0.0.1]"));
+        assert!(!is_for(&loopback, "127.0.0.2") && !is_for(&loopback, "localhost"));
     }
-    Ok(())
 }

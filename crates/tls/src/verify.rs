@@ -1,26 +1,88 @@
-//! Whether a certificate that is shown is believed: rustls judges that it is genuine, `names` whether it is wanted.
+//! What rustls asks during a handshake: is the certificate trusted (`chain`) and wanted (`names`), and does the other side hold its key?
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use crate::Options;
-use crate::names::check;
+use crate::certificate::Certificate;
+use crate::chain::{Purpose, Trust};
+use crate::names::{check_allowed, check_host};
 
-/// Those who dial us, held against the lists of names.
+/// Verifies the other side of a connection, client or server.
 #[derive(Debug)]
-pub(crate) struct Clients {
-    pub(crate) genuine: Arc<dyn ClientCertVerifier>,
-    pub(crate) options: Arc<Options>,
+pub(crate) struct Verifier {
+    /// `None`: every certificate is accepted.
+    trust: Option<Trust>,
+    /// The subjects of the trusted certificates, by which a client picks its own.
+    hints: Vec<DistinguishedName>,
+    algorithms: WebPkiSupportedAlgorithms,
+    options: Arc<Options>,
 }
 
-impl ClientCertVerifier for Clients {
+impl Verifier {
+    pub(crate) fn new(
+        trust: Option<Trust>,
+        algorithms: WebPkiSupportedAlgorithms,
+        options: Arc<Options>,
+    ) -> Verifier {
+        let anchors = trust.iter().flat_map(|trust| &trust.anchors);
+        let hints = anchors.map(|anchor| anchor.subject.clone().into()).collect();
+        Verifier { trust, hints, algorithms, options }
+    }
+
+    /// `host` is the name that was dialed, if the other side is a server.
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: Option<&ServerName<'_>>,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        let Some(trust) = &self.trust else { return Ok(()) };
+        let leaf = Certificate::parse(leaf)?;
+        let purpose = if host.is_some() { Purpose::Server } else { Purpose::Client };
+        trust.verify(&leaf, intermediates, purpose, now)?;
+        leaf.check_key_size()?;
+        if let Some(host) = host {
+            check_host(&leaf, &[host.to_str().into_owned()])?;
+        }
+        Ok(check_allowed(&self.options, &leaf)?)
+    }
+
+    /// rustls has a function for this, which takes only certificates of version 3.
+    fn check_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = Certificate::parse(certificate)?.key;
+        let scheme = self.algorithms.mapping.iter().find(|(scheme, _)| *scheme == signed.scheme);
+        if scheme.is_some_and(|(_, algorithms)| key.verifies(algorithms, message, signed.signature())) {
+            return Ok(HandshakeSignatureValid::assertion());
+        }
+        Err(CertificateError::BadSignature.into())
+    }
+
+    fn check_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = Certificate::parse(certificate)?.key;
+        verify_tls13_signature_with_raw_key(message, &key.der.into(), signed, &self.algorithms)
+    }
+}
+
+impl ClientCertVerifier for Verifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.genuine.root_hint_subjects()
+        &self.hints
     }
 
     fn verify_client_cert(
@@ -29,8 +91,7 @@ impl ClientCertVerifier for Clients {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.genuine.verify_client_cert(end_entity, intermediates, now)?;
-        check(&self.options, end_entity).map(|()| verified)
+        self.verify(end_entity, intermediates, None, now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -39,7 +100,7 @@ impl ClientCertVerifier for Clients {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.genuine.verify_tls12_signature(message, cert, dss)
+        self.check_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -48,35 +109,25 @@ impl ClientCertVerifier for Clients {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.genuine.verify_tls13_signature(message, cert, dss)
+        self.check_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.genuine.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
-/// Those whom we dial; without `genuine`, whoever they are.
-#[derive(Debug)]
-pub(crate) struct Servers {
-    pub(crate) genuine: Option<Arc<dyn ServerCertVerifier>>,
-    pub(crate) provider: Arc<CryptoProvider>,
-    pub(crate) options: Arc<Options>,
-}
-
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
+        _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let Some(genuine) = &self.genuine else { return Ok(ServerCertVerified::assertion()) };
-        let verified =
-            genuine.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)?;
-        check(&self.options, end_entity).map(|()| verified)
+        self.verify(end_entity, intermediates, Some(server_name), now)
+            .map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -85,7 +136,7 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        self.check_tls12_signature(message, cert, dss)
     }
 
     fn verify_tls13_signature(
@@ -94,10 +145,10 @@ impl ServerCertVerifier for Servers {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, dss, &self.provider.signature_verification_algorithms)
+        self.check_tls13_signature(message, cert, dss)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -83,6 +83,14 @@ impl<'s> Conduit<'s> {
     }
 }
 
+/// Puts a failure of TLS into plain words.
+fn explained(error: io::Error) -> io::Error {
+    match tls::explain(&error) {
+        Some(reason) => io::Error::new(error.kind(), reason),
+        None => error,
+    }
+}
+
 /// A socket that is asked for what it has, and not waited for.
 struct Arrived<'s>(&'s TcpStream);
 
@@ -115,7 +123,7 @@ impl Read for Conduit<'_> {
                 Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(0),
                 result => return result,
             }
-            seal.complete_io(&mut &*self.stream)?;
+            seal.complete_io(&mut &*self.stream).map_err(explained)?;
         }
     }
 }
@@ -125,7 +133,7 @@ impl Write for Conduit<'_> {
         let Some(seal) = &mut self.seal else { return (&*self.stream).write(bytes) };
         let written = seal.writer().write(bytes)?;
         while seal.wants_write() || seal.is_handshaking() {
-            seal.complete_io(&mut &*self.stream)?;
+            seal.complete_io(&mut &*self.stream).map_err(explained)?;
         }
         Ok(written)
     }

@@ -1,14 +1,19 @@
 //! Who is believed: real certificates, and handshakes without sockets.
 #![allow(clippy::unwrap_used)]
 
+mod chains;
+mod files;
+mod pki;
+mod suites;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
+use rustls::{ClientConfig, ClientConnection, HandshakeKind, ServerConfig, ServerConnection};
 use tls::testing::{Authority, Wish};
-use tls::{Options, Tls, TlsError, common_name, rustls};
+use tls::{Options, Tls, TlsError, Version, common_name, rustls};
 
 /// Lets two sides shake hands, and returns the name that the client showed, or why one of them gave up.
 fn shake(
@@ -22,6 +27,13 @@ fn shake(
 }
 
 fn greet(mut dials: ClientConnection, mut accepts: ServerConnection) -> Result<Option<String>, String> {
+    exchange(&mut dials, &mut accepts)?;
+    Ok(accepts.peer_certificates().and_then(|shown| common_name(&shown[0])))
+}
+
+/// Carries bytes both ways until the handshake is over.
+fn exchange(dials: &mut ClientConnection, accepts: &mut ServerConnection) -> Result<(), String> {
+    let explain = |error: rustls::Error| tls::explain(&error).unwrap();
     while dials.is_handshaking() || accepts.is_handshaking() || dials.wants_write() || accepts.wants_write() {
         let mut wire = Vec::new();
         while dials.wants_write() {
@@ -30,7 +42,7 @@ fn greet(mut dials: ClientConnection, mut accepts: ServerConnection) -> Result<O
         let mut wire = &wire[..];
         while !wire.is_empty() {
             accepts.read_tls(&mut wire).unwrap();
-            accepts.process_new_packets().map_err(|error| format!("server: {error}"))?;
+            accepts.process_new_packets().map_err(|error| format!("server: {}", explain(error)))?;
         }
         let mut wire = Vec::new();
         while accepts.wants_write() {
@@ -39,10 +51,10 @@ fn greet(mut dials: ClientConnection, mut accepts: ServerConnection) -> Result<O
         let mut wire = &wire[..];
         while !wire.is_empty() {
             dials.read_tls(&mut wire).unwrap();
-            dials.process_new_packets().map_err(|error| format!("client: {error}"))?;
+            dials.process_new_packets().map_err(|error| format!("client: {}", explain(error)))?;
         }
     }
-    Ok(accepts.peer_certificates().and_then(|shown| common_name(&shown[0])))
+    Ok(())
 }
 
 /// A server that demands certificates of `authority`.
@@ -75,7 +87,7 @@ fn a_certificate_of_another_authority_is_refused() {
     let trusting = Options { trusted_ca_file: good_ca(&authority), ..foreign.clone() };
     for (client, who_refuses) in [(trusting, "server: "), (foreign, "client: ")] {
         let reason = refusal(&authority, client, "localhost");
-        assert!(reason.starts_with(who_refuses) && reason.contains("UnknownIssuer"), "{reason}");
+        assert!(reason.starts_with(who_refuses) && reason.contains("not signed by a trusted CA"), "{reason}");
     }
 }
 
@@ -93,7 +105,7 @@ fn whoever_shows_no_certificate_is_refused() {
     let authority = Authority::new();
     let nothing = Options { trusted_ca_file: good_ca(&authority), ..Options::default() };
     let reason = refusal(&authority, nothing, "localhost");
-    assert!(reason.contains("no certificates"), "{reason}");
+    assert!(reason.contains("none was presented"), "{reason}");
 }
 
 /// T1.
@@ -115,7 +127,7 @@ fn revoked_certificates_are_void() {
     let list = authority.revoke(&["ann"]);
     let server = demanding(&authority, |options| options.crl_file = Some(list));
     let [ann, bob] = [ann, bob].map(|options| Tls::dialing(options).unwrap());
-    assert!(shake(&server, &ann, "localhost").unwrap_err().contains("Revoked"));
+    assert!(shake(&server, &ann, "localhost").unwrap_err().contains("is revoked"));
     assert_eq!(shake(&server, &bob, "localhost"), Ok(Some("bob".to_owned())));
 }
 
@@ -129,7 +141,7 @@ fn a_certificate_is_void_as_soon_as_the_list_says_so() {
     authority.revoke(&["ann"]);
     let accepts = ServerConnection::new(server.latest_at(Instant::now() + Duration::from_secs(5))).unwrap();
     let dials = ClientConnection::new(ann.latest(), "localhost".try_into().unwrap()).unwrap();
-    assert!(greet(dials, accepts).unwrap_err().contains("Revoked"));
+    assert!(greet(dials, accepts).unwrap_err().contains("is revoked"));
 }
 
 #[test]
@@ -180,14 +192,34 @@ fn a_server_can_make_its_own() {
     assert_eq!(std::fs::read(make().unwrap().cert_file.unwrap()).unwrap(), before, "made once");
 }
 
+/// T1: a resumed session would not be verified again.
 #[test]
-fn cipher_suites_go_by_the_names_that_etcd_takes() {
+fn no_session_is_resumed_where_certificates_are_verified() {
     let authority = Authority::new();
-    let with = |name: &str| {
-        let cipher_suites = vec![name.to_owned()];
-        Tls::accepting(Options { cipher_suites, ..authority.options("server", Wish::default()) })
-    };
-    assert!(with("TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256").is_ok());
-    let unknown = with("TLS_RSA_WITH_RC4_128_SHA").unwrap_err().to_string();
-    assert!(unknown.contains("there are TLS_AES_256_GCM_SHA384"), "{unknown}");
+    let mut resuming = (*Tls::dialing(authority.options("ann", Wish::default())).unwrap().latest()).clone();
+    resuming.resumption = rustls::client::Resumption::default();
+    let resuming = Arc::new(resuming);
+    for version in [Version::Tls12, Version::Tls13] {
+        let second_handshake = |requires_certificate| {
+            let server = demanding(&authority, |options| {
+                (options.requires_certificate, options.max_version) = (requires_certificate, Some(version));
+            });
+            [(); 2].map(|()| {
+                let mut dials =
+                    ClientConnection::new(resuming.clone(), "localhost".try_into().unwrap()).unwrap();
+                exchange(&mut dials, &mut ServerConnection::new(server.latest()).unwrap()).unwrap();
+                dials.handshake_kind().unwrap()
+            })[1]
+        };
+        assert_eq!(second_handshake(false), HandshakeKind::Resumed, "{version}");
+        assert_eq!(second_handshake(true), HandshakeKind::Full, "{version}");
+    }
+}
+
+#[test]
+fn a_failure_of_tls_is_found_inside_other_errors() {
+    let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateExpired);
+    let wrapped = TlsError::Read { path: PathBuf::new(), source: std::io::Error::other(alert) };
+    assert_eq!(tls::explain(&wrapped).unwrap(), "the other side refused our certificate: it has expired");
+    assert_eq!(tls::explain(&std::io::Error::other("connection refused")), None);
 }
