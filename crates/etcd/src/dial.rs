@@ -1,4 +1,4 @@
-//! A connection for the clients in [`proto`](crate::proto), encrypted or in the clear.
+//! A connection for the clients in [`proto`](crate::proto): TCP or a Unix socket, with or without TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -11,53 +11,91 @@ use hyper_util::rt::TokioIo;
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tls::rustls::pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use tonic::codegen::Service;
 use tonic::transport::{Channel, Endpoint, Error};
 
-/// Connects to `HOST:PORT`. The connection is made anew when it breaks, with the latest certificates.
+/// How long a server may take to reject a client certificate after the handshake.
+const ALERT_WAIT: Duration = Duration::from_millis(500);
+
+/// Connects to `HOST:PORT` or `unix://PATH`. The connection is made anew when it breaks, with the latest certificates.
 ///
 /// # Errors
-/// It cannot be made within `timeout`, or the server is not believed.
+/// It cannot be made within `timeout`, or the server's certificate is not accepted.
 pub async fn connect(
     address: &str,
     tls: Option<&Arc<Tls<ClientConfig>>>,
     timeout: Duration,
 ) -> Result<Channel, Error> {
-    let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-    let endpoint = endpoint.connect_timeout(timeout).tcp_nodelay(true);
-    match tls {
-        None => endpoint.connect().await,
-        Some(tls) => endpoint.connect_with_connector(Secure { tls: tls.clone() }).await,
+    let dialer = Dialer { address: address.into(), tls: tls.cloned() };
+    let authority = if dialer.socket_path().is_some() { "localhost" } else { address };
+    let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
+    endpoint.connect_timeout(timeout).connect_with_connector(dialer).await
+}
+
+/// Makes a TLS handshake and sends nothing else. Under TLS 1.3 a server rejects the client's certificate only after the
+/// handshake, and a gRPC call reports no more of that than a broken connection.
+///
+/// # Errors
+/// The handshake fails, or an alert follows it.
+pub async fn probe_tls(address: &str, tls: &Arc<Tls<ClientConfig>>) -> io::Result<()> {
+    let mut stream = Dialer { address: address.into(), tls: Some(tls.clone()) }.dial().await?;
+    match tokio::time::timeout(ALERT_WAIT, stream.read_u8()).await {
+        Ok(Err(alert)) if alert.kind() == io::ErrorKind::InvalidData => Err(alert),
+        _ => Ok(()),
     }
 }
 
-/// Makes encrypted connections.
-struct Secure {
-    tls: Arc<Tls<ClientConfig>>,
+#[derive(Clone)]
+struct Dialer {
+    address: Arc<str>,
+    tls: Option<Arc<Tls<ClientConfig>>>,
 }
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<TokioIo<TlsStream<TcpStream>>>> + Send>>;
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-impl Service<Uri> for Secure {
-    type Response = TokioIo<TlsStream<TcpStream>>;
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl Dialer {
+    async fn dial(&self) -> io::Result<Box<dyn Stream>> {
+        let stream: Box<dyn Stream> = match self.socket_path() {
+            Some(path) => Box::new(UnixStream::connect(path).await?),
+            None => {
+                let stream = TcpStream::connect(&*self.address).await?;
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+        };
+        let Some(tls) = &self.tls else { return Ok(stream) };
+        let name = ServerName::try_from(self.host().to_owned()).map_err(io::Error::other)?;
+        Ok(Box::new(TlsConnector::from(tls.latest()).connect(name, stream).await?))
+    }
+
+    fn socket_path(&self) -> Option<&str> {
+        self.address.strip_prefix("unix://")
+    }
+
+    /// The name that the server's certificate must hold. A socket file named `HOST:PORT` stands for that host.
+    fn host(&self) -> &str {
+        let name = self.address.rsplit('/').next().unwrap_or_default();
+        name.rsplit_once(':')
+            .map_or("localhost", |(host, _)| host.trim_start_matches('[').trim_end_matches(']'))
+    }
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<Box<dyn Stream>>;
     type Error = io::Error;
-    type Future = Connecting;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
 
     fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, address: Uri) -> Connecting {
-        let connector = TlsConnector::from(self.tls.latest());
-        Box::pin(async move {
-            let host = address.host().unwrap_or_default().trim_start_matches('[').trim_end_matches(']');
-            let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-            let stream = TcpStream::connect((host, address.port_u16().unwrap_or(443))).await?;
-            stream.set_nodelay(true)?;
-            Ok(TokioIo::new(connector.connect(name, stream).await?))
-        })
+    fn call(&mut self, _uri: Uri) -> Self::Future {
+        let dialer = self.clone();
+        Box::pin(async move { dialer.dial().await.map(TokioIo::new) })
     }
 }
