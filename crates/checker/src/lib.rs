@@ -8,6 +8,7 @@ mod ledger;
 mod linearizable;
 mod lower;
 mod model;
+mod monotonic;
 mod replicas;
 mod revisions;
 mod verdict;
@@ -22,6 +23,7 @@ pub use history::{
 pub use leases::{check_fences, check_leases};
 pub use ledger::{FinalState, check_ledger};
 pub use linearizable::{STEPS_DEFAULT, check_linearizable};
+pub use monotonic::MonotonicReads;
 pub use replicas::{Divergence, Point, Replicas, check_replicas};
 pub use revisions::check_revisions;
 pub use verdict::{Verdict, Violation};

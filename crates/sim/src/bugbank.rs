@@ -65,6 +65,8 @@ pub enum DriverBug {
     ReusesSessions,
     /// Commands get the time at which they are applied here.
     StampsAtApply,
+    /// A restarted node serves from the state that it finds on its disk.
+    ServesAtOnce,
 }
 
 impl DriverBug {
@@ -78,6 +80,7 @@ impl DriverBug {
         DriverBug::EarlyInstall,
         DriverBug::ReusesSessions,
         DriverBug::StampsAtApply,
+        DriverBug::ServesAtOnce,
     ];
 }
 
@@ -151,7 +154,7 @@ impl Bug {
             Bug::Simulator(_) => "A3",
             Bug::Driver(DriverBug::EarlySends | DriverBug::EarlyEvents | DriverBug::EarlyInstall) => "GATE",
             Bug::Driver(DriverBug::EarlyCheckpoint) => "R16",
-            Bug::Driver(DriverBug::LocalReads | DriverBug::UnappliedReads) => "R13",
+            Bug::Driver(DriverBug::LocalReads | DriverBug::UnappliedReads | DriverBug::ServesAtOnce) => "R13",
             Bug::Driver(DriverBug::ReusesSessions) => "R22",
             Bug::Driver(DriverBug::StampsAtApply) => "DET",
         }
@@ -195,6 +198,9 @@ impl Bug {
             Bug::Driver(DriverBug::ReusesSessions) => {
                 "A restarted node goes on with the session of its first life, and counts from 1 again (Jepsen on \
                  Redis-Raft: answers of other requests)."
+            }
+            Bug::Driver(DriverBug::ServesAtOnce) => {
+                "A restarted node serves before it has applied again what it served before (Althing's first release)."
             }
             Bug::Driver(DriverBug::StampsAtApply) => {
                 "Sessions expire by each replica's own clock: commands get the time at which they are applied."
@@ -270,6 +276,15 @@ mod tests {
         let lies = "liar n1 parts=200ms replayed=10% forged=20%";
         let seed = (0..20).find(|seed| fails(*seed, lies, Some(bug))).expect("a seed that shows it");
         assert!(!fails(seed, lies, None) && !fails(seed, "", Some(bug)));
+    }
+
+    #[test]
+    fn serving_right_after_a_restart_is_found_under_every_protocol() {
+        for &protocol in protocols::ProtocolName::ALL {
+            let options = Options { protocol, ..Bug::Driver(DriverBug::ServesAtOnce).options() };
+            let caught = search(&options, 0, 12).map(|caught| caught.broken.check);
+            assert_eq!(caught, Some("monotonic reads"), "{protocol}");
+        }
     }
 
     #[test]

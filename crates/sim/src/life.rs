@@ -19,7 +19,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Action, Consensus, Dest, Errand, GateQueue, Input, Out, Request, Submitter, TransferId, WriteSeq,
+    Action, Consensus, Dest, Errand, GateQueue, Input, Out, Request, RestartGate, Submitter, TransferId,
+    WriteSeq,
 };
 use kv::{CheckpointWriter, Kv};
 use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
@@ -71,6 +72,7 @@ pub(crate) struct Life<P: Consensus> {
     clock: Clock,
     wall_skew_ms: i64,
     submitter: Submitter,
+    restart_gate: RestartGate,
     gates: GateQueue<Held<P>>,
     mutation: Mutation,
     buggify: Buggify,
@@ -105,6 +107,8 @@ pub(crate) struct Life<P: Consensus> {
     tickets: BTreeMap<u64, OpId>,
     /// Reads that wait until their slot is applied.
     reads: Vec<(Slot, OpId)>,
+    /// Serializable reads that wait for the restart gate.
+    early_reads: Vec<OpId>,
 }
 
 /// What a life begins with.
@@ -150,6 +154,7 @@ impl<P: Consensus> Life<P> {
             clock,
             wall_skew_ms: birth.wall_skew_ms,
             submitter: birth.submitter,
+            restart_gate: RestartGate::default(),
             gates: GateQueue::default(),
             mutation: birth.mutation,
             buggify: birth.buggify,
@@ -176,6 +181,7 @@ impl<P: Consensus> Life<P> {
             staged: Vec::new(),
             tickets: BTreeMap::new(),
             reads: Vec::new(),
+            early_reads: Vec::new(),
         };
         let began = life.begin_actions(out, shared);
         (life, began)
@@ -304,6 +310,9 @@ impl<P: Consensus> Life<P> {
             self.core.step(now, Input::Timer, &mut out);
         }
         self.submitter.timer(now.mono, &mut outcomes);
+        if !self.restart_gate.is_open() {
+            self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
+        }
         for request in self.submitter.poll(now.mono) {
             self.core.step(now, Input::Request(request), &mut out);
         }
@@ -403,7 +412,7 @@ impl<P: Consensus> Life<P> {
     }
 
     fn set_timer(&mut self, shared: &mut Shared) {
-        let deadlines = [self.core.deadline(), self.submitter.deadline()];
+        let deadlines = [self.core.deadline(), self.submitter.deadline(), self.restart_gate.deadline()];
         let Some(next) = deadlines.into_iter().flatten().min() else { return };
         let mut at = self.clock.when(next).max(shared.now());
         if buggify!(self.buggify, "driver.timer.late") {

@@ -123,6 +123,11 @@ impl Mutation {
         !breaks!(self, ReusesSessions)
     }
 
+    /// Whether a process serves only once its restart gate is open.
+    pub(crate) fn waits_after_restart(self) -> bool {
+        !breaks!(self, ServesAtOnce)
+    }
+
     /// Whether linearizable reads wait for a point in the log.
     pub(crate) fn asks_for_reads(self) -> bool {
         !breaks!(self, LocalReads)

@@ -10,6 +10,7 @@
 //! - O7  Storage gives back what was synced (see [`Shadow`]).
 //! - O8  What a client was told is committed.
 //! - O9  A log lets go only of what the state machine holds durably.
+//! - O10 A member never serves clients from an older state than it did before, whatever became of its process or its disk.
 //!
 //! What is compared is entries, never records or epochs: replicas may hold one agreed entry by different ballots. What a
 //! quorum is follows from the faults that the protocol survives.
@@ -19,7 +20,7 @@ use std::fmt;
 use std::hash::Hasher;
 
 use bytes::Bytes;
-use checker::{Point, Replicas, check_replicas};
+use checker::{MonotonicReads, Point, Replicas, check_replicas};
 use consensus::{CommittedEntry, Consensus, Entry, FaultModel, Membership, Role, Status};
 use kv::{KeyValue, Revision, RevisionEvents};
 use storage::{LogOp, Recovery};
@@ -30,7 +31,7 @@ use crate::shadow::{Harm, Shadow};
 
 /// What every run is judged by, as [`Broken::check`] names it; what a world cannot even begin with (a log that does not
 /// open, say) has other names.
-pub const PROMISES: [&str; 14] = [
+pub const PROMISES: [&str; 15] = [
     "one leader per epoch",
     "agreement per slot",
     "durable before committed",
@@ -39,6 +40,7 @@ pub const PROMISES: [&str; 14] = [
     "replicas are equal",
     "storage gives back what was synced",
     "committed before acknowledged",
+    "monotonic reads",
     "invariant of the core",
     "liveness",
     "revisions",
@@ -76,6 +78,8 @@ pub(crate) struct Oracle {
     entry_of: EntryOf,
     /// C9: states by slot, events by revision.
     replicas: Replicas,
+    /// C11: the newest slot that each member has served from.
+    served: MonotonicReads,
     /// What watchers were told of each revision by the first replica that came there.
     events: BTreeMap<Revision, RevisionEvents>,
     shadows: BTreeMap<NodeId, Shadow>,
@@ -102,6 +106,7 @@ impl Oracle {
             entry_of,
             disks: BTreeMap::new(),
             replicas: Replicas::new(),
+            served: MonotonicReads::default(),
             events: BTreeMap::new(),
             shadows: nodes.iter().map(|node| (*node, Shadow::new())).collect(),
             register: Register::new(voters, fault),
@@ -264,6 +269,16 @@ impl Oracle {
         let committed = self.committed_last();
         let detail = format!("slot {slot} was acknowledged, {committed} is the last committed");
         Err(Broken { check: "committed before acknowledged", detail })
+    }
+
+    /// A node answers clients from its state at `applied` (O10).
+    pub(crate) fn serves(&mut self, node: NodeId, applied: Slot) -> Result<(), Broken> {
+        match self.served.report(node, Point::Slot(applied)).violation() {
+            Some(violation) if self.judges(node) => {
+                Err(Broken { check: "monotonic reads", detail: violation.to_string() })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// A node's state after a slot (O6).

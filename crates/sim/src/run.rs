@@ -280,7 +280,8 @@ fn make_ill<P: Consensus>(world: &mut World<P>, id: NodeId, core: &BTreeSet<Node
     }
 }
 
-/// Through every node of the core: a write, and a linearizable read of every key.
+/// Through every node of the core: a write, a linearizable read of every key, and a serializable read, which needs the
+/// restart gate open.
 fn final_operations<P: Consensus>(
     world: &mut World<P>,
     core: &BTreeSet<NodeId>,
@@ -291,8 +292,10 @@ fn final_operations<P: Consensus>(
         calls.extend((0..world.shared.setup.workload.keys).map(|number| Call::get(key(number))));
         let client = ClientId(PROBE + id.0);
         world.shared.clients.insert(client, Client::new(client, *id));
-        for (number, call) in calls.into_iter().enumerate() {
-            insist(world, client, *id, call, number as u64, core, healed)?;
+        let strict = calls.into_iter().map(|call| Question { call, level: Level::Linearizable });
+        let stale = Question { call: Call::get(key(0)), level: Level::Serializable };
+        for (number, question) in strict.chain([stale]).enumerate() {
+            insist(world, client, *id, question, number as u64, core, healed)?;
         }
     }
     Ok(())
@@ -303,7 +306,7 @@ fn insist<P: Consensus>(
     world: &mut World<P>,
     client: ClientId,
     at: NodeId,
-    call: Call,
+    Question { call, level }: Question,
     number: u64,
     core: &BTreeSet<NodeId>,
     healed: Time,
@@ -312,7 +315,8 @@ fn insist<P: Consensus>(
         if !world.shared.oracle.register.members().contains(&at) || is_lost(world, at) {
             return Ok(()); // it takes no part (any more)
         }
-        let op = world.put_question(client, at, attempt_of(&call, number, attempt))?;
+        let op =
+            world.put_question(client, at, Question { call: attempt_of(&call, number, attempt), level })?;
         let ended =
             world.run_until(healed + progress_limit(&world.shared), |world| !world.shared.is_open(op))?;
         if ended && is_answered(world, op) {
@@ -334,15 +338,14 @@ fn insist<P: Consensus>(
 }
 
 /// A write that is tried again gets another value: each is written once only.
-fn attempt_of(call: &Call, number: u64, attempt: u64) -> Question {
-    let call = match call {
+fn attempt_of(call: &Call, number: u64, attempt: u64) -> Call {
+    match call {
         Call::One(checker::Step::Put(key, value)) => {
             let value = [&value[..], format!(".{number}.{attempt}").as_bytes()].concat();
             Call::put(key.clone(), value)
         }
         other => other.clone(),
-    };
-    Question { call, level: Level::Linearizable }
+    }
 }
 
 fn is_answered<P: Consensus>(world: &World<P>, op: OpId) -> bool {

@@ -315,7 +315,8 @@ impl<P: Consensus> World<P> {
 
     pub(crate) fn watch_at(&mut self, watcher: usize, id: NodeId) {
         let now = self.shared.now();
-        if let Some(life) = self.nodes.get(&id).and_then(|node| node.life.as_ref()) {
+        let life = self.nodes.get(&id).and_then(|node| node.life.as_ref());
+        if let Some(life) = life.filter(|life| life.is_serving()) {
             self.shared.watchers.attach(watcher, (id, life.number), &life.kv.reader(), now);
         }
     }

@@ -12,13 +12,20 @@ use crate::convert;
 use crate::shared::{Shared, Stop};
 
 impl<P: Consensus> Life<P> {
-    /// Takes a client's operation.
+    /// Whether this process answers from its own state: serializable reads and watches.
+    pub(crate) fn is_serving(&self) -> bool {
+        self.restart_gate.is_open() || !self.mutation.waits_after_restart()
+    }
+
+    /// Takes a client's operation. Writes and linearizable reads do not wait for the restart gate as they do in the server: they
+    /// must be right without it.
     pub(super) fn ask(&mut self, op: OpId, mono: Time, shared: &mut Shared) -> Result<(), Stop> {
         let Some(operation) = shared.history.get(op).filter(|_| shared.is_open(op)) else { return Ok(()) };
         let request = if operation.call.may_write() {
             SubmitRequest::Write(convert::command(&operation.call).to_bytes())
         } else if operation.level == Level::Serializable || !self.mutation.asks_for_reads() {
-            return self.answer_read(op, shared);
+            self.early_reads.push(op);
+            return self.serve_reads(shared);
         } else {
             SubmitRequest::Read(read_level::<P>(op, shared.setup.tuning.lease_drift_ppm.is_some()))
         };
@@ -52,6 +59,7 @@ impl<P: Consensus> Life<P> {
     /// Passes on what became of attempts.
     pub(super) fn settle(&mut self, outcomes: Vec<Attempt>, shared: &mut Shared) -> Result<(), Stop> {
         for outcome in outcomes {
+            self.restart_gate.handle_outcome(self.now(shared).mono, &outcome, self.kv.applied().0);
             match outcome {
                 Attempt::ReadAt { ticket, at } => {
                     let Some(op) = self.tickets.remove(&ticket) else { continue };
@@ -85,7 +93,14 @@ impl<P: Consensus> Life<P> {
         let (due, later) = std::mem::take(&mut self.reads).into_iter().partition(|(at, _)| *at <= applied);
         self.reads = later;
         let due: Vec<(Slot, OpId)> = due;
-        due.into_iter().try_for_each(|(_, op)| self.answer_read(op, shared))
+        due.into_iter().try_for_each(|(_, op)| self.answer_read(op, shared))?;
+        self.restart_gate.handle_applied(applied);
+        if !self.is_serving() {
+            return Ok(());
+        }
+        // A client could ask at any moment, so the state is judged whether or not one does.
+        shared.oracle.serves(self.id, applied)?;
+        std::mem::take(&mut self.early_reads).into_iter().try_for_each(|op| self.answer_read(op, shared))
     }
 
     fn answer_read(&mut self, op: OpId, shared: &mut Shared) -> Result<(), Stop> {
@@ -93,6 +108,7 @@ impl<P: Consensus> Life<P> {
             return Ok(());
         };
         let Some(request) = convert::range_request(&call) else { return Ok(()) };
+        shared.oracle.serves(self.id, self.kv.applied().0)?;
         let outcome = match self.kv.reader().range(&request) {
             Ok((revision, response)) => {
                 let answer = convert::range_answer(&call, &response)
@@ -115,7 +131,7 @@ impl<P: Consensus> Life<P> {
         }
         let submitted = std::mem::take(&mut self.tickets).into_values();
         let reads = std::mem::take(&mut self.reads).into_iter().map(|(_, op)| op);
-        for op in submitted.chain(reads) {
+        for op in submitted.chain(reads).chain(std::mem::take(&mut self.early_reads)) {
             let writes = shared.history.get(op).is_some_and(|operation| operation.call.may_write());
             shared.finish(op, if writes { Outcome::Unknown } else { Outcome::Refused });
         }
