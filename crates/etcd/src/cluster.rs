@@ -15,6 +15,7 @@ use crate::convert;
 use crate::errors;
 use crate::front::Front;
 use crate::grpc::Call;
+use crate::limits;
 use crate::proto::etcdserverpb as pb;
 
 pub(crate) async fn member_list(
@@ -39,11 +40,12 @@ pub(crate) async fn member_add(
     request: pb::MemberAddRequest,
 ) -> Result<pb::MemberAddResponse, Status> {
     let peer_urls = sorted(request.peer_urls);
-    if peer_urls.is_empty() || node::check_peer_urls(&peer_urls).is_err() {
-        return Err(errors::MEMBER_BAD_URLS.into());
-    }
+    limits::check_peer_urls(&peer_urls)?;
     let present = look(front, &call).await?;
     are_free(&peer_urls, &present)?;
+    if present.len() >= limits::MEMBERS_MAX {
+        return Err(errors::TOO_MANY_MEMBERS.into());
+    }
     if request.is_learner
         && present.iter().filter(|member| member.is_learner()).count() >= front.config.max_learners
     {
@@ -84,9 +86,7 @@ pub(crate) async fn member_update(
     let peer_urls = sorted(request.peer_urls);
     let mut others = look(front, &call).await?;
     find(&others, node)?;
-    if peer_urls.is_empty() || node::check_peer_urls(&peer_urls).is_err() {
-        return Err(errors::MEMBER_BAD_URLS.into());
-    }
+    limits::check_peer_urls(&peer_urls)?;
     others.retain(|member| member.id != node);
     are_free(&peer_urls, &others)?;
     let context = MemberContext::at(peer_urls).to_bytes();

@@ -101,6 +101,12 @@ pub(crate) const LEARNER_NOT_READY: Refusal = Refusal(
 );
 pub(crate) const TOO_MANY_LEARNERS: Refusal =
     Refusal(Code::FailedPrecondition, "etcdserver: too many learner members in cluster");
+pub(crate) const TOO_MANY_MEMBERS: Refusal =
+    Refusal(Code::FailedPrecondition, "etcdserver: too many members in cluster");
+pub(crate) const TOO_MANY_GRANTS: Refusal = Refusal(
+    Code::InvalidArgument,
+    "etcdserver: a role's permissions, or a user's role names, must not exceed 8 MiB together",
+);
 pub(crate) const NOT_FOR_LEARNER: Refusal =
     Refusal(Code::FailedPrecondition, "etcdserver: rpc not supported for learner");
 pub(crate) const NO_VERSION: Refusal =
@@ -235,6 +241,16 @@ pub(crate) fn of_barrier(error: node::ReadError) -> Status {
         ReadError::Stopped => STOPPED,
     };
     refusal.into()
+}
+
+/// Why the state's files were not rewritten.
+pub(crate) fn of_defragment(error: node::DefragmentError) -> Status {
+    let code = match error {
+        node::DefragmentError::NoRoom { .. } => Code::ResourceExhausted,
+        node::DefragmentError::Engine(_) => Code::Internal,
+        node::DefragmentError::Interrupted => Code::Unavailable,
+    };
+    Status::new(code, format!("etcdserver: cannot defragment: {error}"))
 }
 
 /// Why the local state could not be read.

@@ -14,6 +14,7 @@ use crate::auth::{Passwords, Tokens};
 use crate::config::ServerConfig;
 use crate::errors;
 use crate::grpc::Call;
+use crate::limits;
 use crate::manner::Manner;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::ResponseHeader;
@@ -50,7 +51,7 @@ impl Front {
             // As many as there are threads for clients: that leaves processors for everything else.
             pages: Pages::new(tokio::runtime::Handle::current().metrics().num_workers()),
             metrics: Arc::default(),
-            quota: Quota::default(),
+            quota: Quota::new(config.quota_bytes, handle.reader()),
             admission: Admission::new(&config),
             started: Instant::now(),
             stopping,
@@ -141,13 +142,15 @@ impl Front {
         command: kv::Command,
     ) -> Result<(kv::Response, kv::Revision), Status> {
         // An import has a limit of its own, which was checked when it was received.
-        if call.message_bytes > self.config.max_request_bytes && !matches!(command, kv::Command::Import(_)) {
+        let bytes_max = self.config.max_request_bytes.min(limits::REQUEST_BYTES_MAX);
+        if call.message_bytes > bytes_max && !matches!(command, kv::Command::Import(_)) {
             return Err(errors::REQUEST_TOO_LARGE.into());
         }
         kv::validate(&command, self.config.max_txn_ops).map_err(errors::of_kv)?;
-        if self.quota.is_exceeded() && kv::takes_space(&command) {
-            return Err(errors::NO_SPACE.into());
+        if let kv::Command::Auth(change) = &command {
+            limits::check_grant(&self.reader_by(&call.caller), change)?;
         }
+        self.quota.admit(&command).await?;
         let timeout = self.timeout(call);
         let proposal = |command: kv::Command| kv::Proposal {
             nonce: call.manner.nonce(),

@@ -1,6 +1,6 @@
 //! The Maintenance service (`etcd-api.md` §4.7), as far as this version has something to maintain.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use consensus::Standing;
 use kv::{Alarm, AlarmKind};
@@ -40,7 +40,7 @@ pub(crate) async fn status(
         raft_term: replication.epoch.number,
         raft_applied_index: replication.applied.0,
         errors,
-        db_size_in_use: signed(status.size_in_use_bytes),
+        db_size_in_use: signed(status.size_bytes),
         is_learner: front.handle.is_learner(),
         storage_version: ETCD_CLUSTER_VERSION.to_owned(),
         db_size_quota: signed(front.config.quota_bytes),
@@ -145,12 +145,23 @@ fn is_version(text: &str) -> bool {
     (2..=3).contains(&numbers.len()) && numbers.iter().all(|number| number.parse::<u32>().is_ok())
 }
 
-/// Space is reclaimed all the time, so there is nothing to do. etcd's answer is an empty message, too.
+/// How long a client without a deadline waits for a defragmentation.
+const DEFRAGMENT_WAIT: Duration = Duration::from_secs(3);
+
+/// Answers when the files have been rewritten, or after half of the client's time while that goes on: the quota does not depend on it,
+/// so a runbook need not fail here. etcd's answer is an empty message, too.
 pub(crate) async fn defragment(
-    _front: &Front,
-    _call: Call,
+    front: &Front,
+    call: Call,
     _request: pb::DefragmentRequest,
 ) -> Result<pb::DefragmentResponse, Status> {
+    let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
+    let wait = call.deadline.map_or(DEFRAGMENT_WAIT, |deadline| left(deadline) / 2);
+    tokio::select! {
+        outcome = front.quota.defragment() => outcome?,
+        () = tokio::time::sleep(wait) => {}
+        () = front.stopped() => return Err(errors::STOPPED.into()),
+    }
     Ok(pb::DefragmentResponse { header: None })
 }
 

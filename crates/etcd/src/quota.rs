@@ -1,51 +1,167 @@
-//! The quota of the store: writes that take space are refused while the state is larger.
+//! The quota of the store, and returning freed space to the file system.
 //!
-//! Deletes and compaction still pass, so that a client can make room. Unlike etcd's, this alarm is each member's
-//! own, and goes by itself when there is room again.
+//! Writes that take space are refused while the store's size ([`kv::Usage`]) is over the quota. Deletes and compaction still pass, and a
+//! compaction makes room at once. Unlike etcd's, this alarm is each member's own, and clears by itself.
+//!
+//! The files shrink later: when a client asks for a defragmentation, or when a compaction leaves them larger than the quota and mostly
+//! garbage.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use node::DefragmentError;
+use tokio::sync::{Notify, oneshot};
+use tonic::Status;
+
+use crate::errors;
 use crate::front::Front;
 
-/// How often the state's size is looked at: a disk is not filled faster than this matters.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How often the size is checked for the log, and for work to do. Writes check it themselves.
+const CHECK_EVERY: Duration = Duration::from_millis(500);
 
-/// Whether the state was larger than the quota when last looked at.
-#[derive(Debug, Default)]
+/// How long a write waits for the count after a restart, if the files are larger than the quota. Then it passes: they may be mostly
+/// garbage.
+const COUNT_WAIT: Duration = Duration::from_secs(1);
+
+/// The pause after a count that failed.
+const COUNT_RETRY_AFTER: Duration = Duration::from_secs(5);
+
+type Reply = oneshot::Sender<Result<(), DefragmentError>>;
+
+/// See the module's description.
+#[derive(Debug)]
 pub(crate) struct Quota {
-    exceeded: AtomicBool,
+    /// `u64::MAX` if there is no quota.
+    bytes_max: u64,
+    reader: kv::Reader<node::StateEngine>,
+    /// Clients that wait for the next defragmentation.
+    waiting: Mutex<Vec<Reply>>,
+    /// Wakes [`look_after`].
+    wake: Notify,
+    counted: Notify,
 }
 
 impl Quota {
+    /// A `quota_bytes` of 0 means that there is none.
+    pub(crate) fn new(quota_bytes: u64, reader: kv::Reader<node::StateEngine>) -> Quota {
+        let bytes_max = if quota_bytes == 0 { u64::MAX } else { quota_bytes };
+        Quota { bytes_max, reader, waiting: Mutex::default(), wake: Notify::new(), counted: Notify::new() }
+    }
+
     pub(crate) fn is_exceeded(&self) -> bool {
-        self.exceeded.load(Ordering::Relaxed)
+        let usage = self.reader.usage();
+        usage.is_counted && usage.bytes > self.bytes_max
+    }
+
+    /// Refuses a command that takes space while the store is full.
+    pub(crate) async fn admit(&self, command: &kv::Command) -> Result<(), Status> {
+        if self.reader.usage().bytes <= self.bytes_max || !kv::takes_space(command) {
+            return Ok(());
+        }
+        Box::pin(self.wait_for_count()).await;
+        if self.is_exceeded() { Err(errors::NO_SPACE.into()) } else { Ok(()) }
+    }
+
+    async fn wait_for_count(&self) {
+        let counted = self.counted.notified();
+        if !self.reader.usage().is_counted {
+            self.wake.notify_one();
+            tokio::time::timeout(COUNT_WAIT, counted).await.ok();
+        }
+    }
+
+    /// Asks for a defragmentation that begins after this call. It goes on if the caller stops waiting.
+    pub(crate) async fn defragment(&self) -> Result<(), Status> {
+        let (reply, outcome) = oneshot::channel();
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).push(reply);
+        self.wake.notify_one();
+        outcome.await.map_err(|_| errors::STOPPED)?.map_err(errors::of_defragment)
+    }
+
+    fn take_waiting(&self) -> Vec<Reply> {
+        std::mem::take(&mut self.waiting.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// Looks at the state's size until the server stops.
+/// Counts, defragments and logs until the server stops.
 pub(crate) async fn look_after(front: Arc<Front>) {
-    let quota_bytes = front.config.quota_bytes;
-    if quota_bytes == 0 {
-        return;
-    }
-    let mut looks = tokio::time::interval(LOOK_EVERY);
-    loop {
-        tokio::select! { _ = looks.tick() => {}, () = front.stopped() => return }
-        let size_bytes = front.handle.status().size_bytes;
-        let exceeded = size_bytes > quota_bytes;
-        if front.quota.exceeded.swap(exceeded, Ordering::Relaxed) != exceeded {
-            front.handle.set_reclaim_urgent(exceeded);
-            if exceeded {
-                tracing::warn!(
-                    size_bytes,
-                    quota_bytes,
-                    "the state exceeds its quota; delete and compact, or raise it"
-                );
-            } else {
-                tracing::info!(size_bytes, quota_bytes, "the state is below its quota again");
+    let mut monitor = Monitor { front: &front, was_exceeded: false, defragmented_at: -1 };
+    let work = async {
+        loop {
+            monitor.step().await;
+            tokio::time::timeout(CHECK_EVERY, front.quota.wake.notified()).await.ok();
+        }
+    };
+    tokio::select! { () = work => {}, () = front.stopped() => {} }
+}
+
+struct Monitor<'a> {
+    front: &'a Front,
+    was_exceeded: bool,
+    /// The compacted revision at the last defragmentation: another one would free nothing more.
+    defragmented_at: kv::Revision,
+}
+
+impl Monitor<'_> {
+    async fn step(&mut self) {
+        let quota = &self.front.quota;
+        let waiting = quota.take_waiting();
+        // A count reads the whole state, so a store that is far from its quota does without.
+        let usage = quota.reader.measure_usage();
+        if !usage.is_counted && (usage.bytes > quota.bytes_max / 2 || !waiting.is_empty()) {
+            self.count().await;
+        }
+        self.log_change();
+        let compacted = || quota.reader.compact_revision().unwrap_or(self.defragmented_at);
+        if !waiting.is_empty() || (self.is_bloated() && compacted() != self.defragmented_at) {
+            self.defragmented_at = compacted();
+            let outcome = self.defragment().await;
+            for reply in waiting {
+                reply.send(outcome.clone()).ok(); // or it has been answered already
             }
         }
+    }
+
+    async fn count(&self) {
+        let (reader, stopping) = (self.front.quota.reader.clone(), self.front.stopping.clone());
+        let counting = tokio::task::spawn_blocking(move || reader.count_usage(|| !*stopping.borrow()));
+        if let Ok(Err(error)) = counting.await {
+            tracing::warn!(%error, "cannot count the size of the store; its quota is not enforced until then");
+            tokio::time::sleep(COUNT_RETRY_AFTER).await;
+        }
+        self.front.quota.counted.notify_waiters();
+    }
+
+    fn log_change(&mut self) {
+        let quota = &self.front.quota;
+        let (size_bytes, quota_bytes) = (quota.reader.usage().bytes, quota.bytes_max);
+        let is_exceeded = quota.is_exceeded();
+        match (std::mem::replace(&mut self.was_exceeded, is_exceeded), is_exceeded) {
+            (false, true) => tracing::warn!(
+                size_bytes,
+                quota_bytes,
+                "the state exceeds its quota; delete and compact, or raise it"
+            ),
+            (true, false) => tracing::info!(size_bytes, quota_bytes, "the state is below its quota again"),
+            _ => {}
+        }
+    }
+
+    /// Whether the files are larger than the quota, and mostly garbage.
+    fn is_bloated(&self) -> bool {
+        let status = self.front.handle.status();
+        status.disk_bytes > self.front.quota.bytes_max.max(2 * status.size_bytes)
+    }
+
+    async fn defragment(&self) -> Result<(), DefragmentError> {
+        let handle = &self.front.handle;
+        let before_bytes = handle.status().disk_bytes;
+        let outcome = handle.defragment().await;
+        let after_bytes = handle.status().disk_bytes;
+        match &outcome {
+            Ok(()) => tracing::info!(before_bytes, after_bytes, "defragmented the state"),
+            Err(error) => tracing::warn!(%error, "cannot defragment the state"),
+        }
+        outcome
     }
 }

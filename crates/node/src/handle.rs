@@ -1,5 +1,6 @@
 //! What a front-end can ask of a running node. Clonable, usable from any task.
 
+mod defragment;
 mod reconfigure;
 
 use std::fmt;
@@ -24,6 +25,8 @@ use crate::peers::{Peers, question_frame};
 use crate::questions::Questions;
 use crate::shared::{AppliedEvents, Published, Shared};
 use crate::{MemberInfo, StateEngine, member, stores};
+
+pub use defragment::DefragmentError;
 
 /// A front-end's access to a running node.
 #[derive(Clone)]
@@ -50,10 +53,10 @@ pub struct Applied {
 pub struct NodeStatus {
     /// What the core says.
     pub replication: consensus::Status,
-    /// Bytes that the state takes on its medium.
+    /// The size of the store as its quota counts it ([`kv::Usage`]).
     pub size_bytes: u64,
-    /// Bytes of it that are in use.
-    pub size_in_use_bytes: u64,
+    /// Bytes that the state takes on its medium, including what is yet to be merged away.
+    pub disk_bytes: u64,
 }
 
 /// Why a command has no outcome.
@@ -377,16 +380,10 @@ impl Handle {
 
     /// Where the node stands now. Cheap.
     pub fn status(&self) -> Arc<NodeStatus> {
-        let size_bytes = self.shared.engine.size_bytes();
-        // The engine has no notion of free pages: what it takes is in use, or about to be merged away.
+        let size_bytes = self.shared.reader.measure_usage().bytes;
+        let disk_bytes = self.shared.engine.size_bytes();
         let replication = self.shared.status().clone();
-        Arc::new(NodeStatus { replication, size_bytes, size_in_use_bytes: size_bytes })
-    }
-
-    /// Whether old revisions should be removed, and their space regained, at full speed, although writes have to wait then.
-    pub fn set_reclaim_urgent(&self, is_urgent: bool) {
-        self.shared.wants_room.store(is_urgent, Ordering::Relaxed);
-        self.shared.engine.set_urgent(is_urgent);
+        Arc::new(NodeStatus { replication, size_bytes, disk_bytes })
     }
 
     /// What this member waits for before it may serve clients; `None` once it may. Until then [`reader`](Handle::reader)

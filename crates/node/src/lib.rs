@@ -56,7 +56,9 @@ pub use cluster::{Cluster, ClusterError, InitialMember, added_member_id, cluster
 pub use config::{Config, NodeError, StartError, Storage, check_peer_urls};
 pub use disk::{OpenDiskError, RealDisk, RealFile};
 pub use engine::{StateEngine, StateView};
-pub use handle::{Applied, ErrandError, Handle, Next, NodeStatus, ProposeError, ReadError, Subscription};
+pub use handle::{
+    Applied, DefragmentError, ErrandError, Handle, Next, NodeStatus, ProposeError, ReadError, Subscription,
+};
 pub use identify::{holds_member, stored_token};
 pub use join::JoinError;
 pub use leases::LeaseTimes;

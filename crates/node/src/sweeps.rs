@@ -1,7 +1,7 @@
 //! When the remains of compacted revisions are removed, and how many at a time.
 //!
 //! It is the apply thread that removes them, and writes wait for it. So it goes in short steps with pauses, and faster only as history
-//! grows, or while a full store waits for the room.
+//! grows, or while a defragmentation waits for it.
 
 use std::time::Duration;
 

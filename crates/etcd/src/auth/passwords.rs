@@ -9,6 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use kv::Secret;
 use quick_cache::sync::Cache;
+use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
 use tonic::Status;
 
@@ -30,7 +31,8 @@ const REMEMBERED_MAX: usize = 10_000;
 pub(crate) struct Passwords {
     cost: u32,
     workers: Semaphore,
-    failures: Cache<(IpAddr, String), Failures>,
+    /// By address and digest of the name: anybody may send names of megabytes.
+    failures: Cache<(IpAddr, [u8; 32]), Failures>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,7 +63,7 @@ impl Passwords {
         password: String,
         hash: Option<Secret>,
     ) -> Result<bool, Status> {
-        let who = (from, name.to_owned());
+        let who = (from, Sha256::digest(name).into());
         if self.failures.get(&who).is_some_and(|failures| failures.last.elapsed() < pause(failures.count)) {
             return Err(errors::TOO_MANY_REQUESTS.into());
         }

@@ -284,11 +284,20 @@ fn samples(text: &mut Text, name: &str, labels: &str, histogram: &HistogramSnaps
 
 fn store(text: &mut Text, front: &Front) {
     let status = front.handle.status();
-    text.gauge("etcd_mvcc_db_total_size_in_bytes", "Bytes that the state takes.", status.size_bytes);
+    text.gauge(
+        "etcd_mvcc_db_total_size_in_bytes",
+        "Size of the store as its quota counts it.",
+        status.size_bytes,
+    );
     text.gauge(
         "etcd_mvcc_db_total_size_in_use_in_bytes",
-        "Bytes of the state that are in use.",
-        status.size_in_use_bytes,
+        "The same: freed space is not counted.",
+        status.size_bytes,
+    );
+    text.gauge(
+        "althing_state_disk_bytes",
+        "Bytes of the state's tables and write buffers, including freed space.",
+        status.disk_bytes,
     );
     // A state that cannot be read has no revision to show.
     if let Ok(revision) = front.own_reader().revision() {

@@ -49,6 +49,8 @@ struct State {
     fresh_bytes: u64,
     /// The tree has changed since a merge was last looked for.
     may_merge: bool,
+    /// A merge of all tables is waiting or running.
+    wants_full_merge: bool,
     /// The tree may be empty already, which views must not see yet.
     is_clearing: bool,
     is_stopping: bool,
@@ -82,6 +84,7 @@ impl Buffered {
             failed: None,
             fresh_bytes: 0,
             may_merge: true,
+            wants_full_merge: false,
             is_clearing: false,
             is_stopping: false,
         });
@@ -107,6 +110,21 @@ impl Buffered {
     pub(super) fn failure(&self) -> Option<EngineError> {
         let state = self.shared.lock();
         state.view.base.damage().or(state.failed.as_ref()).cloned()
+    }
+
+    pub(super) fn request_full_merge(&self) {
+        let mut state = self.shared.lock();
+        (state.wants_full_merge, state.may_merge) = (true, true);
+        self.shared.changed.notify_all();
+    }
+
+    pub(super) fn is_full_merge_done(&self) -> Result<bool, EngineError> {
+        let state = self.shared.lock();
+        state.check().map(|()| !state.wants_full_merge)
+    }
+
+    pub(super) fn free_disk_bytes(&self) -> Option<u64> {
+        self.shared.lsm.free_disk_bytes()
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -297,8 +315,13 @@ impl Shared {
 
     /// Makes one merge, if any is due.
     fn merge(&self) -> Result<(), EngineError> {
-        if self.lsm.merge()? {
+        let is_full = self.lock().wants_full_merge;
+        if is_full {
+            self.lsm.merge_fully()?;
+        }
+        if is_full || self.lsm.merge()? {
             let mut state = self.lock();
+            state.wants_full_merge &= !is_full;
             state.may_merge = true;
             if !state.is_clearing {
                 // It may have the sealed layer already, which lies over it and says the same.

@@ -133,7 +133,7 @@ impl Lsm {
     pub(super) fn merge(&self) -> Result<bool, EngineError> {
         let version = || self.rows.tree.current_version().id();
         let before = version();
-        let mut table_bytes = self.table_bytes_min.max(self.view().size_bytes() / TABLES);
+        let mut table_bytes = self.table_bytes();
         loop {
             let are_loads_due = self.rows.l0_table_count() >= L0_TABLES.into();
             let levels = Leveled::default().with_l0_threshold(L0_TABLES).with_table_target_size(table_bytes);
@@ -150,6 +150,24 @@ impl Lsm {
             // merges, and in the end no level is too full but that of the loads.
             table_bytes *= 2;
         }
+    }
+
+    /// Merges all tables into the last level, beside loads. Only there are tombstones dropped.
+    pub(super) fn merge_fully(&self) -> Result<(), EngineError> {
+        if self.view().tables() > 0 {
+            self.rows.tree.major_compact(self.table_bytes(), SeqNo::MAX).map_err(failed("merge"))?;
+            self.renew();
+        }
+        Ok(())
+    }
+
+    fn table_bytes(&self) -> u64 {
+        self.table_bytes_min.max(self.view().size_bytes() / TABLES)
+    }
+
+    pub(super) fn free_disk_bytes(&self) -> Option<u64> {
+        let file_system = rustix::fs::statvfs(self.rows.path()).ok()?;
+        Some(file_system.f_bavail.saturating_mul(file_system.f_frsize))
     }
 
     /// How many tables are still there that merges have replaced.

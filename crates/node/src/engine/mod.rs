@@ -101,6 +101,29 @@ impl StateEngine {
         }
     }
 
+    /// Has all tables merged in the background, which drops every removed or replaced row that has been persisted.
+    pub(crate) fn request_full_merge(&self) {
+        if let StateEngine::Disk(disk) = self {
+            disk.request_full_merge();
+        }
+    }
+
+    /// Whether no full merge is waiting or running.
+    pub(crate) fn is_full_merge_done(&self) -> Result<bool, EngineError> {
+        match self {
+            StateEngine::Disk(disk) => disk.is_full_merge_done(),
+            StateEngine::Memory(_) => Ok(true),
+        }
+    }
+
+    /// Free bytes of the file system that holds the tables, if there is one and it tells.
+    pub(crate) fn free_disk_bytes(&self) -> Option<u64> {
+        match self {
+            StateEngine::Disk(disk) => disk.free_disk_bytes(),
+            StateEngine::Memory(_) => None,
+        }
+    }
+
     /// Whether a write may have to wait: rows are on their way from memory to the disk, or merges are behind.
     pub(crate) fn is_busy(&self) -> bool {
         matches!(self, StateEngine::Disk(disk) if disk.is_busy())

@@ -1,6 +1,7 @@
 //! One real node in memory, its client port, and clients of it.
 
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,6 +75,30 @@ impl TestServer {
         })
         .await;
         server
+    }
+
+    /// A cluster with one member at each peer URL, and their data in the subdirectories `0`, `1`, …
+    pub async fn on_disk(directory: &Path, urls: &[String], config: ServerConfig) -> Vec<TestServer> {
+        let members: Vec<_> = urls.iter().enumerate().map(|(name, url)| format!("{name}={url}")).collect();
+        let mut servers = Vec::new();
+        for name in (0..urls.len()).map(|name| name.to_string()) {
+            let cluster = Cluster::parse(&members.join(","), "test").expect("a cluster");
+            let node_config = Config::new(&name, cluster, Storage::Directory(directory.join(&name)));
+            servers.push(TestServer::of(node_config, config.clone(), false).await);
+        }
+        for server in &servers {
+            assert!(within(server.node.handle().wait_ready()).await, "the node serves");
+        }
+        servers
+    }
+
+    /// Stops the server and its node, so that their data can be opened again.
+    pub async fn stop(self) {
+        drop((self.kv, self.channel));
+        if let Some(server) = self.server {
+            server.stop(PATIENCE).await;
+        }
+        self.node.stop().await;
     }
 
     /// Two servers, of which the second has been added to the first as a learner.
@@ -195,7 +220,7 @@ pub fn pair() -> [Config; 2] {
     })
 }
 
-fn free_url() -> String {
+pub fn free_url() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     format!("http://{}", listener.local_addr().expect("its address"))
 }

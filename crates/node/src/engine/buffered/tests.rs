@@ -116,6 +116,35 @@ fn a_view_keeps_the_tables_that_it_reads_and_no_others() {
 }
 
 #[test]
+fn a_full_merge_beside_loads_loses_no_row_and_leaves_nothing_of_removed_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, memory) = (Buffered::start(Lsm::tiny(directory.path())).unwrap(), MemEngine::default());
+    disk.set_urgent(true);
+    let write = |batch: WriteBatch| {
+        memory.write(batch.clone()).unwrap();
+        disk.write(batch).unwrap();
+        disk.persist().unwrap();
+    };
+    let mut rng = Rng::new(4);
+    for number in 0..20 {
+        write(scattered(&mut rng));
+        if number % 5 == 0 {
+            disk.request_full_merge();
+        }
+    }
+    until("the merges are done", || disk.is_full_merge_done().unwrap());
+    let all = Scan { space: ROWS, low: Bound::Unbounded, high: Bound::Unbounded, descending: false };
+    assert!(
+        disk.view().scan(all.clone()).map(Result::unwrap).eq(memory.view().scan(all).map(Result::unwrap))
+    );
+
+    write(WriteBatch { changes: (0..KEYS).map(|number| (ROWS, key(number), None)).collect() });
+    disk.request_full_merge();
+    until("the merge is done", || disk.is_full_merge_done().unwrap());
+    assert_eq!(disk.size_bytes(), 0);
+}
+
+#[test]
 fn a_write_waits_for_its_share_while_merges_are_behind() {
     let directory = tempfile::tempdir().unwrap();
     let engine = behind(directory.path(), 100);

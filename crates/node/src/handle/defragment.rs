@@ -1,0 +1,101 @@
+//! Returns the disk space that compactions have freed, now instead of in the course of later writes.
+//!
+//! ```text
+//!   sweep the compacted rows ──▶ write their tombstones to a table ──▶ merge all tables ──▶ the old files are removed
+//! ```
+//!
+//! Reads and writes go on meanwhile, though they share the disk with it.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use storage::{Engine, EngineError};
+
+use super::Handle;
+use crate::shared::Shared;
+
+/// How often the progress of the sweep and of the merge is checked.
+const POLL_EVERY: Duration = Duration::from_millis(10);
+
+/// Free disk space that is left to the log while the merge runs.
+const RESERVE_BYTES: u64 = 64 << 20;
+
+/// Why a defragmentation did not finish.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum DefragmentError {
+    /// The merge was not started: filling the disk would end the member.
+    #[error("it may need {needed_bytes} bytes of free disk space, and {free_bytes} are left")]
+    NoRoom {
+        /// An estimate on the safe side.
+        needed_bytes: u64,
+        /// What the file system offers.
+        free_bytes: u64,
+    },
+    /// The state cannot be read or written.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    /// The node is shutting down, or its state is being replaced.
+    #[error("it was interrupted")]
+    Interrupted,
+}
+
+impl Handle {
+    /// Rewrites the state without what has been compacted. One call at a time.
+    ///
+    /// # Errors
+    /// [`DefragmentError`]; nothing is lost.
+    pub async fn defragment(&self) -> Result<(), DefragmentError> {
+        let Shared { engine, reader, .. } = &*self.shared;
+        let _urgent = Urgent::begin(&self.shared);
+        let compacted = reader.compact_revision().map_err(|_| DefragmentError::Interrupted)?;
+        self.poll_until(|| Ok(reader.swept_revision()? >= compacted)).await?;
+
+        // The new tables are complete before the old ones go. Keys are stored twice, and charged once.
+        let needed_bytes = engine.size_bytes().min(2 * reader.usage().bytes) + RESERVE_BYTES;
+        if let Some(free_bytes) = engine.free_disk_bytes().filter(|free| *free < needed_bytes) {
+            return Err(DefragmentError::NoRoom { needed_bytes, free_bytes });
+        }
+        let persisting = engine.clone();
+        let persisted = tokio::task::spawn_blocking(move || persisting.persist()).await;
+        persisted.map_err(|_| DefragmentError::Interrupted)??;
+        engine.request_full_merge();
+        self.poll_until(|| engine.is_full_merge_done()).await?;
+        reader.drop_cached_view();
+        Ok(())
+    }
+
+    async fn poll_until(
+        &self,
+        is_done: impl Fn() -> Result<bool, EngineError>,
+    ) -> Result<(), DefragmentError> {
+        while !is_done()? {
+            if self.shared.has_failed() {
+                return Err(DefragmentError::Interrupted);
+            }
+            tokio::time::sleep(POLL_EVERY).await;
+        }
+        Ok(())
+    }
+}
+
+/// Sweeps and merges run without pauses while this lives.
+struct Urgent<'a>(&'a Shared);
+
+impl Urgent<'_> {
+    fn begin(shared: &Shared) -> Urgent<'_> {
+        let urgent = Urgent(shared);
+        urgent.set(true);
+        urgent
+    }
+
+    fn set(&self, is_urgent: bool) {
+        self.0.wants_room.store(is_urgent, Ordering::Relaxed);
+        self.0.engine.set_urgent(is_urgent);
+    }
+}
+
+impl Drop for Urgent<'_> {
+    fn drop(&mut self) {
+        self.set(false);
+    }
+}
