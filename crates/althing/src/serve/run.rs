@@ -2,13 +2,15 @@
 //!
 //! ```text
 //!   sockets bound ─▶ node started ─▶ front-end serves ─▶ it has caught up: "ready"  ─▶ signal ─▶ drained, stopped
+//!                                                                                  ├▶ damaged state: restart
 //!                                                                                  ├▶ failed disk: exit 1
 //!                                                                                  └▶ removed: exit 3
 //! ```
 
 use std::io;
 use std::net::TcpListener as StdListener;
-use std::process::ExitCode;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -116,8 +118,24 @@ async fn ended(server: Server, error: NodeError, config: &Config) -> Failure {
             server.stop(DRAIN_TIMEOUT).await;
             removed(&error, config)
         }
+        NodeError::Rebuild { .. } => {
+            tracing::warn!("restarting to rebuild the damaged state");
+            Failure::new(format_args!("{error}, but this process cannot restart itself: {}", restart()))
+                .next("start the member again")
+        }
         other => Failure::new(other),
     }
+}
+
+/// Runs this command again in this process, so that a supervisor sees nothing. Returns only if that fails.
+///
+/// Starting another node instead would not do: a client's request may keep the old state open, and its tables are removed by path.
+fn restart() -> io::Error {
+    let mut arguments = std::env::args_os();
+    let name = arguments.next().unwrap_or_default();
+    // An upgrade may have replaced the binary since the start.
+    let program = std::env::current_exe().ok().filter(|path| path.exists());
+    Command::new(program.unwrap_or_else(|| name.clone().into())).arg0(name).args(arguments).exec()
 }
 
 fn removed(error: &dyn std::fmt::Display, config: &Config) -> Failure {
