@@ -13,6 +13,7 @@ pub mod import;
 pub mod kubernetes;
 pub mod load;
 pub mod members;
+pub mod patroni;
 pub mod plug;
 pub mod process;
 pub mod released;

@@ -39,6 +39,8 @@ enum Suite {
     Clients(e2e::clients::ClientsOptions),
     /// Kubernetes' API server, controllers and scheduler, which keep everything they know in etcd, on Althing.
     Kubernetes,
+    /// Two Patroni nodes keep their PostgreSQL primary while every member is killed and restarted.
+    Patroni,
     /// Kill leaders, followers and whole clusters under load; nothing acknowledged may be lost.
     Plug(e2e::plug::PlugOptions),
     /// Grow from one node to three and replace members, dead and alive, under load; nothing acknowledged may be lost.
@@ -64,6 +66,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Import(options) => e2e::import::run(&althing, &options),
         Suite::Clients(options) => e2e::clients::run(&althing, &options),
         Suite::Kubernetes => e2e::kubernetes::run(&althing),
+        Suite::Patroni => e2e::patroni::run(&althing),
         Suite::Plug(options) => e2e::plug::run(&althing, &options),
         Suite::Members(options) => e2e::members::run(&althing, &options),
         Suite::Alerts(options) => e2e::alerts::run(&althing, &options),

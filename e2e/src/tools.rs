@@ -170,12 +170,24 @@ fn debian_programs(packages: &[&str]) -> anyhow::Result<PathBuf> {
 /// # Errors
 /// If it cannot be made.
 pub fn python_with(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
+    virtual_environment("python3", name, packages)
+}
+
+/// The same on the system's Python, which every user may run. The first one on `PATH` may be in a private home directory.
+///
+/// # Errors
+/// If it cannot be made.
+pub fn system_python_with(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
+    virtual_environment("/usr/bin/python3", name, packages).context("Debian's package python3-venv is needed")
+}
+
+fn virtual_environment(base: &str, name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
     let venv = tools_dir()?.join(name);
     let python = venv.join("bin").join("python");
     let marker = venv.join("installed");
     let wanted = packages.join(" ");
     if fs::read_to_string(&marker).unwrap_or_default() != wanted {
-        run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv))?;
+        run(Command::new(base).args(["-m", "venv", "--clear"]).arg(&venv))?;
         run(Command::new(&python).args(["-m", "pip", "install", "--quiet", "--no-compile"]).args(packages))?;
         fs::write(&marker, wanted)?;
     }
