@@ -3,7 +3,7 @@
 //! A member that has only the public half of the key knows tokens, and gives out none.
 
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use jsonwebtoken::errors::Error;
 use jsonwebtoken::jwk::Jwk;
@@ -54,13 +54,26 @@ pub enum JwtError {
     },
 }
 
-/// Names are etcd's.
-#[derive(Serialize, Deserialize)]
+/// The claims of a token that is issued here. Names are etcd's.
+#[derive(Serialize)]
 struct Claims {
     username: String,
     revision: u64,
     exp: u64,
 }
+
+/// The claims of a token that is presented. Other issuers write more of them, and times with fractions of a second.
+#[derive(Deserialize)]
+struct Presented {
+    username: String,
+    revision: u64,
+    exp: f64,
+    /// Not before.
+    nbf: Option<f64>,
+}
+
+/// What is left of a token's life is reported as at most this, so that adding it to a time cannot overflow.
+const SECONDS_LEFT_MAX: f64 = u32::MAX as f64;
 
 impl Jwt {
     /// Keys are PEM, or for the HS methods any bytes, in the place of the private key.
@@ -73,6 +86,10 @@ impl Jwt {
         public: Option<&[u8]>,
         ttl: Duration,
     ) -> Result<Jwt, JwtError> {
+        let is_secret = method.starts_with("HS");
+        let clean = |key: &[u8]| if is_secret { key.to_vec() } else { tls::clean_pem(key).into_bytes() };
+        let (private, public) = (private.map(clean), public.map(clean));
+        let (private, public) = (private.as_deref(), public.as_deref());
         let keys = if method == "ES512" {
             Keys::es512(private, public)
         } else {
@@ -94,17 +111,23 @@ impl Jwt {
 
     /// Whose token it is, and how long it is still good.
     pub(super) fn verify(&self, token: &str) -> Option<(Bearer, Duration)> {
-        let claims: Claims = match &self.keys {
+        let claims: Presented = match &self.keys {
             Keys::Es512(keys) => keys.claims(token)?,
             Keys::Other { method, public, .. } => {
                 let mut validation = Validation::new(*method);
-                validation.leeway = 0;
+                // Times are checked below, alike for every method.
+                validation.validate_exp = false;
+                validation.required_spec_claims.clear();
                 // etcd's tokens are for nobody in particular.
                 validation.validate_aud = false;
                 decode(token, public, &validation).ok()?.claims
             }
         };
-        let left = Duration::from_secs(claims.exp.checked_sub(get_current_timestamp())?);
+        let now = SystemTime::UNIX_EPOCH.elapsed().ok()?.as_secs_f64();
+        if claims.nbf.is_some_and(|not_before| now < not_before.floor()) {
+            return None;
+        }
+        let left = Duration::try_from_secs_f64((claims.exp - now.floor()).min(SECONDS_LEFT_MAX)).ok()?;
         Some((Bearer { name: claims.username.into(), revision: claims.revision }, left))
     }
 }
@@ -169,6 +192,7 @@ mod tests {
     use rcgen::{
         KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_ECDSA_P384_SHA384, PKCS_ECDSA_P521_SHA512, PKCS_ED25519,
     };
+    use serde_json::json;
 
     use super::*;
 
@@ -215,6 +239,35 @@ mod tests {
         let key = Es512::of_private(&openssl_key(&ECDSA_P521_SHA512_FIXED_SIGNING)).unwrap();
         let past = key.sign(&claims).unwrap().unwrap();
         assert_eq!(Jwt { keys: Keys::Es512(key), ttl: MINUTE }.verify(&past), None);
+    }
+
+    #[test]
+    fn a_token_is_good_only_between_its_times() {
+        let now = get_current_timestamp() as f64;
+        let es512 = Es512::of_private(&openssl_key(&ECDSA_P521_SHA512_FIXED_SIGNING)).unwrap();
+        let secret = EncodingKey::from_secret(b"secret").unwrap();
+        for (mut claims, is_good) in [
+            (json!({"exp": now + 7200.5, "nbf": now - 0.5}), true),
+            (json!({"exp": u64::MAX, "nbf": now}), true),
+            (json!({"exp": now + 7200.0, "nbf": now + 3600.0}), false),
+            (json!({"exp": now + 7200.0, "nbf": "soon"}), false),
+            (json!({"exp": now - 0.5}), false),
+            (json!({}), false),
+        ] {
+            (claims["username"], claims["revision"]) = ("ann".into(), 7.into());
+            let token = encode(&Header::new(Algorithm::HS256), &claims, &secret).unwrap();
+            assert_eq!(hmac("HS256", b"secret", MINUTE).verify(&token).is_some(), is_good, "{claims}");
+            let jwt = Jwt { keys: Keys::Es512(es512.clone()), ttl: MINUTE };
+            assert_eq!(jwt.verify(&es512.sign(&claims).unwrap().unwrap()).is_some(), is_good, "{claims}");
+        }
+    }
+
+    #[test]
+    fn a_key_in_pem_may_start_with_a_byte_order_mark() {
+        let key =
+            ["\u{feff}", &KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).unwrap().serialize_pem()].concat();
+        let jwt = Jwt::new("ES256", Some(key.as_bytes()), None, MINUTE).unwrap();
+        assert_eq!(jwt.verify(&jwt.issue(&ann()).unwrap()).unwrap().0, ann());
     }
 
     /// Among them what has broken other servers: no signature at all, and another method than the one agreed on.
