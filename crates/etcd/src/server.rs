@@ -143,7 +143,8 @@ async fn serve_connection(front: Arc<Front>, connection: Connection) {
             speak(front, stream, Peer { address, is_secure: true, common_name }, offer).await;
         }
         Ok(Err(error)) => {
-            tracing::warn!(%address, %error, "refused a client connection: no secure connection came about")
+            let error = tls::explain(&error).unwrap_or_else(|| error.to_string());
+            tracing::warn!(%address, error, "refused a client connection: the TLS handshake failed")
         }
         Err(_) => tracing::debug!(%address, "a client did not finish its greeting in time"),
     }
@@ -186,9 +187,11 @@ async fn speak(
     }
 }
 
+/// As in etcd, the gateway's paths take JSON whatever the content type says.
 fn is_grpc(request: &Request<Inbound>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+        && !gateway::is_ours(request.uri().path())
 }
 
 /// Answers what is not gRPC, or what arrives where gRPC is not served.

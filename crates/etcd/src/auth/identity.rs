@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use http::{Extensions, HeaderMap};
+use http::{Extensions, HeaderMap, Request};
 use kv::{Caller, Need};
 use tonic::{Code, Status};
 
@@ -42,9 +42,22 @@ pub(crate) async fn admit(
         Err(refusal) => Err(refusal),
     };
     if let Err(status) = &admitted {
-        note_refusal(method, extensions, status);
+        let (service, name, _) = method.describe();
+        note_refusal(&format!("{service}/{name}"), extensions, status);
     }
     admitted
+}
+
+/// Admits a request for a page that takes role `root` while authentication is on.
+pub(crate) async fn admit_root<B: Sync>(front: &Front, request: &Request<B>) -> Result<(), Status> {
+    if !front.auth_status().enabled {
+        return Ok(());
+    }
+    let admitted = match identify(front, request.headers(), request.extensions()).await {
+        Ok(caller) => permit(front, &caller, &[Need::Root]).await,
+        Err(refusal) => Err(refusal),
+    };
+    admitted.inspect_err(|status| note_refusal(request.uri().path(), request.extensions(), status))
 }
 
 /// Nobody is refused for what this member has not heard of yet: that they may by now, or that users are no longer told
@@ -58,11 +71,10 @@ async fn permit(front: &Front, caller: &Caller, needs: &[Need<'_>]) -> Result<()
 }
 
 /// A line for whoever looks into refusals.
-fn note_refusal(method: Method, extensions: &Extensions, status: &Status) {
-    let (service, name, _) = method.describe();
+fn note_refusal(rpc: &str, extensions: &Extensions, status: &Status) {
     let peer = extensions.get::<Peer>().map(|peer| peer.address.to_string()).unwrap_or_default();
     if status.code() != Code::Unavailable {
-        tracing::info!(target: "audit", peer, rpc = format!("{service}/{name}"), reason = status.message(), "refused");
+        tracing::info!(target: "audit", peer, rpc, reason = status.message(), "refused");
     }
 }
 

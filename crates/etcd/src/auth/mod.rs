@@ -22,7 +22,7 @@ mod service;
 mod tokens;
 
 pub(crate) use access::{Door, door};
-pub(crate) use identity::{Peer, admit};
+pub(crate) use identity::{Peer, admit, admit_root};
 pub use jwt::{Jwt, JwtError};
 pub(crate) use passwords::Passwords;
 pub(crate) use service::*;

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions};
-use serde::Serialize;
 use serde_json::Value;
 use tonic::Status;
 
+use super::lenient::normalize;
 use crate::grpc::Method;
 
 /// Every service and message of etcd's API, as an encoded `FileDescriptorSet`, with field names as etcd spells them.
@@ -34,20 +34,28 @@ impl Translator {
         Translator { rpc: rpc.expect("likewise") }
     }
 
-    /// Reads JSON objects, one after another, into framed messages. No object at all is an empty message.
+    /// Reads a body into framed messages. No object at all is an empty message.
+    ///
+    /// As in etcd, only the first object has to be valid. What follows it is ignored, unless the RPC takes a stream of requests: those
+    /// are read up to the first that is invalid.
     pub(super) fn requests(&self, text: &[u8]) -> Result<Bytes, Status> {
-        let wrong = |error: serde_json::Error| Status::invalid_argument(error.to_string());
+        let text = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text);
+        let values = serde_json::Deserializer::from_slice(text).into_iter::<Value>();
+        let mut messages = values.map(|value| self.request(value?));
+        let first =
+            messages.next().transpose().map_err(|error| Status::invalid_argument(error.to_string()))?;
         let mut out = BytesMut::new();
-        let options = DeserializeOptions::new().deny_unknown_fields(false);
-        for value in serde_json::Deserializer::from_slice(text).into_iter::<Value>() {
-            let value = value.map_err(wrong)?;
-            let message = DynamicMessage::deserialize_with_options(self.rpc.input(), value, &options);
-            frame(&message.map_err(wrong)?, &mut out);
-        }
-        if out.is_empty() {
-            frame(&DynamicMessage::new(self.rpc.input()), &mut out);
+        frame(&first.unwrap_or_else(|| DynamicMessage::new(self.rpc.input())), &mut out);
+        if self.rpc.is_client_streaming() {
+            messages.map_while(Result::ok).for_each(|message| frame(&message, &mut out));
         }
         Ok(out.freeze())
+    }
+
+    fn request(&self, mut value: Value) -> serde_json::Result<DynamicMessage> {
+        normalize(&mut value, &self.rpc.input());
+        let options = DeserializeOptions::new().deny_unknown_fields(false);
+        DynamicMessage::deserialize_with_options(self.rpc.input(), value, &options)
     }
 
     /// Writes one framed message as JSON.
@@ -86,14 +94,79 @@ fn frame(message: &DynamicMessage, out: &mut BytesMut) {
     message.encode(out).expect("the buffer grows");
 }
 
-/// A refusal, as grpc-gateway writes it.
-pub(super) fn error(status: &Status) -> Bytes {
-    #[derive(Serialize)]
-    struct Refusal<'a> {
-        error: &'a str,
-        code: i32,
-        message: &'a str,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each spelling is accepted by etcd 3.4.16 as released, or by Debian's 3.5.16.
+    #[test]
+    fn what_etcd_tolerates_means_the_same_as_its_canonical_form() {
+        let range: &[(&str, &[&str])] = &[
+            (
+                "{}",
+                &["", " \n", "null", r#"{"key":null}"#, r#"{"Key":"YQ==","x":[{}]}"#, r#"{"limit":"null"}"#],
+            ),
+            (
+                r#"{"key":"YQ=="}"#,
+                &[r#"{"key":"YQ=="} x"#, r#"{"key":"YQ=="},"#, r#"{"key":"YQ=="}{"key":"Yg=="}"#],
+            ),
+            (
+                r#"{"key":"YQ=="}"#,
+                &[r#"{"key":"YQ"}"#, r#"{"key":"YR=="}"#, r#"{"key":"Y\nQ==\r\n"}"#, r#"{"key":[97]}"#],
+            ),
+            (r#"{"key":"+/8="}"#, &[r#"{"key":"-_8="}"#, r#"{"key":"YQ==","key":"+/8="}"#]),
+            (
+                r#"{"limit":"10"}"#,
+                &[r#"{"limit":10}"#, r#"{"limit":1e1}"#, r#"{"limit":"10.0"}"#, r#"{"limit":" 10 "}"#],
+            ),
+            (
+                r#"{"count_only":true}"#,
+                &[r#"{"countOnly":true}"#, r#"{"count_only":true,"countOnly":false}"#],
+            ),
+            (r#"{"sort_order":"DESCEND"}"#, &[r#"{"sort_order":2}"#, r#"{"sortOrder":2.0}"#]),
+        ];
+        for (canonical, spellings) in range {
+            for spelling in *spellings {
+                assert_eq!(read(Method::Range, spelling), read(Method::Range, canonical), "{spelling}");
+            }
+        }
+        assert_eq!(read(Method::Range, "\u{feff}{\"key\":[97]}"), b"\0\0\0\0\x03\x0a\x01a"[..]);
+        assert_eq!(
+            read(Method::Txn, r#"{"success":[{"request_range":null,"requestPut":{"key":"YQ==\n"}}]}"#),
+            read(Method::Txn, r#"{"success":[{"request_put":{"key":"YQ=="}}]}"#),
+        );
     }
-    let refusal = Refusal { error: status.message(), code: status.code().into(), message: status.message() };
-    serde_json::to_vec(&refusal).unwrap_or_default().into()
+
+    #[test]
+    fn what_etcd_refuses_is_refused() {
+        for body in [
+            "[]",
+            "5",
+            "x{}",
+            r#"{"key":"YQ==",}"#,
+            r#"{"key":" YQ=="}"#,
+            r#"{"key":97}"#,
+            r#"{"key":[256]}"#,
+            r#"{"limit":""}"#,
+            r#"{"limit":"1.5"}"#,
+            r#"{"limit":"9007199254740993.0"}"#,
+            r#"{"limit":"9223372036854775808"}"#,
+            r#"{"limit":[1]}"#,
+            r#"{"count_only":"true"}"#,
+        ] {
+            let refused = Translator::of(Method::Range).requests(body.as_bytes());
+            assert_eq!(refused.map_err(|status| status.code()), Err(tonic::Code::InvalidArgument), "{body}");
+        }
+    }
+
+    #[test]
+    fn a_stream_of_requests_is_read_up_to_the_first_invalid_one() {
+        let renew = |body| read(Method::LeaseKeepAlive, body);
+        let both = [renew(r#"{"ID":7}"#), renew(r#"{"ID":8}"#)].concat();
+        assert_eq!(renew(r#"{"ID":7} {"ID":"8"}{"ID":"x"}{"ID":9}"#), both);
+    }
+
+    fn read(method: Method, body: &str) -> Bytes {
+        Translator::of(method).requests(body.as_bytes()).unwrap()
+    }
 }

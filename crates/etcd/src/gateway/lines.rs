@@ -1,13 +1,15 @@
 //! A stream on its way through the gateway: a line of JSON for each message.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use http_body::Frame;
+use http_body::{Body as _, Frame};
 use tonic::{Code, Status};
 
-use super::json::{Translator, error};
+use super::errors::stream_error;
+use super::json::Translator;
 use crate::grpc::Body;
 
 /// See the module's description.
@@ -15,11 +17,43 @@ pub(super) struct Lines {
     translator: Translator,
     inner: Body,
     received: BytesMut,
+    /// The line that was waited for, until it is sent.
+    first: Option<Bytes>,
 }
 
 impl Lines {
-    pub(super) fn new(translator: Translator, inner: Body) -> Lines {
-        Lines { translator, inner, received: BytesMut::new() }
+    /// Waits for the stream's first message, as etcd does: until then a failure can still decide the HTTP status.
+    pub(super) async fn start(translator: Translator, inner: Body) -> Result<Lines, Status> {
+        let mut lines = Lines { translator, inner, received: BytesMut::new(), first: None };
+        lines.first = poll_fn(|cx| lines.poll_line(cx)).await.transpose()?;
+        Ok(lines)
+    }
+
+    /// An error is the last item.
+    fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
+        loop {
+            if let Some(line) =
+                self.first.take().map(Ok).or_else(|| self.translator.next_line(&mut self.received))
+            {
+                if line.is_err() {
+                    (self.inner, self.received) = Default::default();
+                }
+                return Poll::Ready(Some(line));
+            }
+            let status = match ready!(Pin::new(&mut self.inner).poll_frame(cx)) {
+                None => None,
+                Some(Err(status)) => Some(status),
+                Some(Ok(frame)) => match frame.into_data() {
+                    Ok(data) => {
+                        self.received.extend_from_slice(&data);
+                        continue;
+                    }
+                    Err(frame) => frame.trailers_ref().and_then(Status::from_header_map),
+                },
+            };
+            self.inner = Body::Empty;
+            return Poll::Ready(status.filter(|status| status.code() != Code::Ok).map(Err));
+        }
     }
 }
 
@@ -27,32 +61,12 @@ impl http_body::Body for Lines {
     type Data = Bytes;
     type Error = Status;
 
-    /// An error of the stream is a line, too, and the last.
+    /// An error of the stream is a line, too.
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let lines = &mut *self;
-        loop {
-            if let Some(line) = lines.translator.next_line(&mut lines.received) {
-                return Poll::Ready(Some(line.map(Frame::data)));
-            }
-            let ended = match ready!(Pin::new(&mut lines.inner).poll_frame(cx)) {
-                None => return Poll::Ready(None),
-                Some(Err(status)) => Some(status),
-                Some(Ok(frame)) => match frame.into_data() {
-                    Ok(data) => {
-                        lines.received.extend_from_slice(&data);
-                        continue;
-                    }
-                    Err(frame) => frame.trailers_ref().and_then(Status::from_header_map),
-                },
-            };
-            lines.inner = Body::Empty;
-            if let Some(status) = ended.filter(|status| status.code() != Code::Ok) {
-                let line = [b"{\"error\":", &error(&status)[..], b"}\n"].concat();
-                return Poll::Ready(Some(Ok(Frame::data(line.into()))));
-            }
-        }
+        let line = ready!(self.poll_line(cx));
+        Poll::Ready(line.map(|line| Ok(Frame::data(line.unwrap_or_else(|status| stream_error(&status))))))
     }
 }

@@ -7,7 +7,9 @@
 //! Nothing is known here of what the messages mean: fields and their names come from the description of the API that the
 //! clients are generated from. A request goes the same way as any other, past the same checks.
 
+mod errors;
 mod json;
+mod lenient;
 mod lines;
 mod paths;
 mod websocket;
@@ -16,12 +18,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderValue, Method as Verb, Request, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method as Verb, Request, Response, StatusCode, header};
 use http_body_util::BodyExt;
 use tonic::{Code, Status};
 
+use errors::{error, error_of, http_status};
 pub use json::API_DESCRIPTION;
-use json::{Translator, error};
+use json::Translator;
 use lines::Lines;
 
 use crate::front::Front;
@@ -30,7 +33,7 @@ use crate::router;
 
 /// Whether a path belongs to the gateway.
 pub(crate) fn is_ours(path: &str) -> bool {
-    path.starts_with("/v3/")
+    paths::without_prefix(path).is_some()
 }
 
 /// Answers one request.
@@ -38,7 +41,7 @@ pub(crate) async fn answer(front: Arc<Front>, request: Request<Inbound>) -> Resp
     let method = paths::method(request.uri().path());
     match (request.method(), method) {
         (&Verb::POST, Some(method)) => carry(front, method, request).await,
-        (&Verb::POST, None) => plain(StatusCode::NOT_FOUND, "Not Found\n"),
+        (_, None) => plain(StatusCode::NOT_FOUND, "Not Found\n"),
         (&Verb::GET, Some(method)) if websocket::is_wanted(request.headers()) => {
             websocket::open(front, method, request)
         }
@@ -48,13 +51,13 @@ pub(crate) async fn answer(front: Arc<Front>, request: Request<Inbound>) -> Resp
 
 async fn carry(front: Arc<Front>, method: Method, request: Request<Inbound>) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let answer = match read(&front, method, body).await {
-        Ok(messages) => call(&front, method, head, Inbound::Made(messages)).await,
-        Err(status) => Err(status),
+    let messages = match read(&front, method, body).await {
+        Ok(messages) => messages,
+        Err(status) => return json(http_status(status.code()), Body::Plain(error(&status))),
     };
-    match answer {
+    match call(&front, method, head, Inbound::Made(messages)).await {
         Ok(body) => json(StatusCode::OK, body),
-        Err(status) => json(http_status(status.code()), Body::Plain(error(&status))),
+        Err(status) => json(http_status(status.code()), Body::Plain(error_of(method.describe().2, &status))),
     }
 }
 
@@ -67,6 +70,7 @@ async fn call(
 ) -> Result<Body, Status> {
     let (service, name, kind) = method.describe();
     head.uri = format!("/{service}/{name}").parse().expect("the name of an RPC is a path");
+    forward_metadata(&mut head.headers);
     head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let mut request = Request::from_parts(head, messages);
     let answered = Box::pin(router::route(front, &mut request)).await;
@@ -76,9 +80,19 @@ async fn call(
     }
     let (translator, answer) = (Translator::of(method), answered.into_body());
     if kind != Kind::Unary {
-        return Ok(Body::Other(Box::pin(Lines::new(translator, answer))));
+        return Ok(Body::Other(Box::pin(Lines::start(translator, answer).await?)));
     }
     Ok(Body::Plain(translator.response(&answer.collect().await?.to_bytes())?))
+}
+
+/// `Grpc-Metadata-X` becomes the metadata `x`, such as `token` or `hasleader`. gRPC's own headers cannot be set this way.
+fn forward_metadata(headers: &mut HeaderMap) {
+    let metadata = |(name, value): (&HeaderName, &HeaderValue)| {
+        let key = name.as_str().strip_prefix("grpc-metadata-").filter(|key| !key.starts_with("grpc-"))?;
+        Some((HeaderName::try_from(key).ok()?, value.clone()))
+    };
+    let forwarded: HeaderMap = headers.iter().filter_map(metadata).collect();
+    headers.extend(forwarded);
 }
 
 async fn read(front: &Front, method: Method, body: Inbound) -> Result<Bytes, Status> {
@@ -91,24 +105,6 @@ async fn read(front: &Front, method: Method, body: Inbound) -> Result<Bytes, Sta
 fn json_len_max(front: &Front) -> usize {
     let len_max = front.config.receive_bytes_max();
     len_max + len_max / 2
-}
-
-/// As grpc-gateway maps codes.
-fn http_status(code: Code) -> StatusCode {
-    match code {
-        Code::Ok => StatusCode::OK,
-        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
-        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
-    }
 }
 
 fn json(status: StatusCode, body: Body) -> Response<Body> {

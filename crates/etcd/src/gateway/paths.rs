@@ -2,9 +2,14 @@
 
 use crate::grpc::Method;
 
+/// The rest of a path that belongs to the gateway. `/v3beta/` is the prefix of etcd 3.3, which later versions still serve.
+pub(super) fn without_prefix(path: &str) -> Option<&str> {
+    path.strip_prefix("/v3/").or_else(|| path.strip_prefix("/v3beta/"))
+}
+
 /// The RPC of a path, as etcd's `rpc.proto` annotates it.
 pub(super) fn method(path: &str) -> Option<Method> {
-    Some(match path.strip_prefix("/v3/")? {
+    Some(match without_prefix(path)? {
         "kv/range" => Method::Range,
         "kv/put" => Method::Put,
         "kv/deleterange" => Method::DeleteRange,

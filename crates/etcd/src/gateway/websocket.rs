@@ -23,7 +23,8 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tonic::Status;
 
-use super::json::{Translator, error};
+use super::errors::{error, error_of};
+use super::json::Translator;
 use super::{call, json_len_max, plain};
 use crate::front::Front;
 use crate::grpc::{Body, Inbound, Kind, Method};
@@ -82,11 +83,13 @@ async fn converse(
     let (mut sink, source) = socket.split();
     let (requests, coming) = mpsc::channel(1);
     let refused = tokio::select! {
-        heard = hear(source, method, requests) => heard.err(),
-        told = tell(&front, method, head, Inbound::Coming(coming), &mut sink) => told?.err(),
+        heard = hear(source, method, requests) => heard.err().map(|status| error(&status)),
+        told = tell(&front, method, head, Inbound::Coming(coming), &mut sink) => {
+            told?.err().map(|status| error_of(method.describe().2, &status))
+        }
     };
-    if let Some(status) = refused {
-        sink.send(text(&error(&status))).await?;
+    if let Some(refusal) = refused {
+        sink.send(text(refusal.trim_ascii_end())).await?;
     }
     sink.close().await
 }

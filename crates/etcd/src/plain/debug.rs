@@ -1,13 +1,16 @@
 //! What somebody looks at who wonders what this process does: `/debug/vars`, and with `--enable-pprof` a profile.
+//!
+//! They reveal the command line and cost processor time, so they take `root` while authentication is on, on every port.
 
-use http::{Request, Response, StatusCode};
+use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde::Serialize;
+use tonic::Code;
 
 use super::{JSON, TEXT, health::parameters, profile, response};
 use crate::config::ETCD_API_VERSION;
 use crate::front::Front;
 use crate::grpc::{Body, Inbound};
-use crate::metrics;
+use crate::{auth, metrics};
 
 /// Where programs of Go tell their variables; names are etcd's where it has the same.
 #[derive(Serialize)]
@@ -35,6 +38,26 @@ struct Replication {
     lead: String,
     raft_state: String,
     consensus: String,
+}
+
+/// The answer to a request that may not see these pages; `None` if it may.
+pub(super) async fn refusal(front: &Front, request: &Request<Inbound>) -> Option<Response<Body>> {
+    let status = auth::admit_root(front, request).await.err()?;
+    let code = match status.code() {
+        // A request without credentials is an invalid argument in etcd's API.
+        Code::InvalidArgument | Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        _ => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let text = format!(
+        "{}\n/debug/ takes role root: send such a user's token as `Authorization: TOKEN`\n",
+        status.message()
+    );
+    let mut response = response(code, TEXT, text);
+    if code == StatusCode::UNAUTHORIZED {
+        response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+    }
+    Some(response)
 }
 
 pub(super) fn variables(front: &Front) -> Response<Body> {

@@ -44,6 +44,11 @@ pub(crate) async fn answer(front: &Front, request: &Request<Inbound>) -> Respons
     {
         return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, crate::catch_up::reason(waiting) + "\n");
     }
+    if path.starts_with("/debug/")
+        && let Some(refusal) = debug::refusal(front, request).await
+    {
+        return refusal;
+    }
     match page {
         Page::Variables => debug::variables(front),
         Page::Profile if front.config.enable_pprof => debug::profile(front, request).await,

@@ -21,11 +21,11 @@ use tonic::{Code, Request, Streaming};
 
 impl TestServer {
     /// With users `root`, `ann` who may read and write what begins with `a`, and `eve` who may nothing.
-    async fn guarded() -> TestServer {
+    pub async fn guarded() -> TestServer {
         TestServer::guarded_with(ServerConfig::default()).await
     }
 
-    async fn guarded_with(config: ServerConfig) -> TestServer {
+    pub async fn guarded_with(config: ServerConfig) -> TestServer {
         let server = TestServer::with(ServerConfig { bcrypt_cost: 4, ..config }).await;
         let mut auth = AuthClient::new(server.channel.clone());
         for name in ["root", "ann", "eve"] {

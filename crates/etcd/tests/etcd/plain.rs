@@ -1,13 +1,15 @@
 //! Plain HTTP, and bytes that are neither HTTP nor gRPC, on the client port (`etcd-api.md` §4.11).
 
+use std::net::SocketAddr;
+
 use crate::common::{TestServer, exchange, http_get, within};
 use etcd::proto::health::HealthCheckRequest;
 use etcd::proto::health::health_check_response::ServingStatus;
 use etcd::proto::health::health_client::HealthClient;
-use etcd::{AllowList, ServerConfig};
+use etcd::{AllowList, Listener, Server, ServerConfig};
 use futures_util::{SinkExt, StreamExt};
 use http::{HeaderValue, StatusCode};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::{WebSocketStream, client_async};
@@ -84,6 +86,107 @@ async fn the_api_is_spoken_as_json() {
     assert!(http_get(address, "/v3/kv/range").await.starts_with("HTTP/1.1 405 "));
 }
 
+#[tokio::test]
+async fn the_gateway_has_the_older_prefix_and_ignores_the_content_type() {
+    let server = TestServer::start().await;
+    for (path, content_type, status) in [
+        ("/v3beta/kv/put", "text/plain", 200),
+        ("/v3/kv/put", "application/grpc", 200),
+        ("/v3alpha/kv/put", "application/json", 404),
+    ] {
+        let header = format!("content-type: {content_type}");
+        assert_eq!(
+            request(server.address, &format!("POST {path}"), &header, r#"{"key":"YQ=="}"#).await.0,
+            status,
+            "{path}"
+        );
+    }
+}
+
+/// With status 200, Patroni takes a keep-alive without a leader for a lost lease.
+#[tokio::test]
+async fn a_stream_that_fails_before_its_first_message_has_the_status_of_its_error() {
+    let server = TestServer::leaderless(ServerConfig::default()).await;
+    let (status, body) =
+        request(server.address, "POST /v3/watch", "Grpc-Metadata-Hasleader: true", "{}").await;
+    assert_eq!((status, stream_error(&body)), (503, (14, 503)));
+    // This one is admitted, and fails when its oversized request is read.
+    let server = TestServer::with(ServerConfig { max_request_bytes: 1024, ..ServerConfig::default() }).await;
+    let key = "a".repeat(750_000);
+    let watch = format!(r#"{{"create_request":{{"key":"{key}"}}}}"#);
+    let (status, body) = request(server.address, "POST /v3/watch", "accept: */*", &watch).await;
+    assert!(status >= 400 && stream_error(&body).1 == u64::from(status), "{status} {body}");
+    let (status, body) =
+        request(server.address, "POST /v3/lease/keepalive", "accept: */*", r#"{"ID":7}"#).await;
+    assert!(status == 200 && body.starts_with(r#"{"result":"#) && body.lines().count() == 1, "{body}");
+}
+
+fn stream_error(line: &str) -> (u64, u64) {
+    let error = &serde_json::from_str::<serde_json::Value>(line).unwrap()["error"];
+    assert!(error["message"].is_string() && error["http_status"].is_string(), "{line}");
+    (error["grpc_code"].as_u64().unwrap(), error["http_code"].as_u64().unwrap())
+}
+
+#[tokio::test]
+async fn a_token_may_come_as_grpc_metadata_and_then_wins() {
+    let server = TestServer::guarded().await;
+    let token = server.token("ann", "ann's").await.unwrap();
+    for (headers, status) in [
+        (format!("Grpc-Metadata-Token: {token}\r\nAuthorization: wrong"), 200),
+        (format!("Grpc-Metadata-Authorization: {token}"), 200),
+        (format!("Grpc-Metadata-Token: wrong\r\nAuthorization: {token}"), 401),
+        ("Grpc-Metadata-: x".to_owned(), 400),
+    ] {
+        assert_eq!(
+            request(server.address, "POST /v3/kv/range", &headers, r#"{"key":"YQ=="}"#).await.0,
+            status,
+            "{headers}"
+        );
+    }
+}
+
+/// `docs/security.md` lists the same routes.
+#[tokio::test]
+async fn with_authentication_debug_pages_take_root_and_the_others_stay_open() {
+    let open = TestServer::start().await;
+    assert_eq!(request(open.address, "GET /debug/vars", "accept: */*", "").await.0, 200);
+    let config = || ServerConfig { enable_pprof: true, ..ServerConfig::default() };
+    let server = TestServer::guarded_with(config()).await;
+    let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let metrics_address = socket.local_addr().unwrap();
+    let _metrics = Server::serve(server.node.handle(), [Listener::from(socket).for_metrics()], config());
+    let (ann, root) =
+        (server.token("ann", "ann's").await.unwrap(), server.token("root", "root's").await.unwrap());
+    for address in [server.address, metrics_address] {
+        for (path, for_root) in [("/debug/vars", 200), ("/debug/pprof/profile?seconds=0", 400)] {
+            for (header, status) in [
+                ("accept: */*".to_owned(), 401),
+                ("Authorization: forged".to_owned(), 401),
+                (format!("Authorization: {ann}"), 403),
+                (format!("Authorization: Bearer {root}"), for_root),
+            ] {
+                assert_eq!(
+                    request(address, &format!("GET {path}"), &header, "").await.0,
+                    status,
+                    "{path} {header}"
+                );
+            }
+        }
+        for path in ["/health", "/livez", "/readyz", "/version", "/metrics"] {
+            assert_eq!(request(address, &format!("GET {path}"), "accept: */*", "").await.0, 200, "{path}");
+        }
+    }
+}
+
+/// Returns the status and the body of the answer.
+async fn request(address: SocketAddr, line: &str, headers: &str, body: &str) -> (u16, String) {
+    let text =
+        format!("{line} HTTP/1.0\r\nhost: x\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let answer = exchange(address, text.as_bytes()).await;
+    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+}
+
 /// RFC 6455, and who is let in by etcd's protocols `Bearer, TOKEN`.
 #[tokio::test]
 async fn a_web_page_watches_over_a_websocket() {
@@ -120,7 +223,7 @@ async fn a_websocket_is_for_pages_that_are_listed() {
     };
     let foreign = websocket(&server, "watch", &[("origin", "http://bad")]).await;
     assert_eq!(refused(foreign), StatusCode::FORBIDDEN);
-    assert_eq!(refused(websocket(&server, "nothing", &[]).await), StatusCode::METHOD_NOT_ALLOWED);
+    assert_eq!(refused(websocket(&server, "nothing", &[]).await), StatusCode::NOT_FOUND);
 }
 
 async fn websocket(
