@@ -506,6 +506,32 @@ tests:
         exp_samples:
           - labels: '{alertname="AlthingStatesDiffer", severity="critical"}'
             value: 1
+  - name: a damaged state, until an hour after its rebuild
+    interval: 1m
+    input_series:
+      - series: 'althing_state_damaged{job="althing", instance="a"}'
+        values: '0x3 1x3 0x90'
+      - series: 'althing_state_rebuilds_total{job="althing", instance="a"}'
+        values: '0x7 1x90'
+      - series: 'process_start_time_seconds{job="althing", instance="a"}'
+        values: '0x100'
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples:
+          - labels: '{alertname="AlthingStateDamaged", severity="warning"}'
+            value: 1
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - labels: '{alertname="AlthingStateDamaged", severity="warning"}'
+            value: 1
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 70m
+        exp_samples: []
   - name: damage that the scrub found
     interval: 1m
     input_series:

@@ -262,6 +262,19 @@ groups:
             It repairs itself from the others. One such disk seldom stays alone with one bad sector: `smartctl -a DEVICE`, then
             replace it: `althing members add`, and `remove` the old one.
 
+      - alert: AlthingStateDamaged
+        expr: >-
+          althing_state_damaged{job=~".*(althing|etcd).*"} > 0
+          or (althing_state_rebuilds_total{job=~".*(althing|etcd).*"} > 0
+          and on (job, instance) time() - process_start_time_seconds < 3600)
+        labels:
+          severity: warning
+        annotations:
+          summary: "The disk of {{ $labels.instance }} damaged the state."
+          runbook: >-
+            The member rebuilds it by itself. If `althing doctor` still reports damage, the member's log says why and what to do.
+            Check the disk with `smartctl -a DEVICE`.
+
       - alert: AlthingCertificateExpires
         expr: althing_certificate_expiry_timestamp_seconds{job=~".*(althing|etcd).*"} - time() < 7 * 86400
         labels:

@@ -27,7 +27,10 @@ pub(crate) async fn status(
     if replication.leader.is_none() {
         errors.push(NO_LEADER.1.to_owned());
     }
-    let alarms = front.alarms(&kv::Caller::Server)?;
+    let fault = front.handle.state_fault();
+    errors.extend(fault.iter().map(ToString::to_string));
+    // The alarms may be among what is damaged.
+    let alarms = front.alarms(&kv::Caller::Server).or_else(|error| fault.map(|_| Vec::new()).ok_or(error))?;
     errors
         .extend(alarms.iter().map(|alarm| format!("memberID:{} alarm:{} ", alarm.member, name(alarm.kind))));
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

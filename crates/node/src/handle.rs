@@ -24,7 +24,7 @@ use crate::metrics::Metrics;
 use crate::peers::{Peers, question_frame};
 use crate::questions::Questions;
 use crate::shared::{AppliedEvents, Published, Shared};
-use crate::{MemberInfo, StateEngine, member, stores};
+use crate::{MemberInfo, StateEngine, StateFault, member, stores};
 
 pub use defragment::DefragmentError;
 
@@ -320,6 +320,16 @@ impl Handle {
     pub fn applied_members(&self) -> Result<Vec<MemberInfo>, kv::ReadError> {
         let membership = stores::membership(self.shared.reader.membership()?);
         Ok(member::infos(&membership, &self.shared.reader.members()?))
+    }
+
+    /// What is wrong with this member's state, if anything.
+    pub fn state_fault(&self) -> Option<StateFault> {
+        let is_rebuilding = self.shared.metrics.state_rebuilding.load(Ordering::Relaxed);
+        self.shared
+            .engine
+            .damage()
+            .map(StateFault::Damaged)
+            .or(is_rebuilding.then_some(StateFault::Rebuilding))
     }
 
     /// Whether this member takes part without a vote, as its operator asked.

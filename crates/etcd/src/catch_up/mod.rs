@@ -34,7 +34,10 @@ pub(crate) async fn hold_request(front: &Front, method: Method) -> Result<(), St
         None => Ok(()),
         // Client libraries know this text, and that it means "no effect".
         Some(Waiting::Leader) if !is_diagnosis => Err(errors::NO_LEADER.into()),
-        Some(waiting) => Err(tonic::Status::unavailable(format!("etcdserver: {}", reason(waiting)))),
+        Some(waiting) => {
+            let fault = front.handle.state_fault().map(|fault| format!(" ({fault})")).unwrap_or_default();
+            Err(tonic::Status::unavailable(format!("etcdserver: {}{fault}", reason(waiting))))
+        }
     }
 }
 

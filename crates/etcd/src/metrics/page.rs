@@ -262,6 +262,21 @@ fn disk(text: &mut Text, front: &Front) {
         node.scrub_damage.get(),
     );
     text.counter(
+        "althing_state_scrub_bytes_total",
+        "Bytes of the state's tables read again to find damage.",
+        node.state_scrub_bytes.get(),
+    );
+    text.gauge(
+        "althing_state_damaged",
+        "Whether the state is damaged or being rebuilt.",
+        u8::from(front.handle.state_fault().is_some()),
+    );
+    text.counter(
+        "althing_state_rebuilds_total",
+        "Damaged states that were rebuilt from the log or from peers.",
+        node.state_rebuilds.get(),
+    );
+    text.counter(
         "althing_state_audits_total",
         "States digested to be compared with the other members'.",
         node.state_audits.get(),

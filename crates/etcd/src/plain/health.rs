@@ -7,6 +7,7 @@
 
 use http::{Request, Response, StatusCode};
 use kv::AlarmKind;
+use node::StateFault;
 
 use super::{JSON, TEXT, response};
 use crate::front::Front;
@@ -40,6 +41,9 @@ impl Check {
     async fn run(self, front: &Front) -> Result<(), String> {
         match self {
             Check::DataCorruption => {
+                if let Some(fault) = front.handle.state_fault() {
+                    return Err(fault.to_string());
+                }
                 let alarms =
                     front.alarms(&kv::Caller::Server).map_err(|status| status.message().to_owned())?;
                 let is_corrupt = alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
@@ -106,6 +110,13 @@ pub(super) async fn health(front: &Front, request: &Request<Inbound>) -> Respons
 
 async fn unhealthy(front: &Front, request: &Request<Inbound>) -> Option<String> {
     let excluded: Vec<&str> = parameters(request, "exclude").collect();
+    let is_serializable = parameters(request, "serializable").next() == Some("true");
+    // The serializable check is a liveness probe: a restart would not cure damage, and would interrupt a rebuild.
+    match front.handle.state_fault().filter(|_| !is_serializable) {
+        Some(StateFault::Damaged(_)) => return Some("STATE DAMAGED".to_owned()),
+        Some(StateFault::Rebuilding) => return Some("STATE REBUILDING".to_owned()),
+        None => {}
+    }
     let names = match front.alarms(&kv::Caller::Server) {
         Ok(alarms) => alarms.into_iter().map(|alarm| maintenance::name(alarm.kind)),
         Err(status) => return Some(format!("RANGE ERROR:{}", status.message())),
@@ -113,7 +124,6 @@ async fn unhealthy(front: &Front, request: &Request<Inbound>) -> Option<String> 
     if let Some(alarm) = names.into_iter().find(|name| !excluded.contains(name)) {
         return Some(format!("ALARM {alarm}"));
     }
-    let is_serializable = parameters(request, "serializable").next() == Some("true");
     if is_serializable {
         return Check::SerializableRead.run(front).await.err().map(|why| format!("RANGE ERROR:{why}"));
     }
