@@ -101,7 +101,7 @@ pub(crate) struct Shared {
     pub(crate) recollections: Option<Recollections>,
     /// Whether this member is a learner in the configuration in force.
     pub(crate) is_learner: AtomicBool,
-    /// Whether a full store waits for the room that removed rows take.
+    /// Whether a defragmentation waits for compacted rows to be removed.
     pub(crate) wants_room: AtomicBool,
     /// What this member waits for; `None` from the moment it serves clients.
     pub(crate) waiting: watch::Sender<Option<Waiting>>,
