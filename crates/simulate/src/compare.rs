@@ -2,7 +2,6 @@
 
 mod plots;
 
-use std::num::NonZero;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -13,11 +12,14 @@ use indicatif::ProgressBar;
 use sim::compare::{self, Aim, Figures, Measured, Recovery, Scenario};
 use sim::{ProtocolName, Report};
 
-use super::interrupt;
 use super::search::lock;
+use super::{JOBS_MAX, count, interrupt, seed_range, thread_count};
 use terminal::failure::{Failure, Outcome};
 use terminal::output::{self, progress_bar};
 use terminal::table::{Cell, Table};
+
+/// The measurements of every run are kept in memory.
+const SEEDS_MAX: u64 = 10_000;
 
 /// `althing sim compare`.
 #[derive(Clone, Debug, Args)]
@@ -26,8 +28,8 @@ pub struct CompareArgs {
     #[arg(long, value_name = "NAMES", default_value = "all")]
     protocols: Protocols,
     /// Runs of each protocol in each scenario
-    #[arg(long, value_name = "N", default_value = "10")]
-    seeds: NonZero<u64>,
+    #[arg(long, value_name = "N", default_value = "10", value_parser = count::<SEEDS_MAX>)]
+    seeds: u64,
     /// The first seed
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     from: u64,
@@ -35,8 +37,8 @@ pub struct CompareArgs {
     #[arg(long, value_name = "DIR")]
     svg: Option<PathBuf>,
     /// Threads [default: one for each processor]
-    #[arg(long, value_name = "N")]
-    jobs: Option<NonZero<usize>>,
+    #[arg(long, value_name = "N", value_parser = count::<JOBS_MAX>)]
+    jobs: Option<u64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,8 +55,8 @@ type Compared = Vec<(ProtocolName, Figures)>;
 /// # Errors
 /// A promise was broken, or a plot cannot be written.
 pub fn run(args: &CompareArgs, json: bool) -> Outcome {
-    let cases = args.cases();
-    let jobs = args.jobs.or_else(|| std::thread::available_parallelism().ok()).map_or(1, NonZero::get);
+    let cases = args.cases()?;
+    let jobs = thread_count(args.jobs);
     let bar = progress_bar(cases.len() as u64, "runs");
     let stop = interrupt::flag();
     let (measured, broken) = measure(&cases, jobs, &bar, &stop);
@@ -86,14 +88,14 @@ pub fn run(args: &CompareArgs, json: bool) -> Outcome {
 
 impl CompareArgs {
     /// Seed by seed, so that what is known early is known of all.
-    fn cases(&self) -> Vec<Case> {
-        let seeds = self.from..self.from + self.seeds.get();
+    fn cases(&self) -> Result<Vec<Case>, Failure> {
+        let seeds = seed_range(self.from, self.seeds)?;
         let of_seed = |seed| {
             let pairs =
                 Scenario::ALL.into_iter().flat_map(|it| self.protocols.0.iter().map(move |of| (*of, it)));
             pairs.map(|(protocol, scenario)| (protocol, scenario, seed)).collect::<Vec<Case>>()
         };
-        seeds.flat_map(of_seed).collect()
+        Ok(seeds.flat_map(of_seed).collect())
     }
 }
 

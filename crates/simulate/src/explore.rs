@@ -17,6 +17,9 @@ use terminal::failure::{Failure, Outcome};
 use terminal::output::{self, bad};
 use terminal::table::{Cell, Table};
 
+/// The largest file for `--path`.
+const PATH_BYTES_MAX: u64 = 1 << 20;
+
 /// `althing sim explore`.
 #[derive(Clone, Debug, Args)]
 pub struct ExploreArgs {
@@ -159,8 +162,11 @@ fn walk(bounds: &Bounds, options: &Options, path: &std::path::Path) -> Outcome {
         Failure::new(format_args!("{}: {why}", path.display()))
             .next("lines such as `timer n1` and `deliver m2`")
     };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
+    let text = terminal::input::read_text_file(path, PATH_BYTES_MAX).map_err(|error| wrong(&error))?;
     let (path, broken) = sim::explore::walk(bounds, options, &text).map_err(|error| wrong(&error))?;
+    if path.steps.is_empty() {
+        output::warning("the path has no steps");
+    }
     output::line(path)?;
     match broken {
         None => Ok(ExitCode::SUCCESS),

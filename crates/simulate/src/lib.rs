@@ -17,22 +17,28 @@ mod hashes;
 mod interrupt;
 mod ledger;
 mod replay;
+mod schedule;
 mod search;
 pub mod show;
 mod shrink;
 mod sweep;
 
 use std::num::NonZero;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use sim::compare::Scenario;
-use sim::{Options, ProtocolName, Schedule};
+use sim::{Options, ProtocolName};
+use terminal::escape::shell_word;
 use terminal::failure::{Failure, Outcome};
 use terminal::output;
 
 /// How many seeds are tried if nothing is said.
 const SEEDS: u64 = 100;
+/// Messages grow with the square of the nodes, and the simulator bounds the events of a run.
+const NODES_MAX: u64 = 32;
+/// The most threads.
+const JOBS_MAX: u64 = 1024;
 
 /// `althing sim`.
 #[derive(Clone, Debug, Args)]
@@ -51,8 +57,8 @@ pub struct SimArgs {
     #[arg(long, value_name = "SEED", default_value_t = 0, conflicts_with = "seed")]
     from: u64,
     /// Threads to run them on [default: one for each processor]
-    #[arg(long, value_name = "N", conflicts_with = "seed")]
-    jobs: Option<NonZero<usize>>,
+    #[arg(long, value_name = "N", conflicts_with = "seed", value_parser = count::<JOBS_MAX>)]
+    jobs: Option<u64>,
     /// Write a digest of each seed's trace to this file, to compare builds and runs with `cmp`
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     hashes: Option<PathBuf>,
@@ -73,8 +79,8 @@ struct SubjectArgs {
     /// Which protocol
     #[arg(long, value_name = "NAME", default_value_t)]
     protocol: ProtocolName,
-    /// How many nodes [default: the seed decides]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    /// How many nodes, at most 32 [default: the seed decides]
+    #[arg(long, value_name = "N", value_parser = count::<NODES_MAX>)]
     nodes: Option<u64>,
     /// The weather, as `althing sim schedule` prints it, or a scenario of `althing sim compare` [default: the seed decides]
     #[arg(long, value_name = "FILE")]
@@ -106,8 +112,8 @@ enum SimCommand {
         /// Which protocol: it decides how many nodes there are, and who can join them
         #[arg(long, value_name = "NAME", default_value_t)]
         protocol: ProtocolName,
-        /// How many nodes [default: the seed decides]
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+        /// How many nodes, at most 32 [default: the seed decides]
+        #[arg(long, value_name = "N", value_parser = count::<NODES_MAX>)]
         nodes: Option<u64>,
     },
 }
@@ -117,6 +123,15 @@ enum SimCommand {
 /// # Errors
 /// A file that cannot be read or written. A broken promise is no error here, but the exit code says it.
 pub fn run(args: &SimArgs, json: bool) -> Outcome {
+    let has_json = match &args.command {
+        Some(command) => {
+            matches!(command, SimCommand::Compare(_) | SimCommand::Explore(_) | SimCommand::Sweep(_))
+        }
+        None => args.seed.is_none(),
+    };
+    if json && !has_json {
+        output::warning("--json is ignored: this command has no JSON output");
+    }
     match &args.command {
         Some(SimCommand::Show(args)) => return show::run(args),
         Some(SimCommand::Compare(args)) => return compare::run(args, json),
@@ -129,46 +144,52 @@ pub fn run(args: &SimArgs, json: bool) -> Outcome {
         }
         None => {}
     }
-    let options = args.subject.options()?;
+    let count = args.seeds.unwrap_or(SEEDS);
+    let seeds = args.seed.map_or_else(|| seed_range(args.from, count), |seed| Ok(seed..=seed))?;
+    let options = args.subject.options(seeds)?;
     match args.seed {
         Some(seed) => replay::run(&options, seed, args.trace.as_deref()),
-        None => {
-            let jobs = args.jobs.or_else(|| std::thread::available_parallelism().ok());
-            search::run(&search::Search {
-                options,
-                from: args.from,
-                count: args.seeds.unwrap_or(SEEDS),
-                jobs: jobs.map_or(1, NonZero::get),
-                hashes: args.hashes.clone(),
-                ledger: args.ledger.clone(),
-                json,
-            })
-        }
+        None => search::run(&search::Search {
+            options,
+            from: args.from,
+            count,
+            jobs: thread_count(args.jobs),
+            hashes: args.hashes.clone(),
+            ledger: args.ledger.clone(),
+            json,
+        }),
     }
 }
 
 impl SubjectArgs {
-    fn options(&self) -> Result<Options, Failure> {
+    /// The options for runs of these seeds.
+    fn options(&self, seeds: RangeInclusive<u64>) -> Result<Options, Failure> {
         let Self { protocol, nodes, calm, buggify, .. } = *self;
         let mut options = Options { protocol, nodes, calm, buggify, ..Options::default() };
         if let Some(path) = &self.schedule {
-            options.schedule = Some(read_schedule(path)?);
-            options.schedule_file = Some(path.display().to_string());
+            options.schedule = Some(schedule::read(path)?);
+            options.schedule_file = Some(shell_word(path.display()));
         }
+        schedule::check(&options, seeds)?;
         Ok(options)
     }
 }
 
-fn read_schedule(path: &std::path::Path) -> Result<Schedule, Failure> {
-    if let Some(scenario) =
-        path.to_str().and_then(|name| name.parse::<Scenario>().ok()).filter(|_| !path.exists())
-    {
-        return Ok(scenario.schedule());
-    }
-    let wrong = |why: &dyn std::fmt::Display| {
-        Failure::new(format_args!("schedule {}: {why}", path.display()))
-            .next("althing sim schedule SEED prints one to start from")
-    };
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
-    text.parse().map_err(|error: sim::ScheduleError| wrong(&error))
+/// The seeds `from` and up.
+fn seed_range(from: u64, count: u64) -> Result<RangeInclusive<u64>, Failure> {
+    let last = from.checked_add(count.saturating_sub(1));
+    let too_many =
+        || Failure::new(format_args!("{count} seeds from {from} pass the highest seed, {}", u64::MAX));
+    last.map(|last| from..=last).ok_or_else(too_many)
+}
+
+/// Parses a count from 1 to `MAX`.
+fn count<const MAX: u64>(text: &str) -> Result<u64, String> {
+    let count = text.trim().parse().ok().filter(|count| (1..=MAX).contains(count));
+    count.ok_or_else(|| format!("not a number from 1 to the limit of {MAX}"))
+}
+
+/// How many threads to start.
+fn thread_count(jobs: Option<u64>) -> usize {
+    jobs.map_or_else(|| std::thread::available_parallelism().map_or(1, NonZero::get), |jobs| jobs as usize)
 }

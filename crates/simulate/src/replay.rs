@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use sim::{Options, Report};
+use terminal::escape::shell_word;
 use terminal::failure::{Failure, Outcome};
 use terminal::output;
 use trace::Recorder;
@@ -22,7 +23,7 @@ pub fn run(options: &Options, seed: u64, trace: Option<&Path>) -> Outcome {
     };
     output::line(&report)?;
     if let Some(path) = trace {
-        output::line(format_args!("trace: althing sim show {}", path.display()))?;
+        output::line(format_args!("trace: althing sim show {}", shell_word(path.display())))?;
     }
     Ok(if report.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

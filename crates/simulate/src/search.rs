@@ -82,16 +82,17 @@ impl Search {
         // A run that panics is a finding with its own report; the default hook would print it in the middle.
         let hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(|_| {}));
-        let next = AtomicU64::new(self.from);
+        let next = AtomicU64::new(0);
         let found = Mutex::new(Found::default());
         std::thread::scope(|scope| {
             for _ in 0..self.jobs {
                 scope.spawn(|| {
                     while !stop.load(Ordering::Relaxed) {
-                        let seed = next.fetch_add(1, Ordering::Relaxed);
-                        if seed - self.from >= self.count || lock(&found).failures.len() >= FAILURES_MAX {
+                        let index = next.fetch_add(1, Ordering::Relaxed);
+                        if index >= self.count || lock(&found).failures.len() >= FAILURES_MAX {
                             return;
                         }
+                        let seed = self.from + index;
                         let (report, hash) = self.run_seed(seed);
                         bar.inc(1);
                         let mut found = lock(&found);

@@ -2,14 +2,15 @@
 //! program draws (`trace::export`).
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter};
+use std::io::{self, BufRead, BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
 use terminal::failure::{Failure, Outcome, chain};
+use terminal::input::{InputError, decode_stream};
 use terminal::output;
-use trace::{Filter, Format, Kind, OpId, ShowError};
+use trace::{Filter, Format, Kind, OpId, Reader, ShowError};
 use types::{NodeId, Time};
 
 /// `althing sim show`.
@@ -49,7 +50,16 @@ pub fn run(args: &ShowArgs) -> Outcome {
         Failure::new(format_args!("{}: {why}", args.file.display()))
             .next("althing sim --seed N --trace FILE writes a trace")
     };
-    let open = || File::open(&args.file).map(BufReader::new).map_err(|error| wrong(error.to_string()));
+    let open = || {
+        let file = File::open(&args.file).map_err(InputError::from);
+        file.and_then(|file| decode_stream(BufReader::new(file))).map_err(|error| wrong(error.to_string()))
+    };
+    args.check()?;
+    // A pipe can be read only once.
+    if !args.nodes.is_empty() && args.file.is_file() {
+        let reader = Reader::new(open()?).map_err(|error| wrong(chain(&error)))?;
+        check_nodes(&args.nodes, &reader.header().nodes)?;
+    }
     let exports = [(Format::Perfetto, &args.perfetto), (Format::ShiViz, &args.shiviz)];
     let exports = exports.map(|(format, path)| path.as_deref().map(|path| (format, path)));
     if exports.iter().any(Option::is_some) {
@@ -76,7 +86,7 @@ pub fn run(args: &ShowArgs) -> Outcome {
 /// Writes one export and returns how many events the trace has, and how many were exported.
 fn export(
     format: Format,
-    input: BufReader<File>,
+    input: impl BufRead,
     filter: &Filter,
     path: &Path,
     wrong: &dyn Fn(String) -> Failure,
@@ -94,7 +104,29 @@ fn export(
     Ok(counts)
 }
 
+/// A filter on a node that the run does not have would show nothing, as if nothing had happened there.
+fn check_nodes(wanted: &[NodeId], present: &[NodeId]) -> Result<(), Failure> {
+    let Some(unknown) = wanted.iter().find(|node| !present.contains(node)) else { return Ok(()) };
+    let present: Vec<String> = present.iter().map(|node| format!("n{node}")).collect();
+    Err(Failure::new(format_args!("the trace has no node n{unknown}"))
+        .next(format_args!("--node takes {}", present.join(", "))))
+}
+
 impl ShowArgs {
+    fn check(&self) -> Result<(), Failure> {
+        if self.until.is_some_and(|until| until < self.from) {
+            return Err(Failure::new("--until is before --from"));
+        }
+        let trace = self.file.canonicalize().ok();
+        let mut exports = self.perfetto.iter().chain(&self.shiviz);
+        match exports.find(|export| trace.is_some() && export.canonicalize().ok() == trace) {
+            Some(export) => {
+                Err(Failure::new(format_args!("the export would overwrite the trace {}", export.display())))
+            }
+            None => Ok(()),
+        }
+    }
+
     fn filter(&self) -> Filter {
         Filter {
             nodes: self.nodes.clone(),
@@ -111,6 +143,7 @@ impl ShowArgs {
 /// # Errors
 /// The text is neither.
 pub fn parse_node(text: &str) -> Result<NodeId, String> {
+    let text = text.trim();
     let digits = text.strip_prefix('n').unwrap_or(text);
     u64::from_str_radix(digits, 16).map(NodeId).map_err(|_| format!("{text:?} is no node, as 1 or n1"))
 }
@@ -120,7 +153,7 @@ pub fn parse_node(text: &str) -> Result<NodeId, String> {
 /// # Errors
 /// The text is no number.
 pub fn parse_op(text: &str) -> Result<OpId, String> {
-    text.parse().map(OpId).map_err(|_| format!("{text:?} is no operation's number"))
+    text.trim().parse().map(OpId).map_err(|_| format!("{text:?} is no operation's number"))
 }
 
 /// Seconds with a fraction, as the run's clock counts them: nanoseconds.

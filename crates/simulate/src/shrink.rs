@@ -8,6 +8,7 @@ use indicatif::ProgressBar;
 use sim::{Options, Shrunk, Tried};
 
 use super::SubjectArgs;
+use terminal::escape::shell_word;
 use terminal::failure::{Failure, Outcome};
 use terminal::output;
 
@@ -33,7 +34,7 @@ pub struct ShrinkArgs {
 /// # Errors
 /// The seed does not fail, or the schedule cannot be written.
 pub fn run(args: &ShrinkArgs) -> Outcome {
-    let options = args.subject.options()?;
+    let options = args.subject.options(args.seed..=args.seed)?;
     let path = args.out.clone();
     let path =
         path.unwrap_or_else(|| PathBuf::from(format!("{}-seed-{}.weather", options.protocol, args.seed)));
@@ -51,7 +52,7 @@ pub fn run(args: &ShrinkArgs) -> Outcome {
         Failure::new(format_args!("cannot write {}: {error}", path.display()))
             .next("--out with a file that you can write")
     })?;
-    let options = Options { schedule_file: Some(path.display().to_string()), ..options };
+    let options = Options { schedule_file: Some(shell_word(path.display())), ..options };
     output::line(format_args!("{runs} runs\n\n{schedule}\n{}", failure.broken))?;
     output::line(format_args!("replay: {}", options.replay_line(args.seed)))?;
     Ok(ExitCode::SUCCESS)

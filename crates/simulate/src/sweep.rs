@@ -14,9 +14,9 @@ use sim::sweep::{self, Case, Finding, Scenario, Verdict};
 use sim::{DiskFault, Options, ProtocolName};
 use types::NodeId;
 
-use super::interrupt;
 use super::ledger::LedgerArgs;
 use super::search::{broken_cell, lock};
+use super::{JOBS_MAX, count, interrupt, thread_count};
 use terminal::failure::{Failure, Outcome};
 use terminal::output::{self, progress_bar};
 use terminal::table::{Cell, Table};
@@ -44,8 +44,8 @@ pub struct SweepArgs {
     #[arg(long, value_name = "N", default_value = "1")]
     every: NonZero<usize>,
     /// Threads [default: one for each processor]
-    #[arg(long, value_name = "N")]
-    jobs: Option<NonZero<usize>>,
+    #[arg(long, value_name = "N", value_parser = count::<JOBS_MAX>)]
+    jobs: Option<u64>,
     /// Where the campaign is written down.
     #[command(flatten)]
     ledger: LedgerArgs,
@@ -74,7 +74,7 @@ pub fn run(args: &SweepArgs, json: bool) -> Outcome {
     let begun = Begun::now();
     let options = Options { protocol: args.protocol, ..Options::default() };
     let cases = cases(args, &options)?;
-    let jobs = args.jobs.or_else(|| std::thread::available_parallelism().ok()).map_or(1, NonZero::get);
+    let jobs = thread_count(args.jobs);
     let bar = progress_bar(cases.len() as u64, "cases");
     let stop = interrupt::flag();
     let found = sweep(&cases, &options, jobs, &bar, &stop);

@@ -48,7 +48,7 @@ pub enum Shape {
 
 impl Shape {
     /// Returns the links as (from, to) pairs; `resolve` says which nodes a target means now.
-    pub(crate) fn links(
+    pub fn links(
         &self,
         nodes: &[NodeId],
         resolve: impl Fn(Target) -> Vec<NodeId>,

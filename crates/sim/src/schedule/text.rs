@@ -41,10 +41,14 @@ impl fmt::Display for Schedule {
         for liar in &self.liars {
             writeln!(f, "{liar}")?;
         }
-        for Timed { at, lasts, fault } in &self.faults {
-            writeln!(f, "at {} for {} {fault}", Span(Duration::from_nanos(at.0)), Span(*lasts))?;
-        }
-        Ok(())
+        self.faults.iter().try_for_each(|timed| writeln!(f, "{timed}"))
+    }
+}
+
+impl fmt::Display for Timed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Timed { at, lasts, fault } = self;
+        write!(f, "at {} for {} {fault}", Span(Duration::from_nanos(at.0)), Span(*lasts))
     }
 }
 
@@ -168,14 +172,26 @@ impl FromStr for Schedule {
 
     fn from_str(text: &str) -> Result<Schedule, ScheduleError> {
         let mut schedule = Schedule { net: Weather::FAIR, liars: Vec::new(), faults: Vec::new() };
+        let mut has_net = false;
         for (number, line) in (1..).zip(text.lines()) {
             let at_line = |reason| ScheduleError { line: number, reason };
             let words: Vec<&str> = line.split('#').next().unwrap_or("").split_whitespace().collect();
             match words[..] {
                 [] => {}
-                ["net", ref parameters @ ..] => schedule.net = weather(parameters).map_err(at_line)?,
+                ["net", ..] if has_net => {
+                    return Err(at_line(
+                        "a second `net` line would replace the first; use `storm` for a period".into(),
+                    ));
+                }
+                ["net", ref parameters @ ..] => {
+                    (schedule.net, has_net) = (weather(parameters).map_err(at_line)?, true)
+                }
                 ["liar", who, ref parameters @ ..] => {
-                    schedule.liars.push(Liar::parse(who, parameters).map_err(at_line)?);
+                    let liar = Liar::parse(who, parameters).map_err(at_line)?;
+                    if schedule.liars.iter().any(|earlier| earlier.who == liar.who) {
+                        return Err(at_line(format!("`{who}` is a liar already")));
+                    }
+                    schedule.liars.push(liar);
                 }
                 ["at", at, "for", lasts, kind, who, ref parameters @ ..] => {
                     let timed = timed(at, lasts, kind, who, parameters).map_err(at_line)?;
@@ -245,6 +261,9 @@ fn weather(parameters: &[&str]) -> Result<Weather, String> {
     if let Some(delay) = given.remove("delay") {
         let (min, max) = delay.split_once("..").unwrap_or((delay, delay));
         (net.delay_min, net.delay_max) = (span(min)?, span(max)?);
+        if net.delay_min > net.delay_max {
+            return Err(format!("in `delay={delay}` the shortest delay must come first"));
+        }
     }
     match given.keys().next() {
         None => Ok(net),
@@ -253,8 +272,14 @@ fn weather(parameters: &[&str]) -> Result<Weather, String> {
 }
 
 pub(super) fn pairs<'a>(parameters: &[&'a str]) -> Result<BTreeMap<&'a str, &'a str>, String> {
-    let pair = |word: &&'a str| word.split_once('=').ok_or_else(|| format!("`{word}` is not NAME=VALUE"));
-    parameters.iter().map(pair).collect()
+    let mut given = BTreeMap::new();
+    for word in parameters {
+        let (name, value) = word.split_once('=').ok_or_else(|| format!("`{word}` is not NAME=VALUE"))?;
+        if given.insert(name, value).is_some() {
+            return Err(format!("`{name}=` is given twice"));
+        }
+    }
+    Ok(given)
 }
 
 fn needed<'a>(given: &mut BTreeMap<&str, &'a str>, name: &str) -> Result<&'a str, String> {
@@ -344,6 +369,9 @@ fn armed(given: &mut BTreeMap<&str, &str>) -> Result<Armed, String> {
     }
     let skip = given.remove("skip").map_or(Ok(0), number)?;
     let times = given.remove("times").map_or(Ok(1), number)?;
+    if times == 0 {
+        return Err("with `times=0` the fault never happens".into());
+    }
     Ok(Armed { act, fault, skip, times })
 }
 
@@ -428,10 +456,16 @@ mod tests {
             ("at 1s for 1s member n4 do=marry", "no change of membership is called `marry`"),
             ("net loss=200%", "`200%` is not a share such as 400ppm or 0.04%"),
             ("net loss", "`loss` is not NAME=VALUE"),
+            ("net loss=1% loss=2%", "`loss=` is given twice"),
+            ("net delay=5ms..1ms", "in `delay=5ms..1ms` the shortest delay must come first"),
+            ("at 1s for 1s disk n1 fault=eio act=read times=0", "with `times=0` the fault never happens"),
             ("liar n2 honest=1%", "a liar has no parameter `honest`"),
         ] {
             let error = format!("\n{text}").parse::<Schedule>().unwrap_err();
             assert_eq!(error, ScheduleError { line: 2, reason: reason.into() });
+        }
+        for repeated in ["net loss=1%\nnet dup=1%", "liar n2\nliar n2 forged=1%"] {
+            assert_eq!(repeated.parse::<Schedule>().unwrap_err().line, 2, "{repeated}");
         }
     }
 }
