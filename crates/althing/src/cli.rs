@@ -51,6 +51,23 @@ pub enum Command {
     Members(client::members::MembersArgs),
     /// Let another member lead
     MoveLeader(client::move_leader::MoveLeaderArgs),
+    /// Add, change and list users
+    #[command(subcommand)]
+    User(client::user::UserCommand),
+    /// Add, change and list roles and their permissions
+    #[command(subcommand)]
+    Role(client::role::RoleCommand),
+    /// Turn authentication on or off
+    #[command(subcommand)]
+    Auth(client::auth::AuthCommand),
+    /// Discard the history before a revision
+    #[command(alias = "compaction")]
+    Compact(client::maintenance::CompactArgs),
+    /// Release the disk space that compaction freed
+    Defrag(client::maintenance::DefragArgs),
+    /// List or clear alarms, such as NOSPACE
+    #[command(subcommand)]
+    Alarm(client::maintenance::AlarmCommand),
     /// Bring everything that an etcd cluster holds into an empty one
     Import(import::ImportArgs),
     /// Save everything that a cluster holds, look into such a file, restore it

@@ -31,7 +31,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Too few endpoints, or an address that cannot be listened on.
 pub fn run(client: &ClientArgs, args: &ProxyArgs) -> Outcome {
     logging::init("info", "console")?;
-    let endpoints = client.resolved_endpoints()?;
+    let endpoints = client.plaintext_endpoints("proxy")?;
     serve::runtime()?.block_on(stand(&endpoints, args))
 }
 

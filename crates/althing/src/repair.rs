@@ -25,7 +25,7 @@ pub struct RepairArgs {
 /// # Errors
 /// Data that cannot be repaired, or no consent.
 pub fn run(args: &RepairArgs) -> Outcome {
-    let dir = args.data_dir.display();
+    let dir = terminal::escape::shell_word(args.data_dir.display());
     let failed = |error: node::RepairError| Failure::new(chain(&error));
     let patient = Patient::open(&args.data_dir).map_err(failed)?;
     show(patient.survey())?;

@@ -20,11 +20,17 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use crate::client::put::INPUT_BYTES_MAX;
 use crate::client::{Client, ClientArgs};
 use crate::failure::{Failure, Outcome};
+use crate::output;
 
 /// How long a measurement takes unless `--total` or `--duration` says otherwise.
 const DURATION: Duration = Duration::from_secs(10);
+/// The longest measurement: a year.
+const SECONDS_MAX: u64 = 365 * 86_400;
+/// The most clients or connections.
+const CLIENTS_MAX: usize = 1_000_000;
 
 /// `althing bench`.
 #[derive(Clone, Debug, Args)]
@@ -33,16 +39,16 @@ pub struct BenchArgs {
     #[arg(value_enum)]
     workload: Workload,
     /// Requests under way at once; for watch-fanout, watchers
-    #[arg(long, value_name = "N", default_value_t = 64, value_parser = positive)]
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = client_count)]
     clients: usize,
     /// Connections that share them, spread over the endpoints [default: one for every 8 clients]
-    #[arg(long = "conns", value_name = "N", value_parser = positive)]
+    #[arg(long = "conns", value_name = "N", value_parser = client_count)]
     conns_asked: Option<usize>,
     /// Stop after this many requests
     #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = clap::value_parser!(u64).range(1..))]
     total: Option<u64>,
     /// Stop after this many seconds [default: 10]
-    #[arg(long = "duration", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long = "duration", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: Option<u64>,
     /// Keys to choose from
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
@@ -50,8 +56,8 @@ pub struct BenchArgs {
     /// Take the keys in order, not at random
     #[arg(long)]
     sequential: bool,
-    /// Bytes of a value
-    #[arg(long, value_name = "BYTES", default_value_t = 256)]
+    /// Size of a value, such as 256 or 4KiB
+    #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = value_size)]
     value_size: usize,
     /// Read without asking the leader
     #[arg(long)]
@@ -88,10 +94,15 @@ pub enum Workload {
     WatchFanout,
 }
 
-fn positive(text: &str) -> Result<usize, String> {
-    match text.parse() {
-        Ok(0) | Err(_) => Err("not a number above 0".to_owned()),
-        Ok(number) => Ok(number),
+fn client_count(text: &str) -> Result<usize, String> {
+    let count = text.trim().parse().ok().filter(|count| (1..=CLIENTS_MAX).contains(count));
+    count.ok_or_else(|| format!("not a number from 1 to the limit of {CLIENTS_MAX}"))
+}
+
+fn value_size(text: &str) -> Result<usize, String> {
+    match terminal::size::parse(text).map_err(|error| error.to_string())? {
+        bytes @ ..=INPUT_BYTES_MAX => Ok(bytes as usize),
+        _ => Err(format!("larger than the limit of {}", output::size(INPUT_BYTES_MAX))),
     }
 }
 
@@ -100,9 +111,12 @@ fn positive(text: &str) -> Result<usize, String> {
 /// # Errors
 /// Nobody answers, a server process that does not exist, or a connection that is lost for good.
 pub fn run(client: &ClientArgs, args: &BenchArgs) -> Outcome {
-    let endpoints = client.resolved_endpoints()?;
+    let endpoints = client.plaintext_endpoints("bench")?;
     let mut args = args.clone();
     args.conns = args.conns_asked.unwrap_or(args.clients.div_ceil(8)).min(args.clients);
+    if args.conns_asked.is_some_and(|asked| asked > args.conns) {
+        output::warning(format_args!("--conns is more than --clients: using {} connections", args.conns));
+    }
     let runtime = crate::client::runtime()?;
     tokio::task::LocalSet::new().block_on(&runtime, async {
         check_endpoints(&endpoints).await?;

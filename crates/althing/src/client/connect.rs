@@ -3,7 +3,9 @@
 //! Promises:
 //! - K1  a read goes to every endpoint before it fails;
 //! - K2  a write is sent at most once: after a lost answer nobody can tell whether it was executed, so it is
-//!   reported as such and not sent again. Before it is sent the next endpoint is tried.
+//!   reported as such and not sent again. The next endpoint is tried only if this one cannot be connected to, or
+//!   answers that it has no leader or is still catching up, which both mean that nothing was done;
+//! - K3  a rejected password is not tried at further endpoints.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,23 +13,29 @@ use std::time::{Duration, SystemTime};
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tokio::sync::OnceCell;
+use tokio::time::timeout;
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
-use tonic::{Code, Request, Response, Status, transport};
+use tonic::{Request, Response, Status, transport};
 
 use super::authority;
-use super::proto::pb::AuthenticateRequest;
+use super::errors::{CallError, Cause, failed_write, is_outage};
 use super::proto::pb::auth_client::AuthClient;
 use super::proto::pb::kv_client::KvClient;
-use crate::failure::{Failure, chain};
+use super::proto::pb::maintenance_client::MaintenanceClient;
+use super::proto::pb::{AuthenticateRequest, StatusRequest};
+use crate::failure::Failure;
 
 /// How long a connection may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an answer may take: longer than a server takes to give up (etcd: 7 s with default timeouts).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How a client shows who it is, and whom it believes.
+/// Between rounds over the endpoints while none answers.
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Login and TLS settings of a client.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
     /// Certificates; `None`: connections are in the clear.
@@ -57,6 +65,8 @@ impl Interceptor for Token {
 pub struct Client {
     endpoints: Arc<[Peer]>,
     credentials: Arc<Credentials>,
+    /// How long an answer may take.
+    timeout: Duration,
     /// Whether answers are printed as JSON.
     pub json: bool,
 }
@@ -68,14 +78,14 @@ struct Peer {
 }
 
 impl Client {
-    /// A client of these endpoints, `HOST:PORT` each. Connects to none of them yet.
+    /// A client of these endpoints, as [`authority`] returns them. Connects to none of them yet.
     pub fn new(endpoints: &[String], credentials: Arc<Credentials>, json: bool) -> Client {
         let peer = |address: &String| Peer {
             address: address.clone(),
             credentials: credentials.clone(),
             channel: OnceCell::new(),
         };
-        Client { endpoints: endpoints.iter().map(peer).collect(), credentials, json }
+        Client { endpoints: endpoints.iter().map(peer).collect(), credentials, timeout: ANSWER_TIMEOUT, json }
     }
 
     /// A client without credentials that prints nothing.
@@ -105,19 +115,43 @@ impl Client {
         self.credentials.tls.as_ref()?.expires_at()
     }
 
+    /// The same client, waiting this long for an answer.
+    #[must_use]
+    pub fn with_timeout(&self, timeout: Duration) -> Client {
+        Client { timeout, ..self.clone() }
+    }
+
     /// A connection to the first endpoint that takes one.
     ///
     /// # Errors
-    /// None does.
+    /// None does, or the password is wrong.
     pub async fn channel(&self) -> Result<Channel, Failure> {
-        let mut failures = Vec::new();
-        for peer in &*self.endpoints {
-            match peer.connect().await {
-                Ok(channel) => return Ok(channel),
-                Err(why) => failures.push(format!("{}: {why}", peer.address)),
+        Ok(self.try_read(async |channel| Ok(Response::new(channel))).await?)
+    }
+
+    /// A connection to the first endpoint that answers now, for a stream or a call without a deadline.
+    ///
+    /// # Errors
+    /// None does, or the password is wrong.
+    pub async fn live_channel(&self) -> Result<Channel, CallError> {
+        self.try_read(async |channel| {
+            match MaintenanceClient::new(channel.clone()).status(StatusRequest {}).await {
+                Err(status) if is_outage(&status) => Err(status),
+                // A user who may not ask for the status has reached the member all the same.
+                _ => Ok(Response::new(channel)),
+            }
+        })
+        .await
+    }
+
+    /// Waits for an endpoint that answers, however long that takes.
+    pub async fn await_live_channel(&self) -> Channel {
+        loop {
+            match self.live_channel().await {
+                Ok(channel) => return channel,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
-        Err(unreachable_cluster(&failures))
     }
 
     /// Asks something that changes nothing, at every endpoint until one answers (K1).
@@ -128,19 +162,31 @@ impl Client {
         &self,
         call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
-        let mut failures = Vec::new();
+        Ok(self.try_read(call).await?)
+    }
+
+    /// As [`Client::read`], for callers that act on the kind of failure.
+    ///
+    /// # Errors
+    /// A refusal, or no answer from any.
+    pub async fn try_read<T>(
+        &self,
+        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, CallError> {
+        let mut errors = Vec::new();
         for peer in &*self.endpoints {
-            let why = match peer.connect().await {
-                Err(why) => why,
-                Ok(channel) => match answer(call(channel)).await {
+            let error = match peer.connect().await {
+                Err(error) if error.cause == Cause::Credentials => return Err(error),
+                Err(error) => error,
+                Ok(channel) => match answer(self.timeout, call(channel)).await {
                     Ok(response) => return Ok(response),
-                    Err(status) if is_outage(&status) => describe(&status),
-                    Err(status) => return Err(refused(&status)),
+                    Err(status) if is_outage(&status) => peer.diagnose(CallError::of_status(&status)).await,
+                    Err(status) => return Err(CallError::of_status(&status)),
                 },
             };
-            failures.push(format!("{}: {why}", peer.address));
+            errors.push((peer.address.as_str(), error));
         }
-        Err(unreachable_cluster(&failures))
+        Err(CallError::of_all(&errors))
     }
 
     /// Asks for a change, once (K2).
@@ -149,16 +195,32 @@ impl Client {
     /// A refusal, nobody to ask, or an answer that was lost.
     pub async fn write<T>(
         &self,
-        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
+        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status> + Clone,
     ) -> Result<T, Failure> {
-        let channel = self.channel().await?;
-        answer(call(channel)).await.map_err(|status| {
-            if is_outage(&status) && !was_never_proposed(&status) {
-                unknown(&status)
-            } else {
-                refused(&status)
-            }
-        })
+        let mut errors = Vec::new();
+        for peer in &*self.endpoints {
+            let error = match peer.connect().await {
+                Err(error) if error.cause == Cause::Credentials => return Err(error.into()),
+                Err(error) => error,
+                Ok(channel) => match answer(self.timeout, call.clone()(channel)).await {
+                    Ok(response) => return Ok(response),
+                    Err(status) => {
+                        let error = CallError::of_status(&status);
+                        if !error.had_no_effect() {
+                            let error = peer.diagnose(error).await;
+                            return Err(if error.cause == Cause::Tls {
+                                error.into()
+                            } else {
+                                failed_write(&status)
+                            });
+                        }
+                        error
+                    }
+                },
+            };
+            errors.push((peer.address.as_str(), error));
+        }
+        Err(CallError::of_all(&errors).into())
     }
 
     /// The key-value service on a connection, for answers of any size.
@@ -168,108 +230,71 @@ impl Client {
 }
 
 impl Peer {
-    async fn connect(&self) -> Result<Channel, String> {
+    async fn connect(&self) -> Result<Channel, CallError> {
         let connect = async || {
             let Credentials { tls, user } = &*self.credentials;
             let channel = etcd::connect(&self.address, tls.as_ref(), CONNECT_TIMEOUT).await;
-            let channel = channel.map_err(|error| root_cause(&error))?;
+            let channel = channel.map_err(|error| CallError::of_connection(&error))?;
             let token = match user {
-                Some((name, password)) => log_in(channel.clone(), name, password).await?,
+                Some((name, password)) => self.log_in(channel.clone(), name, password).await?,
                 None => None,
             };
             Ok(InterceptedService::new(channel, Token(token)))
         };
         self.channel.get_or_try_init(connect).await.cloned()
     }
-}
 
-/// Returns a token, or none from a cluster that does not tell users apart.
-async fn log_in(
-    channel: transport::Channel,
-    name: &str,
-    password: &str,
-) -> Result<Option<MetadataValue<Ascii>>, String> {
-    let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    match answer(AuthClient::new(channel).authenticate(request)).await {
-        Ok(answer) => answer.token.parse().map(Some).map_err(|_| "it gives out no token".to_owned()),
-        Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
-        Err(status) => Err(describe(&status)),
+    /// Returns a token, or none if authentication is off.
+    async fn log_in(
+        &self,
+        channel: transport::Channel,
+        name: &str,
+        password: &str,
+    ) -> Result<Option<MetadataValue<Ascii>>, CallError> {
+        let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
+        match answer(ANSWER_TIMEOUT, AuthClient::new(channel).authenticate(request)).await {
+            Ok(answer) => {
+                answer.token.parse().map(Some).map_err(|_| CallError::unreachable("its token is not ASCII"))
+            }
+            Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
+            Err(status) => Err(self.diagnose(CallError::of_login(name, &status)).await),
+        }
+    }
+
+    /// If a connection broke, finds out with one more handshake whether TLS is the reason.
+    async fn diagnose(&self, error: CallError) -> CallError {
+        if !error.is_broken_connection {
+            return error;
+        }
+        let probe = async |tls| match timeout(CONNECT_TIMEOUT, etcd::probe_tls(&self.address, tls)).await {
+            Ok(probed) => probed.map_err(|error| CallError::of_connection(&error)),
+            Err(elapsed) => Err(CallError::unreachable(elapsed)),
+        };
+        if let Some(tls) = &self.credentials.tls {
+            return probe(tls).await.err().filter(CallError::is_tls_server).unwrap_or(error);
+        }
+        // Nothing is sent over this connection, so the server need not be verified.
+        let options = tls::Options {
+            believes_anybody: true,
+            protocols: vec!["h2".to_owned()],
+            ..tls::Options::default()
+        };
+        let Ok(unverified) = Tls::dialing(options).map(Arc::new) else { return error };
+        match probe(&unverified).await {
+            Err(probed) if !probed.is_tls_server() => error,
+            _ => CallError::tls_required(),
+        }
     }
 }
 
-async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Status> {
-    match tokio::time::timeout(ANSWER_TIMEOUT, call).await {
+async fn answer<T>(
+    limit: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T, Status> {
+    match timeout(limit, call).await {
         Ok(answer) => answer.map(Response::into_inner),
-        Err(_) => Err(Status::deadline_exceeded(format!("no answer within {} s", ANSWER_TIMEOUT.as_secs()))),
+        Err(_) => Err(Status::deadline_exceeded(format!("no answer within {} s", limit.as_secs()))),
     }
-}
-
-/// Whether another endpoint might answer where this one did not.
-pub fn is_outage(status: &Status) -> bool {
-    matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled | Code::Unknown)
-}
-
-/// The refusals that promise that nothing was done.
-fn was_never_proposed(status: &Status) -> bool {
-    matches!(status.message(), "etcdserver: no leader" | "etcdserver: too many requests")
-}
-
-fn unreachable_cluster(failures: &[String]) -> Failure {
-    Failure::new(format_args!("no endpoint answers: {}", failures.join("; ")))
-        .next("althing dev   (starts a cluster here), or --endpoints HOST:PORT,… of one that runs")
-}
-
-fn unknown(status: &Status) -> Failure {
-    Failure::new(format_args!("{}; the change may or may not have been made", describe(status)))
-        .next("althing status, then althing get the key to see")
-}
-
-/// What to say about a request that was refused.
-pub fn refused(status: &Status) -> Failure {
-    let failure = Failure::new(describe(status));
-    match advice(status.message()) {
-        Some(next) => failure.next(next),
-        None => failure,
-    }
-}
-
-fn advice(message: &str) -> Option<&'static str> {
-    let advices = [
-        ("requested lease not found", "althing lease list, or althing lease grant SECONDS"),
-        ("has been compacted", "leave --rev out to read the latest"),
-        ("is a future revision", "althing status shows the current revision"),
-        ("no leader", "althing status"),
-        ("in sync with leader", "wait until it has caught up; althing status shows its index"),
-        ("not enough started members", "add another member first; a cluster cannot be without voters"),
-        ("Peer URLs already exists", "althing members"),
-        ("too many learner", "althing members promote, or remove, the one there is"),
-        ("unhealthy cluster", "althing status; bring members back, or remove those that are gone first"),
-        ("not supported for learner", "--endpoints of a voter; althing members"),
-        (
-            "database space exceeded",
-            "etcdctl compact and etcdctl alarm disarm, or serve --quota-backend-bytes",
-        ),
-        ("user name is empty", "--user NAME:PASSWORD"),
-        ("permission denied", "--user of somebody who may, or etcdctl role grant-permission"),
-        ("request is too large", "split it, or serve --max-request-bytes"),
-        ("too many operations", "split it, or serve --max-txn-ops"),
-    ];
-    advices.iter().find(|(text, _)| message.contains(text)).map(|(_, next)| *next)
-}
-
-fn describe(status: &Status) -> String {
-    match status.message() {
-        "" => format!("{}: {}", status.code().description(), chain(status)),
-        message => message.strip_prefix("etcdserver: ").unwrap_or(message).to_owned(),
-    }
-}
-
-fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
 }
 
 #[cfg(test)]
@@ -283,12 +308,5 @@ mod tests {
         drop(listener);
         let failure = Client::to(std::slice::from_ref(&address)).channel().await.unwrap_err().to_string();
         assert!(failure.contains(&address) && failure.contains("althing dev"), "{failure}");
-    }
-
-    #[test]
-    fn a_refusal_is_etcds_text_with_an_advice() {
-        let status = Status::not_found("etcdserver: requested lease not found");
-        let text = refused(&status).to_string();
-        assert!(text.starts_with("requested lease not found; help: althing lease list"), "{text}");
     }
 }

@@ -8,7 +8,8 @@ use clap::Args;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use super::connect::{Client, refused};
+use super::connect::Client;
+use super::errors::refused;
 use super::proto::v3electionpb::{CampaignRequest, LeaderRequest, election_client::ElectionClient};
 use super::session::Session;
 use super::show;
@@ -56,12 +57,12 @@ async fn campaign(client: &Client, args: &ElectArgs, request: CampaignRequest, s
         () = session.lost() => return Err(lost(args)),
         why = &mut stop => return Err(Failure::new(format_args!("{why} while campaigning in {}", args.name))),
     };
-    match client.json {
-        true => output::json(&json!({ "election": args.name, "elected": true, "revision": elected }))?,
-        false => {
-            output::line(format_args!("elected in {}, fencing number {elected}; Ctrl-C resigns", args.name))?
-        }
-    };
+    let fields = json!({ "election": args.name, "elected": true, "revision": elected });
+    show::confirm(
+        client,
+        fields,
+        format_args!("elected in {}, fencing number {elected}; Ctrl-C resigns", args.name),
+    )?;
     tokio::select! {
         _ = &mut stop => Ok(ExitCode::SUCCESS),
         () = session.lost() => Err(lost(args)),
@@ -70,7 +71,7 @@ async fn campaign(client: &Client, args: &ElectArgs, request: CampaignRequest, s
 
 async fn win(client: &Client, request: &CampaignRequest) -> Result<i64, Failure> {
     loop {
-        let channel = client.channel().await?;
+        let channel = client.await_live_channel().await;
         match ElectionClient::new(channel).campaign(request.clone()).await {
             Ok(answer) => return Ok(answer.into_inner().leader.map_or(0, |leader| leader.rev)),
             // Standing again with the same lease is the same candidacy.
@@ -81,8 +82,9 @@ async fn win(client: &Client, request: &CampaignRequest) -> Result<i64, Failure>
 }
 
 async fn observe(client: &Client, name: Bytes) -> Outcome {
+    let mut channel = client.live_channel().await?;
     loop {
-        let mut election = ElectionClient::new(client.channel().await?);
+        let mut election = ElectionClient::new(channel);
         let status = match election.observe(LeaderRequest { name: name.clone() }).await {
             Ok(answers) => print_leaders(client, answers.into_inner()).await?,
             Err(status) => status,
@@ -91,6 +93,7 @@ async fn observe(client: &Client, name: Bytes) -> Outcome {
             return Err(refused(&status));
         }
         tokio::time::sleep(RETRY_DELAY).await;
+        channel = client.await_live_channel().await;
     }
 }
 

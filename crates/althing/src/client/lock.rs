@@ -19,11 +19,12 @@ use serde_json::json;
 use tokio::process::{Child, Command};
 use tonic::{Code, Status};
 
-use super::connect::{Client, refused};
+use super::connect::Client;
+use super::errors::refused;
 use super::proto::pb;
 use super::proto::v3lockpb::{LockRequest, lock_client::LockClient};
 use super::session::Session;
-use super::show::lease_id;
+use super::show::{confirm, lease_id};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::serve::shutdown_requested;
@@ -88,7 +89,7 @@ async fn hold(client: &Client, args: &LockArgs, session: &Session) -> Outcome {
 async fn acquire(client: &Client, args: &LockArgs, lease: i64) -> Result<Held, Failure> {
     let request = LockRequest { name: Bytes::copy_from_slice(args.name.as_bytes()), lease };
     let key = loop {
-        let channel = client.channel().await?;
+        let channel = client.await_live_channel().await;
         match LockClient::new(channel).lock(request.clone()).await {
             Ok(answer) => break answer.into_inner().key,
             // Queueing up again with the same lease finds the same place in the queue.
@@ -110,12 +111,8 @@ fn may_queue_again(status: &Status) -> bool {
 
 fn announce(client: &Client, args: &LockArgs, held: &Held) -> Outcome {
     let (name, revision) = (&args.name, held.revision);
-    match client.json {
-        true => {
-            output::json(&json!({ "lock": name, "key": output::json_bytes(&held.key), "revision": revision }))
-        }
-        false => output::line(format_args!("holding {name}, fencing number {revision}; Ctrl-C releases it")),
-    }
+    let fields = json!({ "lock": name, "key": output::json_bytes(&held.key), "revision": revision });
+    confirm(client, fields, format_args!("holding {name}, fencing number {revision}; Ctrl-C releases it"))
 }
 
 async fn run_command(args: &LockArgs, session: &Session, held: &Held) -> Outcome {
@@ -151,7 +148,7 @@ async fn supervise(child: &mut Child, args: &LockArgs, session: &Session) -> Out
             }
             () = session.nearly_lost(session.ttl / NOTICE), if !told => {
                 told = true;
-                eprintln!("warning: nobody renews the lease of {}; stopping the command", args.name);
+                output::warning(format_args!("nobody renews the lease of {}; stopping the command", args.name));
                 terminate(child);
                 continue;
             }

@@ -2,8 +2,10 @@
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use terminal::escape::shell_word;
 
 use super::connect::Client;
+use super::errors::CallError;
 use super::proto::pb::{self, cluster_client::ClusterClient};
 use crate::failure::{Failure, Outcome};
 use crate::output;
@@ -72,20 +74,21 @@ pub async fn run(client: &Client, args: &MembersArgs) -> Outcome {
 /// # Errors
 /// No answer.
 pub async fn members(client: &Client) -> Result<Vec<pb::Member>, Failure> {
-    list_members(client, true).await
+    Ok(list_members(client, true).await?)
 }
 
 /// Everybody who belongs to the cluster, as far as one member knows: it answers without a leader, too.
 ///
 /// # Errors
 /// No answer.
-pub async fn known_members(client: &Client) -> Result<Vec<pb::Member>, Failure> {
+pub async fn known_members(client: &Client) -> Result<Vec<pb::Member>, CallError> {
     list_members(client, false).await
 }
 
-async fn list_members(client: &Client, linearizable: bool) -> Result<Vec<pb::Member>, Failure> {
+async fn list_members(client: &Client, linearizable: bool) -> Result<Vec<pb::Member>, CallError> {
     let request = pb::MemberListRequest { linearizable };
-    let answer = client.read(async |channel| ClusterClient::new(channel).member_list(request).await).await?;
+    let answer =
+        client.try_read(async |channel| ClusterClient::new(channel).member_list(request).await).await?;
     Ok(answer.members)
 }
 
@@ -96,8 +99,14 @@ async fn list_members(client: &Client, linearizable: bool) -> Result<Vec<pb::Mem
 pub async fn find(client: &Client, member: &str) -> Result<pb::Member, Failure> {
     let id = u64::from_str_radix(member, 16).ok();
     let members = members(client).await?;
-    let found = members.into_iter().find(|one| one.name == member || Some(one.id) == id);
-    found.ok_or_else(|| Failure::new(format_args!("there is no member {member}")).next("althing members"))
+    let is_meant = |one: &pb::Member| (!member.is_empty() && one.name == member) || Some(one.id) == id;
+    let mut found = members.into_iter().filter(is_meant);
+    match (found.next(), found.next()) {
+        (Some(only), None) => Ok(only),
+        (None, _) => Err(Failure::new(format_args!("there is no member {member}")).next("althing members")),
+        _ => Err(Failure::new(format_args!("several members are called {member}"))
+            .next("use the id that althing members shows")),
+    }
 }
 
 async fn list(client: &Client) -> Outcome {
@@ -116,7 +125,11 @@ async fn list(client: &Client) -> Outcome {
 }
 
 async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool) -> Outcome {
-    let request = pb::MemberAddRequest { peer_urls: peer_urls.to_vec(), is_learner };
+    if name.is_empty() || name.contains([',', '=']) {
+        return Err(Failure::new(format_args!("{name:?} cannot be a name in --initial-cluster"))
+            .next("a name that is not empty and has no comma or equals sign"));
+    }
+    let request = pb::MemberAddRequest { peer_urls: trimmed(peer_urls), is_learner };
     let answer = client.write(async |channel| ClusterClient::new(channel).member_add(request).await).await?;
     let added = answer.member.unwrap_or_default();
     let cluster: Vec<String> = answer
@@ -132,7 +145,7 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
     if client.json {
         return output::json(&json!({ "member": as_json(&added), "initial_cluster": cluster }));
     }
-    let urls = added.peer_urls.join(",");
+    let [name, urls, cluster] = [name, &added.peer_urls.join(","), &cluster].map(shell_word);
     output::line(format_args!(
         "added {}; start it with an empty data directory:\n  althing serve --name {name} --initial-cluster-state existing \
          --initial-advertise-peer-urls {urls} --listen-peer-urls {urls} --initial-cluster {cluster}",
@@ -154,9 +167,14 @@ async fn promote(client: &Client, member: &str) -> Outcome {
 
 async fn update(client: &Client, member: &str, peer_urls: &[String]) -> Outcome {
     let id = find(client, member).await?.id;
-    let request = pb::MemberUpdateRequest { id, peer_urls: peer_urls.to_vec() };
+    let request = pb::MemberUpdateRequest { id, peer_urls: trimmed(peer_urls) };
     client.write(async |channel| ClusterClient::new(channel).member_update(request).await).await?;
     done(client, "updated", id)
+}
+
+/// A list as people type it, with spaces after the commas or a comma at the end.
+fn trimmed(urls: &[String]) -> Vec<String> {
+    urls.iter().map(|url| url.trim().to_owned()).filter(|url| !url.is_empty()).collect()
 }
 
 fn done(client: &Client, what: &str, id: u64) -> Outcome {

@@ -1,32 +1,43 @@
 //! The client commands: each speaks etcd's API to any endpoint, ours or etcd's.
 
+pub mod auth;
 mod connect;
 pub mod del;
 pub mod elect;
+mod endpoint;
+mod errors;
 pub mod get;
 pub mod lease;
 pub mod lock;
+pub mod maintenance;
 pub mod members;
 pub mod move_leader;
+mod password;
 mod proto;
 pub mod put;
 mod range;
+pub mod role;
 mod session;
 pub mod show;
 pub mod status;
 pub mod txn;
 pub mod txn_syntax;
+pub mod user;
 pub mod watch;
 
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use clap::Args;
-pub use connect::{Channel, Client, Credentials, is_outage, refused};
+use clap::builder::{OsStringValueParser, TypedValueParser};
+pub use connect::{Channel, Client, Credentials};
+pub use endpoint::authority;
+pub use errors::{CallError, Cause, is_outage, refused};
 pub use status::ServerStatus;
 
 use crate::failure::{Failure, Outcome, chain};
-use crate::srv;
+use crate::{output, srv};
 
 /// Where etcd and `althing dev` listen.
 const ENDPOINT: &str = "127.0.0.1:2379";
@@ -36,7 +47,7 @@ const SRV: &str = "srv://";
 /// Where and how the client commands speak.
 #[derive(Clone, Debug, Args)]
 pub struct ClientArgs {
-    /// Members to speak to, HOST:PORT[,…]; the next is tried when one does not answer. srv://DOMAIN: those that DNS names
+    /// Members to connect to, in order: HOST:PORT, https://HOST:PORT, unix://PATH, or srv://DOMAIN to look them up in DNS
     /// [env: ALTHING_ENDPOINTS, ETCDCTL_ENDPOINTS] [default: 127.0.0.1:2379]
     #[arg(long, global = true, value_name = "ENDPOINTS", value_delimiter = ',')]
     pub endpoints: Vec<String>,
@@ -47,55 +58,73 @@ pub struct ClientArgs {
     pub credentials: CredentialArgs,
 }
 
-/// Who the client is, and whom it believes. The variables are etcdctl's.
+/// Login and TLS settings. The variables are etcdctl's.
 #[derive(Clone, Debug, Default, Args)]
 pub struct CredentialArgs {
-    /// A user, NAME:PASSWORD
+    /// Log in as NAME:PASSWORD, or as NAME with a prompt for the password
     #[arg(long, global = true, value_name = "USER", env = "ETCDCTL_USER", hide_env_values = true)]
     pub user: Option<String>,
-    /// The user's password, if it does not stand in --user
+    /// The user's password, if it is not part of --user
     #[arg(long, global = true, value_name = "PASSWORD", env = "ETCDCTL_PASSWORD", hide_env_values = true)]
     pub password: Option<String>,
-    /// PEM: who gives out the servers' certificates [default: whom the system believes]
-    #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CACERT")]
+    /// CA certificates that verify the servers, in PEM [default: the system's]
+    #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CACERT", value_parser = path_parser())]
     pub cacert: Option<PathBuf>,
-    /// PEM: the certificate to show
-    #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CERT")]
+    /// Client certificate, in PEM
+    #[arg(long, global = true, value_name = "FILE", env = "ETCDCTL_CERT", value_parser = path_parser())]
     pub cert: Option<PathBuf>,
-    /// PEM: its key
-    #[arg(id = "client-key", long = "key", global = true, value_name = "FILE", env = "ETCDCTL_KEY")]
+    /// Private key of the client certificate, in PEM
+    #[arg(id = "client-key", long = "key", global = true, value_name = "FILE", env = "ETCDCTL_KEY", value_parser = path_parser())]
     pub key: Option<PathBuf>,
-    /// Believe whoever answers on https://
+    /// Skip TLS certificate verification (insecure)
     #[arg(long, global = true)]
     pub insecure_skip_tls_verify: bool,
 }
 
 impl CredentialArgs {
-    /// Reads the certificates. Connections are encrypted if an endpoint says `https://`, or a certificate is named.
+    /// Reads the certificates. Connections use TLS if an endpoint's scheme says so, or a certificate is named.
     fn read(&self, is_secure: bool) -> Result<Credentials, Failure> {
-        let is_secure = is_secure || self.cacert.is_some() || self.cert.is_some();
-        let options = || tls::Options {
-            cert_file: self.cert.clone(),
-            key_file: self.key.clone(),
-            trusted_ca_file: self.cacert.clone(),
+        let options = tls::Options {
+            cert_file: non_empty(&self.cert),
+            key_file: non_empty(&self.key),
+            trusted_ca_file: non_empty(&self.cacert),
             believes_anybody: self.insecure_skip_tls_verify,
             protocols: vec!["h2".to_owned()],
             ..tls::Options::default()
         };
-        let tls = is_secure.then(|| tls::Tls::dialing(options())).transpose();
+        if options.key_file.is_some() && options.cert_file.is_none() {
+            output::warning("--key has no effect without --cert");
+        }
+        let is_secure = is_secure || options.trusted_ca_file.is_some() || options.cert_file.is_some();
+        if self.insecure_skip_tls_verify && !is_secure {
+            output::warning("--insecure-skip-tls-verify has no effect: no endpoint starts with https://");
+        }
+        let tls = is_secure.then(|| tls::Tls::dialing(options)).transpose();
         let tls = tls.map_err(|error| Failure::new(chain(&error)))?.map(Arc::new);
-        let user = match (&self.user, &self.password) {
-            (None, _) => None,
-            (Some(name), Some(password)) => Some((name.clone(), password.clone())),
-            (Some(both), None) => Some(both.split_once(':').map_or_else(
-                || {
-                    Err(Failure::new(format_args!("--user {both} has no password"))
-                        .next("--user NAME:PASSWORD"))
-                },
-                |(name, password)| Ok((name.to_owned(), password.to_owned())),
-            )?),
+        Ok(Credentials { tls, user: self.login()? })
+    }
+
+    /// The user's name and password; asks for the password if there is a terminal.
+    fn login(&self) -> Result<Option<(String, String)>, Failure> {
+        let Some(user) = non_empty(&self.user) else {
+            if non_empty(&self.password).is_some() {
+                output::warning("--password has no effect without --user");
+            }
+            return Ok(None);
         };
-        Ok(Credentials { tls, user })
+        let login = match (non_empty(&self.password), user.split_once(':')) {
+            (Some(password), _) => (user, password),
+            (None, Some((name, password))) => (name.to_owned(), password.to_owned()),
+            (None, None) if self.password.is_some() => (user, String::new()),
+            (None, None) => {
+                let password = password::prompt(&format!("Password for {user}")).map_err(|error| {
+                    Failure::new(format_args!("--user {user} has no password, and {error}"))
+                        .next("--user NAME:PASSWORD, or ETCDCTL_PASSWORD")
+                })?;
+                (user, password)
+            }
+        };
+        Ok(Some(login))
     }
 }
 
@@ -106,18 +135,32 @@ impl ClientArgs {
     /// Whatever the command's.
     pub fn run(&self, command: impl AsyncFnOnce(&Client) -> Outcome) -> Outcome {
         let given = self.given_endpoints()?;
-        let is_secure = given.iter().any(|endpoint| endpoint.trim().starts_with("https://"));
+        let is_secure = given.iter().any(|endpoint| endpoint::is_secure(endpoint));
         let credentials = Arc::new(self.credentials.read(is_secure)?);
         let client = Client::new(&authorities(&given)?, credentials, self.json);
         tokio::task::LocalSet::new().block_on(&runtime()?, command(&client))
     }
 
-    /// `HOST:PORT` of every endpoint, from the flag, the environment or the default.
+    /// `HOST:PORT` of every endpoint, for a command that supports neither TLS, Unix sockets nor logins.
     ///
     /// # Errors
-    /// An endpoint that cannot be one.
-    pub fn resolved_endpoints(&self) -> Result<Vec<String>, Failure> {
-        authorities(&self.given_endpoints()?)
+    /// An endpoint is malformed, or needs one of those.
+    pub fn plaintext_endpoints(&self, command: &str) -> Result<Vec<String>, Failure> {
+        let given = self.given_endpoints()?;
+        let addresses = authorities(&given)?;
+        let is_unsupported =
+            |(given, address): &(&String, &String)| endpoint::is_secure(given) || endpoint::is_unix(address);
+        if let Some((given, _)) = given.iter().zip(&addresses).find(is_unsupported) {
+            return Err(Failure::new(format_args!(
+                "althing {command} supports only TCP without TLS, not {given}"
+            ))
+            .next("--endpoints http://HOST:PORT"));
+        }
+        let CredentialArgs { user, cacert, cert, .. } = &self.credentials;
+        if non_empty(user).is_some() || non_empty(cacert).or(non_empty(cert)).is_some() {
+            output::warning(format_args!("althing {command} ignores --user, --cacert and --cert"));
+        }
+        Ok(addresses)
     }
 
     /// From the flag, the environment or the default; a domain's are looked up.
@@ -133,10 +176,17 @@ impl ClientArgs {
             },
             given => given.to_vec(),
         };
-        match given.iter().find_map(|endpoint| endpoint.trim().strip_prefix(SRV)) {
-            Some(domain) => look_up(domain),
-            None => Ok(given),
+        let mut endpoints = Vec::new();
+        for endpoint in given.iter().map(|endpoint| endpoint.trim()).filter(|endpoint| !endpoint.is_empty()) {
+            match endpoint.strip_prefix(SRV) {
+                Some(domain) => endpoints.extend(look_up(domain)?),
+                None => endpoints.push(endpoint.to_owned()),
+            }
         }
+        if endpoints.is_empty() {
+            return Err(Failure::new("the list of endpoints is empty").next("--endpoints 127.0.0.1:2379"));
+        }
+        Ok(endpoints)
     }
 }
 
@@ -150,7 +200,7 @@ fn look_up(domain: &str) -> Result<Vec<String>, Failure> {
 }
 
 fn authorities(endpoints: &[String]) -> Result<Vec<String>, Failure> {
-    endpoints.iter().map(|endpoint| authority(endpoint.trim())).collect()
+    endpoints.iter().map(|endpoint| authority(endpoint)).collect()
 }
 
 /// A runtime for a client: one thread, since it waits more than it works.
@@ -164,31 +214,12 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
         .map_err(|error| Failure::new(format_args!("cannot start the runtime: {error}")))
 }
 
-pub(crate) fn authority(endpoint: &str) -> Result<String, Failure> {
-    let wrong = |why: &str| {
-        Failure::new(format_args!("endpoint {endpoint:?} {why}")).next("--endpoints 127.0.0.1:2379")
-    };
-    let rest = endpoint.strip_prefix("http://").or_else(|| endpoint.strip_prefix("https://"));
-    let rest = rest.unwrap_or(endpoint).trim_end_matches('/');
-    if rest.contains('/') {
-        return Err(wrong("has a path"));
-    }
-    match rest.rsplit_once(':') {
-        Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(rest.to_owned()),
-        _ => Err(wrong("is not HOST:PORT")),
-    }
+/// An empty value counts as unset, as it does for etcdctl's variables.
+fn non_empty<T: AsRef<OsStr> + Clone>(value: &Option<T>) -> Option<T> {
+    value.clone().filter(|value| !value.as_ref().is_empty())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_endpoint_may_be_written_as_etcdctl_takes_it() {
-        assert_eq!(authority("http://a:1/").unwrap(), "a:1");
-        assert_eq!(authority("https://a:1").unwrap(), "a:1");
-        assert_eq!(authority("[::1]:2379").unwrap(), "[::1]:2379");
-        assert!(authority("a").unwrap_err().to_string().contains("is not HOST:PORT"));
-        assert!(authority("http://http://a:1").unwrap_err().to_string().contains("has a path"));
-    }
+/// Unlike clap's own parser for paths, this accepts an empty one.
+fn path_parser() -> impl TypedValueParser<Value = PathBuf> {
+    OsStringValueParser::new().map(PathBuf::from)
 }

@@ -1,10 +1,9 @@
 //! `althing put KEY VALUE`
 
-use std::io::Read;
-
 use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
+use terminal::input::{self, InputError};
 
 use super::connect::Client;
 use super::proto::pb;
@@ -12,13 +11,16 @@ use super::show;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 
+/// The highest `--max-request-bytes` that a member accepts.
+pub const INPUT_BYTES_MAX: u64 = 64 << 20;
+
 /// `althing put`.
 #[derive(Clone, Debug, Args)]
 pub struct PutArgs {
     /// The key
     #[arg(allow_hyphen_values = true)]
     key: String,
-    /// The value [default: read from standard input, as it is]
+    /// The value [default: read from standard input, as it is, up to 64 MiB]
     #[arg(allow_hyphen_values = true)]
     value: Option<String>,
     /// Attach the key to this lease
@@ -62,11 +64,12 @@ pub async fn run(client: &Client, args: &PutArgs) -> Outcome {
 /// All of standard input.
 ///
 /// # Errors
-/// It cannot be read.
+/// It cannot be read, or is larger than any request.
 pub fn standard_input() -> Result<Bytes, Failure> {
-    let mut bytes = Vec::new();
-    match std::io::stdin().read_to_end(&mut bytes) {
-        Ok(_) => Ok(bytes.into()),
-        Err(error) => Err(Failure::new(format_args!("cannot read standard input: {error}"))),
-    }
+    input::read_bytes(std::io::stdin(), INPUT_BYTES_MAX).map(Bytes::from).map_err(unreadable_input)
+}
+
+/// What to say about standard input that cannot be used.
+pub fn unreadable_input(error: InputError) -> Failure {
+    Failure::new(format_args!("cannot read standard input: {error}"))
 }

@@ -1,10 +1,35 @@
 //! How pairs and events look, to people and to machines.
 
-use serde_json::{Value, json};
+use std::fmt::Display;
+use std::process::ExitCode;
 
+use serde_json::{Value, json};
+use terminal::escape;
+
+use super::connect::Client;
 use super::proto::{mvccpb, pb};
-use crate::output::{faint, json_bytes, readable};
+use crate::failure::Outcome;
+use crate::output::{self, faint, json_bytes, readable};
 use crate::table::Table;
+
+/// Prints the result of a command: `fields` with `--json`, else `text`, escaped.
+///
+/// # Errors
+/// Standard output cannot be written.
+pub fn confirm(client: &Client, fields: Value, text: impl Display) -> Outcome {
+    if client.json { output::json(&fields) } else { output::line(escape::controls(text)) }
+}
+
+/// Prints names one a line, or as the array `field` with `--json`.
+///
+/// # Errors
+/// Standard output cannot be written.
+pub fn names(client: &Client, field: &str, names: &[String]) -> Outcome {
+    if client.json {
+        return output::json(&json!({ field: names }));
+    }
+    names.iter().try_fold(ExitCode::SUCCESS, |_, name| output::line(escape::controls(name)))
+}
 
 /// A pair as JSON.
 pub fn pair(kv: &mvccpb::KeyValue) -> Value {
@@ -70,6 +95,7 @@ pub fn lease_id(id: i64) -> String {
 
 /// Reads a lease's id as `lease_id` writes it.
 pub fn parse_lease_id(text: &str) -> Result<i64, String> {
+    let text = text.trim();
     let digits = text.strip_prefix("0x").unwrap_or(text);
     match i64::from_str_radix(digits, 16) {
         Ok(id) if id != 0 => Ok(id),

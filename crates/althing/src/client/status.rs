@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde_json::json;
 
 use super::connect::Client;
+use super::errors::{CallError, Cause};
 use super::proto::pb::{self, maintenance_client::MaintenanceClient};
 use super::show;
 use crate::failure::{Failure, Outcome};
@@ -44,8 +45,16 @@ impl Client {
     /// # Errors
     /// None answers.
     pub async fn status(&self) -> Result<ServerStatus, Failure> {
+        Ok(self.try_status().await?)
+    }
+
+    /// As [`Client::status`], for callers that act on the kind of failure.
+    ///
+    /// # Errors
+    /// None answers.
+    pub async fn try_status(&self) -> Result<ServerStatus, CallError> {
         let answer = self
-            .read(async |channel| MaintenanceClient::new(channel).status(pb::StatusRequest {}).await)
+            .try_read(async |channel| MaintenanceClient::new(channel).status(pb::StatusRequest {}).await)
             .await?;
         Ok(ServerStatus {
             member: answer.header.as_ref().map_or(0, |header| header.member_id),
@@ -83,19 +92,26 @@ pub async fn run(client: &Client) -> Outcome {
     let mut all_well = true;
     let mut members = Vec::new();
     for (endpoint, alone) in client.each() {
-        let status = alone.status().await;
+        let status = alone.try_status().await;
         all_well &= status.as_ref().is_ok_and(|status| status.leader != 0 && status.errors.is_empty());
         match status {
             Ok(status) => {
                 rows.add_row(row(&endpoint, &status));
                 members.push(as_json(&endpoint, &status));
             }
-            Err(failure) => {
-                let why = failure.to_string();
-                let why = why.split("; help:").next().unwrap_or_default().to_owned();
-                rows.add_row([Cell::new(&endpoint), Cell::new(""), Cell::verdict("unreachable", false)]);
-                eprintln!("{endpoint}: {why}");
-                members.push(json!({ "endpoint": endpoint, "error": why }));
+            Err(error) => {
+                let state = match error.cause {
+                    Cause::Unreachable => "unreachable",
+                    Cause::Unavailable | Cause::Refused => "not serving",
+                    Cause::Tls => "TLS error",
+                    Cause::Credentials => "access denied",
+                };
+                rows.add_row([Cell::new(&endpoint), Cell::new(""), Cell::verdict(state, false)]);
+                // Advice to start a cluster would be wrong where only one member is down.
+                let advice = error.advice.filter(|_| error.cause != Cause::Unreachable);
+                let failure = Failure::from(CallError { advice, ..error });
+                eprintln!("{}", terminal::escape::controls(format_args!("{endpoint}: {failure}")));
+                members.push(json!({ "endpoint": endpoint, "error": failure.what() }));
             }
         }
     }

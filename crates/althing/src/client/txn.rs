@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::connect::Client;
 use super::proto::pb::response_op::Response;
-use super::put::standard_input;
+use super::put::{standard_input, unreadable_input};
 use super::{show, txn_syntax};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, bad, good};
@@ -14,9 +14,10 @@ use crate::output::{self, bad, good};
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "Example: althing txn 'if value(a) = 1 and exists(b) then put a 2; get b else get a'
 Conditions:  value(K) version(K) create(K) mod(K) lease(K) compared by = != < >; exists(K) missing(K)
-Operations:  put K V [--lease ID]   get K [END] [--prefix]   del K [END] [--prefix]")]
+Operations:  put K V [--lease ID]   get K [END] [--prefix]   del K [END] [--prefix]
+Quoting:     double quotes, with \\\" \\\\ \\n and \\t inside")]
 pub struct TxnArgs {
-    /// The transaction [default: read from standard input]
+    /// The transaction [default: read from standard input, up to 64 MiB]
     text: Option<String>,
 }
 
@@ -26,10 +27,13 @@ pub struct TxnArgs {
 /// It cannot be read, the cluster refuses it or does not answer.
 pub async fn run(client: &Client, args: &TxnArgs) -> Outcome {
     let text = match &args.text {
-        Some(text) => text.clone(),
-        None => String::from_utf8_lossy(&standard_input()?).into_owned(),
+        Some(text) => text.trim_start_matches('\u{feff}').to_owned(),
+        None => terminal::input::decode(&standard_input()?).map_err(unreadable_input)?,
     };
     let request = txn_syntax::parse(&text).map_err(|why| Failure::new(why).next("althing txn --help"))?;
+    if request.compare.is_empty() && request.success.is_empty() {
+        output::warning("the transaction does nothing: it has no condition and no operation after `then`");
+    }
     let response = client.write(async |channel| Client::kv(channel).txn(request).await).await?;
     let revision = show::revision(response.header.as_ref());
     let answers = response.responses.iter().filter_map(|op| op.response.as_ref());

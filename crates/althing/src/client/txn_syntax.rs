@@ -8,13 +8,20 @@
 //!
 //! Conditions: `value version create mod lease` of a key, compared by `= != < >`; `exists(key)`, `missing(key)`.
 //! Operations: `put KEY VALUE [--lease ID]`, `get KEY [END] [--prefix]`, `del KEY [END] [--prefix]`. They are
-//! separated by `;` or a new line. Words may be quoted, with `\"`, `\\`, `\n` and `\t` inside.
+//! separated by `;` or a new line. Words may be in double quotes, with `\"`, `\\`, `\n` and `\t` inside.
+//! Text that could be read in two ways is refused.
 
 use bytes::Bytes;
 
 use super::proto::pb;
 use super::range::prefix_bounds;
 use super::show::parse_lease_id;
+
+/// People quote with these too. They are refused, because they would become part of the key or value.
+const OTHER_QUOTES: [char; 6] = ['\'', '‘', '’', '“', '”', '„'];
+
+/// An error quotes no more of the input than this.
+const QUOTED_CHARS_MAX: usize = 40;
 
 /// Reads a transaction.
 ///
@@ -48,6 +55,18 @@ struct Word {
     quoted: bool,
 }
 
+impl Word {
+    /// Word processors turn `--` into a dash.
+    fn looks_like_option(&self) -> bool {
+        !self.quoted
+            && (self.text.starts_with("--") || self.text.starts_with(['–', '—']) || self.text == "-prefix")
+    }
+
+    fn looks_like_comment(&self) -> bool {
+        !self.quoted && self.text.starts_with('#')
+    }
+}
+
 impl Cursor<'_> {
     fn conditions(&mut self) -> Result<Vec<pb::Compare>, String> {
         let mut conditions = Vec::new();
@@ -65,11 +84,14 @@ impl Cursor<'_> {
     fn condition(&mut self) -> Result<pb::Compare, String> {
         let start = self.at;
         let property = self.take_while(|c| c.is_ascii_alphabetic()).to_owned();
+        self.skip_spaces();
         if !self.symbol("(") {
             self.at = start;
             return Err(self.expected("a condition, such as value(KEY) = VALUE or exists(KEY)"));
         }
-        let key = self.word(|c| c == ')')?.text;
+        self.take_while(char::is_whitespace);
+        let key = self.word(|c| c == ')' || is_line_end(c))?.text;
+        self.take_while(char::is_whitespace);
         if !self.symbol(")") {
             return Err(self.expected(") after the key"));
         }
@@ -100,12 +122,14 @@ impl Cursor<'_> {
             ("<", CompareResult::Less),
             (">", CompareResult::Greater),
         ];
-        for (symbol, result) in operators {
-            if self.symbol(symbol) {
-                return Ok(result);
-            }
-        }
-        Err(self.expected("=, !=, < or >"))
+        let start = self.at;
+        // The whole run of symbols, so that `<=3` is not `<` and the value `=3`.
+        let typed = self.take_while(|c| "=!<>".contains(c));
+        let found = operators.into_iter().find(|(symbol, _)| *symbol == typed);
+        found.map(|(_, result)| result).ok_or_else(|| {
+            self.at = start;
+            self.expected("=, !=, < or >")
+        })
     }
 
     fn operations(&mut self) -> Result<Vec<pb::RequestOp>, String> {
@@ -135,14 +159,29 @@ impl Cursor<'_> {
 
     fn at_end_of_operation(&self) -> bool {
         let rest = &self.text[self.at..];
-        rest.is_empty() || rest.starts_with([';', '\n']) || self.next_is("then") || self.next_is("else")
+        rest.is_empty() || rest.starts_with([';', '\n', '\r']) || self.next_is("then") || self.next_is("else")
     }
 
+    /// A quoted word, or the text up to a character for which `ends` holds.
     fn word(&mut self, ends: impl Fn(char) -> bool) -> Result<Word, String> {
+        if self.text[self.at..].starts_with(OTHER_QUOTES) {
+            return Err(self.expected("straight double quotes (\") around this word"));
+        }
         if !self.symbol("\"") {
-            let text = self.take_while(|c| !ends(c)).to_owned();
+            let text = self.take_while(|c| !ends(c)).trim_end().to_owned();
             return Ok(Word { text, quoted: false });
         }
+        let text = self.quoted()?;
+        if self.text[self.at..].starts_with(|c: char| !ends(c) && !c.is_whitespace()) {
+            return Err(
+                self.expected("a space after the closing quote (write \\\" for a quote within quotes)")
+            );
+        }
+        Ok(Word { text, quoted: true })
+    }
+
+    /// What follows an opening quote, up to and with the closing one.
+    fn quoted(&mut self) -> Result<String, String> {
         let start = self.at - 1;
         let mut text = String::new();
         let mut chars = self.text[self.at..].char_indices();
@@ -150,12 +189,18 @@ impl Cursor<'_> {
             match c {
                 '"' => {
                     self.at += offset + 1;
-                    return Ok(Word { text, quoted: true });
+                    return Ok(text);
                 }
                 '\\' => match chars.next() {
                     Some((_, 'n')) => text.push('\n'),
                     Some((_, 't')) => text.push('\t'),
-                    Some((_, other)) => text.push(other),
+                    Some((_, escaped @ ('"' | '\\'))) => text.push(escaped),
+                    Some(_) => {
+                        self.at += offset;
+                        return Err(
+                            self.expected(r#"one of the escapes \" \\ \n \t (write \\ for a backslash)"#)
+                        );
+                    }
                     None => break,
                 },
                 _ => text.push(c),
@@ -196,7 +241,7 @@ impl Cursor<'_> {
     }
 
     fn skip_spaces(&mut self) {
-        self.take_while(|c| c.is_whitespace() && c != '\n');
+        self.take_while(|c| c.is_whitespace() && !is_line_end(c));
     }
 
     fn skip_separators(&mut self) {
@@ -205,14 +250,18 @@ impl Cursor<'_> {
 
     fn expected(&self, what: &str) -> String {
         let before = &self.text[..self.at];
-        let line = before.matches('\n').count() + 1;
-        let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+        let line = terminal::input::line_count(before);
+        let column = before.chars().rev().take_while(|c| !is_line_end(*c)).count() + 1;
         let found = match self.text[self.at..].split_whitespace().next() {
-            Some(word) => format!("{word:?}"),
+            Some(word) => format!("{:?}", word.chars().take(QUOTED_CHARS_MAX).collect::<String>()),
             None => "the end".to_owned(),
         };
         format!("line {line}, column {column}: expected {what}, found {found}")
     }
+}
+
+fn is_line_end(c: char) -> bool {
+    c == '\n' || c == '\r'
 }
 
 fn compare(
@@ -244,6 +293,7 @@ fn target(
         "version" => version(number()?),
         "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
+        "lease" if operand == "0" => (CompareTarget::Lease, TargetUnion::Lease(0)),
         "lease" => (CompareTarget::Lease, TargetUnion::Lease(parse_lease_id(&operand)?)),
         _ => return Err("value, version, create, mod, lease, exists or missing before the key".to_owned()),
     })
@@ -253,6 +303,20 @@ fn operation(words: &[Word]) -> Result<pb::request_op::Request, &'static str> {
     use pb::request_op::Request;
     let texts: Vec<&str> = words.iter().map(|word| word.text.as_str()).collect();
     let prefix = words.last().is_some_and(|word| !word.quoted && word.text == "--prefix");
+    // Taken for the end of a range, a mistyped option would read or delete keys that nobody meant.
+    let is_range = !prefix && matches!(texts[..], ["get" | "del", _, _]);
+    if is_range
+        && (words[1].looks_like_option() || words[2].looks_like_option() || words[2].looks_like_comment())
+    {
+        return Err(
+            "--prefix as the only option, after the key (quote a key that looks like an option or a comment)",
+        );
+    }
+    if matches!(words, [_, _, value] if !value.quoted && value.text.starts_with("--lease"))
+        && texts[0] == "put"
+    {
+        return Err("put KEY VALUE --lease ID");
+    }
     let bounds = |keys: &[&str]| match (keys, prefix) {
         ([key, "--prefix"], true) => Some(prefix_bounds(key.as_bytes())),
         ([key], false) => Some((owned(key), Bytes::new())),
@@ -278,7 +342,7 @@ fn operation(words: &[Word]) -> Result<pb::request_op::Request, &'static str> {
             let (key, range_end) = bounds(keys).ok_or("del KEY, del KEY END or del KEY --prefix")?;
             Ok(Request::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, ..Default::default() }))
         }
-        ["put", ..] => Err("put KEY VALUE"),
+        ["put", ..] => Err("put KEY VALUE, with double quotes around a word that has spaces"),
         _ => Err("put, get or del"),
     }
 }
@@ -337,6 +401,41 @@ mod tests {
         assert!(why("then\n put a").contains("line 2, column 2: expected put KEY VALUE"));
         assert!(why("then put a \"b").contains("a closing quote"));
         assert!(why("if colour(a) = 1").contains("exists or missing before the key"));
+    }
+
+    #[test]
+    fn spaces_and_line_ends_do_not_change_the_meaning() {
+        let plain = parse("if missing(k) and value(\"a b\") = 1 then put k v; del a; del b").unwrap();
+        for line_end in ["\n", "\r\n", "\r"] {
+            let text = "if missing ( k )\n value( \"a b\" )=1 \nthen put k\tv\ndel a\ndel b\n";
+            assert_eq!(parse(&text.replace('\n', line_end)).as_ref(), Ok(&plain), "{line_end:?}");
+        }
+        assert!(parse("then\r\nget a\rput").unwrap_err().starts_with("line 3, column 1"));
+    }
+
+    #[test]
+    fn what_could_be_misread_is_refused() {
+        for (text, cause) in [
+            (r#"then put p "C:\dir""#, r"column 15: expected one of the escapes"),
+            ("if missing('k') then put k v", "straight double quotes"),
+            ("then put k “v”", "straight double quotes"),
+            (r#"then del "a"z"#, "a space after the closing quote"),
+            ("if value(k) <=3", "expected =, !=, < or >"),
+            ("if exists(a\nthen get b)", ") after the key"),
+            ("then del --prefix k", "--prefix as the only option"),
+            ("then del k --from-key", "--prefix as the only option"),
+            ("then del k –prefix", "--prefix as the only option"),
+            ("then del k #old", "comment"),
+            ("then put k --lease=1f", "put KEY VALUE --lease ID"),
+        ] {
+            let refusal = parse(text).unwrap_err();
+            assert!(refusal.contains(cause), "{text}: {refusal}");
+        }
+        let quoted = parse(r#"then put p "C:\\dir"; put "'k'" --flag; del "--a" "--b""#).unwrap();
+        assert_eq!(
+            ops(&quoted.success),
+            [r#"put b"p" b"C:\\dir" 0"#, r#"put b"'k'" b"--flag" 0"#, r#"del b"--a" b"--b""#]
+        );
     }
 
     /// Bytes from a person never make the parser panic or loop.

@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use serde_json::json;
-use tonic::Status;
+use tonic::{Code, Status};
 
-use super::connect::{Channel, Client, refused};
+use super::connect::{Channel, Client};
+use super::errors::{Cause, is_outage, refused};
 use super::proto::pb::watch_client::WatchClient;
 use super::proto::{mvccpb, pb};
 use super::range::RangeArgs;
@@ -46,33 +47,40 @@ enum End {
 /// The cluster cancels the watch, or nobody answers the first attempt.
 pub async fn run(client: &Client, args: &WatchArgs) -> Outcome {
     let mut next_revision = args.rev;
-    let mut channel = client.channel().await?;
+    let mut channel = client.live_channel().await?;
     loop {
         let Err(end) = follow(client, args, channel.clone(), &mut next_revision).await else {
             return Ok(ExitCode::SUCCESS);
         };
         match end {
             End::Failed(failure) => return Err(failure),
-            End::Outage(status) => eprintln!("{}", faint(format_args!("resuming: {}", status.message()))),
-        }
-        channel = loop {
-            tokio::time::sleep(RESUME_DELAY).await;
-            // A connection that is up again, or another member's.
-            if let Ok(Ok(channel)) = tokio::time::timeout(RESUME_DELAY * 4, fresh(client)).await {
-                break channel;
+            End::Outage(status) => {
+                eprintln!("{}", faint(format_args!("resuming: {}", readable(status.message().as_bytes()))))
             }
-        };
+        }
+        channel = reconnect(client).await?;
     }
 }
 
-/// A connection to the first endpoint that can be connected to now.
-async fn fresh(client: &Client) -> Result<Channel, Failure> {
-    for (_, alone) in client.each() {
-        if let Ok(channel) = alone.channel().await {
-            return Ok(channel);
+/// Waits for an endpoint that answers, and logs in again there.
+async fn reconnect(client: &Client) -> Result<Channel, Failure> {
+    loop {
+        tokio::time::sleep(RESUME_DELAY).await;
+        for (_, alone) in client.each() {
+            match alone.live_channel().await {
+                Ok(channel) => return Ok(channel),
+                Err(error) if error.cause == Cause::Credentials => return Err(error.into()),
+                Err(_) => {}
+            }
         }
     }
-    client.channel().await
+}
+
+/// An expired token is cured by reconnecting, like an outage.
+fn ended(status: Status) -> End {
+    let may_resume = is_outage(&status)
+        || matches!(status.code(), Code::Unauthenticated | Code::Internal | Code::ResourceExhausted);
+    if may_resume { End::Outage(status) } else { End::Failed(refused(&status)) }
 }
 
 async fn follow(
@@ -94,8 +102,8 @@ async fn follow(
     // The stream of requests stays open, or the server would end the watch.
     let requests = tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
     let mut watch = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
-    let mut answers = watch.watch(requests).await.map_err(End::Outage)?.into_inner();
-    while let Some(answer) = answers.message().await.map_err(End::Outage)? {
+    let mut answers = watch.watch(requests).await.map_err(ended)?.into_inner();
+    while let Some(answer) = answers.message().await.map_err(ended)? {
         if answer.canceled {
             return Err(End::Failed(cancelled(&answer)));
         }

@@ -111,7 +111,8 @@ impl Board {
             ]);
         }
         let endpoints = nodes.plan().endpoints();
-        let althing = std::env::args().next().unwrap_or_else(|| "althing".to_owned());
+        let althing = std::env::args_os().next().unwrap_or_else(|| "althing".into());
+        let althing = terminal::escape::shell_word(althing.display());
         print(&format!("\n{}\n\nTry, in another terminal:", rows));
         print(&format!("  export ALTHING_ENDPOINTS={endpoints}"));
         print(&format!("  {althing} put greeting hello"));

@@ -19,6 +19,7 @@ use clap::Args;
 use nodes::Nodes;
 use plan::Plan;
 use protocols::ProtocolName;
+use terminal::escape::shell_word;
 
 use crate::failure::{Failure, Outcome};
 use crate::protocol;
@@ -120,13 +121,13 @@ async fn supervise(plan: Plan, args: &DevArgs) -> Outcome {
 fn not_started(nodes: &Nodes, death: nodes::Death) -> Failure {
     let node = &nodes.plan().nodes[death.index];
     Failure::new(format_args!("{} did not start: {}", node.name, death.how))
-        .next(format_args!("tail {}", node.log.display()))
+        .next(format_args!("tail {}", shell_word(node.log.display())))
 }
 
 fn no_leader(nodes: &Nodes) -> Failure {
     let log = &nodes.plan().nodes[0].log;
     Failure::new(format_args!("no leader was elected within {} s", START_TIMEOUT.as_secs()))
-        .next(format_args!("tail {}", log.display()))
+        .next(format_args!("tail {}", shell_word(log.display())))
 }
 
 /// A directory in memory, removed when dropped.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use protocols::ProtocolName;
 use serde::{Deserialize, Serialize};
+use terminal::escape::shell_word;
 
 use super::DevArgs;
 use crate::failure::Failure;
@@ -110,7 +111,7 @@ impl Plan {
         let dir = self.dir.display();
         let found: Shape = serde_json::from_slice(found).map_err(|error| {
             Failure::new(format_args!("{dir}/{SHAPE_FILE} is damaged: {error}"))
-                .next(format_args!("rm -r {dir}   (this forgets the cluster's data)"))
+                .next(format_args!("rm -r -- {}   # deletes the cluster's data", shell_word(&dir)))
         })?;
         if found == *wanted {
             return Ok(());

@@ -3,6 +3,7 @@
 use protocols::ProtocolName;
 
 use super::facts::{Facts, Finding, Member};
+use crate::client::{CallError, Cause};
 use crate::output::size;
 
 /// Log entries that a member may be behind while all is well.
@@ -11,22 +12,42 @@ const BEHIND_MAX: u64 = 10_000;
 /// Part of the quota beyond which something should be done.
 const QUOTA_USED_MAX: f64 = 0.8;
 
+/// How to get space back.
+const FREE_SPACE: &str = "delete keys, then althing compact REVISION and althing defrag --cluster";
+
+/// What to do when members hold different states.
+const REPLACE_DIVERGED: &str = "the member that differs from the majority stops by itself and logs why: althing members remove it, then add a new one";
+
 /// Everything about the cluster.
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let members = match &facts.members {
         Ok(members) => members,
-        Err(why) => {
-            let next = "althing serve, or --endpoints HOST:PORT,… of a cluster that runs";
-            return vec![Finding::wrong("cluster", format_args!("no member answers: {why}"), next)];
-        }
+        Err(error) => return vec![unasked(error)],
     };
-    let mut findings = vec![quorum(facts, members), leader(facts)];
-    findings.extend(silent(members));
-    findings.extend(progress(facts));
-    findings.extend(complaints(facts));
-    findings.push(quota(facts));
-    findings.push(versions(facts));
+    let mut findings = vec![quorum(facts, members)];
+    let is_any_answering = facts.answering().next().is_some();
+    findings.extend((is_any_answering || !facts.has_quorum).then(|| leader(facts)));
+    findings.extend(members.iter().filter_map(silent));
+    if is_any_answering {
+        findings.extend(progress(facts));
+        findings.extend(complaints(facts));
+        findings.extend([quota(facts), versions(facts)]);
+    }
     findings
+}
+
+/// No endpoint told who the members are.
+fn unasked(CallError { cause, detail, advice, .. }: &CallError) -> Finding {
+    let advice = advice.unwrap_or("althing status");
+    match cause {
+        Cause::Unreachable => {
+            let next = "althing serve, or --endpoints HOST:PORT,… of a cluster that runs";
+            Finding::wrong("cluster", format_args!("no member answers: {detail}"), next)
+        }
+        Cause::Unavailable | Cause::Refused => Finding::wrong("cluster", detail, advice),
+        Cause::Tls => Finding::wrong("tls", detail, advice),
+        Cause::Credentials => Finding::wrong("credentials", detail, advice),
+    }
 }
 
 /// How many voters have to take part. A member of etcd's does not say what it runs: it is Raft.
@@ -36,14 +57,25 @@ fn needed(voters: usize, consensus: &str) -> usize {
 }
 
 fn quorum(facts: &Facts, members: &[Member]) -> Finding {
-    let voters: Vec<&Member> = members.iter().filter(|member| !member.is_learner).collect();
+    let consensus = facts.answering().next().map_or("", |(_, state)| &state.consensus);
+    // Althing gives an added member its vote when it has caught up. etcd, which names no protocol, does so at once.
+    let has_vote = |member: &&Member| match &member.state {
+        Ok(state) => !state.told.has_no_vote,
+        Err(_) => member.has_started || consensus.is_empty(),
+    };
+    let voters: Vec<&Member> = members.iter().filter(|member| !member.is_learner).filter(has_vote).collect();
     let takes_part = |member: &&&Member| member.state.as_ref().is_ok_and(|state| !state.told.is_recovering);
     let up = voters.iter().filter(takes_part).count();
-    let consensus = facts.answering().next().map_or("", |(_, state)| &state.consensus);
     let (all, needed) = (voters.len(), needed(voters.len(), consensus));
     let what = format!("{up} of {all} voters take part, {needed} are needed");
     let start = "start those that are down, with the data that they had";
     match up.checked_sub(needed) {
+        None if facts.has_quorum => {
+            let what = format!(
+                "the cluster has a quorum, but only {up} of {all} voters could be confirmed from here"
+            );
+            Finding::unknown("quorum", what, "see the findings about each member")
+        }
         None => Finding::wrong("quorum", format_args!("{what}: nothing can be written"), start),
         Some(0) if up < all => {
             Finding::wrong("quorum", format_args!("{what}: one more failure stops the cluster"), start)
@@ -82,30 +114,20 @@ fn leader(facts: &Facts) -> Finding {
     }
 }
 
-fn silent(members: &[Member]) -> Vec<Finding> {
-    let silent = |member: &Member| {
-        let why = member.state.as_ref().err()?;
-        let next = match why {
-            why if why.contains("certificate") => certificate_remedy(why),
-            _ => {
-                "on its machine: is the process up (journalctl), is the port open, is the URL right (althing members)"
-            }
-        };
-        Some(Finding::wrong("member", format_args!("{} does not answer: {why}", member.name), next))
-    };
-    members.iter().filter_map(silent).collect()
-}
-
-/// By the words of rustls.
-fn certificate_remedy(why: &str) -> &'static str {
-    let why = why.to_lowercase();
-    if why.contains("expired") {
-        "renew its certificate and replace the file: it is read again by itself"
-    } else if why.contains("name") {
-        "give it a certificate that holds this host (subject alternative name), or use the host that it holds"
-    } else {
-        "--cacert of the authority that gave out its certificate; --cert and --key if it demands one"
-    }
+fn silent(member: &Member) -> Option<Finding> {
+    let CallError { cause, detail, advice, .. } = member.state.as_ref().err()?;
+    let name = &member.name;
+    Some(match cause {
+        _ if !member.has_started => {
+            let next = format!("start it as althing members add printed, or althing members remove {name}");
+            Finding::wrong("member", format_args!("{name} was added and has never started"), next)
+        }
+        Cause::Unreachable => {
+            let next = "on its machine: is the process up (journalctl), is the port open, is the URL right (althing members)";
+            Finding::wrong("member", format_args!("{name} does not answer: {detail}"), next)
+        }
+        _ => Finding::wrong("member", format_args!("{name}: {detail}"), advice.unwrap_or("see its log")),
+    })
 }
 
 fn progress(facts: &Facts) -> Vec<Finding> {
@@ -130,11 +152,13 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
         let name = &member.name;
         for error in state.errors.iter().filter(|error| !error.contains("no leader")) {
             let next = match error {
-                error if error.contains("NOSPACE") => "make room: etcdctl compact, delete; see quota",
-                error if error.contains("CORRUPT") => {
-                    "etcdctl endpoint hashkv --cluster; replace who is alone"
+                error if error.contains("NOSPACE") => {
+                    format!("make room: {FREE_SPACE}; then althing alarm disarm")
                 }
-                _ => "its log says more: journalctl",
+                error if error.contains("CORRUPT") => {
+                    format!("{REPLACE_DIVERGED}; then althing alarm disarm")
+                }
+                _ => "its log says more: journalctl".to_owned(),
             };
             findings.push(Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next));
         }
@@ -154,11 +178,7 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
         }
         if state.told.mismatches > 0.0 {
             let what = format!("{name} found another state at another member");
-            findings.push(Finding::wrong(
-                "data",
-                what,
-                "etcdctl endpoint hashkv --cluster; replace who is alone",
-            ));
+            findings.push(Finding::wrong("data", what, REPLACE_DIVERGED));
         }
     }
     findings
@@ -179,7 +199,8 @@ fn quota(facts: &Facts) -> Finding {
     if part <= QUOTA_USED_MAX {
         return Finding::fine("quota", what);
     }
-    let next = "etcdctl compact REVISION, --auto-compaction-retention, or a larger --quota-backend-bytes";
+    let next =
+        format!("{FREE_SPACE}; or serve with --auto-compaction-retention or a larger --quota-backend-bytes");
     Finding::wrong("quota", format_args!("{what}; beyond it, writes are refused"), next)
 }
 
@@ -220,13 +241,14 @@ mod tests {
         says(&facts, "member: n3 does not answer: connection refused => on its machine");
         silence(&mut facts, 2, "connection refused");
         change(&mut facts, 1, |state| state.leader = 0);
+        facts.has_quorum = false;
         says(&facts, "1 of 3 voters take part, 2 are needed: nothing can be written");
         says(&facts, "leader: there is none");
     }
 
     #[test]
     fn nobody_there_is_one_finding() {
-        let facts = Facts { members: Err("connection refused".to_owned()), ..healthy() };
+        let facts = Facts { members: Err(CallError::unreachable("connection refused")), ..healthy() };
         assert_eq!(findings(&facts).len(), 1);
         says(&facts, "cluster: no member answers: connection refused => althing serve");
     }
@@ -250,14 +272,30 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_is_refused_is_told_by_why() {
+    fn a_member_that_was_added_counts_only_once_it_has_a_vote() {
         let mut facts = healthy();
-        silence(&mut facts, 1, "invalid peer certificate: certificate expired: verification time …");
-        says(&facts, "=> renew its certificate");
-        silence(&mut facts, 1, "invalid peer certificate: certificate not valid for name \"a\"");
-        says(&facts, "=> give it a certificate that holds this host");
-        silence(&mut facts, 1, "invalid peer certificate: UnknownIssuer");
-        says(&facts, "=> --cacert of the authority");
+        facts.members.as_mut().unwrap().truncate(2);
+        change(&mut facts, 2, |state| state.told.has_no_vote = true);
+        assert_eq!(wrongs(&findings(&facts)), "");
+        silence(&mut facts, 2, "it has never started");
+        facts.members.as_mut().unwrap()[1].has_started = false;
+        assert!(findings(&facts)[0].what.starts_with("a cluster of one"));
+        says(&facts, "member: n2 was added and has never started => start it");
+        change(&mut facts, 1, |state| state.consensus.clear());
+        facts.has_quorum = false;
+        says(&facts, "1 of 2 voters take part, 2 are needed: nothing can be written"); // etcd counts it at once
+    }
+
+    #[test]
+    fn members_that_cannot_be_asked_from_here_are_no_outage() {
+        let mut facts = healthy();
+        facts.members.iter_mut().flatten().for_each(|member| member.state = Err(CallError::tls_required()));
+        let wrongs = wrongs(&findings(&facts));
+        assert!(
+            wrongs.lines().all(|line| line.contains("the server expects TLS => --endpoints https://")),
+            "{wrongs}"
+        );
+        assert_eq!(findings(&facts)[0].verdict.word(), "unknown");
     }
 
     #[test]
@@ -291,7 +329,7 @@ mod tests {
         change(&mut facts, 2, |state| state.size_bytes = 900 << 20);
         says(
             &facts,
-            "quota: n2 holds 900.0 MiB of 1.0 GiB; beyond it, writes are refused => etcdctl compact",
+            "quota: n2 holds 900.0 MiB of 1.0 GiB; beyond it, writes are refused => delete keys, then althing compact",
         );
         change(&mut facts, 2, |state| state.told.release = Some("0.2.0".to_owned()));
         says(&facts, "versions: althing 0.1.0, althing 0.2.0 => bring all members to the newest");

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::client::CallError;
+
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
 pub struct Facts {
@@ -12,7 +14,9 @@ pub struct Facts {
     /// The machine that asks.
     pub machine: Machine,
     /// Everybody who belongs to the cluster, or why that cannot be known.
-    pub members: Result<Vec<Member>, String>,
+    pub members: Result<Vec<Member>, CallError>,
+    /// Whether a linearizable read succeeded, which takes a quorum.
+    pub has_quorum: bool,
     /// How many seconds the certificate is good that this client shows, if it shows one.
     pub own_certificate: Option<f64>,
 }
@@ -52,8 +56,10 @@ pub struct Member {
     pub name: String,
     /// Whether it has no vote by intention.
     pub is_learner: bool,
+    /// Whether it has ever announced its name.
+    pub has_started: bool,
     /// What it says, or why it does not.
-    pub state: Result<State, String>,
+    pub state: Result<State, CallError>,
 }
 
 /// How a member that answers is doing.
@@ -96,6 +102,8 @@ pub struct Told {
     pub files: Option<(f64, f64)>,
     /// For what its certificates are, and how many seconds they are good.
     pub certificates: Vec<(String, f64)>,
+    /// It was added and gets its vote when it has caught up, or is a learner.
+    pub has_no_vote: bool,
     /// It may not vote: its disk lost something.
     pub is_recovering: bool,
     /// Damaged records that its log has had since it started.
@@ -179,7 +187,13 @@ pub mod testing {
 
     /// Three members that are well, n1 leading, asked from a machine that is well.
     pub fn healthy() -> Facts {
-        let member = |id| Member { id, name: format!("n{id}"), is_learner: false, state: Ok(state()) };
+        let member = |id| Member {
+            id,
+            name: format!("n{id}"),
+            is_learner: false,
+            has_started: true,
+            state: Ok(state()),
+        };
         Facts {
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_millis(1000),
@@ -189,6 +203,7 @@ pub mod testing {
                 disk: Some(disk(2)),
             },
             members: Ok((1..=3).map(member).collect()),
+            has_quorum: true,
             own_certificate: None,
         }
     }
@@ -234,7 +249,7 @@ pub mod testing {
 
     /// Member `id` says nothing any more.
     pub fn silence(facts: &mut Facts, id: u64, why: &str) {
-        member(facts, id).state = Err(why.to_owned());
+        member(facts, id).state = Err(CallError::unreachable(why));
     }
 
     fn member(facts: &mut Facts, id: u64) -> &mut Member {

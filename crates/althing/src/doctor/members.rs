@@ -9,43 +9,55 @@ use tonic::codegen::http::Request;
 
 use super::facts::{Member, State, Told};
 use super::page::{Page, label};
-use crate::client::{Client, members};
-use crate::failure::Failure;
+use crate::client::{CallError, Client, members};
 
 /// Answers that a round trip is the median of.
 const ROUND_TRIPS: usize = 9;
+
+/// Without a quorum a server holds a read for longer than anybody wants to wait for a diagnosis.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Asks every member of the cluster that the endpoints belong to.
 ///
 /// # Errors
 /// Why nobody can be asked who they are.
-pub async fn examine(client: &Client) -> Result<Vec<Member>, String> {
-    let listed = members::known_members(client).await.map_err(|failure| why(&failure))?;
+pub async fn examine(client: &Client) -> Result<Vec<Member>, CallError> {
     let mut examined = Vec::new();
-    for member in listed {
-        let state = match member.client_urls.first() {
-            None => Err("it has never started".to_owned()),
-            Some(url) => match client.at(url) {
-                Ok(alone) => ask(&alone).await,
-                Err(failure) => Err(why(&failure)),
-            },
-        };
-        let name = if member.name.is_empty() { format!("{:x}", member.id) } else { member.name };
-        examined.push(Member { id: member.id, name, is_learner: member.is_learner, state });
+    for member in members::known_members(client).await? {
+        let state = ask_any(client, &member.client_urls).await;
+        let has_started = !member.name.is_empty();
+        let name = if has_started { member.name } else { format!("{:x}", member.id) };
+        examined.push(Member { id: member.id, name, is_learner: member.is_learner, has_started, state });
     }
     Ok(examined)
 }
 
-fn why(failure: &Failure) -> String {
-    failure.what().trim_start_matches("no endpoint answers: ").to_owned()
+/// Whether the cluster answers a linearizable read.
+pub async fn has_quorum(client: &Client) -> bool {
+    members::members(&client.with_timeout(QUORUM_TIMEOUT)).await.is_ok()
 }
 
-async fn ask(member: &Client) -> Result<State, String> {
-    let status = member.status().await.map_err(|failure| why(&failure))?;
+/// Asks a member at the first of its URLs that works from here.
+async fn ask_any(client: &Client, urls: &[String]) -> Result<State, CallError> {
+    let mut state = Err(CallError::unreachable("it has never started"));
+    for url in urls {
+        state = match client.at(url) {
+            Ok(alone) => ask(&alone).await,
+            Err(failure) => Err(CallError::unreachable(failure.what())),
+        };
+        if state.is_ok() {
+            break;
+        }
+    }
+    state
+}
+
+async fn ask(member: &Client) -> Result<State, CallError> {
+    let status = member.try_status().await?;
     let mut round_trips = Vec::new();
     for _ in 0..ROUND_TRIPS {
         let started = Instant::now();
-        member.status().await.map_err(|failure| why(&failure))?;
+        member.try_status().await?;
         round_trips.push(started.elapsed());
     }
     round_trips.sort_unstable();
@@ -91,6 +103,7 @@ fn told(page: &Page, at: SystemTime) -> Told {
         certificates: certificates
             .map(|(labels, expires)| (label(labels, "port").unwrap_or_default().to_owned(), expires - at))
             .collect(),
+        has_no_vote: page.value("etcd_server_is_learner") == Some(1.0),
         is_recovering: page.value("althing_recovering") == Some(1.0),
         damaged: page.value("althing_log_damaged_at_start").unwrap_or(0.0)
             + page.value("althing_scrub_damage_total").unwrap_or(0.0),

@@ -47,11 +47,14 @@ pub struct DoctorArgs {
 /// # Errors
 /// The data directory cannot be measured, or standard output not written.
 pub async fn run(client: &Client, args: &DoctorArgs) -> Outcome {
+    let machine = machine::examine(args.data_dir.as_deref())?;
+    let members = members::examine(client).await;
     let facts = Facts {
         heartbeat_interval: Duration::from_millis(args.heartbeat_interval),
         election_timeout: Duration::from_millis(args.election_timeout),
-        machine: machine::examine(args.data_dir.as_deref())?,
-        members: members::examine(client).await,
+        machine,
+        has_quorum: members.is_ok() && members::has_quorum(client).await,
+        members,
         own_certificate: client.certificate_expires_at().map(facts::seconds_until),
     };
     let findings = findings(&facts);

@@ -136,6 +136,11 @@ pub struct Server {
 
 impl Server {
     pub fn start() -> Server {
+        Server::start_with(&[])
+    }
+
+    /// Each of `flags` is `--NAME=VALUE` or `--NAME`, and replaces the usual one of that name.
+    pub fn start_with(flags: &[&str]) -> Server {
         let dir = tempfile::tempdir().unwrap();
         let (client, peer) = (free_port(), free_port());
         let client_url = format!("http://127.0.0.1:{client}");
@@ -147,6 +152,8 @@ impl Server {
         arguments.push(format!("--listen-peer-urls={peer_url}"));
         arguments.push(format!("--initial-advertise-peer-urls={peer_url}"));
         arguments.push(format!("--initial-cluster=solo={peer_url}"));
+        arguments.retain(|usual| flags.iter().all(|flag| flag.split('=').next() != usual.split('=').next()));
+        arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let process = Server::spawn(&arguments);
         Server { process, endpoint: format!("127.0.0.1:{client}"), arguments, _dir: dir }
     }

@@ -1,0 +1,191 @@
+//! `althing user add|delete|get|list|passwd|grant-role|revoke-role`, with etcdctl's arguments.
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use super::connect::Client;
+use super::proto::pb::{self, auth_client::AuthClient};
+use super::show::{confirm, names};
+use super::{password, role};
+use crate::failure::{Failure, Outcome};
+use crate::output;
+
+/// `althing user`.
+#[derive(Clone, Debug, Subcommand)]
+pub enum UserCommand {
+    /// Add a user; the password comes from a prompt or standard input
+    Add {
+        /// The new user, or NAME:PASSWORD
+        name: String,
+        /// Add a user who can log in only with a client certificate
+        #[arg(long, conflicts_with = "new_user_password")]
+        no_password: bool,
+        /// Where the password comes from.
+        #[command(flatten)]
+        source: PasswordArgs,
+    },
+    /// Delete a user
+    Delete {
+        /// The user
+        name: String,
+    },
+    /// Show a user's roles
+    Get {
+        /// The user
+        name: String,
+        /// Show the permissions of those roles too
+        #[arg(long)]
+        detail: bool,
+    },
+    /// List all users
+    List,
+    /// Change a user's password; it comes from a prompt or standard input
+    Passwd {
+        /// The user
+        name: String,
+        /// Where the password comes from.
+        #[command(flatten)]
+        source: PasswordArgs,
+    },
+    /// Give a user a role
+    GrantRole {
+        /// The user
+        name: String,
+        /// The role
+        role: String,
+    },
+    /// Take a role from a user
+    RevokeRole {
+        /// The user
+        name: String,
+        /// The role
+        role: String,
+    },
+}
+
+/// Where a new password comes from.
+#[derive(Clone, Debug, Args)]
+pub struct PasswordArgs {
+    /// The new password; other users of this machine can see it in the process list
+    #[arg(long, value_name = "PASSWORD")]
+    new_user_password: Option<String>,
+    /// With false, read standard input without a prompt even if it is a terminal
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    interactive: Option<bool>,
+}
+
+impl PasswordArgs {
+    fn read(&self, user: &str) -> Result<String, Failure> {
+        match &self.new_user_password {
+            Some(password) => non_empty(password),
+            None => password::read_new(user, self.interactive.unwrap_or(true)),
+        }
+    }
+}
+
+/// Shows or changes users.
+///
+/// # Errors
+/// The password cannot be read, or the cluster refuses or does not answer.
+pub async fn run(client: &Client, command: &UserCommand) -> Outcome {
+    match command {
+        UserCommand::Add { name, no_password, source } => add(client, name, *no_password, source).await,
+        UserCommand::Delete { name } => {
+            let request = pb::AuthUserDeleteRequest { name: name.clone() };
+            client.write(async |channel| AuthClient::new(channel).user_delete(request).await).await?;
+            confirm(client, json!({ "user": name, "deleted": true }), format_args!("user {name} deleted"))
+        }
+        UserCommand::Get { name, detail } => get(client, name, *detail).await,
+        UserCommand::List => {
+            let list = async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await;
+            names(client, "users", &client.read(list).await?.users)
+        }
+        UserCommand::Passwd { name, source } => {
+            let password = source.read(name)?;
+            let request =
+                pb::AuthUserChangePasswordRequest { name: name.clone(), password, ..Default::default() };
+            client
+                .write(async |channel| AuthClient::new(channel).user_change_password(request).await)
+                .await?;
+            let fields = json!({ "user": name, "password_changed": true });
+            confirm(client, fields, format_args!("password of user {name} changed"))
+        }
+        UserCommand::GrantRole { name, role } => {
+            grant_role(client, name, role).await?;
+            let fields = json!({ "user": name, "role": role, "granted": true });
+            confirm(client, fields, format_args!("role {role} granted to user {name}"))
+        }
+        UserCommand::RevokeRole { name, role } => {
+            let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
+            client.write(async |channel| AuthClient::new(channel).user_revoke_role(request).await).await?;
+            let fields = json!({ "user": name, "role": role, "revoked": true });
+            confirm(client, fields, format_args!("role {role} revoked from user {name}"))
+        }
+    }
+}
+
+/// Gives a user a role.
+///
+/// # Errors
+/// The cluster's refusal, or no answer.
+pub async fn grant_role(client: &Client, name: &str, role: &str) -> Result<(), Failure> {
+    let request = pb::AuthUserGrantRoleRequest { user: name.to_owned(), role: role.to_owned() };
+    client.write(async |channel| AuthClient::new(channel).user_grant_role(request).await).await.map(drop)
+}
+
+/// The roles of a user.
+///
+/// # Errors
+/// The cluster's refusal, or no answer.
+pub async fn roles(client: &Client, name: &str) -> Result<Vec<String>, Failure> {
+    let request = pb::AuthUserGetRequest { name: name.to_owned() };
+    Ok(client.read(async |channel| AuthClient::new(channel).user_get(request.clone()).await).await?.roles)
+}
+
+async fn add(client: &Client, name: &str, no_password: bool, source: &PasswordArgs) -> Outcome {
+    // As in etcdctl, a name may contain a colon if the password is given in another way.
+    let inline = name.split_once(':').filter(|_| !no_password && source.new_user_password.is_none());
+    let name = inline.map_or(name, |(name, _)| name);
+    if name.is_empty() {
+        return Err(Failure::new("the user name is empty"));
+    }
+    let password = match inline {
+        Some((_, password)) => non_empty(password)?,
+        None if no_password => String::new(),
+        None => source.read(name)?,
+    };
+    let options = Some(etcd::proto::authpb::UserAddOptions { no_password });
+    let request = pb::AuthUserAddRequest { name: name.to_owned(), password, options, ..Default::default() };
+    client.write(async |channel| AuthClient::new(channel).user_add(request).await).await?;
+    confirm(client, json!({ "user": name, "added": true }), format_args!("user {name} added"))
+}
+
+async fn get(client: &Client, name: &str, detail: bool) -> Outcome {
+    let roles = roles(client, name).await?;
+    let mut fields = json!({ "user": name, "roles": roles });
+    let mut permissions = Vec::new();
+    if detail {
+        for role in &roles {
+            permissions.extend(role::permissions(client, role).await?);
+        }
+        fields["permissions"] = permissions.iter().map(role::Permission::as_json).collect();
+    }
+    match roles.is_empty() {
+        true => confirm(client, fields, format_args!("user {name} has no roles"))?,
+        false => confirm(client, fields, format_args!("user {name} has the roles: {}", roles.join(", ")))?,
+    };
+    if client.json || permissions.is_empty() {
+        return Ok(ExitCode::SUCCESS);
+    }
+    output::line(role::table(&permissions))
+}
+
+fn non_empty(password: &str) -> Result<String, Failure> {
+    if password.is_empty() {
+        return Err(Failure::new("the password is empty")
+            .next("althing user add NAME --no-password, for a user without one"));
+    }
+    Ok(password.to_owned())
+}
