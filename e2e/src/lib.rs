@@ -5,6 +5,7 @@
 
 pub mod alerts;
 pub mod bad_input;
+pub mod certificates;
 pub mod clients;
 pub mod cluster;
 pub mod differential;

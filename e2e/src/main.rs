@@ -33,6 +33,8 @@ enum Suite {
     },
     /// Thousands of generated requests to real etcd and to Althing, as JSON and as gRPC; answers must be equal.
     Differential(e2e::differential::DifferentialOptions),
+    /// Certificates from OpenSSL, presented to real etcd and to Althing; both must accept the same ones.
+    Certificates,
     /// Move a real etcd into Althing, running and from a file; everything must be there.
     Import(e2e::import::ImportOptions),
     /// Client libraries of Go, Python, Node and Rust, unchanged, against Althing.
@@ -63,6 +65,7 @@ fn main() -> anyhow::Result<()> {
             e2e::etcdctl::compare(&althing, keep.as_deref(), against_itself, proxied, secure)
         }
         Suite::Differential(options) => e2e::differential::run(&althing, &options),
+        Suite::Certificates => e2e::certificates::run(&althing),
         Suite::Import(options) => e2e::import::run(&althing, &options),
         Suite::Clients(options) => e2e::clients::run(&althing, &options),
         Suite::Kubernetes => e2e::kubernetes::run(&althing),
