@@ -65,13 +65,28 @@ impl Database {
     /// # Errors
     /// [`BboltError`] if the file is damaged on the way there.
     pub fn bucket(&self, name: &str) -> Result<Rows<'_>, BboltError> {
+        match self.find_bucket(name)? {
+            Some(value) => self.open_bucket(&value),
+            None => Ok(Rows::none(&self.pages)),
+        }
+    }
+
+    /// Whether there is such a top-level bucket, empty or not.
+    ///
+    /// # Errors
+    /// As for [`bucket`](Database::bucket).
+    pub fn has_bucket(&self, name: &str) -> Result<bool, BboltError> {
+        Ok(self.find_bucket(name)?.is_some())
+    }
+
+    fn find_bucket(&self, name: &str) -> Result<Option<Vec<u8>>, BboltError> {
         for row in Rows::buckets(&self.pages, self.root)? {
             let (key, value) = row?;
             if key == name.as_bytes() {
-                return self.open_bucket(&value);
+                return Ok(Some(value));
             }
         }
-        Ok(Rows::none(&self.pages))
+        Ok(None)
     }
 
     /// A bucket is the number of its root page, or 0 and the page itself, after a counter.
@@ -86,5 +101,7 @@ impl Database {
     }
 }
 
+#[cfg(test)]
+mod check;
 #[cfg(test)]
 mod tests;

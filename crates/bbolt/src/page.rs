@@ -108,6 +108,7 @@ impl Pages {
 /// One page, whose elements have been checked to lie inside of it.
 #[derive(Debug)]
 pub(crate) struct Page {
+    id: u64,
     bytes: Vec<u8>,
     count: usize,
     is_leaf: bool,
@@ -137,11 +138,15 @@ impl Page {
         if ![BRANCH, LEAF].contains(&flags) {
             return Err(damaged("it holds no rows"));
         }
-        let page = Page { bytes, count: count.into(), is_leaf: flags == LEAF };
+        let page = Page { id, bytes, count: count.into(), is_leaf: flags == LEAF };
         match (0..page.count).all(|index| page.try_element(index).is_some()) {
             true => Ok(page),
             false => Err(damaged("a row lies outside of it")),
         }
+    }
+
+    pub(crate) fn id(&self) -> u64 {
+        self.id
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -196,7 +201,7 @@ pub(crate) fn meta_page(page_size: u32, root: u64, pages: u64, transaction: u64)
 }
 
 /// The 64-bit hash of Fowler, Noll and Vo, variant 1a.
-fn fnv1a(bytes: &[u8]) -> u64 {
+pub(crate) fn fnv1a(bytes: &[u8]) -> u64 {
     bytes
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))

@@ -15,6 +15,8 @@ pub struct Rows<'d> {
     /// Pages that may still be read: a damaged tree may run in a circle.
     pages_left: u64,
     wants_buckets: bool,
+    /// The key returned last. Pages have no checksums, so key order is one of the few signs of damage.
+    last_key: Option<Vec<u8>>,
 }
 
 impl<'d> Rows<'d> {
@@ -33,7 +35,7 @@ impl<'d> Rows<'d> {
     }
 
     pub(crate) fn none(pages: &'d Pages) -> Rows<'d> {
-        Rows { pages, path: Vec::new(), pages_left: pages.count(), wants_buckets: false }
+        Rows { pages, path: Vec::new(), pages_left: pages.count(), wants_buckets: false, last_key: None }
     }
 
     fn child(&mut self, id: u64) -> Result<(), BboltError> {
@@ -42,33 +44,36 @@ impl<'d> Rows<'d> {
         self.path.push((self.pages.read(id)?, 0));
         Ok(())
     }
+
+    fn advance(&mut self) -> Result<Option<Row>, BboltError> {
+        while let Some((page, next)) = self.path.last_mut() {
+            if *next == page.count() {
+                self.path.pop();
+                continue;
+            }
+            *next += 1;
+            let (key, value) = match page.element(*next - 1) {
+                Element::Child(id) => {
+                    self.child(id)?;
+                    continue;
+                }
+                Element::Pair(key, value) if !self.wants_buckets => (key, value),
+                Element::Bucket(key, value) if self.wants_buckets => (key, value),
+                Element::Pair(..) | Element::Bucket(..) => continue,
+            };
+            if self.last_key.replace(key.to_vec()).is_some_and(|last| last[..] >= *key) {
+                return Err(BboltError::Damaged { page: page.id(), what: "its keys are out of order" });
+            }
+            return Ok(Some((key.to_vec(), value.to_vec())));
+        }
+        Ok(None)
+    }
 }
 
 impl Iterator for Rows<'_> {
     type Item = Result<Row, BboltError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let (page, next) = self.path.last_mut()?;
-            if *next == page.count() {
-                self.path.pop();
-                continue;
-            }
-            *next += 1;
-            let child = match page.element(*next - 1) {
-                Element::Child(id) => id,
-                Element::Pair(key, value) if !self.wants_buckets => {
-                    return Some(Ok((key.to_vec(), value.to_vec())));
-                }
-                Element::Bucket(key, value) if self.wants_buckets => {
-                    return Some(Ok((key.to_vec(), value.to_vec())));
-                }
-                Element::Pair(..) | Element::Bucket(..) => continue,
-            };
-            if let Err(error) = self.child(child) {
-                self.path.clear();
-                return Some(Err(error));
-            }
-        }
+        self.advance().inspect_err(|_| self.path.clear()).transpose()
     }
 }

@@ -7,6 +7,9 @@ use crate::page::{BRANCH, BUCKET, ELEMENT_LEN, FREE_LIST, HEADER_LEN, LEAF, META
 
 const PAGE_LEN: usize = 4096;
 
+/// bbolt merges a page that a delete has shrunk with its sibling, and panics if there is none (`node.go`, `rebalance`).
+const BRANCH_CHILDREN_MIN: usize = 2;
+
 /// What the first pages say of the rest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
@@ -89,8 +92,11 @@ impl<W: Write> Writer<W> {
         while level.len() > 1 {
             let mut above = Vec::new();
             let mut page = Draft::default();
-            for (key, id) in level {
-                if !page.takes(key.len()) {
+            let count = level.len();
+            for (index, (key, id)) in level.into_iter().enumerate() {
+                // A page overflows rather than leave itself or the next one with too few children.
+                let may_split = page.elements.len().min(count - index) >= BRANCH_CHILDREN_MIN;
+                if may_split && !page.takes(key.len()) {
                     above.push(self.draft(BRANCH, std::mem::take(&mut page))?);
                 }
                 page.add(Element::Child { key_len: key.len() as u32, id }, key, &[]);
