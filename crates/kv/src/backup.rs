@@ -45,8 +45,9 @@ impl<E: Engine> Backup<E> {
         self.snapshot.meta.auth
     }
 
-    /// The changes that led here, by ascending revision: of those up to the compacted revision the puts that were still
-    /// to be seen then, and everything that came later. Holds the keys of the former in memory, not their values.
+    /// The changes that led here, by ascending revision: the puts below the compacted revision that are still visible at
+    /// it, then every change from that revision on, where a watch may start. Holds the keys of the former in memory, not
+    /// their values.
     ///
     /// # Errors
     /// [`EngineError`] if the engine fails; each change may fail likewise.
@@ -57,7 +58,7 @@ impl<E: Engine> Backup<E> {
         let old = self.seen_at(floor)?.into_iter().flat_map(move |(revision, keys)| {
             keys.into_iter().zip(0..).map(move |(key, number)| Ok((number, self.put(key, revision)?)))
         });
-        let low = std::ops::Bound::Included(revision_key(floor.saturating_add(1), 0));
+        let low = std::ops::Bound::Included(revision_key(floor, 0));
         let rows = self.snapshot.store.scan(REVISIONS, (low, std::ops::Bound::Unbounded));
         let new = rows.map(|row| {
             let (row, change) = row?;
@@ -91,7 +92,7 @@ impl<E: Engine> Backup<E> {
         auth::roles(&self.snapshot.store)
     }
 
-    /// The keys that a revision shows, by the revision of their pair.
+    /// The keys that were written before a revision and are visible at it, by the revision of their pair.
     fn seen_at(&self, floor: Revision) -> Result<BTreeMap<Revision, Vec<Bytes>>, EngineError> {
         let store = &self.snapshot.store;
         let mut seen: BTreeMap<Revision, Vec<Bytes>> = BTreeMap::new();
@@ -101,14 +102,14 @@ impl<E: Engine> Backup<E> {
         for row in store.scan_all(LATEST) {
             let (key, pair) = row?;
             let modified = Pair::decode(pair)?.mod_revision;
-            if modified <= floor {
+            if modified < floor {
                 seen.entry(modified).or_default().push(Bytes::copy_from_slice(&key));
             }
         }
         for row in store.scan_all(VERSIONS) {
             let (row, old) = row?;
             let (key, modified) = parse_version_key(&row)?;
-            if modified <= floor && OldPair::decode(old)?.superseded > floor {
+            if modified < floor && OldPair::decode(old)?.superseded > floor {
                 seen.entry(modified).or_default().push(Bytes::copy_from_slice(&key));
             }
         }

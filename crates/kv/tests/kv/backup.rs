@@ -33,10 +33,22 @@ fn what_a_backup_tells_makes_the_same_store() {
             assert_eq!(copy.range(all()), store.range(all()), "seed {seed} revision {revision}");
         }
         let told = |store: &Harness| {
-            store.reader.events(b"\0", b"\0", floor.max(0) + 1, Revision::MAX, usize::MAX).unwrap().events
+            store.reader.events(b"\0", b"\0", floor.max(1), Revision::MAX, usize::MAX).unwrap().events
         };
         assert_eq!(told(&copy), told(&store), "seed {seed}");
     }
+}
+
+/// A watch may start at the compacted revision, and must not miss a delete there.
+#[test]
+fn a_delete_at_the_compacted_revision_is_kept() {
+    let mut store = Harness::new();
+    store.put("a", "1");
+    store.run(Command::DeleteRange(DeleteRangeRequest { key: "a".into(), ..Default::default() })).unwrap();
+    store.compact(3).unwrap();
+    store.sweep();
+    let changes: Vec<_> = everything(&store).changes.iter().map(|c| (c.kind, c.kv.mod_revision)).collect();
+    assert_eq!(changes, [(EventKind::Delete, 3)]);
 }
 
 #[test]
