@@ -224,7 +224,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota; beyond it, writes are refused."
           runbook: >-
-            `etcdctl compact REVISION` (the revision is in `althing status`), delete what is not needed, or restart with a larger
+            `althing compact REVISION` (the revision is in `althing status`), delete what is not needed, or restart with a larger
             `--quota-backend-bytes`. Writes go on by themselves when there is room again. `--auto-compaction-retention` prevents it.
 
       - alert: AlthingQuotaSoonFull
@@ -246,7 +246,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} found that members of {{ $labels.job }} hold different states."
           runbook: >-
-            `etcdctl endpoint hashkv --cluster` says who is alone with its state; that one has ended by itself, unless nobody has a
+            `althing doctor` shows which member is down: one whose state differs from the others' ends by itself, unless nobody has a
             majority. Save `althing snapshot save FILE` of one that is right, then replace the other.
 
       - alert: AlthingLogDamaged
