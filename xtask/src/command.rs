@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus};
+use std::process::{Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -24,8 +24,12 @@ pub fn target_dir() -> PathBuf {
 /// How a program is compiled before it is run.
 #[derive(Clone, Copy)]
 pub enum Profile {
-    /// What is shipped, and measured.
+    /// The README's build, which benchmarks measure.
     Release,
+    /// What is packaged: the profile `packaged`, with link-time optimisation and debug information.
+    Package,
+    /// What `cargo test --workspace` builds.
+    Test,
     /// A server that is fast enough for end-to-end tests: `.cargo/server.toml`.
     Server,
     /// A simulator at full speed: `.cargo/simulator.toml`.
@@ -37,6 +41,8 @@ impl Profile {
     pub fn dir(self) -> PathBuf {
         target_dir().join(match self {
             Profile::Release => "release",
+            Profile::Package => "packaged",
+            Profile::Test => "debug",
             Profile::Server | Profile::Simulator => "quick/debug",
         })
     }
@@ -48,6 +54,10 @@ impl Profile {
     pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
         let config = match self {
             Profile::Release => return cargo(&[&["build", "--release"], arguments].concat()),
+            Profile::Package => {
+                return cargo(&[&["build", "--locked", "--profile", "packaged"], arguments].concat());
+            }
+            Profile::Test => return cargo(&[&["build", "--workspace"], arguments].concat()),
             Profile::Server => ".cargo/server.toml",
             Profile::Simulator => ".cargo/simulator.toml",
         };
@@ -112,6 +122,17 @@ pub fn run(command: &mut Command) -> anyhow::Result<()> {
     let status = command.current_dir(root()).status();
     let status = status.with_context(|| format!("cannot start {}", command.get_program().display()))?;
     succeeded(command, status)
+}
+
+/// Runs a command in the workspace's root, and returns its standard output.
+///
+/// # Errors
+/// It cannot be started, or fails.
+pub fn output(command: &mut Command) -> anyhow::Result<String> {
+    let output = command.current_dir(root()).stderr(Stdio::inherit()).output();
+    let output = output.with_context(|| format!("cannot start {}", command.get_program().display()))?;
+    succeeded(command, output.status)?;
+    Ok(String::from_utf8(output.stdout)?)
 }
 
 fn succeeded(command: &Command, status: ExitStatus) -> anyhow::Result<()> {

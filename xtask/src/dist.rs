@@ -1,4 +1,4 @@
-//! `cargo xtask dist`: `althing` as it is shipped, compiled with what an earlier build of it did under load.
+//! `cargo xtask dist`: `althing` with profile-guided optimisation, for `cargo xtask package --binary`.
 //!
 //! ```text
 //!   build that counts ──▶ three members under load ──▶ profile ──▶ build ──▶ target/dist/althing
@@ -8,13 +8,13 @@
 //! `cargo xtask bench etcd --althing target/dist/althing`.
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::command::{cargo_program, run, target_dir};
+use crate::command::{cargo_program, output, run, target_dir};
+use crate::dev_cluster;
 
 /// What the members do while they are watched: many clients and one, in a hurry and at a steady rate, writes and reads.
 const LOADS: [&str; 6] = [
@@ -25,12 +25,6 @@ const LOADS: [&str; 6] = [
     "put --clients 1 --duration 4",
     "range --clients 1 --duration 2",
 ];
-
-/// Where the first of them listens: apart from a cluster that somebody may have on this machine.
-const BASE_PORT: &str = "4379";
-
-/// With this `althing dev` says where its members are, once they serve.
-const ENDPOINTS: &str = "export ALTHING_ENDPOINTS=";
 
 /// Builds it.
 ///
@@ -67,10 +61,10 @@ struct Compiler {
 
 impl Compiler {
     fn find() -> anyhow::Result<Compiler> {
-        let version = said_by("rustc", &["-vV"])?;
+        let version = output(Command::new("rustc").arg("-vV"))?;
         let host = version.lines().find_map(|line| line.strip_prefix("host: "));
         let host = host.context("`rustc -vV` names no host")?.to_owned();
-        let sysroot = said_by("rustc", &["--print", "sysroot"])?;
+        let sysroot = output(Command::new("rustc").args(["--print", "sysroot"]))?;
         let profdata =
             Path::new(sysroot.trim()).join("lib/rustlib").join(&host).join("bin").join("llvm-profdata");
         ensure!(profdata.is_file(), "llvm-profdata is missing: rustup component add llvm-tools");
@@ -80,40 +74,16 @@ impl Compiler {
     /// Returns where `althing` is. With a target, flags are for the program alone, and not for what runs while it is built.
     fn build(&self, dir: &Path, flags: &str) -> anyhow::Result<PathBuf> {
         let mut cargo = Command::new(cargo_program());
-        cargo.args(["build", "--release", "--package", "althing", "--target", &self.host]);
+        cargo.args(["build", "--profile", "packaged", "--package", "althing", "--target", &self.host]);
         run(cargo.env("RUSTFLAGS", flags).env("CARGO_TARGET_DIR", dir))?;
-        Ok(dir.join(&self.host).join("release/althing"))
+        Ok(dir.join(&self.host).join("packaged/althing"))
     }
 }
 
-fn said_by(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program).args(arguments).output();
-    let output = output.with_context(|| format!("cannot start {program}"))?;
-    ensure!(output.status.success(), "{program} ended with {}", output.status);
-    Ok(String::from_utf8(output.stdout)?)
-}
-
 fn put_under_load(althing: &Path, dir: &Path) -> anyhow::Result<()> {
-    let data = dir.join("data");
-    let mut members = Command::new(althing);
-    members.args(["dev", "--nodes", "3", "--base-port", BASE_PORT, "--data-dir"]).arg(&data);
-    let mut members = members.stdout(Stdio::piped()).spawn()?;
-    let loaded = load(althing, &mut members);
-    // They write what they counted when they are told to end.
-    run(Command::new("kill").arg(members.id().to_string()))?;
-    members.wait()?;
-    fs::remove_dir_all(&data)?;
-    loaded
-}
-
-fn load(althing: &Path, members: &mut Child) -> anyhow::Result<()> {
-    let said = members.stdout.as_mut().context("what the members say is not heard")?;
-    let endpoints = BufReader::new(said).lines().find_map(|line| {
-        let line = line.ok()?;
-        line.trim().strip_prefix(ENDPOINTS).map(str::to_owned)
-    });
-    let endpoints = endpoints.context("the members do not serve")?;
-    LOADS.iter().try_for_each(|load| {
-        run(Command::new(althing).args(["--endpoints", &endpoints, "bench"]).args(load.split(' ')))
+    dev_cluster::with(althing, &dir.join("data"), |endpoints| {
+        LOADS.iter().try_for_each(|load| {
+            run(Command::new(althing).args(["--endpoints", endpoints, "bench"]).args(load.split(' ')))
+        })
     })
 }

@@ -3,24 +3,43 @@
 mod ci;
 mod command;
 mod deny;
+mod dev_cluster;
 mod dist;
 mod docs;
+mod full;
 mod fuzz;
 mod ledger;
+mod package;
 mod parts;
 mod protocols;
+mod released;
+mod simulation;
+mod steps;
 mod tasks;
+
+use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
 
 #[derive(Parser)]
 #[command(name = "cargo xtask", about = "Developer commands", disable_help_subcommand = true)]
 enum Task {
-    /// Everything that guards a change; what .ci/run calls
+    /// The gate: lints, tests, short real-process tests and a few seeds; what .ci/run calls
     Ci,
+    /// The long checks that the gate leaves out
+    Full {
+        /// Only these parts [default: all]
+        parts: Vec<full::Part>,
+    },
+    /// Write a tarball and a .deb to target/package
+    Package {
+        /// Package this build, such as target/dist/althing, instead of compiling one
+        #[arg(long, value_name = "FILE")]
+        binary: Option<PathBuf>,
+    },
     /// Licences, sources, duplicates and known vulnerabilities of what we depend on
     Deny,
-    /// Build `althing` as it is shipped: with a profile of what it does under load
+    /// Build target/dist/althing with profile-guided optimisation
     Dist,
     /// Search for broken promises: `althing sim` with these arguments
     Sim {
@@ -34,7 +53,7 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true, required = true)]
         line: Vec<String>,
     },
-    /// Slow tests with real processes and real clients: etcdctl, clients, alerts, plug, members, bad-input [default: all]
+    /// Slow tests with real processes and real clients; `cargo xtask e2e help` lists the suites [default: all]
     E2e {
         /// A suite and its arguments; `--consensus NAME` says which protocol its clusters run
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -57,7 +76,7 @@ enum Task {
     Ledger(ledger::LedgerArgs),
     /// Plant every known bug and count the seeds that the simulator takes to notice it
     Bugbank {
-        /// Arguments of the bug bank
+        /// Arguments of the bug bank; `seeds` refreshes the known seeds that the gate replays
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
@@ -94,6 +113,8 @@ enum Bench {
 fn main() -> anyhow::Result<()> {
     match Task::parse() {
         Task::Ci => ci::run(),
+        Task::Full { parts } => full::run(&parts),
+        Task::Package { binary } => package::run(binary).map(drop),
         Task::Deny => deny::run(),
         Task::Dist => dist::dist(),
         Task::Sim { arguments } => tasks::sim(&arguments),

@@ -7,9 +7,21 @@ use anyhow::Context;
 
 use crate::command::{Profile, root, run};
 
-/// The suites of `e2e`, in the order in which `cargo xtask e2e` runs them.
-pub const E2E_SUITES: [&str; 9] =
-    ["etcdctl", "differential", "import", "clients", "kubernetes", "alerts", "bad-input", "members", "plug"];
+/// The suites of `e2e` that need no arguments, in the order in which `cargo xtask e2e` runs them.
+const E2E_SUITES: [&str; 12] = [
+    "released",
+    "etcdctl",
+    "differential",
+    "settings",
+    "import",
+    "clients",
+    "kubernetes",
+    "patroni",
+    "alerts",
+    "bad-input",
+    "members",
+    "plug",
+];
 
 /// `althing sim` without the rest of the binary, and the bug bank. The bugs are compiled into both, and only the bank plants them.
 pub struct Simulator {
@@ -17,15 +29,28 @@ pub struct Simulator {
     pub sim: PathBuf,
     /// `crates/sim/examples/bugbank.rs`.
     pub bugbank: PathBuf,
+    /// `crates/sim/examples/known_seeds.rs`.
+    pub known_seeds: PathBuf,
 }
 
 impl Simulator {
     /// # Errors
     /// The build fails.
     pub fn build() -> anyhow::Result<Simulator> {
-        Profile::Simulator.build(&["--example", "sim", "--example", "bugbank"])?;
+        Profile::Simulator.build(&[
+            "--example",
+            "sim",
+            "--example",
+            "bugbank",
+            "--example",
+            "known_seeds",
+        ])?;
         let examples = Profile::Simulator.dir().join("examples");
-        Ok(Simulator { sim: examples.join("sim"), bugbank: examples.join("bugbank") })
+        Ok(Simulator {
+            sim: examples.join("sim"),
+            bugbank: examples.join("bugbank"),
+            known_seeds: examples.join("known_seeds"),
+        })
     }
 }
 
@@ -77,17 +102,19 @@ pub fn e2e(arguments: &[String]) -> anyhow::Result<()> {
     whole()?;
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     match arguments.first() {
-        Some(first) if !first.starts_with('-') => suite(&arguments),
-        _ => E2E_SUITES.iter().try_for_each(|name| suite(&[&[*name], &arguments[..]].concat())),
+        Some(first) if !first.starts_with('-') => suite(Profile::Server, &arguments),
+        _ => E2E_SUITES
+            .iter()
+            .try_for_each(|name| suite(Profile::Server, &[&[*name], &arguments[..]].concat())),
     }
 }
 
-/// One suite of `e2e` with its flags, by the programs that [`whole`] has built.
+/// One suite of `e2e` with its flags, by the programs that have been built with `profile`.
 ///
 /// # Errors
 /// A claim does not hold.
-pub fn suite(arguments: &[&str]) -> anyhow::Result<()> {
-    run(Command::new(Profile::Server.dir().join("e2e")).args(arguments))
+pub fn suite(profile: Profile, arguments: &[&str]) -> anyhow::Result<()> {
+    run(Command::new(profile.dir().join("e2e")).args(arguments))
 }
 
 /// Real clusters under faults, in network namespaces.
@@ -111,12 +138,17 @@ pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
     run(Command::new(Profile::Release.dir().join("bench")).env("TMPDIR", data).arg(what).args(arguments))
 }
 
-/// The bug bank. `update` before the other arguments writes the table into `docs/simulation.md`.
+/// The bug bank. `update` before the other arguments writes the table into `docs/simulation.md`; `seeds` replaces the
+/// known seeds that no longer catch their bug.
 ///
 /// # Errors
 /// A planted bug is not caught, or the build fails.
 pub fn bugbank(arguments: &[String]) -> anyhow::Result<()> {
-    let mut bugbank = Command::new(Simulator::build()?.bugbank);
+    let simulator = Simulator::build()?;
+    if arguments == ["seeds"] {
+        return run(Command::new(simulator.known_seeds).arg("--update"));
+    }
+    let mut bugbank = Command::new(simulator.bugbank);
     let Some(("update", arguments)) = arguments.split_first().map(|(first, rest)| (first.as_str(), rest))
     else {
         return run(bugbank.args(arguments));

@@ -1,0 +1,149 @@
+//! `cargo xtask full`: the checks that are too long for the gate. Run the parts that a change touches.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::ensure;
+use clap::ValueEnum;
+
+use crate::command::{self, Background, Profile};
+use crate::simulation::{self, SeedBudget};
+use crate::steps::Steps;
+use crate::tasks::{self, Simulator};
+use crate::{dev_cluster, package, released};
+
+/// For the default protocol, more than ten times the median that the bug bank's most elusive bug needs.
+const SEEDS: SeedBudget = SeedBudget { default_protocol: 10_000, other_protocols: 4_000, byzantine: 1_000 };
+
+/// Seeds in one search for a planted bug, and searches for each bug.
+const BUGBANK_SEARCH: [&str; 2] = ["3000", "5"];
+
+/// What the client libraries' suites need from Debian.
+const CLIENT_PACKAGES: [&str; 4] =
+    ["python3-venv", "golang-go", "golang-etcd-server-dev", "protobuf-compiler"];
+
+/// One part of the full checks.
+#[derive(Clone, Copy, ValueEnum)]
+pub enum Part {
+    /// etcdctl against etcd and Althing: over TLS, and under PBFT through the proxy
+    Etcdctl,
+    /// Generated requests to etcd and Althing
+    Differential,
+    /// etcd and Althing started with the same settings
+    Settings,
+    /// Import from etcd, and backups restored into etcd
+    Import,
+    /// The client libraries of Go, Python, Node and Rust
+    Clients,
+    /// A Kubernetes control plane
+    Kubernetes,
+    /// Patroni and PostgreSQL across a restart of all members
+    Patroni,
+    /// The Prometheus alerts and the Grafana dashboard
+    Alerts,
+    /// Members added, removed and replaced under load
+    Members,
+    /// Leaders, followers and all members killed under load
+    Plug,
+    /// A rolling upgrade from the released version under load, and back
+    Upgrade,
+    /// The seed budget of every protocol
+    Seeds,
+    /// A fresh search for every planted bug
+    Bugbank,
+    /// The tarball, unpacked outside the checkout: `althing dev`, and Patroni on it
+    Package,
+}
+
+/// Runs `parts`, or all parts if there are none. A part that fails does not stop the others.
+///
+/// # Errors
+/// A part failed.
+pub fn run(parts: &[Part]) -> anyhow::Result<()> {
+    let parts = if parts.is_empty() { Part::value_variants() } else { parts };
+    Steps::timed(|steps| {
+        let mut failed = Vec::new();
+        for part in parts {
+            if let Err(error) = steps.run(&part.name(), || part.run()) {
+                eprintln!("error: {error:#}");
+                failed.push(part.name());
+            }
+        }
+        ensure!(failed.is_empty(), "to repeat what failed: cargo xtask full {}", failed.join(" "));
+        Ok(())
+    })
+}
+
+impl Part {
+    fn name(self) -> String {
+        self.to_possible_value().expect("no part is hidden").get_name().to_owned()
+    }
+
+    fn run(self) -> anyhow::Result<()> {
+        match self {
+            Part::Etcdctl => {
+                suite(&["etcdctl", "--secure"])?;
+                suite(&["etcdctl", "--consensus", "pbft", "--proxied"])
+            }
+            Part::Clients => install_client_tools().and_then(|()| suite(&["clients"])),
+            Part::Differential
+            | Part::Settings
+            | Part::Import
+            | Part::Kubernetes
+            | Part::Patroni
+            | Part::Alerts
+            | Part::Members
+            | Part::Plug => suite(&[&self.name()]),
+            Part::Upgrade => suite(&["upgrade", "--released", &released::build()?.display().to_string()]),
+            Part::Seeds => seeds(),
+            Part::Bugbank => command::run(Command::new(Simulator::build()?.bugbank).args(BUGBANK_SEARCH)),
+            Part::Package => try_tarball(&package::run(None)?),
+        }
+    }
+}
+
+fn suite(arguments: &[&str]) -> anyhow::Result<()> {
+    tasks::whole()?;
+    tasks::suite(Profile::Server, arguments)
+}
+
+fn install_client_tools() -> anyhow::Result<()> {
+    let succeeds = |program: &str, arguments: &[&str]| {
+        Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
+    };
+    let mut missing: Vec<&str> =
+        CLIENT_PACKAGES.into_iter().filter(|package| !succeeds("dpkg", &["--status", package])).collect();
+    // Debian's npm conflicts with the Node.js of other sources.
+    if !succeeds("npm", &["--version"]) {
+        missing.push("npm");
+    }
+    if missing.is_empty() {
+        return Ok(());
+    }
+    command::run(Command::new("apt-get").args(["update", "-qq"]))?;
+    command::run(Command::new("apt-get").args(["install", "-y", "-qq"]).args(missing))
+}
+
+fn seeds() -> anyhow::Result<()> {
+    let sim = Simulator::build()?.sim;
+    simulation::check_same_traces(&sim, &tasks::whole()?)?;
+    simulation::check_buggify_coverage(&simulation::run_seeds(&sim, &SEEDS, &Background::default())?)
+}
+
+fn try_tarball(tarball: &Path) -> anyhow::Result<()> {
+    let dir = tempfile::tempdir()?;
+    command::run(
+        Command::new("tar").arg("-xf").arg(tarball).args(["--strip-components=1", "-C"]).arg(dir.path()),
+    )?;
+    let althing = dir.path().join("bin/althing");
+    dev_cluster::with(&althing, &dir.path().join("data"), |endpoints| {
+        let client = |words: &[&str]| {
+            command::output(Command::new(&althing).args(["--endpoints", endpoints]).args(words))
+        };
+        client(&["put", "greeting", "hello"])?;
+        let value = client(&["get", "greeting"])?;
+        ensure!(value == "hello\n", "the packaged cluster returned {value:?}");
+        Ok(())
+    })?;
+    suite(&["patroni", "--althing", &althing.display().to_string()])
+}

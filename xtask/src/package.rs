@@ -1,0 +1,162 @@
+//! `cargo xtask package`: a tarball, a Debian package and the binary's debug information, in `target/package/`.
+//!
+//! Both packages hold the same tree. The tarball is unpacked into `/usr/local`, and the Debian package installs it in `/usr`.
+
+use std::env::consts::{ARCH, OS};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context;
+
+use crate::command::{self, Profile, output, root, target_dir};
+
+/// The scripts that dpkg runs.
+pub const MAINTAINER_SCRIPTS: [&str; 3] = ["ops/debian/postinst", "ops/debian/prerm", "ops/debian/postrm"];
+
+const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// Files of the repository, and their places below the prefix.
+const COPIED: [(&str, &str); 5] = [
+    ("ops/systemd/althing.service", "lib/systemd/system/althing.service"),
+    ("ops/althing.yaml", "share/althing/althing.yaml"),
+    ("ops/prometheus/alerts.yaml", "share/althing/alerts.yaml"),
+    ("ops/grafana/althing.json", "share/althing/grafana.json"),
+    ("LICENSE", "share/doc/althing/copyright"),
+];
+
+/// Arguments of `althing`, and the places of what it prints for them.
+const GENERATED: [(&[&str], &str); 4] = [
+    (&["man"], "share/man/man1/althing.1"),
+    (&["completions", "bash"], "share/bash-completion/completions/althing"),
+    (&["completions", "zsh"], "share/zsh/site-functions/_althing"),
+    (&["completions", "fish"], "share/fish/vendor_completions.d/althing.fish"),
+];
+
+/// Packages `binary`, or else a new build. Returns the tarball.
+///
+/// # Errors
+/// The build fails, or `objcopy`, `objdump`, `tar` or `dpkg-deb` is missing.
+pub fn run(binary: Option<PathBuf>) -> anyhow::Result<PathBuf> {
+    let binary = match binary {
+        Some(path) => path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?,
+        None => {
+            Profile::Package.build(&["--package", "althing"])?;
+            Profile::Package.dir().join("althing")
+        }
+    };
+    let (out, staging) = (target_dir().join("package"), tempfile::tempdir()?);
+    fs::create_dir_all(&out)?;
+    let name = format!("althing-{VERSION}-{ARCH}-{OS}");
+    let (prefix, debug) = (staging.path().join(&name), out.join(format!("{name}.debug")));
+    stage(&binary, &prefix, &debug)?;
+    report("stripped binary", &prefix.join("bin/althing"))?;
+
+    let tarball = out.join(format!("{name}.tar.gz"));
+    command::run(
+        Command::new("tar")
+            .args(["--owner=0", "--group=0", "--sort=name", "-czf"])
+            .arg(&tarball)
+            .arg("-C")
+            .arg(staging.path())
+            .arg(&name),
+    )?;
+    report(tarball.display(), &tarball)?;
+    report(debug.display(), &debug)?;
+    let deb = build_deb(&prefix, &staging.path().join("deb"), &out)?;
+    report(deb.display(), &deb)?;
+    Ok(tarball)
+}
+
+/// Lays out the installed tree below `prefix`, and moves the binary's symbols into `debug`.
+fn stage(binary: &Path, prefix: &Path, debug: &Path) -> anyhow::Result<()> {
+    let stripped = prefix.join("bin/althing");
+    fs::create_dir_all(prefix.join("bin"))?;
+    command::run(
+        Command::new("objcopy")
+            .args(["--only-keep-debug", "--compress-debug-sections"])
+            .args([binary, debug]),
+    )?;
+    let link = format!("--add-gnu-debuglink={}", debug.display());
+    command::run(Command::new("objcopy").args(["--strip-all", &link]).args([binary, &stripped]))?;
+    for (source, place) in COPIED {
+        install(&prefix.join(place), fs::read(root().join(source))?, 0o644)?;
+    }
+    for (arguments, place) in GENERATED {
+        install(&prefix.join(place), output(Command::new(&stripped).args(arguments))?, 0o644)?;
+    }
+    // The builder's umask must not reach the installed directories.
+    command::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(prefix))
+}
+
+/// Moves `prefix` into the package tree `tree`, and builds the package from it.
+fn build_deb(prefix: &Path, tree: &Path, out: &Path) -> anyhow::Result<PathBuf> {
+    let architecture = output(Command::new("dpkg").arg("--print-architecture"))
+        .context("the tarball is written, but a .deb needs dpkg")?;
+    let (architecture, usr) = (architecture.trim(), tree.join("usr"));
+    fs::create_dir_all(tree)?;
+    fs::rename(prefix, &usr)?;
+    fs::rename(usr.join("share/zsh/site-functions"), usr.join("share/zsh/vendor-completions"))?;
+    command::run(Command::new("gzip").arg("-9n").arg(usr.join("share/man/man1/althing.1")))?;
+    install(&tree.join("etc/althing.yaml"), fs::read(root().join("ops/althing.yaml"))?, 0o644)?;
+    install(&tree.join("DEBIAN/conffiles"), "/etc/althing.yaml\n", 0o644)?;
+    for script in MAINTAINER_SCRIPTS {
+        let place = script.replace("ops/debian", "DEBIAN");
+        install(&tree.join(place), fs::read(root().join(script))?, 0o755)?;
+    }
+    let binary = usr.join("bin/althing");
+    let symbols = output(Command::new("objdump").arg("-T").arg(&binary))?;
+    let (major, minor) = newest_glibc(&symbols).context("the binary is not linked against glibc")?;
+    let size_kib = fs::metadata(&binary)?.len() / 1024;
+    let control = format!(
+        "Package: althing\n\
+         Version: {VERSION}\n\
+         Architecture: {architecture}\n\
+         Maintainer: The Althing authors\n\
+         Installed-Size: {size_kib}\n\
+         Depends: libc6 (>= {major}.{minor}), libgcc-s1, passwd\n\
+         Section: database\n\
+         Priority: optional\n\
+         Description: replicated key-value store that speaks the etcd v3 API\n \
+         The server, the command-line client and a deterministic simulator in one binary.\n"
+    );
+    install(&tree.join("DEBIAN/control"), control, 0o644)?;
+    command::run(Command::new("chmod").args(["-R", "u=rwX,go=rX"]).arg(tree))?;
+    let deb = out.join(format!("althing_{VERSION}_{architecture}.deb"));
+    output(Command::new("dpkg-deb").args(["--root-owner-group", "--build"]).args([tree, &deb]))?;
+    Ok(deb)
+}
+
+/// The highest symbol version of glibc that the output of `objdump -T` names.
+fn newest_glibc(symbols: &str) -> Option<(u32, u32)> {
+    let version = |text: &str| {
+        let mut numbers = text.split(|c: char| !c.is_ascii_digit());
+        Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
+    };
+    symbols.split("GLIBC_").skip(1).filter_map(version).max()
+}
+
+fn install(path: &Path, contents: impl AsRef<[u8]>, mode: u32) -> anyhow::Result<()> {
+    fs::create_dir_all(path.parent().context("a file has a directory")?)?;
+    fs::write(path, contents)?;
+    Ok(fs::set_permissions(path, fs::Permissions::from_mode(mode))?)
+}
+
+fn report(label: impl std::fmt::Display, path: &Path) -> anyhow::Result<()> {
+    println!("{:>6.1} MB  {label}", fs::metadata(path)?.len() as f64 / 1e6);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn glibc_versions_are_compared_as_numbers() {
+        let symbols =
+            "(GLIBC_2.9) pipe2\n(GLIBC_2.34) pthread_create\n(GLIBC_2.2.5) read\n(GLIBC_PRIVATE) x\n";
+        assert_eq!(newest_glibc(symbols), Some((2, 34)));
+        assert_eq!(newest_glibc("(GCC_3.0) _Unwind_Resume"), None);
+    }
+}

@@ -1,0 +1,117 @@
+//! The simulator's share of the gate and of `cargo xtask full`.
+
+use std::fs;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::ensure;
+use campaign::Campaign;
+use consensus::FaultModel;
+use protocols::ProtocolName;
+
+use crate::command::{self, Background, Profile};
+
+/// Seeds of each protocol whose traces are compared between two builds.
+const COMPARED_SEEDS: &str = "4";
+
+/// How many seeds each protocol runs.
+pub struct SeedBudget {
+    /// For the default protocol.
+    pub default_protocol: u64,
+    /// For each other crash-tolerant protocol; they share most of their code with the default one.
+    pub other_protocols: u64,
+    /// For a Byzantine protocol, whose seeds take ten times as long.
+    pub byzantine: u64,
+}
+
+/// Runs the budget of every protocol, and returns one campaign for each.
+///
+/// # Errors
+/// A seed violates an invariant.
+pub fn run_seeds(sim: &Path, budget: &SeedBudget, background: &Background) -> anyhow::Result<Vec<Campaign>> {
+    let ledger = Profile::Simulator.dir().join("seeds.jsonl");
+    fs::write(&ledger, "")?;
+    let file = ledger.display().to_string();
+    for protocol in ProtocolName::ALL {
+        let seeds = match protocol.capabilities().fault {
+            FaultModel::Byzantine => budget.byzantine,
+            FaultModel::Crash if *protocol == ProtocolName::default() => budget.default_protocol,
+            FaultModel::Crash => budget.other_protocols,
+        };
+        let count = seeds.to_string();
+        let words = ["--protocol", protocol.name(), "--seeds", &count, "--buggify", "--ledger", &file];
+        background.run(sim, &words)?;
+    }
+    Ok(campaign::read(&ledger)?)
+}
+
+/// Checks that every buggify point fired in some campaign: one that never fires tests nothing.
+///
+/// # Errors
+/// Names those that did not.
+pub fn check_buggify_coverage(campaigns: &[Campaign]) -> anyhow::Result<()> {
+    let points = never_fired(campaigns);
+    ensure!(points.is_empty(), "no seed of any protocol fired {}", points.join(", "));
+    Ok(())
+}
+
+fn never_fired(campaigns: &[Campaign]) -> Vec<&str> {
+    let Some((first, others)) = campaigns.split_first() else { return Vec::new() };
+    let is_quiet = |site: &&String| others.iter().all(|it| it.quiet_sites.contains(site));
+    first.quiet_sites.iter().filter(is_quiet).map(String::as_str).collect()
+}
+
+/// Checks that `althing`, compiled without the planted bugs, replays what `sim` finds with them compiled in.
+///
+/// # Errors
+/// The trace hashes of a protocol differ.
+pub fn check_same_traces(sim: &Path, althing: &Path) -> anyhow::Result<()> {
+    let file = sim.with_extension("hashes");
+    for protocol in ProtocolName::ALL {
+        let hashes = |command: &mut Command| {
+            command.args(["--protocol", protocol.name(), "--seeds", COMPARED_SEEDS, "--buggify", "--hashes"]);
+            command::run(command.arg(&file).stdout(Stdio::null()))?;
+            let hashes = fs::read(&file)?;
+            fs::remove_file(&file)?;
+            anyhow::Ok(hashes)
+        };
+        let are_same = hashes(&mut Command::new(sim))? == hashes(Command::new(althing).arg("sim"))?;
+        ensure!(are_same, "the feature `planted` changes runs of {protocol} in which nothing is planted");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use campaign::{Begun, Kind};
+
+    use super::*;
+
+    /// Scripts stand for the programs: each writes the hashes that it is asked for, and one has other ones for ZAB.
+    #[test]
+    fn a_run_that_differs_without_planted_bugs_is_noticed() {
+        let dir = tempfile::tempdir().unwrap();
+        let program = |name: &str, zab_hash: u8| {
+            let (draft, path) = (dir.path().join("draft"), dir.path().join(name));
+            let hash = format!(r#"case "$*" in *"protocol zab"*) echo {zab_hash};; *) echo 0;; esac"#);
+            fs::write(&draft, format!("#!/bin/sh\nfor file; do :; done\n{hash} > \"$file\"\n")).unwrap();
+            // A file cannot be run while it is open for writing, as ours may be in a process that another test has just started.
+            command::run(Command::new("install").args([&draft, &path])).unwrap();
+            path
+        };
+        let sim = program("sim", 1);
+        check_same_traces(&sim, &program("same", 1)).unwrap();
+        let error = check_same_traces(&sim, &program("other", 2)).unwrap_err();
+        assert!(error.to_string().contains("changes runs of zab"), "{error}");
+    }
+
+    #[test]
+    fn a_buggify_point_has_to_fire_somewhere() {
+        let campaign = |quiet: &[&str]| Campaign {
+            quiet_sites: quiet.iter().map(|site| (*site).to_owned()).collect(),
+            ..Campaign::ended(Kind::Sim, &Begun::now())
+        };
+        assert_eq!(never_fired(&[campaign(&["a", "b"]), campaign(&["b", "c"])]), ["b"]);
+        assert!(never_fired(&[campaign(&["a"]), campaign(&[])]).is_empty());
+    }
+}
