@@ -158,6 +158,10 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
                 error if error.contains("CORRUPT") => {
                     format!("{REPLACE_DIVERGED}; then althing alarm disarm")
                 }
+                error if error.contains("damaged") => {
+                    "wait for it to rebuild its state; if it cannot, its log says why and what to do"
+                        .to_owned()
+                }
                 _ => "its log says more: journalctl".to_owned(),
             };
             findings.push(Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next));
@@ -170,6 +174,14 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
         if state.told.damaged > 0.0 {
             let what =
                 format!("the log of {name} had {} damaged records; peers repair them", state.told.damaged);
+            findings.push(Finding::wrong(
+                "data",
+                what,
+                "smartctl -a; a disk that did this once does it again",
+            ));
+        }
+        if state.told.rebuilds > 0.0 {
+            let what = format!("the state of {name} had damaged files and was rebuilt");
             findings.push(Finding::wrong(
                 "data",
                 what,
@@ -315,10 +327,12 @@ mod tests {
     #[test]
     fn harm_to_data_is_told() {
         let mut facts = healthy();
-        let told = Told { is_recovering: true, damaged: 2.0, mismatches: 1.0, ..Told::default() };
+        let told =
+            Told { is_recovering: true, damaged: 2.0, rebuilds: 1.0, mismatches: 1.0, ..Told::default() };
         change(&mut facts, 2, |state| state.told = Told { release: state.told.release.clone(), ..told });
         says(&facts, "data: n2 may not vote");
         says(&facts, "data: the log of n2 had 2 damaged records");
+        says(&facts, "data: the state of n2 had damaged files and was rebuilt");
         says(&facts, "data: n2 found another state");
         says(&facts, "quorum: 2 of 3 voters take part");
     }

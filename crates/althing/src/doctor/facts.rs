@@ -108,6 +108,8 @@ pub struct Told {
     pub is_recovering: bool,
     /// Damaged records that its log has had since it started.
     pub damaged: f64,
+    /// Times that its state was damaged and rebuilt since it started.
+    pub rebuilds: f64,
     /// Times that it found another state at another member.
     pub mismatches: f64,
 }

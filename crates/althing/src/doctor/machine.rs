@@ -1,6 +1,6 @@
 //! What this machine can do: its clock, its limits, and the disk that a member's data is on.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -18,11 +18,6 @@ const SYNCS_TIME: Duration = Duration::from_secs(5);
 /// Bytes of each: a small command's record in the log.
 const WRITE_BYTES: usize = 4096;
 
-/// What Linux calls a file system that is memory (`linux/magic.h`, `TMPFS_MAGIC`).
-const TMPFS: i128 = 0x0102_1994;
-
-const CLOCK_SOURCE: &str = "/sys/devices/system/clocksource/clocksource0/current_clocksource";
-
 /// Looks at this machine, and measures the disk under `data_dir`.
 ///
 /// # Errors
@@ -35,7 +30,7 @@ pub fn examine(data_dir: Option<&Path>) -> Result<Machine, Failure> {
         })
     };
     Ok(Machine {
-        clock_source: fs::read_to_string(CLOCK_SOURCE).ok().map(|text| text.trim().to_owned()),
+        clock_source: os::clock_source(),
         files_max: getrlimit(Resource::Nofile).maximum,
         disk: data_dir.map(measure).transpose()?,
     })
@@ -50,7 +45,7 @@ fn disk(directory: &Path) -> io::Result<Disk> {
         syncs,
         free_bytes: space.f_bavail.saturating_mul(space.f_frsize),
         total_bytes: space.f_blocks.saturating_mul(space.f_frsize),
-        is_memory: i128::from(rustix::fs::statfs(directory)?.f_type) == TMPFS,
+        is_memory: os::is_in_memory(directory),
     })
 }
 
@@ -86,7 +81,7 @@ mod tests {
         let disk = examine(Some(directory.path())).unwrap().disk.unwrap();
         assert!(!disk.syncs.is_empty() && disk.syncs.is_sorted());
         assert!(disk.free_bytes <= disk.total_bytes);
-        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -107,6 +107,7 @@ fn told(page: &Page, at: SystemTime) -> Told {
         is_recovering: page.value("althing_recovering") == Some(1.0),
         damaged: page.value("althing_log_damaged_at_start").unwrap_or(0.0)
             + page.value("althing_scrub_damage_total").unwrap_or(0.0),
+        rebuilds: page.value("althing_state_rebuilds_total").unwrap_or(0.0),
         mismatches: page.value("althing_state_mismatches_total").unwrap_or(0.0),
     }
 }

@@ -14,16 +14,9 @@ pub fn tell(state: &str) {
 fn send(socket: &str, state: &str) -> io::Result<()> {
     let datagram = UnixDatagram::unbound()?;
     match socket.strip_prefix('@') {
-        #[cfg(target_os = "linux")]
-        Some(name) => {
-            use std::os::linux::net::SocketAddrExt;
-            let address = std::os::unix::net::SocketAddr::from_abstract_name(name)?;
-            datagram.send_to_addr(state.as_bytes(), &address)?;
-        }
-        _ => {
-            datagram.send_to(state.as_bytes(), socket)?;
-        }
-    }
+        Some(name) => datagram.send_to_addr(state.as_bytes(), &os::abstract_address(name)?)?,
+        None => datagram.send_to(state.as_bytes(), socket)?,
+    };
     Ok(())
 }
 

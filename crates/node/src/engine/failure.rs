@@ -35,10 +35,7 @@ fn means_damage(error: &fjall::Error, operation: &str) -> bool {
         Some(system) if Errno::from_io_error(system) == Some(Errno::IO) => operation == "read",
         // `InvalidInput` is a seek to the trailer of a file that is shorter than one.
         Some(system) => matches!(system.kind(), UnexpectedEof | NotFound | InvalidData | InvalidInput),
-        None => !matches!(
-            error,
-            fjall::Error::Locked | fjall::Error::Poisoned | fjall::Error::InvalidVersion(Some(_))
-        ),
+        None => !matches!(error, fjall::Error::Locked | fjall::Error::Poisoned),
     }
 }
 
