@@ -18,6 +18,7 @@ pub mod patroni;
 pub mod plug;
 pub mod process;
 pub mod released;
+pub mod settings;
 pub mod tools;
 pub mod tracer;
 pub mod upgrade;

@@ -49,6 +49,8 @@ enum Suite {
     Members(e2e::members::MembersOptions),
     /// Prometheus and the dashboard's queries on a real cluster; with `--all`, every alert fires once.
     Alerts(e2e::alerts::AlertsOptions),
+    /// The same flags, variables and files start real etcd and Althing; both must behave alike.
+    Settings,
     /// Garbage, wrong directories, full disks, flipped bits: a clear error each, and nothing lost.
     BadInput,
     /// Data directories that the released version wrote open whole.
@@ -75,6 +77,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Alerts(options) => e2e::alerts::run(&althing, &options),
         Suite::Released(options) => e2e::released::run(&althing, &options),
         Suite::Upgrade(options) => e2e::upgrade::run(&althing, &options),
+        Suite::Settings => e2e::settings::run(&althing),
         Suite::BadInput => e2e::bad_input::run(&althing),
     }
 }

@@ -27,7 +27,7 @@ use terminal::{output, table};
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse_from(serve::with_two_dashes(std::env::args()));
+    let cli = Cli::parse_from(serve::command_line(std::env::args_os()));
     run(cli).unwrap_or_else(|failure| failure.report())
 }
 

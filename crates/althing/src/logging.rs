@@ -1,7 +1,10 @@
-//! A server's log on standard error: one JSON object a line in the shape that etcd's zap logger writes, so that
+//! A server's log: one JSON object a line in the shape that etcd's zap logger writes, so that
 //! log collectors and scripts written for etcd read it, or plain lines for people.
 
 use std::fmt;
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Mutex;
 
 use serde_json::Value;
 use tracing::field::{Field, Visit};
@@ -19,16 +22,24 @@ use crate::failure::Failure;
 /// What these say below a warning is about their own files, and no news to anybody here.
 const LIBRARIES: [&str; 2] = ["fjall", "lsm_tree"];
 
-/// Starts logging.
+/// Starts logging to standard error.
 ///
 /// # Errors
 /// An unknown level or format.
 pub fn init(level: &str, format: &str) -> Result<(), Failure> {
-    let filter = match level {
+    init_to(level, format, &["stderr"])
+}
+
+/// Starts logging to `outputs`, which are named as in etcd's `--log-outputs`.
+///
+/// # Errors
+/// An unknown level or format, or a file that cannot be opened.
+pub fn init_to(level: &str, format: &str, outputs: &[&str]) -> Result<(), Failure> {
+    let filter = match level.trim().to_ascii_lowercase().as_str() {
         "debug" => LevelFilter::DEBUG,
         "info" => LevelFilter::INFO,
-        "warn" => LevelFilter::WARN,
-        "error" | "panic" | "fatal" => LevelFilter::ERROR,
+        "warn" | "warning" => LevelFilter::WARN,
+        "error" | "dpanic" | "panic" | "fatal" => LevelFilter::ERROR,
         _ => {
             return Err(Failure::new(format_args!("--log-level is {level:?}"))
                 .next("--log-level with one of: debug, info, warn, error, panic, fatal"));
@@ -39,9 +50,9 @@ pub fn init(level: &str, format: &str) -> Result<(), Failure> {
     });
     // It calls a merge failed that was only stopped with the node. One that does fail ends the node, which says why.
     let filter = filter.with_target("lsm_tree::compaction::worker", LevelFilter::OFF);
-    let layer = tracing_subscriber::fmt::layer().with_writer(std::io::stderr);
+    let layer = tracing_subscriber::fmt::layer().with_writer(Mutex::new(Outputs::open(outputs)?));
     let registry = tracing_subscriber::registry().with(filter);
-    let started = match format {
+    let started = match format.trim() {
         "json" => registry.with(layer.event_format(Zap)).try_init(),
         "console" => registry.with(layer.with_target(false).with_ansi(false)).try_init(),
         _ => {
@@ -50,6 +61,43 @@ pub fn init(level: &str, format: &str) -> Result<(), Failure> {
         }
     };
     started.map_err(Failure::new)
+}
+
+/// Everywhere that a line is written to.
+struct Outputs(Vec<Box<dyn Write + Send>>);
+
+impl Outputs {
+    fn open(names: &[&str]) -> Result<Outputs, Failure> {
+        // Under systemd, standard error is the journal.
+        let is_stderr =
+            |name: &&str| matches!(*name, "default" | "stderr" | "/dev/stderr" | "systemd/journal");
+        let mut outputs: Vec<Box<dyn Write + Send>> = Vec::new();
+        if names.is_empty() || names.iter().any(is_stderr) {
+            outputs.push(Box::new(io::stderr()));
+        }
+        for name in names.iter().filter(|name| !is_stderr(name)) {
+            outputs.push(match *name {
+                "stdout" | "/dev/stdout" => Box::new(io::stdout()),
+                path => Box::new(File::options().append(true).create(true).open(path).map_err(|error| {
+                    Failure::new(format_args!("--log-outputs: cannot open {path}: {error}"))
+                        .next("stderr, stdout, or a file that this user may write to")
+                })?),
+            });
+        }
+        Ok(Outputs(outputs))
+    }
+}
+
+impl Write for Outputs {
+    /// An output that fails, such as a file on a full disk, does not silence the others.
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let failures = self.0.iter_mut().filter_map(|output| output.write_all(line).err());
+        failures.reduce(|first, _| first).map_or(Ok(line.len()), Err)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.0.iter_mut().try_for_each(Write::flush)
+    }
 }
 
 /// `{"level":"info","ts":"…","caller":"node::disk","msg":"…", fields…}`
@@ -140,7 +188,7 @@ impl Visit for Fields {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use super::*;
 

@@ -1,14 +1,25 @@
-//! The command line of `serve`, made from the table of flags.
-//!
-//! Go programs take `-name` for `--name`; scripts for etcd use it, so it is taken here too
-//! ([`with_two_dashes`]).
+//! The command line of `serve`, made from the table of flags and read as Go reads it: `-name` is `--name`, and the
+//! last of a repeated flag counts.
 
 use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
+use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use super::flags::{self, FLAGS, Flag, Support};
+use super::flags::{self, Flag, Support};
+use super::settings::Settings;
+use crate::client::ClientArgs;
+use crate::failure::Failure;
 use crate::protocol;
+
+/// What clap exits with for a command line that it cannot read.
+const EXIT_USAGE: u8 = 2;
+
+/// The client commands' TLS flags, and the server's flags that they are mistaken for.
+const CLIENT_TLS_FLAGS: [(&str, &str); 3] =
+    [("cert", "cert-file"), ("key", "key-file"), ("cacert", "trusted-ca-file")];
 
 /// What was given on the command line.
 #[derive(Clone, Debug)]
@@ -19,24 +30,67 @@ pub struct ServeArgs {
     pub config_file: Option<String>,
     /// Whether the server stops when its standard input ends: how `dev` makes sure that none outlives it.
     pub stop_with_stdin: bool,
+    /// `--version`.
+    pub version: bool,
+    /// Flags of the client commands, which every subcommand accepts.
+    client_flags: Vec<String>,
+    /// The first word that is neither a flag nor a flag's value.
+    stray: Option<String>,
+}
+
+impl ServeArgs {
+    /// Refuses what the parser lets through in order to give better advice than it could.
+    ///
+    /// # Errors
+    /// A stray word, or a client's TLS flag, without which the member would serve in plaintext.
+    pub fn check(&self) -> Result<(), Failure> {
+        if let Some(word) = &self.stray {
+            let advice = match word.as_str() {
+                "gateway" | "grpc-proxy" => {
+                    "keep etcd's own binary for this command; it can stand in front of Althing"
+                }
+                "true" | "false" => "a switch takes its value after `=`, as in --client-cert-auth=true",
+                _ => "althing serve --help",
+            };
+            return Err(Failure::new(format_args!("unexpected argument {word:?}"))
+                .next(advice)
+                .exit_code(EXIT_USAGE));
+        }
+        match CLIENT_TLS_FLAGS.iter().find(|(name, _)| self.client_flags.iter().any(|given| given == name)) {
+            Some((name, instead)) => Err(Failure::new(format_args!(
+                "--{name} is for client commands, and does not secure a server"
+            ))
+            .next(format_args!("--{instead}, with https:// in --listen-client-urls"))
+            .exit_code(EXIT_USAGE)),
+            None => Ok(()),
+        }
+    }
+
+    /// Notes the other client flags.
+    pub fn warn(&self, settings: &Settings) {
+        for name in &self.client_flags {
+            settings.warn(format!("--{name} has no effect: it is for client commands"));
+        }
+    }
 }
 
 impl Args for ServeArgs {
     fn augment_args(command: Command) -> Command {
-        let command = command
+        let switch = |name| Arg::new(name).long(name).action(ArgAction::SetTrue);
+        command
+            .args_override_self(true)
+            .arg(Arg::new("config-file").long("config-file").value_name("FILE").help(
+                "YAML or JSON with the flags' names as keys; wins over variables [env: ETCD_CONFIG_FILE]",
+            ))
             .arg(
-                Arg::new("config-file")
-                    .long("config-file")
-                    .value_name("FILE")
-                    .help("YAML or JSON with the flags' names as keys [env: ETCD_CONFIG_FILE]"),
+                switch("stop-with-stdin")
+                    .help("Stop when standard input ends, as when the parent process dies"),
             )
-            .arg(
-                Arg::new("stop-with-stdin")
-                    .long("stop-with-stdin")
-                    .action(ArgAction::SetTrue)
-                    .help("Stop when standard input ends, as when the process that started it dies"),
-            );
-        FLAGS.iter().fold(command, |command, flag| command.arg(argument(flag)))
+            .arg(switch("version").help("Print the version of etcd's API and of Althing"))
+            .args(flags::all().map(argument))
+            // They would be listed in this command's help otherwise.
+            .args(client_flags().into_iter().map(|flag| flag.hide(true)))
+            .arg(Arg::new("stray").num_args(1..).hide(true))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -47,10 +101,16 @@ impl Args for ServeArgs {
 impl FromArgMatches for ServeArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<ServeArgs, clap::Error> {
         let value = |name: &str| matches.get_one::<String>(name).cloned();
+        let is_given =
+            |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+        let client_flags = client_flags().into_iter().filter(is_given);
         Ok(ServeArgs {
-            given: FLAGS.iter().filter_map(|flag| Some((flag.name, value(flag.name)?))).collect(),
+            given: flags::all().filter_map(|flag| Some((flag.name, value(flag.name)?))).collect(),
             config_file: value("config-file"),
             stop_with_stdin: matches.get_flag("stop-with-stdin"),
+            version: matches.get_flag("version"),
+            client_flags: client_flags.filter_map(|flag| flag.get_long().map(str::to_owned)).collect(),
+            stray: value("stray"),
         })
     }
 
@@ -60,11 +120,17 @@ impl FromArgMatches for ServeArgs {
     }
 }
 
+fn client_flags() -> Vec<Arg> {
+    ClientArgs::augment_args(Command::new("client")).get_arguments().cloned().collect()
+}
+
 fn argument(flag: &'static Flag) -> Arg {
-    let argument = Arg::new(flag.name).long(flag.name).allow_hyphen_values(true);
+    let argument = Arg::new(flag.name).long(flag.name);
     let argument = match flag.switch {
-        true => argument.num_args(0..=1).require_equals(true).default_missing_value("true"),
-        false => argument,
+        true => {
+            argument.num_args(0..=1).require_equals(true).default_missing_value("true").value_name("BOOL")
+        }
+        false => argument.allow_hyphen_values(true).value_name("VALUE"),
     };
     let argument = match flag.name {
         flags::CONSENSUS => argument.value_name("PROTOCOL").value_parser(protocol::names()),
@@ -77,19 +143,31 @@ fn argument(flag: &'static Flag) -> Arg {
         Support::Offered { default, help } => {
             argument.help(format!("{help} [default: {default}] [env: {}]", flags::variable(flag.name)))
         }
-        Support::Harmless(_) | Support::DefaultOnly { .. } => argument.hide(true),
+        Support::Alias(_) | Support::Ignored { .. } | Support::Refused { .. } => argument.hide(true),
     }
 }
 
-/// Rewrites `serve -name x` to `serve --name x`. Other commands keep their one-letter flags.
-pub fn with_two_dashes(arguments: impl IntoIterator<Item = String>) -> Vec<String> {
-    let mut arguments: Vec<String> = arguments.into_iter().collect();
-    if arguments.get(1).is_some_and(|command| command == "serve") {
-        for argument in &mut arguments[2..] {
-            let name = argument.split('=').next().unwrap_or_default().strip_prefix('-').unwrap_or_default();
-            if name == "config-file" || flags::find(name).is_some() {
-                argument.insert(0, '-');
-            }
+/// Prepares the process's arguments for clap. A program called `etcd` is `althing serve`, so that a symbolic link can
+/// replace etcd in a unit file, and there `-name` becomes `--name`. Other commands keep their one-letter flags.
+pub fn command_line(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut arguments: Vec<OsString> = arguments.into_iter().collect();
+    if arguments.first().is_some_and(|program| Path::new(program).file_name() == Some(OsStr::new("etcd"))) {
+        arguments.splice(..1, ["althing".into(), "serve".into()]);
+    }
+    if arguments.get(1).is_none_or(|command| command != "serve") {
+        return arguments;
+    }
+    let mut rest = arguments[2..].iter_mut();
+    while let Some(argument) = rest.next() {
+        let Some(text) = argument.to_str().and_then(|text| text.strip_prefix('-')) else { continue };
+        let text = text.strip_prefix('-').unwrap_or(text);
+        let name = text.split('=').next().unwrap_or_default();
+        let takes_value = name == "config-file" || flags::find(name).is_some_and(|flag| !flag.switch);
+        if takes_value && !text.contains('=') {
+            rest.next();
+        }
+        if name.len() > 1 || flags::find(name).is_some() {
+            *argument = format!("--{text}").into();
         }
     }
     arguments
@@ -97,52 +175,79 @@ pub fn with_two_dashes(arguments: impl IntoIterator<Item = String>) -> Vec<Strin
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
+    use clap::{CommandFactory, Parser};
 
     use super::*;
+    use crate::cli::{self, Cli};
 
-    fn parse(arguments: &[&str]) -> ServeArgs {
-        let all = ["althing", "serve"].iter().chain(arguments).map(|text| (*text).to_owned());
-        let command = ServeArgs::augment_args(Command::new("serve"));
-        let matches = command.try_get_matches_from(with_two_dashes(all).into_iter().skip(1)).unwrap();
-        ServeArgs::from_arg_matches(&matches).unwrap()
-    }
-
-    #[test]
-    fn flags_are_read_in_every_spelling_that_go_reads() {
-        let args = parse(&["-name", "a", "-data-dir=/d", "--pre-vote", "--strict-reconfig-check=false"]);
-        assert_eq!(args.given["name"], "a");
-        assert_eq!(args.given["data-dir"], "/d");
-        assert_eq!(args.given["pre-vote"], "true");
-        assert_eq!(args.given["strict-reconfig-check"], "false");
-    }
-
-    #[test]
-    fn a_negative_number_is_a_value() {
-        assert_eq!(parse(&["--quota-backend-bytes", "-1"]).given["quota-backend-bytes"], "-1");
-    }
-
-    #[test]
-    fn help_lists_the_protocols() {
-        let help = ServeArgs::augment_args(Command::new("serve")).render_long_help().to_string();
-        let (_, consensus) = help.split_once("--consensus <PROTOCOL>").unwrap();
-        assert!(consensus.contains("[possible values: raft"), "{consensus}");
-    }
-
-    /// The client's own flags hold for every command, under names that must not be a server's.
-    #[test]
-    fn every_flag_is_read_beside_the_clients_own() {
-        for flag in FLAGS {
-            let line = ["althing", "serve", &format!("--{}=x", flag.name)];
-            if let Err(error) = crate::cli::Cli::try_parse_from(line) {
-                assert_eq!(error.kind(), clap::error::ErrorKind::InvalidValue, "{}: {error}", flag.name);
-            }
+    fn parse(line: &str) -> ServeArgs {
+        match Cli::try_parse_from(command_line(line.split(' ').map(OsString::from))).unwrap().command {
+            cli::Command::Serve(args) => args,
+            other => panic!("{other:?}"),
         }
     }
 
     #[test]
+    fn flags_are_read_in_every_spelling_that_go_reads() {
+        let args =
+            parse("althing serve -name -debug -data-dir=/d -pre-vote --auto-tls=F --cors a --cors=b -v");
+        let expected = [
+            ("auto-tls", "F"),
+            ("cors", "b"),
+            ("data-dir", "/d"),
+            ("name", "-debug"),
+            ("pre-vote", "true"),
+            ("v", "true"),
+        ];
+        assert_eq!(args.given, expected.map(|(name, value)| (name, value.to_owned())).into());
+    }
+
+    #[test]
+    fn a_negative_number_is_a_value() {
+        assert_eq!(parse("althing serve --quota-backend-bytes -1").given["quota-backend-bytes"], "-1");
+    }
+
+    #[test]
+    fn a_program_called_etcd_serves() {
+        assert_eq!(parse("/usr/bin/etcd -name a").given["name"], "a");
+        assert!(parse("etcd").given.is_empty());
+        assert!(parse("etcd --version").version && parse("etcd -version").version);
+        assert!(
+            parse("etcd grpc-proxy start").check().unwrap_err().to_string().contains("etcd's own binary")
+        );
+        assert!(parse("etcd --auto-tls false").check().unwrap_err().to_string().contains("after `=`"));
+    }
+
+    #[test]
+    fn client_flags_are_not_dropped_in_silence() {
+        for line in ["althing serve --cert c", "althing --cert c serve"] {
+            assert!(parse(line).check().unwrap_err().to_string().contains("--cert-file"), "{line}");
+        }
+        let (args, settings) = (parse("althing serve --user a:b"), Settings::default());
+        args.check().unwrap();
+        args.warn(&settings);
+        assert_eq!(settings.warnings(), ["--user has no effect: it is for client commands"]);
+    }
+
+    #[test]
+    fn help_lists_the_protocols_and_no_client_flag() {
+        let mut command = Cli::command();
+        command.build();
+        let help = command.find_subcommand_mut("serve").unwrap().render_long_help().to_string();
+        let (_, consensus) = help.split_once("--consensus <PROTOCOL>").unwrap();
+        assert!(consensus.contains("[possible values: raft"), "{consensus}");
+        assert!(!help.contains("--cacert") && !help.contains("--endpoints"), "{help}");
+    }
+
+    #[test]
+    fn every_flag_is_read_beside_the_clients_own() {
+        let flags: Vec<_> = flags::all().map(|flag| format!("--{}=raft", flag.name)).collect();
+        assert_eq!(parse(&format!("althing serve {}", flags.join(" "))).given.len(), flags.len());
+    }
+
+    #[test]
     fn other_commands_keep_their_short_flags() {
-        let get = ["althing", "get", "-name"].map(str::to_owned);
-        assert_eq!(with_two_dashes(get.clone()), get);
+        let get = ["althing", "get", "-name"].map(OsString::from);
+        assert_eq!(command_line(get.clone()), get);
     }
 }

@@ -4,16 +4,18 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd::{AllowList, AutoCompaction, Prefixes, Priority};
+use etcd::{Offer, ServerConfig};
 use protocols::{ProtocolName, UnknownProtocol};
 
-use super::certificates::{self, Certificates};
+use super::api;
+use super::certificates::{self, Certificates, DialingIdentity};
+use super::data_dir::DataDir;
 use super::flags::CONSENSUS;
+use super::members::Members;
 use super::settings::Settings;
 use super::tokens::JwtOptions;
-use super::url::Url;
+use super::url::{Address, Url};
 use crate::failure::Failure;
-use crate::output;
 
 /// An election must not start because one heartbeat came late: etcd's rule.
 const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
@@ -21,33 +23,28 @@ const HEARTBEATS_PER_ELECTION_MIN: u64 = 5;
 const ELECTION_TIMEOUT_MS_MAX: u64 = 50_000;
 /// A day.
 const QUIESCE_AFTER_MS_MAX: u64 = 24 * 60 * 60 * 1000;
-/// etcd's default quota of the state's size, bytes.
-const QUOTA_BYTES_DEFAULT: u64 = 2 << 30;
-/// etcd's lower bound of how often watchers are told how far they are.
-const WATCH_PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// A request larger than this would not fit a peer's frame, bytes.
-const REQUEST_BYTES_MAX: usize = 64 << 20;
+
+const CLIENT_URLS: &str = "listen-client-urls";
+const HTTP_URLS: &str = "listen-client-http-urls";
+const METRICS_URLS: &str = "listen-metrics-urls";
+const PEER_URLS: &str = "listen-peer-urls";
 
 /// What `serve` needs to know.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// This member's name, a key of `members`.
-    pub name: String,
+    /// This member and the others.
+    pub members: Members,
     /// Where the log and the state live.
     pub data_dir: PathBuf,
-    /// Where clients are listened for.
-    pub listen_client: Vec<Url>,
-    /// Where only health, version and metrics are served.
-    pub listen_metrics: Vec<Url>,
+    /// Where clients are listened for, and what is answered there.
+    pub listen_client: Vec<(Url, Offer)>,
     /// What clients are told.
     pub advertise_client: Vec<Url>,
     /// Where peers are listened for.
     pub listen_peer: Vec<Url>,
-    /// What the other members are told; sorted.
-    pub advertise_peer: Vec<Url>,
-    /// The founding members, or, for a member that joins, some of those who are there: name to peer URLs.
-    pub members: BTreeMap<String, Vec<Url>>,
-    /// Whether the cluster is being founded (`--initial-cluster-state new`).
+    /// Whether other sockets may listen on the same ports.
+    pub reuse_port: bool,
+    /// Whether the cluster is being bootstrapped (`--initial-cluster-state new`).
     pub founding: bool,
     /// The cluster's token.
     pub token: String,
@@ -63,124 +60,65 @@ pub struct Config {
     pub quiesce_after: Option<Duration>,
     /// Applied entries between checkpoints.
     pub snapshot_count: u64,
-    /// Bytes of state above which writes are refused; `None`: no limit.
-    pub quota_bytes: Option<u64>,
-    /// Bytes that may live below prefixes.
-    pub prefix_quotas: Prefixes<u64>,
-    /// Whose writes come first when many wait.
-    pub prefix_priorities: Prefixes<Priority>,
-    /// Bytes in one request.
-    pub max_request_bytes: usize,
-    /// What clients on `https://` are shown, and what they must show; `None` if there are none.
+    /// Log entries kept below a checkpoint.
+    pub catchup_entries: u64,
+    /// TLS for clients; `None` if no listener uses it.
     pub certificates: Option<Certificates>,
     /// The same for peers.
     pub peer_certificates: Option<Certificates>,
-    /// Whether a client's certificate says which user it is.
-    pub certificates_name_users: bool,
-    /// Operations in one transaction.
-    pub max_txn_ops: usize,
-    /// How often an idle watcher is told how far it is.
-    pub watch_progress_interval: Duration,
-    /// How much history is kept by itself; `None`: all.
-    pub auto_compaction: Option<AutoCompaction>,
-    /// bcrypt's cost of a password.
-    pub bcrypt_cost: u32,
-    /// How long a token is good after it was last used.
-    pub auth_token_ttl: Duration,
+    /// What is presented when dialing peers, if that differs.
+    pub peer_dialing: Option<DialingIdentity>,
     /// JSON web tokens, if users get such.
     pub jwt: Option<JwtOptions>,
-    /// Pages whose scripts may speak to this member.
-    pub origins: AllowList,
-    /// By which names it may be addressed without TLS.
-    pub hosts: AllowList,
-    /// Whether it can be profiled.
-    pub enable_pprof: bool,
+    /// The client API's settings, but for those that need files.
+    pub api: ServerConfig,
 }
 
 impl Config {
-    /// Reads and checks everything that can be checked without touching a disk or a socket.
+    /// Reads and checks everything that can be checked without opening a file or a socket.
     ///
     /// # Errors
     /// A value that cannot be read, or two that contradict each other.
-    pub fn from_settings(settings: &Settings) -> Result<Config, Failure> {
-        let name = settings.text("name").to_owned();
+    pub fn from_settings(settings: &Settings, data_dir: &DataDir) -> Result<Config, Failure> {
         let heartbeat_ms = settings.number("heartbeat-interval", 1, ELECTION_TIMEOUT_MS_MAX)?;
         let election_timeout_ms = settings.number("election-timeout", 1, ELECTION_TIMEOUT_MS_MAX)?;
         check_timeouts(settings, heartbeat_ms, election_timeout_ms)?;
-        let listen_client = urls(settings, "listen-client-urls")?;
-        let listen_peer = urls(settings, "listen-peer-urls")?;
-        check_ports(settings, &listen_client, &listen_peer)?;
-        let listen_metrics = urls_or(settings, "listen-metrics-urls", &[])?;
-        let mut advertise_peer = urls_or(settings, "initial-advertise-peer-urls", &listen_peer)?;
-        advertise_peer.sort();
-        let clients = [&listen_client[..], &listen_metrics].concat();
-        let certificates = Certificates::from_settings(settings, &certificates::CLIENT, &clients)?;
-        let peers = [&listen_peer[..], &advertise_peer].concat();
+        let election_timeout = Duration::from_millis(election_timeout_ms);
+        check_addresses(settings)?;
+        let listen_client = client_listeners(settings)?;
+        let listen_peer = urls(settings, PEER_URLS)?;
+        listen_peer.iter().try_for_each(|url| url.check_for_peers(&settings.cite(PEER_URLS)))?;
+        let members = Members::from_settings(settings, &listen_peer, data_dir.is_used)?;
+        let is_advertised = settings.value("advertise-client-urls").is_some();
+        let clients: Vec<_> = listen_client.iter().map(|(url, _)| url.clone()).collect();
+        let peers = [&listen_peer[..], &members.advertised].concat();
         Ok(Config {
-            certificates,
-            certificates_name_users: settings.is_on("client-cert-auth")?,
+            certificates: Certificates::from_settings(settings, &certificates::CLIENT, &clients)?,
             peer_certificates: Certificates::from_settings(settings, &certificates::PEER, &peers)?,
-            data_dir: settings.text("data-dir").replace("${name}", &name).into(),
-            advertise_client: urls_or(settings, "advertise-client-urls", &listen_client)?,
-            members: members(settings, &name, &advertise_peer)?,
-            advertise_peer,
+            peer_dialing: DialingIdentity::from_settings(settings)?,
+            data_dir: data_dir.path.clone(),
+            advertise_client: urls(
+                settings,
+                if is_advertised { "advertise-client-urls" } else { CLIENT_URLS },
+            )?,
+            reuse_port: settings.is_on("socket-reuse-port")?,
             founding: founding(settings)?,
-            token: settings.text("initial-cluster-token").to_owned(),
+            token: data_dir.token.clone(),
             consensus: consensus(settings)?,
             heartbeat: Duration::from_millis(heartbeat_ms),
-            election_timeout: Duration::from_millis(election_timeout_ms),
             leader_priority: settings.number("leader-priority", 0, u64::MAX)?,
             quiesce_after: Some(settings.number("quiesce-after", 0, QUIESCE_AFTER_MS_MAX)?)
                 .filter(|ms| *ms > 0)
                 .map(Duration::from_millis),
-            snapshot_count: settings.number("snapshot-count", 1, u64::MAX)?,
-            quota_bytes: quota(settings)?,
-            prefix_quotas: prefixes(settings, "prefix-quotas", output::parse_size, "/a/=512MiB,/b/=1GiB")?,
-            prefix_priorities: prefixes(
-                settings,
-                "prefix-priorities",
-                |text| text.parse().ok(),
-                "/a/=high,/b/=low",
-            )?,
-            max_request_bytes: settings.number("max-request-bytes", 1, REQUEST_BYTES_MAX)?,
-            max_txn_ops: settings.number("max-txn-ops", 1, usize::MAX)?,
-            watch_progress_interval: watch_progress_interval(settings)?,
-            auto_compaction: auto_compaction(settings)?,
-            bcrypt_cost: settings.number("bcrypt-cost", 4, 31)?,
-            auth_token_ttl: Duration::from_secs(settings.number("auth-token-ttl", 1, u32::MAX.into())?),
+            snapshot_count: settings.number_or_default("snapshot-count", u64::MAX)?,
+            catchup_entries: settings.number_or_default("snapshot-catchup-entries", u32::MAX.into())?,
             jwt: JwtOptions::from_settings(settings)?,
-            origins: AllowList::parse(settings.text("cors")),
-            hosts: AllowList::parse(settings.text("host-whitelist")),
-            enable_pprof: settings.is_on("enable-pprof")?,
-            name,
-            listen_metrics,
+            api: api::from_settings(settings, election_timeout)?,
+            election_timeout,
+            members,
             listen_client,
             listen_peer,
         })
-    }
-}
-
-impl Config {
-    /// Checks what matters as long as the data directory is empty: that this member lives where `--initial-cluster` says.
-    /// Later it may have moved.
-    ///
-    /// # Errors
-    /// It does not.
-    pub fn check_first_start(&self, settings: &Settings) -> Result<(), Failure> {
-        let own = &self.members[&self.name];
-        if *own == self.advertise_peer {
-            return Ok(());
-        }
-        let shown = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>().join(",");
-        let what = format!(
-            "{} says {}={}, but {} is {}",
-            settings.cite("initial-cluster"),
-            self.name,
-            shown(own),
-            settings.cite("initial-advertise-peer-urls"),
-            shown(&self.advertise_peer),
-        );
-        Err(Failure::new(what).next(format_args!("--initial-advertise-peer-urls={}", shown(own))))
     }
 }
 
@@ -197,155 +135,50 @@ fn check_timeouts(settings: &Settings, heartbeat_ms: u64, election_timeout_ms: u
     .next(format_args!("--election-timeout={}", needed.max(heartbeat_ms * 10).min(ELECTION_TIMEOUT_MS_MAX))))
 }
 
-fn check_ports(settings: &Settings, client: &[Url], peer: &[Url]) -> Result<(), Failure> {
-    match client.iter().find(|url| url.port != 0 && peer.contains(url)) {
-        None => Ok(()),
-        Some(both) => Err(Failure::new(format_args!(
-            "{both} is in both {} and {}",
-            settings.cite("listen-client-urls"),
-            settings.cite("listen-peer-urls"),
-        ))
-        .next("give clients and peers different ports, as 2379 and 2380")),
+/// Refuses an address in two flags, which `--socket-reuse-port` would let both listen on.
+fn check_addresses(settings: &Settings) -> Result<(), Failure> {
+    let mut owners: BTreeMap<Address, &'static str> = BTreeMap::new();
+    for name in [CLIENT_URLS, HTTP_URLS, METRICS_URLS, PEER_URLS] {
+        for url in urls(settings, name)?.into_iter().filter(|url| !url.address.is_ephemeral()) {
+            if let Some(other) = owners.insert(url.address.clone(), name).filter(|other| *other != name) {
+                let what = format!("{url} is in both {} and {}", settings.cite(other), settings.cite(name));
+                return Err(Failure::new(what).next("give each of them a port of its own"));
+            }
+        }
     }
+    Ok(())
+}
+
+fn client_listeners(settings: &Settings) -> Result<Vec<(Url, Offer)>, Failure> {
+    let main = if settings.value(HTTP_URLS).is_some() { Offer::Grpc } else { Offer::Everything };
+    let mut listeners = Vec::new();
+    for (name, offer) in [(CLIENT_URLS, main), (HTTP_URLS, Offer::Http), (METRICS_URLS, Offer::Metrics)] {
+        listeners.extend(urls(settings, name)?.into_iter().map(|url| (url, offer)));
+    }
+    Ok(listeners)
 }
 
 fn urls(settings: &Settings, name: &'static str) -> Result<Vec<Url>, Failure> {
-    Url::parse_list(settings.text(name), &settings.cite(name))
-}
-
-fn urls_or(settings: &Settings, name: &'static str, default: &[Url]) -> Result<Vec<Url>, Failure> {
-    if settings.text(name).is_empty() { Ok(default.to_vec()) } else { urls(settings, name) }
+    match settings.text(name) {
+        "" => Ok(Vec::new()),
+        text => Url::parse_list(text, &settings.cite(name)),
+    }
 }
 
 fn founding(settings: &Settings) -> Result<bool, Failure> {
-    match settings.text("initial-cluster-state") {
+    match settings.text("initial-cluster-state").trim() {
         "new" => Ok(true),
         "existing" => Ok(false),
-        other => {
-            let cite = settings.cite("initial-cluster-state");
-            Err(Failure::new(format_args!("{cite} is {other:?}, neither new nor existing"))
-                .next("--initial-cluster-state=new"))
-        }
+        _ => Err(settings.invalid("initial-cluster-state", "neither new nor existing", "new")),
     }
 }
 
 fn consensus(settings: &Settings) -> Result<Option<ProtocolName>, Failure> {
-    let name = Some(settings.text(CONSENSUS)).filter(|name| !name.is_empty());
     let unknown = |error: UnknownProtocol| {
         Failure::new(format_args!("{}: {error}", settings.cite(CONSENSUS)))
             .next(format_args!("--{CONSENSUS}={}", ProtocolName::default()))
     };
-    name.map(str::parse).transpose().map_err(unknown)
-}
-
-fn watch_progress_interval(settings: &Settings) -> Result<Duration, Failure> {
-    let old = "experimental-watch-progress-notify-interval";
-    let name = if settings.text(old).is_empty() { "watch-progress-notify-interval" } else { old };
-    match humantime::parse_duration(settings.text(name)) {
-        Ok(interval) if interval >= WATCH_PROGRESS_INTERVAL_MIN => Ok(interval),
-        _ => Err(Failure::new(format_args!(
-            "{} is {:?}, no time of at least {} ms",
-            settings.cite(name),
-            settings.text(name),
-            WATCH_PROGRESS_INTERVAL_MIN.as_millis()
-        ))
-        .next("--watch-progress-notify-interval=10m")),
-    }
-}
-
-fn auto_compaction(settings: &Settings) -> Result<Option<AutoCompaction>, Failure> {
-    let (mode, retention) =
-        (settings.text("auto-compaction-mode"), settings.text("auto-compaction-retention"));
-    let wrong = |name, why: &str, next: &str| {
-        Err(Failure::new(format_args!("{} is {:?}, {why}", settings.cite(name), settings.text(name)))
-            .next(next))
-    };
-    let number: Option<u64> = retention.parse().ok();
-    let wanted = match (mode, number) {
-        (_, Some(0)) => return Ok(None),
-        ("periodic", Some(hours)) => {
-            AutoCompaction::Periodic(Duration::from_secs(hours.saturating_mul(3600)))
-        }
-        ("periodic", None) => match humantime::parse_duration(retention) {
-            Ok(time) if time.is_zero() => return Ok(None),
-            Ok(time) => AutoCompaction::Periodic(time),
-            Err(_) => return wrong("auto-compaction-retention", "no time", "--auto-compaction-retention=1h"),
-        },
-        ("revision", Some(revisions)) => AutoCompaction::Revisions(revisions),
-        ("revision", None) => {
-            return wrong(
-                "auto-compaction-retention",
-                "no number of revisions",
-                "--auto-compaction-retention=10000",
-            );
-        }
-        _ => {
-            return wrong(
-                "auto-compaction-mode",
-                "neither periodic nor revision",
-                "--auto-compaction-mode=periodic",
-            );
-        }
-    };
-    Ok(Some(wanted))
-}
-
-fn quota(settings: &Settings) -> Result<Option<u64>, Failure> {
-    Ok(match settings.number("quota-backend-bytes", i64::MIN, i64::MAX)? {
-        0 => Some(QUOTA_BYTES_DEFAULT),
-        bytes => u64::try_from(bytes).ok(),
-    })
-}
-
-/// Values for prefixes of keys; `example` shows how they are written.
-fn prefixes<T>(
-    settings: &Settings,
-    name: &'static str,
-    value: impl Fn(&str) -> Option<T>,
-    example: &str,
-) -> Result<Prefixes<T>, Failure> {
-    Prefixes::parse(settings.text(name), value).map_err(|error| {
-        Failure::new(format_args!("{}: {error}", settings.cite(name)))
-            .next(format_args!("--{name}={example}"))
-    })
-}
-
-fn members(
-    settings: &Settings,
-    name: &str,
-    advertise_peer: &[Url],
-) -> Result<BTreeMap<String, Vec<Url>>, Failure> {
-    let text = settings.text("initial-cluster");
-    if text.is_empty() {
-        return Ok(BTreeMap::from([(name.to_owned(), advertise_peer.to_vec())]));
-    }
-    let members = parse_members(text, &settings.cite("initial-cluster"))?;
-    let cite = settings.cite("initial-cluster");
-    if !members.contains_key(name) {
-        let names: Vec<_> = members.keys().map(String::as_str).collect();
-        let what = format!("this member's {} {name:?} is not in {cite}", settings.cite("name"));
-        return Err(Failure::new(what).next(format_args!("--name with one of: {}", names.join(", "))));
-    }
-    Ok(members)
-}
-
-/// `a=http://h:1,b=http://h:2,b=http://h:3`: a name may have several URLs, a URL one name.
-fn parse_members(text: &str, cite: &str) -> Result<BTreeMap<String, Vec<Url>>, Failure> {
-    let mut members: BTreeMap<String, Vec<Url>> = BTreeMap::new();
-    for part in text.split(',').map(str::trim) {
-        let Some((name, url)) = part.split_once('=').filter(|(name, _)| !name.is_empty()) else {
-            return Err(Failure::new(format_args!("{cite}: {part:?} is not NAME=URL"))
-                .next("--initial-cluster=a=http://HOST-A:2380,b=http://HOST-B:2380"));
-        };
-        let url = Url::parse(url, cite)?;
-        if let Some((other, _)) = members.iter().find(|(_, urls)| urls.contains(&url)) {
-            return Err(Failure::new(format_args!("{cite}: {url} belongs to both {other} and {name}"))
-                .next("give every member its own peer URL"));
-        }
-        members.entry(name.to_owned()).or_default().push(url);
-    }
-    members.values_mut().for_each(|urls| urls.sort());
-    Ok(members)
+    settings.value(CONSENSUS).map(|value| value.text.trim().parse()).transpose().map_err(unknown)
 }
 
 #[cfg(test)]
@@ -353,20 +186,16 @@ mod tests {
     use super::*;
 
     fn config(flags: &[(&'static str, &str)]) -> Result<Config, String> {
-        let flags = flags.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
-        let settings = Settings::gather(&flags, None, []).unwrap();
-        let checked = Config::from_settings(&settings)
-            .and_then(|config| config.check_first_start(&settings).map(|()| config));
-        checked.map_err(|failure| failure.to_string())
+        let settings = Settings::of(flags, &[], "").unwrap();
+        Config::from_settings(&settings, &DataDir::unused(&settings)).map_err(|failure| failure.to_string())
     }
 
     #[test]
     fn defaults_make_a_cluster_of_one() {
         let config = config(&[("name", "solo")]).unwrap();
         assert_eq!(config.data_dir.to_str(), Some("solo.althing"));
-        assert_eq!(config.members["solo"][0].to_string(), "http://localhost:2380");
-        assert_eq!(config.advertise_client, config.listen_client);
-        assert_eq!(config.quota_bytes, Some(QUOTA_BYTES_DEFAULT));
+        assert_eq!(config.members.all["solo"][0].to_string(), "http://localhost:2380");
+        assert_eq!(config.listen_client, [(config.advertise_client[0].clone(), Offer::Everything)]);
         assert_eq!(config.consensus, None);
     }
 
@@ -377,42 +206,12 @@ mod tests {
         assert!(why.contains("--consensus: no protocol is called `raft2`; there is: raft"), "{why}");
     }
 
-    /// As `kubeadm` starts etcd.
     #[test]
-    fn a_manifest_of_kubeadm_is_taken_as_it_is() {
-        let config = config(&[
-            ("name", "control-plane"),
-            ("initial-cluster", "control-plane=http://10.0.0.1:2380"),
-            ("initial-advertise-peer-urls", "http://10.0.0.1:2380"),
-            ("listen-metrics-urls", "http://127.0.0.1:2381"),
-            ("experimental-initial-corrupt-check", "true"),
-            ("experimental-watch-progress-notify-interval", "5s"),
-            ("snapshot-count", "10000"),
-        ])
-        .unwrap();
-        assert_eq!(config.watch_progress_interval, Duration::from_secs(5));
-        assert_eq!(config.listen_metrics[0].port, 2381);
-    }
-
-    /// etcd takes hours, times and numbers of revisions in one flag.
-    #[test]
-    fn history_is_kept_as_etcd_would() {
-        let kept = |mode: &str, retention: &str| {
-            config(&[("auto-compaction-mode", mode), ("auto-compaction-retention", retention)])
-                .map(|config| config.auto_compaction)
-        };
-        let minutes = |minutes: u64| Some(AutoCompaction::Periodic(Duration::from_secs(60 * minutes)));
-        assert_eq!(kept("periodic", "0").unwrap(), None);
-        assert_eq!(kept("periodic", "2").unwrap(), minutes(120));
-        assert_eq!(kept("periodic", "1h30m").unwrap(), minutes(90));
-        assert_eq!(kept("revision", "1000").unwrap(), Some(AutoCompaction::Revisions(1000)));
-        assert!(kept("revision", "5m").unwrap_err().contains("no number of revisions"));
-        assert!(kept("hourly", "1").unwrap_err().contains("neither periodic nor revision"));
-    }
-
-    #[test]
-    fn a_negative_quota_is_no_quota() {
-        assert_eq!(config(&[("quota-backend-bytes", "-1")]).unwrap().quota_bytes, None);
+    fn http_listeners_take_http_from_the_client_listeners() {
+        let config = config(&[(HTTP_URLS, "http://h:1"), (METRICS_URLS, "http://h:2")]).unwrap();
+        let offers: Vec<_> = config.listen_client.iter().map(|(_, offer)| *offer).collect();
+        assert_eq!(offers, [Offer::Grpc, Offer::Http, Offer::Metrics]);
+        assert_eq!(config.advertise_client.len(), 1);
     }
 
     #[test]
@@ -421,23 +220,9 @@ mod tests {
         assert!(
             why(&[("election-timeout", "400")]).contains("400 ms, less than 5 times --heartbeat-interval")
         );
-        assert!(why(&[("listen-peer-urls", "http://localhost:2379")]).contains("is in both"));
-        assert!(why(&[("initial-cluster", "a=http://h:1")]).contains("--name \"default\" is not in"));
-        assert!(
-            why(&[("name", "a"), ("initial-cluster", "a=http://h:1,b=http://h:1")]).contains("both a and b")
-        );
-        assert!(
-            why(&[("name", "a"), ("initial-cluster", "a=http://h:1")]).contains("says a=http://h:1, but")
-        );
-        assert!(why(&[("initial-cluster", "http://h:1")]).contains("is not NAME=URL"));
+        assert!(why(&[(PEER_URLS, "http://localhost:2379")]).contains("is in both"));
+        assert!(why(&[(METRICS_URLS, "https://localhost:2379")]).contains("is in both"));
+        assert!(why(&[(PEER_URLS, "unix://s:0")]).contains("--listen-peer-urls: members cannot reach"));
         assert!(why(&[("initial-cluster-state", "old")]).contains("neither new nor existing"));
-        assert!(why(&[("prefix-quotas", "/a/=1GiB,/b/=much")]).contains("\"/b/=much\" is not what"));
-        assert!(why(&[("prefix-priorities", "/a/=low,/a/=high")]).contains("\"/a/=high\" is there twice"));
-    }
-
-    #[test]
-    fn a_member_may_have_several_urls_in_any_order() {
-        let members = parse_members("a=http://h:2,b=http://h:3,a=http://h:1", "--x").unwrap();
-        assert_eq!(members["a"].iter().map(|url| url.port).collect::<Vec<_>>(), [1, 2]);
     }
 }

@@ -1,143 +1,124 @@
-//! Configuration files as etcd's: YAML, of which JSON is a part; the keys are the flags' names.
+//! Configuration files as etcd's: YAML or JSON whose keys are the flags' names, some of them in groups.
 //!
-//! etcd groups its certificates under `client-transport-security` and `peer-transport-security`; those are
-//! flattened to the flags they stand for.
+//! etcd skips keys that it does not know, so files that it has run with may hold any. Those get a warning here. A key
+//! that is a flag but for a typing error is refused, because it may be meant to protect something.
 
 use std::collections::BTreeMap;
-use std::fmt;
+use std::path::Path;
 
-use serde::Deserialize;
-use serde::de::{Deserializer, MapAccess, SeqAccess, Visitor};
-
-use super::flags::{self, FLAGS};
+use super::flags;
+use super::yaml::{self, Node, Scalar};
 use crate::failure::Failure;
 
 /// A file larger than this is not a configuration, bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Reads the file: flag name to value. A key without a value counts as absent.
+/// Groups of keys, and the prefixes that turn their keys into flags.
+const GROUPS: [(&str, &[&str]); 4] = [
+    ("client-transport-security", &["", "client-cert-", "client-"]),
+    ("peer-transport-security", &["peer-", "peer-cert-"]),
+    ("socket-options", &["socket-"]),
+    ("discovery-config", &["discovery-"]),
+];
+
+/// What a configuration file sets.
+#[derive(Debug, Default)]
+pub struct File {
+    /// Where it is.
+    pub path: String,
+    /// Flag name to value. Lists are joined with commas, as flags take them.
+    pub values: BTreeMap<&'static str, Scalar>,
+    /// Keys that were skipped or overridden, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// Reads the file.
 ///
 /// # Errors
-/// It cannot be read, is not YAML, or has a key that is no flag.
-pub fn read(path: &str) -> Result<BTreeMap<&'static str, String>, Failure> {
-    let wrong = |what: String| {
-        Failure::new(format_args!("configuration file {path}: {what}")).next("althing serve --help")
+/// It cannot be read, is too large, is not a YAML mapping, or has a misspelled key.
+pub fn read(path: &str) -> Result<File, Failure> {
+    let text =
+        terminal::input::read_text_file(Path::new(path), FILE_BYTES_MAX).map_err(|error| error.to_string());
+    text.and_then(|text| parse(path, &text)).map_err(|what| {
+        Failure::new(format_args!("configuration file {path}: {what}"))
+            .next("write one `key: value` a line; `althing serve --help` lists the keys")
+    })
+}
+
+pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
+    if text.trim_start().starts_with("ETCD_") || text.contains("\nETCD_") {
+        return Err("it sets ETCD_* variables: load it with systemd's EnvironmentFile= or a shell".to_owned());
+    }
+    let entries = match yaml::parse(text).map_err(|error| format!("not YAML or JSON: {error}"))? {
+        Node::Map(entries) => entries,
+        Node::Null => Vec::new(),
+        _ => return Err("not a mapping of keys to values".to_owned()),
     };
-    let metadata = std::fs::metadata(path).map_err(|error| wrong(error.to_string()))?;
-    if metadata.len() > FILE_BYTES_MAX {
-        return Err(wrong(format!("{} bytes, more than {FILE_BYTES_MAX}", metadata.len())));
-    }
-    let text = std::fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
-    parse(&text).map_err(wrong)
-}
-
-pub(super) fn parse(text: &str) -> Result<BTreeMap<&'static str, String>, String> {
-    let file: BTreeMap<String, Value> = match serde_saphyr::from_str(text) {
-        Ok(file) => file,
-        Err(error) => return Err(format!("not YAML or JSON: {error}")),
-    };
-    let mut values = BTreeMap::new();
-    for (key, value) in file {
-        match (key.as_str(), value) {
-            ("client-transport-security", Value::Map(inner)) => flatten("", inner, &mut values)?,
-            ("peer-transport-security", Value::Map(inner)) => flatten("peer-", inner, &mut values)?,
-            ("client-transport-security" | "peer-transport-security", Value::Absent) => {}
-            (_, value) => insert(&key, value, &mut values)?,
-        }
-    }
-    Ok(values)
-}
-
-fn flatten(
-    prefix: &str,
-    inner: BTreeMap<String, Value>,
-    values: &mut BTreeMap<&'static str, String>,
-) -> Result<(), String> {
-    for (key, value) in inner {
-        insert(&format!("{prefix}{key}"), value, values)?;
-    }
-    Ok(())
-}
-
-fn insert(key: &str, value: Value, values: &mut BTreeMap<&'static str, String>) -> Result<(), String> {
-    let Some(flag) = flags::find(key) else { return Err(unknown(key)) };
-    match value {
-        Value::Absent => {}
-        Value::Text(text) => {
-            values.insert(flag.name, text);
-        }
-        Value::Map(_) => return Err(format!("{key} is a mapping, not a value")),
-    }
-    Ok(())
-}
-
-fn unknown(key: &str) -> String {
-    let nearest = FLAGS.iter().max_by_key(|flag| (strsim::jaro(flag.name, key) * 1000.0) as u32);
-    match nearest.filter(|flag| strsim::jaro(flag.name, key) > 0.8) {
-        Some(flag) => format!("unknown key {key}; did you mean {}?", flag.name),
-        None => format!("unknown key {key}"),
-    }
-}
-
-/// A value of the file. Lists of texts are joined with commas, as the flags take them.
-enum Value {
-    Absent,
-    Text(String),
-    Map(BTreeMap<String, Value>),
-}
-
-impl<'de> Deserialize<'de> for Value {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Value, D::Error> {
-        deserializer.deserialize_any(ValueVisitor)
-    }
-}
-
-struct ValueVisitor;
-
-impl<'de> Visitor<'de> for ValueVisitor {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text, a number, true, false or a list of texts")
-    }
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::Absent)
-    }
-    fn visit_none<E>(self) -> Result<Value, E> {
-        Ok(Value::Absent)
-    }
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Text(value.to_string()))
-    }
-    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(Value::Text(value.to_string()))
-    }
-    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(Value::Text(value.to_string()))
-    }
-    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        Ok(Value::Text(value.to_string()))
-    }
-    fn visit_str<E>(self, value: &str) -> Result<Value, E> {
-        Ok(Value::Text(value.to_owned()))
-    }
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
-        let mut texts = Vec::new();
-        while let Some(item) = items.next_element::<Value>()? {
-            match item {
-                Value::Text(text) => texts.push(text),
-                Value::Absent => {}
-                Value::Map(_) => return Err(serde::de::Error::custom("a mapping inside a list")),
+    let mut file = File { path: path.to_owned(), ..File::default() };
+    for (key, node) in entries {
+        match (GROUPS.iter().find(|(group, _)| group.eq_ignore_ascii_case(key.trim())), node) {
+            (_, Node::Null) => {}
+            (Some((_, prefixes)), Node::Map(inner)) => {
+                for (inner_key, node) in inner {
+                    file.insert(&format!("{key}.{inner_key}"), prefixes, &inner_key, node)?;
+                }
             }
+            (Some(_), _) => return Err(format!("{key} takes a mapping, with its keys indented below it")),
+            (None, node) => file.insert(&key, &[""], &key, node)?,
         }
-        Ok(Value::Text(texts.join(",")))
     }
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
-        let mut map = BTreeMap::new();
-        while let Some((key, value)) = entries.next_entry()? {
-            map.insert(key, value);
+    if file.values.is_empty() && !file.warnings.is_empty() {
+        return Err(format!("it has no known key: {}", file.warnings[0]));
+    }
+    Ok(file)
+}
+
+impl File {
+    /// `shown` is the key with its group.
+    fn insert(&mut self, shown: &str, prefixes: &[&str], key: &str, node: Node) -> Result<(), String> {
+        if matches!(node, Node::Null) {
+            return Ok(());
         }
-        Ok(Value::Map(map))
+        // Go matches keys in any case.
+        let names = || prefixes.iter().map(|prefix| format!("{prefix}{}", key.trim().to_lowercase()));
+        let Some(flag) = names().find_map(|name| flags::find(&name)) else {
+            let flag = names().find_map(|name| flags::misspelled(&name)).map(|flag| flag.name);
+            if let Some(name) = flag.or_else(|| misspelled_group(key)) {
+                let name = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name);
+                return Err(format!("unknown key {shown}; did you mean {name}?"));
+            }
+            self.warnings.push(format!("the unknown key {shown} in {} is ignored", self.path));
+            return Ok(());
+        };
+        let mut value = joined(node).ok_or_else(|| format!("{shown} takes a value, not a mapping"))?;
+        if flag.switch {
+            value.text = value.typed.clone(); // YAML also has `yes` and `off`
+        }
+        if self.values.insert(flag.name, value.clone()).is_some_and(|earlier| earlier != value) {
+            self.warnings.push(format!("{shown} is set twice in {}: the last value is used", self.path));
+        }
+        Ok(())
+    }
+}
+
+fn misspelled_group(key: &str) -> Option<&'static str> {
+    let key = key.to_lowercase().replace('_', "-");
+    let is_close =
+        |group: &&str| group.len().abs_diff(key.len()) <= 2 && strsim::osa_distance(group, &key) <= 2;
+    GROUPS.into_iter().map(|(group, _)| group).find(is_close)
+}
+
+fn joined(node: Node) -> Option<Scalar> {
+    match node {
+        Node::Null => Some(Scalar::default()),
+        Node::Scalar(scalar) => Some(scalar),
+        Node::List(items) => {
+            let items: Vec<Scalar> = items.into_iter().map(joined).collect::<Option<_>>()?;
+            let (texts, typed): (Vec<_>, Vec<_>) =
+                items.into_iter().map(|item| (item.text, item.typed)).unzip();
+            Some(Scalar { text: texts.join(","), typed: typed.join(",") })
+        }
+        Node::Map(_) => None,
     }
 }
 
@@ -145,34 +126,97 @@ impl<'de> Visitor<'de> for ValueVisitor {
 mod tests {
     use super::*;
 
+    fn values(text: &str) -> BTreeMap<&'static str, String> {
+        parse("f", text).unwrap().values.into_iter().map(|(name, value)| (name, value.text)).collect()
+    }
+
+    fn refusal(text: &str) -> String {
+        parse("f", text).unwrap_err()
+    }
+
     #[test]
     fn yaml_and_json_mean_the_same() {
-        let yaml = parse("name: s1\nsnapshot-count: 5000\npre-vote: true\nwal-dir:\n").unwrap();
-        let json =
-            parse(r#"{"name": "s1", "snapshot-count": 5000, "pre-vote": true, "wal-dir": null}"#).unwrap();
-        assert_eq!(yaml, json);
+        let yaml = values("Name: s1\nsnapshot-count: 5000\npre-vote: yes\nwal-dir:\n");
+        assert_eq!(
+            yaml,
+            values(r#"{"name": "s1", "snapshot-count": 5000, "pre-vote": true, "wal-dir": null}"#)
+        );
         assert_eq!(yaml["snapshot-count"], "5000");
         assert!(!yaml.contains_key("wal-dir"));
+        assert!(values("# nothing\n").is_empty() && values("").is_empty());
     }
 
     #[test]
-    fn groups_and_lists_are_flattened_to_flags() {
-        let file = "log-outputs: [stderr]\npeer-transport-security:\n  cert-file: /c\n  auto-tls: false\n";
-        let values = parse(file).unwrap();
-        assert_eq!(values["log-outputs"], "stderr");
-        assert_eq!(values["peer-cert-file"], "/c");
-        assert_eq!(values["peer-auto-tls"], "false");
+    fn text_stays_text() {
+        for text in ["007", "1.10", "no", "y", "0x10", "1e3", "1e999", ".inf", "1_000", "True", "12:30"] {
+            let values = values(&format!("name: {text}\npeer-cert-allowed-cn: [{text}, b]\n"));
+            assert_eq!(values["name"], text);
+            assert_eq!(values["peer-cert-allowed-cn"], format!("{text},b"));
+        }
     }
 
     #[test]
-    fn an_unknown_key_is_answered_with_the_nearest() {
-        assert_eq!(parse("data_dir: x").unwrap_err(), "unknown key data_dir; did you mean data-dir?");
-        assert_eq!(parse("zzz: x").unwrap_err(), "unknown key zzz");
+    fn groups_lists_and_anchors_become_flags() {
+        let values = values(
+            "log-outputs: [stderr]\n\
+             client-transport-security: &tls\n  cert-file: /c\n  allowed-cn: [a, b]\n  allowed-hostname:\n\
+             peer-transport-security:\n  <<: *tls\n  auto-tls: off\n\
+             socket-options: {reuse-port: true}\n",
+        );
+        let expected = [
+            ("cert-file", "/c"),
+            ("client-cert-allowed-cn", "a,b"),
+            ("log-outputs", "stderr"),
+            ("peer-auto-tls", "false"),
+            ("peer-cert-allowed-cn", "a,b"),
+            ("peer-cert-file", "/c"),
+            ("socket-reuse-port", "true"),
+        ];
+        assert_eq!(values, expected.map(|(name, value)| (name, value.to_owned())).into());
     }
 
     #[test]
-    fn what_is_not_yaml_is_refused_without_a_panic() {
-        assert!(parse("- a\n- b").unwrap_err().starts_with("not YAML"));
-        assert!(parse("{").is_err());
+    fn a_misspelled_key_is_refused_with_the_right_one() {
+        assert_eq!(refusal("data_dir: x"), "unknown key data_dir; did you mean data-dir?");
+        assert!(refusal("peer-transport-security: {cert-fiel: x}").ends_with("did you mean cert-file?"));
+        assert!(
+            refusal("peer_transport_security: {cert-file: x}").ends_with("mean peer-transport-security?")
+        );
+    }
+
+    #[test]
+    fn unknown_and_repeated_keys_get_a_warning() {
+        let file =
+            parse("f", "name: a\nname: b\npeer-transport-security: {ca-file: x}\nours: [{a: 1}]").unwrap();
+        assert_eq!(file.values["name"].text, "b");
+        assert_eq!(file.warnings.len(), 3, "{:?}", file.warnings);
+        assert_eq!(file.warnings[1], "the unknown key peer-transport-security.ca-file in f is ignored");
+    }
+
+    #[test]
+    fn another_kind_of_file_is_refused() {
+        assert!(refusal("- a\n- b").starts_with("not a mapping"));
+        assert!(refusal("{").starts_with("not YAML"));
+        assert!(refusal("apiVersion: v1\nkind: Pod").starts_with("it has no known key"));
+        assert!(refusal("# member\nETCD_NAME=a").contains("EnvironmentFile"));
+        assert!(refusal("name: {a: b}").contains("not a mapping"));
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them_up_to_a_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.yaml");
+        let read = |bytes: Vec<u8>| {
+            std::fs::write(&path, bytes).unwrap();
+            read(path.to_str().unwrap())
+        };
+        let text = "\u{feff}name: é\r\ndata-dir: d\r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        for bytes in [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            let values = read(bytes).unwrap().values;
+            assert_eq!((&*values["name"].text, &*values["data-dir"].text), ("é", "d"));
+        }
+        assert!(read(vec![b'#'; 2 << 20]).unwrap_err().what().contains("limit"));
+        assert!(super::read("/dev/zero").unwrap_err().what().contains("limit"));
     }
 }

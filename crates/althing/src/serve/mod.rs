@@ -1,24 +1,30 @@
 //! `althing serve`: one member of a cluster, started by etcd's own flags.
 //!
 //! ```text
-//!   args, ETCD_*, file ──▶ Settings ──▶ Config ──▶ node + etcd front-end ──▶ until a signal or a failure
+//!   args, ETCD_*, file ──▶ Settings ──▶ DataDir ──▶ Config ──▶ node + etcd front-end ──▶ until a signal or a failure
 //! ```
 
+mod api;
 mod args;
 mod certificates;
 mod config;
+mod data_dir;
 mod discovery;
 mod file;
 mod flags;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
+mod listen;
+mod members;
 mod notify;
 mod run;
 mod settings;
 mod signals;
 mod tokens;
 mod url;
+mod values;
+mod yaml;
 
-pub use args::{ServeArgs, with_two_dashes};
+pub use args::{ServeArgs, command_line};
 pub use run::{run, runtime};
 pub use signals::shutdown_requested;

@@ -8,29 +8,30 @@
 //! ```
 
 use std::io;
-use std::net::TcpListener as StdListener;
 use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::{Listener, Server, ServerConfig};
+use etcd::{ETCD_API_VERSION, Listener, Offer, Server, ServerConfig};
 use node::{Cluster, Node, NodeError, PeerTls, StartError, Storage};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use terminal::escape::shell_word;
 use tls::Tls;
-use tls::rustls::ServerConfig as ServerTls;
-use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
 use super::args::ServeArgs;
 use super::config::Config;
+use super::data_dir::DataDir;
 use super::discovery::discover;
-use super::settings::Settings;
+use super::settings::{self, Settings};
 use super::signals::shutdown_requested;
 use super::tokens::JwtOptions;
-use super::{notify, url::Url};
+use super::url::{self, Url};
+use super::{listen, notify, values};
 use crate::failure::{Failure, Outcome, chain};
-use crate::logging;
+use crate::{logging, output};
 
 /// How long clients have to take their last answers.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,49 +45,58 @@ const CLIENT_THREADS_MAX: usize = 8;
 /// # Errors
 /// A configuration that cannot be served, or a failure while serving.
 pub fn run(args: &ServeArgs) -> Outcome {
-    let mut settings = Settings::gather(&args.given, args.config_file.as_deref(), std::env::vars())?;
-    let mut config = Config::from_settings(&settings)?;
-    if !config.data_dir.join("member").exists() {
-        if discover(&mut settings, &config)? {
-            config = Config::from_settings(&settings)?;
-        }
-        config.check_first_start(&settings)?;
+    if args.version {
+        // Scripts take the API's version from the first line.
+        let own = env!("CARGO_PKG_VERSION");
+        return output::line(format_args!("etcd Version: {ETCD_API_VERSION}\nAlthing Version: {own}"));
     }
-    logging::init(settings.text("log-level"), settings.text("log-format"))?;
-    for warning in &settings.warnings {
+    args.check()?;
+    let mut settings = Settings::gather(&args.given, args.config_file.as_deref(), settings::environment()?)?;
+    args.warn(&settings);
+    start_logging(&settings)?;
+    let config = configure(&mut settings);
+    // They may explain a refusal.
+    for warning in settings.warnings() {
         tracing::warn!("{warning}");
     }
-    check_data_dir(&config)?;
+    let config = config?;
     take_files();
-    let listeners = bind(&config, &settings.cite("listen-client-urls"))?;
-    let server_config = server_config(&config)?;
     let runtime = runtime()?;
+    let (listeners, _socket_files) = runtime.block_on(async { listen::bind(&config) })?;
+    let jwt = config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
+    let server_config = ServerConfig { jwt, ..config.api.clone() };
     let node_config = node_config(&config)?;
     let node = Node::start(&node_config).map_err(|error| start_failure(&error, &config))?;
-    tracing::info!(name = config.name, consensus = %node.handle().protocol(), "started");
+    let data_dir = config.data_dir.display();
+    tracing::info!(name = config.members.name, consensus = %node.handle().protocol(), %data_dir, "started");
     let shown_to_peers = node_config.peer_tls.map(|tls| ("peer", tls.accepting));
     let server_config = ServerConfig { certificates: shown_to_peers.into_iter().collect(), ..server_config };
     runtime.block_on(serve(node, (listeners, server_config), &config, args.stop_with_stdin))
 }
 
+fn start_logging(settings: &Settings) -> Result<(), Failure> {
+    let level = if settings.is_on("debug")? { "debug" } else { settings.text("log-level") };
+    let outputs: Vec<_> = values::list(settings.text("log-outputs")).collect();
+    logging::init_to(level, settings.text("log-format"), &outputs)
+}
+
+/// Completes the settings with what the disk and DNS say. Writes nothing.
+fn configure(settings: &mut Settings) -> Result<Config, Failure> {
+    let data_dir = DataDir::choose(settings, Path::new(""))?;
+    let mut config = Config::from_settings(settings, &data_dir)?;
+    if !data_dir.is_used && discover(settings, &config.members)? {
+        config = Config::from_settings(settings, &data_dir)?;
+    }
+    config.members.reconcile(settings, data_dir.is_used)?;
+    Ok(config)
+}
+
 async fn serve(
     node: Node,
-    (listeners, server_config): (Vec<Bound>, ServerConfig),
+    (listeners, server_config): (Vec<Listener>, ServerConfig),
     config: &Config,
     stop_with_stdin: bool,
 ) -> Outcome {
-    let clients = config.listen_client.len();
-    let listeners = listeners.into_iter().enumerate().map(|(index, (listener, tls))| {
-        let socket = TcpListener::from_std(listener)?;
-        let listener = match tls {
-            Some(tls) => Listener::encrypted(socket, tls),
-            None => socket.into(),
-        };
-        Ok(if index < clients { listener } else { listener.for_metrics() })
-    });
-    let listeners: io::Result<Vec<Listener>> = listeners.collect();
-    let listeners =
-        listeners.map_err(|error| Failure::new(format_args!("cannot listen for clients: {error}")))?;
     let server = Server::serve(node.handle(), listeners, server_config);
     let handle = node.handle();
     let announced = async {
@@ -139,18 +149,17 @@ fn restart() -> io::Error {
 }
 
 fn removed(error: &dyn std::fmt::Display, config: &Config) -> Failure {
-    let (name, dir) = (&config.name, config.data_dir.display());
-    let urls: Vec<_> = config.advertise_peer.iter().map(Url::to_string).collect();
+    let (name, dir) = (shell_word(&config.members.name), shell_word(config.data_dir.display()));
     Failure::new(error).exit_code(EXIT_REMOVED).next(format_args!(
         "to let it come back as a new member: rm -r {dir}; althing members add {name} --peer-urls {}; \
          then start it with --initial-cluster-state existing",
-        urls.join(",")
+        shell_word(url::join(&config.members.advertised))
     ))
 }
 
 fn announce(config: &Config) {
-    for url in &config.listen_client {
-        tracing::info!(name = config.name, address = url.authority(), "ready to serve client requests");
+    for (url, _) in config.listen_client.iter().filter(|(_, offer)| *offer != Offer::Metrics) {
+        tracing::info!(name = config.members.name, address = %url.address, "ready to serve client requests");
     }
     notify::tell("READY=1");
 }
@@ -169,35 +178,6 @@ pub fn runtime() -> Result<Runtime, Failure> {
         .map_err(|error| Failure::new(format_args!("cannot start the runtime: {error}")))
 }
 
-/// A socket, and the certificates for it, if it is encrypted.
-type Bound = (StdListener, Option<Arc<Tls<ServerTls>>>);
-
-/// Those for clients, then those for metrics.
-fn bind(config: &Config, cite: &str) -> Result<Vec<Bound>, Failure> {
-    let tls = match &config.certificates {
-        Some(certificates) => {
-            // gRPC's clients want to be told that HTTP/2 is spoken.
-            let protocols = ["h2", "http/1.1"].map(str::to_owned).to_vec();
-            let options = tls::Options { protocols, ..certificates.ready(&config.data_dir)? };
-            Some(Arc::new(Tls::accepting(options).map_err(|error| Failure::new(chain(&error)))?))
-        }
-        None => None,
-    };
-    let mut listeners = Vec::new();
-    for url in config.listen_client.iter().chain(&config.listen_metrics) {
-        let listener = StdListener::bind(&url.resolve(cite)?[..]).and_then(|listener| {
-            listener.set_nonblocking(true)?;
-            Ok(listener)
-        });
-        let listener = listener.map_err(|error| {
-            Failure::new(format_args!("cannot listen on {url}: {error}"))
-                .next("an address of this machine and a port that is free")
-        })?;
-        listeners.push((listener, tls.clone().filter(|_| url.is_secure)));
-    }
-    Ok(listeners)
-}
-
 /// Every client takes a file descriptor, and a process begins with few of those that it may have.
 fn take_files() {
     let limit = getrlimit(Resource::Nofile);
@@ -206,37 +186,29 @@ fn take_files() {
     }
 }
 
-/// Refuses what is not ours to use before anything is written.
-fn check_data_dir(config: &Config) -> Result<(), Failure> {
-    let dir = config.data_dir.display();
-    let member = config.data_dir.join("member");
-    if member.join("wal").exists() || member.join("snap").exists() {
-        return Err(Failure::new(format_args!(
-            "{dir} holds the data of an etcd server, which cannot be read"
-        ))
-        .next(format_args!("another --data-dir; then althing import {}", member.join("snap/db").display())));
-    }
-    Ok(())
-}
-
 fn node_config(config: &Config) -> Result<node::Config, Failure> {
     let urls = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
-    let lives_at = |(name, founded_at): (&String, &Vec<Url>)| match *name == config.name {
-        true => (name.clone(), urls(&config.advertise_peer)), // it may have moved
+    let members = &config.members;
+    let lives_at = |(name, founded_at): (&String, &Vec<Url>)| match *name == members.name {
+        true => (name.clone(), urls(&members.advertised)), // it may have moved
         false => (name.clone(), urls(founded_at)),
     };
-    let members = config.members.iter().map(lives_at).collect();
-    let cluster = Cluster::new(members, &config.token).map_err(Failure::new)?;
-    let mut node = node::Config::new(&config.name, cluster, Storage::Directory(config.data_dir.clone()));
+    let cluster =
+        Cluster::new(members.all.iter().map(lives_at).collect(), &config.token).map_err(Failure::new)?;
+    let mut node = node::Config::new(&members.name, cluster, Storage::Directory(config.data_dir.clone()));
     node.joins = !config.founding;
     node.consensus = config.consensus;
     node.listen_peers = urls(&config.listen_peer);
     if let Some(certificates) = &config.peer_certificates {
         let options = certificates.ready(&config.data_dir)?;
+        let dialing = match config.peer_dialing.clone() {
+            Some(identity) => identity.apply(options.clone()),
+            None => options.clone(),
+        };
         let failed = |error| Failure::new(chain(&error));
         node.peer_tls = Some(PeerTls {
-            accepting: Arc::new(Tls::accepting(options.clone()).map_err(failed)?),
-            dialing: Arc::new(Tls::dialing(options).map_err(failed)?),
+            accepting: Arc::new(Tls::accepting(options).map_err(failed)?),
+            dialing: Arc::new(Tls::dialing(dialing).map_err(failed)?),
         });
     }
     node.client_urls = urls(&config.advertise_client);
@@ -245,28 +217,9 @@ fn node_config(config: &Config) -> Result<node::Config, Failure> {
     node.leader_priority = config.leader_priority;
     node.quiesce_after = config.quiesce_after;
     node.checkpoint_entries = config.snapshot_count;
+    node.retained_entries = config.catchup_entries;
+    node.reuse_port = config.reuse_port;
     Ok(node)
-}
-
-fn server_config(config: &Config) -> Result<ServerConfig, Failure> {
-    Ok(ServerConfig {
-        max_request_bytes: config.max_request_bytes,
-        max_txn_ops: config.max_txn_ops,
-        auto_compaction: config.auto_compaction,
-        watch_progress_interval: config.watch_progress_interval,
-        bcrypt_cost: config.bcrypt_cost,
-        certificates_name_users: config.certificates_name_users,
-        auth_token_ttl: config.auth_token_ttl,
-        election_timeout: config.election_timeout,
-        quota_bytes: config.quota_bytes.unwrap_or_default(),
-        prefix_quotas: config.prefix_quotas.clone(),
-        prefix_priorities: config.prefix_priorities.clone(),
-        jwt: config.jwt.as_ref().map(JwtOptions::ready).transpose()?,
-        origins: config.origins.clone(),
-        hosts: config.hosts.clone(),
-        enable_pprof: config.enable_pprof,
-        ..ServerConfig::default()
-    })
 }
 
 fn start_failure(error: &StartError, config: &Config) -> Failure {

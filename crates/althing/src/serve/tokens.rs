@@ -1,16 +1,21 @@
 //! `--auth-token`: what users show after they have shown their password once.
 
-use std::path::{Path, PathBuf};
+use std::fs::File;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use etcd::Jwt;
+use terminal::input::{InputError, read_bytes};
 
 use super::settings::Settings;
+use super::values;
 use crate::failure::{Failure, chain};
 
 const EXAMPLE: &str = "--auth-token=jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m";
 /// etcd's default.
 const TTL: Duration = Duration::from_secs(300);
+/// A file larger than this is not a key, bytes.
+const KEY_BYTES_MAX: u64 = 1 << 20;
 
 /// JSON web tokens, whose keys have not been read yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,11 +35,11 @@ impl JwtOptions {
         let wrong = |what: String| {
             Failure::new(format_args!("{}: {what}", settings.cite("auth-token"))).next(EXAMPLE)
         };
-        let mut parts = settings.text("auth-token").split(',');
+        let mut parts = values::list(settings.text("auth-token"));
         match parts.next() {
-            Some("simple" | "") => return Ok(None),
+            Some("simple") | None => return Ok(None),
             Some("jwt") => {}
-            other => return Err(wrong(format!("{:?} is neither simple nor jwt", other.unwrap_or_default()))),
+            Some(other) => return Err(wrong(format!("{other:?} is neither simple nor jwt"))),
         }
         let mut options = JwtOptions { method: String::new(), private: None, public: None, ttl: TTL };
         for part in parts {
@@ -42,9 +47,9 @@ impl JwtOptions {
                 Some(("sign-method", method)) => options.method = method.to_owned(),
                 Some(("priv-key", path)) => options.private = Some(path.into()),
                 Some(("pub-key", path)) => options.public = Some(path.into()),
-                Some(("ttl", ttl)) => match humantime::parse_duration(ttl) {
-                    Ok(ttl) if ttl >= Duration::from_secs(1) => options.ttl = ttl,
-                    _ => return Err(wrong(format!("ttl {ttl:?} is no time of at least a second"))),
+                Some(("ttl", ttl)) => match values::duration(ttl) {
+                    Some(ttl) if ttl >= Duration::from_secs(1) => options.ttl = ttl,
+                    _ => return Err(wrong(format!("ttl {ttl:?} is not a duration of at least a second"))),
                 },
                 _ => return Err(wrong(format!("{part:?} is no option of jwt"))),
             }
@@ -63,7 +68,10 @@ impl JwtOptions {
         let read = |path: &PathBuf| {
             let failed =
                 |error| Failure::new(format_args!("--auth-token: cannot read {}: {error}", path.display()));
-            std::fs::read(Path::new(path)).map_err(failed)
+            File::open(path)
+                .map_err(InputError::from)
+                .and_then(|file| read_bytes(file, KEY_BYTES_MAX))
+                .map_err(failed)
         };
         let private = self.private.as_ref().map(read).transpose()?;
         let public = self.public.as_ref().map(read).transpose()?;
@@ -74,13 +82,10 @@ impl JwtOptions {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
 
     fn options(text: &str) -> Result<Option<JwtOptions>, String> {
-        let flags = BTreeMap::from([("auth-token", text.to_owned())]);
-        let settings = Settings::gather(&flags, None, []).unwrap();
+        let settings = Settings::of(&[("auth-token", text)], &[], "").unwrap();
         JwtOptions::from_settings(&settings).map_err(|failure| failure.to_string())
     }
 
@@ -97,7 +102,7 @@ mod tests {
         let why = |text: &str| options(text).unwrap_err();
         assert!(why("paseto").contains("--auth-token: \"paseto\" is neither simple nor jwt"));
         assert!(why("jwt").contains("needs a sign-method"));
-        assert!(why("jwt,sign-method=RS256,ttl=0").contains("no time of at least a second"));
+        assert!(why("jwt,sign-method=RS256,ttl=0").contains("not a duration of at least a second"));
         assert!(why("jwt,key=x").contains("\"key=x\" is no option"));
         let missing = options("jwt,sign-method=RS256,priv-key=/nowhere").unwrap().unwrap();
         assert!(missing.ready().unwrap_err().to_string().contains("cannot read /nowhere"));

@@ -7,4 +7,5 @@ mod dev;
 mod lock;
 mod process;
 mod serve;
+mod settings;
 mod transports;

@@ -5,6 +5,7 @@
 mod admission;
 mod auth;
 mod common;
+mod connections;
 mod grpc;
 mod kv;
 mod lease;

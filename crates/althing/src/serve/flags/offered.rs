@@ -1,0 +1,146 @@
+//! The flags that work, with their defaults and help texts.
+
+use super::{CONSENSUS, Flag, Support};
+
+const fn flag(name: &'static str, default: &'static str, help: &'static str) -> Flag {
+    Flag::new(name, Support::Offered { default, help })
+}
+
+const fn alias(name: &'static str, of: &'static str) -> Flag {
+    Flag::new(name, Support::Alias(of))
+}
+
+pub const FLAGS: &[Flag] = &[
+    // The member.
+    flag("name", "default", "This member's name in --initial-cluster"),
+    flag("data-dir", "${name}.althing", "Directory for this member's log and state"),
+    flag("snapshot-count", "10000", "Applied entries between checkpoints, after which the log is truncated"),
+    flag("snapshot-catchup-entries", "5000", "Log entries kept below a checkpoint for slow followers"),
+    alias("experimental-snapshot-catchup-entries", "snapshot-catchup-entries"),
+    alias("experimental-snapshot-catch-up-entries", "snapshot-catchup-entries"),
+    flag("heartbeat-interval", "100", "Milliseconds between a leader's heartbeats"),
+    flag("election-timeout", "1000", "Milliseconds without a leader before an election starts"),
+    flag(CONSENSUS, "", "Althing only: the protocol of a new cluster (default: raft)"),
+    flag("leader-priority", "1", "Althing only: the up-to-date member with the highest one leads; 0: never"),
+    flag("quiesce-after", "0", "Althing only: idle milliseconds until heartbeats stop; 0: never"),
+    // Listeners.
+    flag("listen-peer-urls", "http://localhost:2380", "Where to listen for the other members"),
+    flag(
+        "listen-client-urls",
+        "http://localhost:2379",
+        "Where to listen for clients: http, https, unix, unixs",
+    ),
+    flag("listen-client-http-urls", "", "Serve HTTP here, and only gRPC on --listen-client-urls"),
+    flag("listen-metrics-urls", "", "Also serve /metrics and /health here"),
+    flag("socket-reuse-port", "false", "Set SO_REUSEPORT on TCP listeners").switch(),
+    flag("enable-grpc-gateway", "true", "Serve the JSON gateway below /v3/").switch(),
+    flag("max-concurrent-streams", "0", "Concurrent streams allowed on one client connection; 0: no limit"),
+    flag("grpc-keepalive-interval", "2h", "Ping a client after this much silence; 0: never"),
+    flag("grpc-keepalive-timeout", "20s", "Close the connection if a ping is not answered in this time"),
+    flag("grpc-keepalive-min-time", "0", "Disconnect clients that keep pinging more often; 0: no limit"),
+    // Limits.
+    flag("quota-backend-bytes", "0", "State size above which writes are refused; 0: 2GiB, negative: none"),
+    flag(
+        "prefix-quotas",
+        "",
+        "Althing only: size limits by key prefix, as /a/=512MiB,/b/=1GiB; same on all members",
+    ),
+    flag(
+        "prefix-priorities",
+        "",
+        "Althing only: write priorities by key prefix, as /a/=high,/b/=low; same on all members",
+    ),
+    flag("max-txn-ops", "128", "Operations allowed in one transaction"),
+    flag("max-request-bytes", "1572864", "Size allowed for one request"),
+    flag("max-learners", "1", "Learners allowed in the cluster"),
+    alias("experimental-max-learners", "max-learners"),
+    // The cluster.
+    flag(
+        "initial-advertise-peer-urls",
+        "",
+        "Where the other members reach this one (default: --listen-peer-urls)",
+    ),
+    flag(
+        "initial-cluster",
+        "",
+        "Every member as NAME=PEER-URL, comma-separated (default: this member alone)",
+    ),
+    flag(
+        "initial-cluster-state",
+        "new",
+        "`new` to bootstrap a cluster, `existing` to join one after being added",
+    ),
+    flag("initial-cluster-token", "etcd-cluster", "Tells this cluster from others with the same members"),
+    flag("advertise-client-urls", "", "Where clients reach this member (default: --listen-client-urls)"),
+    flag(
+        "discovery-srv",
+        "",
+        "Domain whose SRV records list the initial members, instead of --initial-cluster",
+    ),
+    flag("discovery-srv-name", "", "Look up _etcd-server-NAME._tcp and _etcd-server-ssl-NAME._tcp there"),
+    // History.
+    flag(
+        "auto-compaction-retention",
+        "0",
+        "History to keep: a duration (5m; a number is hours) or revisions; 0: all",
+    ),
+    flag(
+        "auto-compaction-mode",
+        "periodic",
+        "What --auto-compaction-retention counts: `periodic` or `revision`",
+    ),
+    flag("watch-progress-notify-interval", "10m", "Time between progress notifications to idle watchers"),
+    alias("experimental-watch-progress-notify-interval", "watch-progress-notify-interval"),
+    // TLS.
+    flag("cert-file", "", "PEM certificate for client connections; reloaded when it changes"),
+    flag("key-file", "", "PEM key of --cert-file"),
+    flag("client-cert-auth", "false", "Require client certificates; the common name is the user").switch(),
+    flag("client-crl-file", "", "Revocation list for client certificates"),
+    flag("client-cert-allowed-cn", "", "Common names allowed in client certificates"),
+    flag(
+        "client-cert-allowed-hostname",
+        "",
+        "Host names, one of which a client certificate must be valid for",
+    ),
+    flag("trusted-ca-file", "", "PEM CA of client certificates; setting it requires them"),
+    flag("auto-tls", "false", "Generate a self-signed certificate for client connections").switch(),
+    flag("peer-cert-file", "", "PEM certificate for connections between members"),
+    flag("peer-key-file", "", "PEM key of --peer-cert-file"),
+    flag(
+        "peer-client-cert-file",
+        "",
+        "PEM certificate for dialing other members (default: --peer-cert-file)",
+    ),
+    flag("peer-client-key-file", "", "PEM key of --peer-client-cert-file"),
+    flag("peer-client-cert-auth", "false", "Require certificates of members that connect").switch(),
+    flag("peer-trusted-ca-file", "", "PEM CA of the members' certificates; setting it requires them"),
+    flag("peer-cert-allowed-cn", "", "Common names allowed in members' certificates"),
+    flag(
+        "peer-cert-allowed-hostname",
+        "",
+        "Host names, one of which a member's certificate must be valid for",
+    ),
+    flag("peer-auto-tls", "false", "Generate a self-signed certificate for peers, and verify none").switch(),
+    flag("peer-crl-file", "", "Revocation list for members' certificates"),
+    flag("self-signed-cert-validity", "1", "Years for which a generated certificate is valid"),
+    flag("cipher-suites", "", "Allowed TLS 1.2 cipher suites, comma-separated (default: all supported)"),
+    flag("tls-min-version", "TLS1.2", "Oldest TLS version for clients and peers: TLS1.2 or TLS1.3"),
+    flag("tls-max-version", "TLS1.3", "Newest TLS version for clients and peers: TLS1.2 or TLS1.3"),
+    // Access.
+    flag("cors", "*", "Origins allowed to make cross-origin requests, comma-separated; *: all"),
+    flag("host-whitelist", "*", "Host headers allowed without TLS, comma-separated; *: all"),
+    flag(
+        "auth-token",
+        "simple",
+        "Token type: `simple`, or `jwt,sign-method=RS256,priv-key=FILE,pub-key=FILE,ttl=5m`",
+    ),
+    flag("bcrypt-cost", "10", "Cost of hashing a password, 4 to 31: each step doubles the time"),
+    flag("auth-token-ttl", "300", "Seconds for which a simple token stays valid after its last use"),
+    // Diagnostics.
+    flag("enable-pprof", "false", "Serve /debug/pprof/profile on the client port").switch(),
+    flag("log-level", "info", "debug, info, warn, error, panic or fatal"),
+    flag("debug", "false", "Same as --log-level=debug").switch(),
+    flag("log-format", "json", "json (as etcd prints it) or console"),
+    flag("log-outputs", "stderr", "Where to log: stderr, stdout or files to append to, comma-separated"),
+    alias("log-output", "log-outputs"),
+];
