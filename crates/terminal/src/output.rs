@@ -118,14 +118,6 @@ pub fn size(bytes: u64) -> String {
     if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
 }
 
-/// Reads a number of bytes: `1000`, `64KiB`, `512MiB`, `20GiB`.
-pub fn parse_size(text: &str) -> Option<u64> {
-    const UNITS: [(&str, u32); 4] = [("KiB", 10), ("MiB", 20), ("GiB", 30), ("TiB", 40)];
-    let unit = UNITS.iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)));
-    let (number, shift) = unit.unwrap_or((text, &0));
-    number.trim().parse::<u64>().ok()?.checked_mul(1 << shift)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -147,14 +139,5 @@ mod tests {
         assert_eq!(size(512), "512 B");
         assert_eq!(size(1536), "1.5 KiB");
         assert_eq!(size(3 << 30), "3.0 GiB");
-    }
-
-    #[test]
-    fn sizes_are_read_with_or_without_a_unit() {
-        assert_eq!(parse_size("1000"), Some(1000));
-        assert_eq!(parse_size("512MiB"), Some(512 << 20));
-        for bad in ["", "GiB", "-1", "1.5GiB", "1GB", "99999999999TiB"] {
-            assert_eq!(parse_size(bad), None, "{bad:?}");
-        }
     }
 }
