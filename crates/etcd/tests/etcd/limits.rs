@@ -66,8 +66,10 @@ async fn send(server: &TestServer, rng: &mut Rng, method: &MethodDescriptor, wai
     let call = async { client.streaming(request, path, codec).await?.get_mut().message().await };
     let answer: Result<Result<_, Status>, _> = tokio::time::timeout(wait, call).await;
     if let Ok(Err(status)) = answer {
-        // A handler that panics resets its stream, which is one of these.
-        assert!(!matches!(status.code(), Code::Internal | Code::Cancelled), "{}: {status:?}", method.name());
+        // A handler that panics resets its stream; a task that it waits for is reported as a stopped server.
+        let has_panicked = matches!(status.code(), Code::Internal | Code::Cancelled)
+            || status.message().contains("server stopped");
+        assert!(!has_panicked, "{}: {status:?}", method.name());
     }
 }
 

@@ -204,5 +204,5 @@ fn a_merge_that_fails_ends_writing() {
     let table = std::fs::read_dir(directory.path().join("keyspaces/1/tables")).unwrap().next().unwrap();
     std::fs::remove_file(table.unwrap().path()).unwrap();
     let engine = Buffered::start(lsm).unwrap();
-    until("a write is refused", || load(&engine, 0).is_err_and(|error| error.operation == "merge"));
+    until("a write is refused", || load(&engine, 0).is_err_and(|error| crate::engine::is_damage(&error)));
 }
