@@ -18,6 +18,7 @@
 
 mod admission;
 mod auth;
+mod authority_io;
 mod catch_up;
 mod cluster;
 mod compactor;

@@ -19,6 +19,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::admission;
 use crate::auth::Peer;
+use crate::authority_io::AuthorityIo;
 use crate::catch_up::hold_handshake;
 use crate::compactor::compact_by_itself;
 use crate::config::ServerConfig;
@@ -159,7 +160,7 @@ async fn speak(
 ) {
     let Some(stream) = hold_handshake(&front, stream).await else { return };
     let stream = GuardedIo::new(stream, front.config.handshake_timeout, front.config.ping_interval_min);
-    let io = TokioIo::new(GatheredIo::new(stream));
+    let io = TokioIo::new(GatheredIo::new(AuthorityIo::new(stream)));
     let builder = builder(&front.config);
     let service = service_fn(|mut request: Request<_>| {
         let front = front.clone();
