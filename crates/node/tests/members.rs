@@ -134,6 +134,38 @@ async fn a_leader_that_is_asked_to_remove_itself_answers_hands_over_and_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removing_the_leader_through_a_follower_is_answered() {
+    let mut cluster = TestCluster::started(4).await;
+    let asked = cluster.handle((cluster.leader().await + 1) % 4);
+    let mut leader = cluster.leader().await;
+    // Down to one member, unless the one that is asked comes to lead.
+    while cluster.id(leader) != asked.id() {
+        let node = cluster.id(leader);
+        assert_eq!(asked.reconfigure(&[Change::Remove { node }], TIMEOUT).await, Ok(()));
+        assert_eq!(standing(&asked, node), None);
+        cluster.kill(leader);
+        leader = cluster.leader().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_change_that_went_to_a_dead_leader_is_made_by_the_next() {
+    let mut cluster = TestCluster::started(3).await;
+    let leader = cluster.leader().await;
+    let (asked, node) = (cluster.handle((leader + 1) % 3), cluster.id(leader));
+    cluster.kill(leader);
+    assert_eq!(asked.reconfigure(&[Change::Remove { node }], TIMEOUT).await, Ok(()));
+    assert_eq!(standing(&asked, node), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_is_asked_to_remove_itself_answers() {
+    let cluster = TestCluster::started(3).await;
+    let asked = cluster.handle((cluster.leader().await + 1) % 3);
+    assert_eq!(asked.reconfigure(&[Change::Remove { node: asked.id() }], TIMEOUT).await, Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_member_is_replaced_by_another_and_one_that_slept_through_it_wakes_up() {
     let mut cluster = TestCluster::started(3).await;
     put_ok(&cluster.handle(0), "old", "v").await;

@@ -1,11 +1,13 @@
 //! The plug test: real processes are killed under load, and nothing acknowledged may be lost.
 //!
 //! Writers and readers go on while leaders, followers and whole clusters get `kill -9`. Afterwards the recorded
-//! history is judged, and the time from each kill to the next acknowledged write is printed.
+//! history is judged, and the time from each kill to the next acknowledged write is printed. Meanwhile each member's own
+//! answers must never go back in time, also right after its restart.
 //!
 //! Before that, the leader's disk stops while everything else of it goes on.
 
 mod faults;
+mod observers;
 mod stuck_disk;
 
 use std::sync::Arc;
@@ -47,7 +49,8 @@ pub struct PlugOptions {
 /// Runs the test and prints what happened.
 ///
 /// # Errors
-/// If an acknowledged write is lost, the history is not linearizable, writes do not resume, or one waits for the leader's disk.
+/// If an acknowledged write is lost, the history is not linearizable, a member goes back in time,
+/// writes do not resume, or one waits for the leader's disk.
 pub fn run(althing: &Althing, options: &PlugOptions) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     // Where members may lie, the leader says nothing before it is durable.
@@ -65,10 +68,13 @@ pub fn run(althing: &Althing, options: &PlugOptions) -> anyhow::Result<()> {
         operation_timeout: OPERATION_TIMEOUT,
         seed: options.seed,
     };
+    let observers = observers::Observers::start(&runtime, &endpoints);
     let load = Arc::new(runtime.block_on(Load::start(endpoints, load))?);
 
     let recovery = faults::pull_plugs(&mut cluster, &load, &runtime, options)?;
     std::thread::sleep(SETTLE);
+    let answers = runtime.block_on(observers.finish())?;
+    println!("no member went back in time in {answers} answers from its own state");
     let recorded = runtime.block_on(load.finish())?;
     for (kind, times) in &recovery {
         println!("{}", faults::summary(kind, times));

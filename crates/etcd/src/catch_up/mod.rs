@@ -26,6 +26,7 @@ pub(crate) async fn hold_request(front: &Front, method: Method) -> Result<(), St
     // Operators' tools ask these two to find out what is wrong.
     let is_diagnosis = matches!(method, Status | MemberList);
     let limit = if is_diagnosis { front.config.election_timeout } else { front.config.request_timeout() };
+    let _counted = matches!(method, Put | DeleteRange | Txn).then(|| HeldWrite(front));
     tokio::select! {
         _ = tokio::time::timeout(limit, front.handle.wait_ready()) => {}
         () = front.stopped() => {}
@@ -38,6 +39,16 @@ pub(crate) async fn hold_request(front: &Front, method: Method) -> Result<(), St
             let fault = front.handle.state_fault().map(|fault| format!(" ({fault})")).unwrap_or_default();
             Err(tonic::Status::unavailable(format!("etcdserver: {}{fault}", reason(waiting))))
         }
+    }
+}
+
+/// Counts a write as failed if it is refused, or its client gives up, before the member serves.
+struct HeldWrite<'a>(&'a Front);
+
+impl Drop for HeldWrite<'_> {
+    fn drop(&mut self) {
+        let handle = &self.0.handle;
+        handle.metrics().proposals_failed.add(u64::from(handle.waiting().is_some()));
     }
 }
 
