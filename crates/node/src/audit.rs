@@ -10,7 +10,7 @@
 //! - A1  A replica whose state differs from what a majority of the members have ends: it must not answer, and must not be what
 //!   others are repaired from.
 //! - A2  If nobody has a majority on its side, nobody can tell who is right: the members raise the `CORRUPT` alarm, and no key is
-//!   read or written until an operator has decided (`docs/decisions/0011-who-is-odd-ends.md`).
+//!   read or written until an operator has decided (`docs/decisions/0011-diverged-member-exits.md`).
 //! - A3  Who ends for being odd tells the others first, and they count the mismatch: it may have been the last to have its digest,
 //!   and nobody reads the metrics of a process that is gone.
 //!

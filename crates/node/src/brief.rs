@@ -1,7 +1,7 @@
 //! Which work of the state machine is done in less time than it takes to wake its thread.
 //!
 //! The size of a command does not tell: twenty bytes may delete a million keys. Brief is what names a few keys, each by itself
-//! (`docs/decisions/0012-who-brings-work-does-it.md`).
+//! (`docs/decisions/0012-combining-lock.md`).
 
 use consensus::{Entry, EntryKind};
 use kv::{Caller, Command, Proposal, PutRequest, RequestOp, TxnRequest};

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! To wake a thread takes longer than most of them then work, and often as long as a disk takes to sync
-//! (`docs/decisions/0012-who-brings-work-does-it.md`).
+//! (`docs/decisions/0012-combining-lock.md`).
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;
