@@ -1,18 +1,26 @@
-//! `althing import` and `althing snapshot`: everything that a cluster holds, as a file, and from one into an empty cluster.
+//! `althing import` and `althing snapshot`: a cluster's contents into a file, and from a file or a running cluster into an
+//! empty one.
 //!
 //! ```text
-//!   a running cluster ──▶ file ──▶ read once, whole ──▶ history ▸ compaction ▸ leases ▸ roles ▸ users
-//!     (live.rs)                    (snapshot.rs)        (target.rs)
+//!   source.rs ──download.rs──▶ snapshot.rs ──copy.rs────┐
+//!       └───────spool.rs─────────────────────follow.rs──┴──batch.rs──▶ target.rs
 //! ```
 //!
-//! Files are etcd's, whoever wrote them. Keys keep their revisions and versions, so that watchers and remembered revisions
-//! go on. Nothing is written before everything has been read and found sound.
+//! Files are in etcd's format, whoever wrote them. Keys keep their revisions and versions, so that watchers and remembered
+//! revisions stay valid. Nothing is written before the file has been read whole.
 
+mod batch;
+mod copy;
+mod download;
 mod follow;
-mod live;
+mod lag;
+mod remote;
 mod snapshot;
+mod source;
+mod spool;
 mod target;
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -22,8 +30,10 @@ use tempfile::NamedTempFile;
 
 use crate::client::Client;
 use crate::failure::{Failure, Outcome};
-use crate::output::{self, progress_bar};
-use snapshot::{Snapshot, Survey};
+use crate::output;
+use snapshot::{EMPTY_REVISION, Snapshot, Summary};
+use source::Source;
+use target::Target;
 
 /// `althing import`.
 #[derive(Clone, Debug, Args)]
@@ -31,7 +41,7 @@ pub struct ImportArgs {
     /// A file that `snapshot save` wrote, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// Go on writing what happens at the source until Ctrl-C, so that clients can move without a pause
+    /// Keep copying the source's changes; on Ctrl-C, drain to its latest revision and finish
     #[arg(long)]
     follow: bool,
 }
@@ -44,7 +54,7 @@ pub enum SnapshotCommand {
         /// The file
         file: PathBuf,
     },
-    /// Read such a file whole, and tell what it holds
+    /// Verify a snapshot file, and show what it holds
     Status {
         /// The file
         file: PathBuf,
@@ -65,18 +75,21 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
     }
 }
 
-/// The file has its name only once it is whole.
+/// The file gets its name only once it is verified and durable, so a failure leaves an older backup in place.
 async fn save(client: &Client, path: &Path) -> Outcome {
     let cannot = |error| Failure::new(format_args!("cannot write {}: {error}", path.display()));
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut file = NamedTempFile::new_in(directory).map_err(cannot)?;
-    live::save(client.channel().await?, file.as_file_mut()).await?;
+    let snapshot = download::download(client.live_channel().await?, &mut file).await?;
+    file.as_file().sync_all().map_err(cannot)?;
     file.persist(path).map_err(|error| cannot(error.error))?;
-    status(client, path)
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
+    report(client, &path.display().to_string(), &snapshot.summary)
 }
 
 fn status(client: &Client, path: &Path) -> Outcome {
-    tell(client, &path.display().to_string(), &Snapshot::open(path)?.survey()?)
+    let name = path.display().to_string();
+    report(client, &name, &Snapshot::read(path, &name)?.summary)
 }
 
 /// Imports everything, and says what that was.
@@ -84,58 +97,63 @@ fn status(client: &Client, path: &Path) -> Outcome {
 /// # Errors
 /// The source cannot be read or is damaged, the cluster is not empty, or it refuses something.
 pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
-    target::must_be_empty(client).await?;
-    let file = Path::new(&args.source);
-    let source = if file.exists() { None } else { Some(live::connect(&args.source).await?) };
-    if source.is_none() && args.follow {
-        return Err(Failure::new("a file cannot be followed").next("leave --follow out"));
-    }
-    let snapshot = match &source {
-        Some(source) => Snapshot::open(live::fetch(source.clone()).await?.path())?,
-        None => Snapshot::open(file)?,
-    };
-    let mut found = snapshot.survey()?;
-    let bar = progress_bar(found.changes, "changes");
-    for batch in snapshot.history()? {
-        let batch = batch?;
-        let changes = batch.events.len() as u64;
-        target::write(client, batch).await?;
-        bar.inc(changes);
-    }
-    bar.finish_and_clear();
-    target::compact(client, found.compacted).await?;
-    let leases = match source.filter(|_| args.follow) {
-        Some(source) => {
-            follow::follow(client, source.clone(), &mut found).await?;
-            follow::leases(source).await?
+    let mut target = Target::empty(client).await?;
+    let Imported { is_verified, has_auth } = import(args, &mut target).await.inspect_err(|_| {
+        if target.revision() > EMPTY_REVISION {
+            eprintln!("warning: the cluster holds an incomplete import; start again with an empty one");
         }
-        None => snapshot.leases()?,
-    };
-    let (roles, users) = (snapshot.roles()?, snapshot.users()?);
-    found.counts = [leases.len(), roles.len(), users.len()];
-    target::grant(client, leases).await?;
-    target::add_roles(client, roles).await?;
-    target::add_users(client, users).await?;
-    let has_auth = snapshot.has_auth()?;
-    if has_auth {
-        target::enable_auth(client).await?;
-    }
-    tell(client, "imported", &found)?;
+    })?;
+    report(client, "imported", &Summary { is_verified, ..target.written() })?;
     match has_auth && !client.json {
-        true => output::line("users are told apart, as they were: --user NAME:PASSWORD from now on"),
+        true => output::line("authentication is on, as in the source: use --user NAME:PASSWORD from now on"),
         false => Ok(ExitCode::SUCCESS),
     }
 }
 
-fn tell(client: &Client, what: &str, found: &Survey) -> Outcome {
-    let Survey { changes, revision, compacted, counts: [leases, roles, users] } = found;
+struct Imported {
+    is_verified: bool,
+    has_auth: bool,
+}
+
+async fn import(args: &ImportArgs, target: &mut Target) -> Result<Imported, Failure> {
+    let file = Path::new(&args.source);
+    let snapshot = match (file.exists(), args.follow) {
+        (true, true) => return Err(Failure::new("a file cannot be followed").next("leave --follow out")),
+        (true, false) => Snapshot::read(file, &args.source)?,
+        (false, true) => {
+            let auth = follow::follow(Source::connect(&args.source).await?, target).await?;
+            return Ok(Imported { is_verified: true, has_auth: auth.is_enabled });
+        }
+        (false, false) => {
+            let mut source = Source::connect(&args.source).await?;
+            // A linearizable read makes the member catch up first. One that has lost its quorum is still worth importing.
+            if source.try_revision().await?.is_none() {
+                eprintln!("warning: the source has no quorum; its snapshot may lack the latest writes");
+            }
+            source.snapshot().await?
+        }
+    };
+    copy::copy(&snapshot, target).await?;
+    target.finish(&snapshot.leases, &snapshot.auth).await?;
+    Ok(Imported { is_verified: snapshot.summary.is_verified, has_auth: snapshot.auth.is_enabled })
+}
+
+fn report(client: &Client, what: &str, summary: &Summary) -> Outcome {
+    let Summary { changes, revision, compacted, leases, roles, users, is_verified } = *summary;
     if client.json {
         return output::json(&json!({
             "changes": changes, "revision": revision, "compacted": compacted,
-            "leases": leases, "roles": roles, "users": users,
+            "leases": leases, "roles": roles, "users": users, "verified": is_verified,
         }));
     }
     output::line(format_args!(
         "{what}: {changes} changes up to revision {revision}, {leases} leases, {roles} roles and {users} users"
-    ))
+    ))?;
+    match is_verified {
+        true => Ok(ExitCode::SUCCESS),
+        false => output::line(
+            "unverified: the file has no digest (a copy of member/snap/db, or a truncated backup), so damage to its values \
+             cannot be detected",
+        ),
+    }
 }

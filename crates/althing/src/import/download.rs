@@ -1,0 +1,49 @@
+//! Downloading the snapshot of a running member, etcd's or ours.
+
+use std::fs::File;
+use std::io::Write;
+
+use etcd::proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use indicatif::{ProgressBar, ProgressStyle};
+use tempfile::NamedTempFile;
+
+use super::snapshot::Snapshot;
+use crate::client::{Channel, refused};
+use crate::failure::Failure;
+
+/// Writes the snapshot to `file`, and verifies it.
+///
+/// # Errors
+/// The member refuses, the snapshot is incomplete or damaged, or the file cannot be written.
+pub(super) async fn download(channel: Channel, file: &mut NamedTempFile) -> Result<Snapshot, Failure> {
+    receive(channel, file.as_file_mut()).await?;
+    let snapshot = Snapshot::read(file.path(), "the downloaded snapshot")?;
+    match snapshot.summary.is_verified {
+        true => Ok(snapshot),
+        false => Err(Failure::new("the download of the snapshot ended before its digest").next("try again")),
+    }
+}
+
+async fn receive(channel: Channel, file: &mut File) -> Result<(), Failure> {
+    let mut maintenance = MaintenanceClient::new(channel).max_decoding_message_size(usize::MAX);
+    let answer = maintenance.snapshot(SnapshotRequest {}).await;
+    let mut parts = answer.map_err(|status| refused(&status))?.into_inner();
+    let bar = ProgressBar::new(0).with_style(style());
+    while let Some(part) = parts.message().await.map_err(|status| refused(&status))? {
+        file.write_all(&part.blob).map_err(cannot_write)?;
+        bar.inc(part.blob.len() as u64);
+        bar.set_length(bar.position().saturating_add(part.remaining_bytes));
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+fn style() -> ProgressStyle {
+    let template = "{elapsed:>4} {wide_bar} {bytes}/{total_bytes} fetched, {bytes_per_sec}, {eta} left";
+    ProgressStyle::with_template(template).expect("the template is one that it accepts")
+}
+
+pub(super) fn cannot_write(error: std::io::Error) -> Failure {
+    Failure::new(format_args!("cannot write the snapshot: {error}"))
+        .next("another directory; for a temporary file TMPDIR names it")
+}
