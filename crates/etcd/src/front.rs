@@ -151,7 +151,8 @@ impl Front {
             limits::check_grant(&self.reader_by(&call.caller), change)?;
         }
         self.quota.admit(&command).await?;
-        let timeout = self.timeout(call);
+        let extra = extra_time(&command, self.reader.usage().bytes);
+        let timeout = call.timeout(self.config.request_timeout() + extra);
         let proposal = |command: kv::Command| kv::Proposal {
             nonce: call.manner.nonce(),
             ..command.by(call.caller.clone())
@@ -178,8 +179,36 @@ impl Front {
     }
 }
 
+/// How much longer than usual a command may take. Deleting a range copies its values into the history, and they may be the whole store.
+fn extra_time(command: &kv::Command, store_bytes: u64) -> Duration {
+    const COPIED_BYTES_PER_SECOND: u64 = 64 << 20;
+    const EXTRA_MAX: Duration = Duration::from_secs(60);
+    match command {
+        kv::Command::DeleteRange(delete) if !delete.range_end.is_empty() => {
+            Duration::from_secs(store_bytes / COPIED_BYTES_PER_SECOND).min(EXTRA_MAX)
+        }
+        _ => Duration::ZERO,
+    }
+}
+
 /// The answer to a command is never of another command's kind.
 pub(crate) fn mismatched(response: &kv::Response) -> Status {
     tracing::error!(?response, "an answer of another command's kind");
     Status::internal("etcdserver: an answer of another command's kind")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_deleting_a_range_of_a_large_store_gets_more_time() {
+        let seconds = |range_end: &'static str, store_bytes| {
+            let delete =
+                kv::DeleteRangeRequest { key: "a".into(), range_end: range_end.into(), prev_kv: false };
+            extra_time(&kv::Command::DeleteRange(delete), store_bytes).as_secs()
+        };
+        assert_eq!([16 << 20, 2 << 30, 1 << 40].map(|bytes| seconds("z", bytes)), [0, 32, 60]);
+        assert_eq!(seconds("", 2 << 30), 0);
+    }
 }
