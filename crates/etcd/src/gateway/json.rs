@@ -121,7 +121,7 @@ mod tests {
             ),
             (
                 r#"{"count_only":true}"#,
-                &[r#"{"countOnly":true}"#, r#"{"count_only":true,"countOnly":false}"#],
+                &[r#"{"countOnly":true}"#, r#"{"countOnly":true,"count_only":false}"#],
             ),
             (r#"{"sort_order":"DESCEND"}"#, &[r#"{"sort_order":2}"#, r#"{"sortOrder":2.0}"#]),
         ];

@@ -22,9 +22,9 @@ pub(super) fn normalize(request: &mut Value, descriptor: &MessageDescriptor) {
 fn normalize_message(message: &mut Value, descriptor: &MessageDescriptor) {
     let Some(fields) = message.as_object_mut() else { return };
     for field in descriptor.fields() {
-        // Of a field's two spellings, the one with underscores wins.
+        // Of a field's two spellings, the one in camel case wins.
         let camel_case = fields.remove(field.json_name());
-        let Some(mut value) = fields.remove(field.name()).or(camel_case) else { continue };
+        let Some(mut value) = camel_case.or(fields.remove(field.name())) else { continue };
         let kind = field.kind();
         match &mut value {
             Value::Array(items) if field.is_list() => {

@@ -71,6 +71,33 @@ fn every_signature_is_checked() {
     refused(&[&root], &[&Draft { algorithm: ECDSA_SHA1, ..leaf("ann") }.by(&root)], "such as SHA-1");
 }
 
+#[test]
+fn the_signed_and_the_unsigned_name_of_the_algorithm_must_agree() {
+    const ECDSA_SHA384: &[u8] = &[0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, 3];
+    let (root, files) = (ca("root").self_signed(), Files::new());
+    let mut ann = Draft { algorithm: ECDSA_SHA384, ..leaf("ann") }.by(&root);
+    // The key signs with SHA-256; make the outer name say so.
+    let outer = ann.der.windows(ECDSA_SHA384.len()).rposition(|bytes| bytes == ECDSA_SHA384).unwrap();
+    ann.der[outer + ECDSA_SHA384.len() - 1] = 2;
+    let reason =
+        present_unchecked(&Tls::accepting(files.trusting(&[&root])).unwrap(), &ann.der, &ann).unwrap_err();
+    assert!(reason.contains("two different signature algorithms"), "{reason}");
+}
+
+#[test]
+fn a_short_rsa_key_is_refused_by_its_size() {
+    let (root, files) = (ca("root").self_signed(), Files::new());
+    let rsa = sequence(&[der(6, &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, 1]), der(5, &[])]);
+    let numbers = sequence(&[der(2, &[&[0][..], &[0xff; 128]].concat()), der(2, &[1, 0, 1])]);
+    let other_public_key = Some(sequence(&[rsa, der(3, &[&[0][..], &numbers].concat())]));
+    let weak = Draft { other_public_key, ..ca("weak") }.by(&root);
+    let cause = "\"CN=weak\" has an RSA key of 1024 bits";
+    let server = Tls::accepting(files.trusting(&[&root])).unwrap();
+    assert!(present_unchecked(&server, &weak.der, &weak).unwrap_err().contains(cause));
+    assert!(Tls::dialing(files.presenting(&[&weak])).unwrap_err().to_string().contains(cause));
+    refused(&[&weak], &[&leaf("ann").by(&weak)], cause);
+}
+
 /// Also shows that no damaged certificate makes the verifier panic.
 #[test]
 fn no_byte_of_a_certificate_can_be_changed() {

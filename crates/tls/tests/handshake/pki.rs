@@ -31,6 +31,8 @@ pub struct Draft {
     pub validity: [&'static str; 2],
     pub algorithm: &'static [u8],
     pub key: Rc<KeyPair>,
+    /// Written in the place of the public half of `key`.
+    pub other_public_key: Option<Vec<u8>>,
     pub extensions: Vec<Vec<u8>>,
 }
 
@@ -50,6 +52,7 @@ pub fn bare(name: &str, version: u8) -> Draft {
         validity: CURRENT,
         algorithm: ECDSA_SHA256,
         key: Rc::new(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()),
+        other_public_key: None,
         extensions: Vec::new(),
     }
 }
@@ -88,7 +91,7 @@ impl Draft {
             issuer.to_vec(),
             sequence(&self.validity.map(|time| der(0x18, time.as_bytes()))),
             self.subject.clone(),
-            self.key.subject_public_key_info(),
+            self.other_public_key.clone().unwrap_or_else(|| self.key.subject_public_key_info()),
             extensions,
         ]);
         Issued { der: sign(content, self.algorithm, key), draft: self }
