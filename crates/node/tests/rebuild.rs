@@ -82,6 +82,22 @@ async fn a_member_that_the_quorum_needs_keeps_its_state_until_the_others_are_bac
     assert_rebuilt(&cluster, 0).await;
 }
 
+/// Nobody can send a whole state, so the first rebuild never ends. A second one would stop all writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn when_every_state_is_damaged_a_quorum_keeps_theirs() {
+    let mut cluster = damaged_unnoticed(3).await;
+    for index in 1..3 {
+        damage_unnoticed(&mut cluster, index).await;
+    }
+    assert!(read_all(&cluster.handle(0)).is_err());
+    restart_when_asked(&mut cluster, 0).await;
+    for index in 1..3 {
+        assert!(read_all(&cluster.handle(index)).is_err());
+    }
+    tokio::join!(assert_keeps_running(&cluster, 1), assert_keeps_running(&cluster, 2));
+    put_until_done(&cluster.handle(1), "still written", "v").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_stops_an_entry_from_being_applied_is_rebuilt() {
     let mut cluster = damaged_unnoticed(3).await;
@@ -181,13 +197,17 @@ async fn fill_through(handle: &Handle) {
 /// A running cluster with compacted logs, whose first member has a damaged value and no scrub to find it.
 async fn damaged_unnoticed(size: usize) -> TestCluster {
     let mut cluster = filled(compacting(size)).await;
-    cluster.stop(0).await;
-    flip_a_value(&cluster, 0);
-    cluster.configs[0].scrub_bytes_per_second = 0;
-    cluster.start(0);
-    cluster.ready(0).await;
-    assert_eq!(cluster.handle(0).state_fault(), None);
+    damage_unnoticed(&mut cluster, 0).await;
     cluster
+}
+
+async fn damage_unnoticed(cluster: &mut TestCluster, index: usize) {
+    cluster.stop(index).await;
+    flip_a_value(cluster, index);
+    cluster.configs[index].scrub_bytes_per_second = 0;
+    cluster.start(index);
+    cluster.ready(index).await;
+    assert_eq!(cluster.handle(index).state_fault(), None);
 }
 
 /// Does what `althing serve` does.

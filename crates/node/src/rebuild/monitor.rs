@@ -12,6 +12,8 @@ use types::NodeId;
 use super::{Obstacle, Rebuilder, Source};
 use crate::config::{Config, NodeError};
 use crate::inputs::{ClientInput, ClientPort};
+use crate::join;
+use crate::member::peer_urls;
 use crate::shared::Shared;
 
 /// How often it looks for damage that other threads met.
@@ -20,8 +22,10 @@ const POLL: Duration = Duration::from_millis(100);
 /// From the end of one scrub to the start of the next.
 const REST: Duration = Duration::from_secs(600);
 
-/// Election timeouts between two attempts to hand over leadership: one that fails holds up writes.
+/// Election timeouts between two attempts to hand over leadership: one that fails holds up writes. The pause doubles, or two damaged
+/// members would pass leadership back and forth at this rate.
 const HAND_OVER_TIMEOUTS: u32 = 5;
+const DOUBLINGS_MAX: u32 = 7;
 
 /// Election timeouts before the lack of another leader is worth a log line.
 const QUIET_TIMEOUTS: u32 = 10;
@@ -33,9 +37,7 @@ pub(crate) struct Monitor {
     port: Arc<dyn ClientPort>,
     /// A message ends the thread.
     stop: Receiver<()>,
-    /// 0: no scrub.
-    scrub_bytes_per_second: u64,
-    election_timeout: Duration,
+    config: Config,
 }
 
 impl Monitor {
@@ -47,8 +49,7 @@ impl Monitor {
         port: Arc<dyn ClientPort>,
     ) -> (Monitor, impl Fn() + Send + Sync + use<>) {
         let (stopper, stop) = mpsc::channel();
-        let Config { scrub_bytes_per_second, election_timeout, .. } = *config;
-        let monitor = Monitor { rebuilder, shared, port, stop, scrub_bytes_per_second, election_timeout };
+        let monitor = Monitor { rebuilder, shared, port, stop, config: config.clone() };
         (monitor, move || stopper.send(()).unwrap_or_default())
     }
 
@@ -65,11 +66,11 @@ impl Monitor {
     /// Reads every table once. Returns what [`watch_for`](Monitor::watch_for) does.
     fn scrub(&self) -> bool {
         let mut goes_on = true;
-        if self.scrub_bytes_per_second > 0 {
+        if self.config.scrub_bytes_per_second > 0 {
             self.shared.engine.scrub(|bytes| {
                 self.shared.metrics.state_scrub_bytes.add(bytes);
-                goes_on =
-                    self.watch_for(Duration::from_micros(bytes * 1_000_000 / self.scrub_bytes_per_second));
+                goes_on = self
+                    .watch_for(Duration::from_micros(bytes * 1_000_000 / self.config.scrub_bytes_per_second));
                 goes_on
             });
         }
@@ -116,19 +117,19 @@ impl Monitor {
     /// Waits until a rebuild is safe, and requests it. `None` if the node ends before.
     fn request_rebuild(&self, reason: &str) -> Option<NodeError> {
         let found_at = Instant::now();
-        let (mut blocked_at, mut hand_over_at, mut hand_overs) = (found_at, found_at, 0);
+        let (mut blocked_at, mut hand_over_at, mut hand_overs) = (found_at, found_at, 0u32);
         let mut reported = None;
         loop {
-            let heirs = self.connected_voters();
             let may_rebuild = self.rebuilder.check_rate();
             if may_rebuild.is_ok()
                 && self.shared.is_leading()
-                && !heirs.is_empty()
                 && Instant::now() >= hand_over_at
+                && let Some(heir) = self.voters_with_state().into_iter().cycle().nth(hand_overs as usize)
             {
-                self.hand_over(heirs[hand_overs % heirs.len()])?;
+                self.hand_over(heir)?;
+                let timeouts = HAND_OVER_TIMEOUTS << hand_overs.min(DOUBLINGS_MAX);
                 (hand_over_at, hand_overs) =
-                    (Instant::now() + self.election_timeout * HAND_OVER_TIMEOUTS, hand_overs + 1);
+                    (Instant::now() + self.config.election_timeout * timeouts, hand_overs + 1);
             }
             let obstacle = match may_rebuild.and_then(|()| self.source()) {
                 Ok(Source::Peers) if blocked_at.elapsed() < self.stagger() => None,
@@ -141,7 +142,7 @@ impl Monitor {
             if let Some(obstacle) = obstacle {
                 blocked_at = Instant::now();
                 let may_pass = obstacle == Obstacle::NeededForQuorum
-                    && found_at.elapsed() < self.election_timeout * QUIET_TIMEOUTS;
+                    && found_at.elapsed() < self.config.election_timeout * QUIET_TIMEOUTS;
                 if !may_pass && reported.as_ref() != Some(&obstacle) {
                     let path = self.rebuilder.directory.state();
                     tracing::error!(path = %path.display(), "the state is damaged ({reason}); {obstacle}");
@@ -165,20 +166,33 @@ impl Monitor {
         // Under BFT a leader cannot hand over, and any member can send the state.
         let has_sender = fault == FaultModel::Byzantine
             || self.shared.leader.borrow().is_some_and(|leader| leader != self.shared.id);
-        let has_quorum = self.connected_voters().len() as u64 >= fault.quorum(voters.len() as u64);
-        if has_sender && has_quorum { Ok(Source::Peers) } else { Err(Obstacle::NeededForQuorum) }
+        let is_quorum = |others: Vec<NodeId>| others.len() as u64 >= fault.quorum(voters.len() as u64);
+        // The last check costs a connection to each, so it is made only when it can matter.
+        if has_sender && is_quorum(self.connected_voters()) && is_quorum(self.voters_with_state()) {
+            Ok(Source::Peers)
+        } else {
+            Err(Obstacle::NeededForQuorum)
+        }
     }
 
     /// How long a rebuild must have been safe. It differs from member to member, so that two that are damaged do not leave together.
     fn stagger(&self) -> Duration {
-        self.voters().iter().filter(|voter| **voter < self.shared.id).map(|_| self.election_timeout).sum()
+        self.voters()
+            .iter()
+            .filter(|voter| **voter < self.shared.id)
+            .map(|_| self.config.election_timeout)
+            .sum()
     }
 
     /// Asks `heir` to lead, and waits until it does or the attempt is over. `None` if the node ends.
     fn hand_over(&self, heir: NodeId) -> Option<()> {
         let (reply, mut answer) = oneshot::channel();
         let errand = Errand::TransferLeadership(Some(heir));
-        if self.port.offer(ClientInput::Errand { errand, timeout: self.election_timeout, reply }).is_ok() {
+        if self
+            .port
+            .offer(ClientInput::Errand { errand, timeout: self.config.election_timeout, reply })
+            .is_ok()
+        {
             self.port.see_to();
         }
         while answer.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
@@ -189,6 +203,17 @@ impl Monitor {
 
     fn voters(&self) -> Vec<NodeId> {
         self.shared.status().membership.voters().collect()
+    }
+
+    /// The connected voters that are not rebuilding themselves. A member with an empty state knows of nobody who ever started.
+    fn voters_with_state(&self) -> Vec<NodeId> {
+        let membership = self.shared.status().membership.clone();
+        let has_state = |voter: &NodeId| {
+            let answer =
+                peer_urls(&membership, *voter).iter().find_map(|url| join::ask(&self.config, url).ok());
+            answer.is_some_and(|answer| !answer.started.is_empty())
+        };
+        self.connected_voters().into_iter().filter(has_state).collect()
     }
 
     /// The other voters that this member is connected to.
