@@ -63,7 +63,7 @@ mod tests {
         for text in [".SS \"althing serve\"", ".SS \"althing lease grant\"", r"listen\-client\-urls"] {
             assert!(page.contains(text), "{text} is missing");
         }
-        assert_eq!(page.matches(r"\fB\-\-cacert\fR").count(), 1);
+        assert_eq!(page.matches("CA certificates that verify the servers").count(), 1);
         assert!(!page.contains(".SS \"althing man\""));
     }
 }

@@ -36,7 +36,7 @@ use terminal::output;
 /// How many seeds are tried if nothing is said.
 const SEEDS: u64 = 100;
 /// Messages grow with the square of the nodes, and the simulator bounds the events of a run.
-const NODES_MAX: u64 = 32;
+const NODES_MAX: u64 = 100;
 /// The most threads.
 const JOBS_MAX: u64 = 1024;
 
@@ -79,7 +79,7 @@ struct SubjectArgs {
     /// Which protocol
     #[arg(long, value_name = "NAME", default_value_t)]
     protocol: ProtocolName,
-    /// How many nodes, at most 32 [default: the seed decides]
+    /// How many nodes, at most 100 [default: the seed decides]
     #[arg(long, value_name = "N", value_parser = count::<NODES_MAX>)]
     nodes: Option<u64>,
     /// The weather, as `althing sim schedule` prints it, or a scenario of `althing sim compare` [default: the seed decides]
@@ -112,7 +112,7 @@ enum SimCommand {
         /// Which protocol: it decides how many nodes there are, and who can join them
         #[arg(long, value_name = "NAME", default_value_t)]
         protocol: ProtocolName,
-        /// How many nodes, at most 32 [default: the seed decides]
+        /// How many nodes, at most 100 [default: the seed decides]
         #[arg(long, value_name = "N", value_parser = count::<NODES_MAX>)]
         nodes: Option<u64>,
     },

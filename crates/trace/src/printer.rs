@@ -109,9 +109,10 @@ impl Printer {
     /// If `out` cannot be written.
     pub fn print_header(&self, header: &Header, out: &mut dyn Write) -> io::Result<()> {
         let Header { protocol, seed, build, .. } = header;
+        let (protocol, build) = (protocol.escape_debug(), build.escape_debug());
         writeln!(out, "{protocol}, seed {seed:#x}, {} nodes, build {build}", header.nodes.len())?;
         for (name, value) in &header.options {
-            writeln!(out, "  {name}: {value}")?;
+            writeln!(out, "  {}: {value}", name.escape_debug())?;
         }
         let numbered: Vec<String> = (1..=self.lanes.len()).map(|number| number.to_string()).collect();
         let named: Vec<String> = self.lanes.iter().map(|(node, _)| node.to_string()).collect();

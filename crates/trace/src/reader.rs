@@ -97,11 +97,16 @@ impl<R: BufRead> Reader<R> {
     }
 
     fn read(&mut self) -> Result<Option<Event>, ReadError> {
-        self.line += 1;
-        let line = self.line;
-        if !fill(&mut self.input, &mut self.buffer, line)? {
-            return Ok(None);
-        }
+        // Editors and shells add blank lines.
+        let line = loop {
+            self.line += 1;
+            if !fill(&mut self.input, &mut self.buffer, self.line)? {
+                return Ok(None);
+            }
+            if !self.buffer.trim_ascii().is_empty() {
+                break self.line;
+            }
+        };
         let event: Event = parse(&self.buffer, line)?;
         if event.id <= self.last {
             return Err(ReadError::OutOfOrder { line, found: event.id.0, before: self.last.0 });
@@ -157,6 +162,15 @@ mod tests {
         }
         again.push(b'\n');
         assert_eq!(String::from_utf8(again), String::from_utf8(trace));
+    }
+
+    #[test]
+    fn blank_lines_and_crlf_change_nothing() {
+        let events = |text: &str| {
+            Reader::new(text.as_bytes()).unwrap().map(|event| event.unwrap().id).collect::<Vec<_>>()
+        };
+        let trace = String::from_utf8(sample()).unwrap();
+        assert_eq!(events(&trace.replace('\n', "\r\n \r\n")), events(&trace));
     }
 
     #[test]

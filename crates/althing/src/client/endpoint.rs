@@ -44,7 +44,7 @@ pub fn authority(endpoint: &str) -> Result<String, Failure> {
         return Err(wrong("has a path"));
     }
     match rest.rsplit_once(':') {
-        Some((host, _)) if host.contains(':') && !host.ends_with(']') => {
+        Some((host, _)) if host.contains(':') && !host.starts_with('[') => {
             Err(wrong("is not HOST:PORT (an IPv6 address needs brackets, as in [::1]:2379)"))
         }
         Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => Ok(rest.to_owned()),

@@ -79,7 +79,9 @@ impl CallError {
         // A status that the server sent has no source.
         if let Some(source) = status.source() {
             let root = std::iter::successors(Some(source), |error| inner(*error)).last().unwrap_or(source);
-            return CallError { is_broken_connection: true, ..CallError::unreachable(root) };
+            let advice =
+                Some("check that the member is running, and that this is its client port, not its peer port");
+            return CallError { is_broken_connection: true, advice, ..CallError::unreachable(root) };
         }
         let detail = describe(status);
         let is_about_user =

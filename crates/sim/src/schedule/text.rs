@@ -20,6 +20,9 @@ pub struct ScheduleError {
     pub reason: String,
 }
 
+/// An error quotes no more of a line than this.
+const QUOTED_CHARS_MAX: usize = 60;
+
 const POINTS: [(CrashPoint, &str); 11] = [
     (CrashPoint::Now, "now"),
     (CrashPoint::Write, "write"),
@@ -197,7 +200,12 @@ impl FromStr for Schedule {
                     let timed = timed(at, lasts, kind, who, parameters).map_err(at_line)?;
                     schedule.faults.push(timed);
                 }
-                _ => return Err(at_line("expected `at TIME for TIME KIND TARGET …` or `net …`".into())),
+                _ => {
+                    let found: String = line.trim().chars().take(QUOTED_CHARS_MAX).collect();
+                    return Err(at_line(format!(
+                        "expected `at TIME for TIME KIND TARGET …` or `net …`, found {found:?}"
+                    )));
+                }
             }
         }
         schedule.faults.sort_by_key(|timed| timed.at);
@@ -444,7 +452,10 @@ mod tests {
     #[test]
     fn mistakes_are_named_with_their_line() {
         for (text, reason) in [
-            ("at 1s crash n1", "expected `at TIME for TIME KIND TARGET …` or `net …`"),
+            (
+                "at 1s crash n1",
+                "expected `at TIME for TIME KIND TARGET …` or `net …`, found \"at 1s crash n1\"",
+            ),
             ("at 1s for 1s crahs n1", "no fault is called `crahs`"),
             ("at 1 for 1s crash n1", "`1` is not a time such as 1.5s, 20ms or 7us"),
             ("at 9999999999s for 1s crash n1", "`9999999999s` is longer than any run"),
