@@ -16,6 +16,7 @@ use super::prometheus::{Prometheus, ops};
 use super::rules::{self, FACTOR};
 use super::traffic::{Access, Traffic};
 use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
+use crate::bad_input::state::truncate_a_table;
 use crate::cluster::Cluster;
 use crate::tools::{self, LIBFAKETIME};
 use crate::tracer::Tracer;
@@ -51,7 +52,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 pub fn run(mut stage: Stage) -> anyhow::Result<()> {
     println!("\nA minute of the rules is {} second(s) here.\n", 60 / FACTOR);
     println!("| alert | severity | how it was caused | fired after |\n|---|---|---|---|");
-    let all: [fn(&mut Stage) -> anyhow::Result<()>; 14] = [
+    let all: [fn(&mut Stage) -> anyhow::Result<()>; 15] = [
         certificates,
         wrong_clock,
         few_files,
@@ -61,6 +62,7 @@ pub fn run(mut stage: Stage) -> anyhow::Result<()> {
         cut_off,
         dead_member,
         damaged_log,
+        damaged_state,
         dead_cluster,
         odd_state, // while nobody is behind: a checkpoint would mend it
         stuck_member,
@@ -263,6 +265,16 @@ fn damaged_log(stage: &mut Stage) -> anyhow::Result<()> {
     flip_a_bit_in_use(&newest_segment(&stage.cluster.nodes[victim].data_dir)?)?;
     stage.restart(victim)?;
     stage.until_fired("a flipped bit in the log of a member that was down", &alerts, |_| Ok(()))
+}
+
+fn damaged_state(stage: &mut Stage) -> anyhow::Result<()> {
+    let alerts = [("AlthingStateDamaged", "warning")];
+    stage.calm(&alerts)?;
+    let victim = stage.follower()?;
+    stage.cluster.stop(victim, Signal::TERM)?;
+    truncate_a_table(&stage.cluster.nodes[victim].data_dir)?;
+    stage.restart(victim)?;
+    stage.until_fired("a truncated state table of a member that was down", &alerts, |_| Ok(()))
 }
 
 fn dead_cluster(stage: &mut Stage) -> anyhow::Result<()> {

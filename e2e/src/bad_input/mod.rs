@@ -3,6 +3,7 @@
 pub(crate) mod disks;
 mod flags;
 mod ports;
+pub(crate) mod state;
 
 use std::path::Path;
 use std::process::Command;
@@ -23,6 +24,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
         ports::run(&mut cluster, &etcdctl)?;
     }
+    state::run(althing)?;
     disks::run(althing, &etcdctl)
 }
 
