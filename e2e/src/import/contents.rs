@@ -110,7 +110,7 @@ fn same<T: PartialEq + fmt::Debug>(what: &str, ours: &[T], theirs: &[T]) -> anyh
     Ok(())
 }
 
-/// The compacted revision, and all events above it.
+/// The compacted revision, and all events from it on; none if it is the latest, which may have been bumped to.
 async fn events(channel: Channel, revision: i64) -> anyhow::Result<(i64, Vec<Event>)> {
     let wish = |start_revision| pb::WatchCreateRequest {
         key: "\0".into(),
@@ -119,6 +119,8 @@ async fn events(channel: Channel, revision: i64) -> anyhow::Result<(i64, Vec<Eve
         prev_kv: true,
         ..Default::default()
     };
+    let first = pb::RangeRequest { key: "key".into(), revision: 1, ..Default::default() };
+    let is_compacted = KvClient::new(channel.clone()).range(first).await.is_err();
     let mut watch = WatchClient::new(channel).max_decoding_message_size(usize::MAX);
     let mut listen = async |start: i64| {
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(wish(start))) };
@@ -128,14 +130,14 @@ async fn events(channel: Channel, revision: i64) -> anyhow::Result<(i64, Vec<Eve
     // A watch that begins too early is told where history begins.
     let mut refused = listen(1).await?;
     let mut compacted = 0;
-    while compacted == 0 {
+    while is_compacted && compacted == 0 {
         compacted = refused.message().await?.context("the watch ended")?.compact_revision;
     }
-    let mut told = listen(compacted + 1).await?;
+    let mut told = listen(compacted.max(1)).await?;
     let mut events: Vec<Event> = Vec::new();
     let seen =
         |events: &[Event]| events.last().and_then(|event| event.kv.as_ref()).map_or(0, |kv| kv.mod_revision);
-    while seen(&events) < revision {
+    while seen(&events).max(compacted).max(1) < revision {
         let next = tokio::time::timeout(Duration::from_secs(10), told.message()).await;
         events.extend(next.context("events are missing")??.context("the watch ended")?.events);
     }

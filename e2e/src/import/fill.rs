@@ -1,5 +1,7 @@
 //! Writes of all kinds to a few keys, so that these have a past.
 
+use std::ops::Range;
+
 use etcd::proto::etcdserverpb as pb;
 use etcd::proto::etcdserverpb::kv_client::KvClient;
 use etcd::proto::etcdserverpb::lease_client::LeaseClient;
@@ -36,6 +38,37 @@ pub async fn write(endpoint: &str, seed: u64, writes: u64) -> anyhow::Result<i64
         }
     }
     revision(endpoint).await
+}
+
+/// Grants a lease for each id, and attaches the key `leased<id>` to it.
+pub async fn leased_keys(endpoint: &str, ids: Range<i64>, ttl: i64) -> anyhow::Result<()> {
+    let channel = connect(endpoint).await?;
+    for id in ids {
+        LeaseClient::new(channel.clone()).lease_grant(pb::LeaseGrantRequest { id, ttl }).await?;
+        let put = pb::PutRequest { key: format!("leased{id}").into(), lease: id, ..Default::default() };
+        // A short lease may expire before its key is put.
+        match KvClient::new(channel.clone()).put(put).await {
+            Err(status) if status.code() != tonic::Code::NotFound => return Err(status.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Puts keys that begin with `numbered`, each in a revision of its own.
+pub async fn numbered_keys(
+    endpoint: &str,
+    count: usize,
+    key_len: usize,
+    value_len: usize,
+) -> anyhow::Result<()> {
+    let mut kv = KvClient::new(connect(endpoint).await?);
+    for number in 0..count {
+        let key = format!("{:-<key_len$}", format!("numbered{number:04}"));
+        kv.put(pb::PutRequest { key: key.into(), value: vec![b'v'; value_len].into(), ..Default::default() })
+            .await?;
+    }
+    Ok(())
 }
 
 /// The revision that a cluster is at.

@@ -5,6 +5,8 @@ use etcd::proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
@@ -46,4 +48,38 @@ async fn compressed_requests_are_read() {
     assert!(within(answers.message()).await.unwrap().unwrap().created);
     let events = within(answers.message()).await.unwrap().unwrap().events;
     assert_eq!(events[0].kv.as_ref().unwrap().value.len(), 100_000);
+}
+
+/// etcd's Go client 3.4 sends its endpoint as the authority, scheme included. No Rust client would, so the frames are written here.
+#[tokio::test]
+async fn an_authority_with_a_scheme_is_served() {
+    const DATA: u8 = 0;
+    const RST_STREAM: u8 = 3;
+    let server = TestServer::start().await;
+    let frame = |kind, flags, stream, payload: &[u8]| {
+        [&[0, 0, payload.len() as u8, kind, flags, 0, 0, 0, stream], payload].concat()
+    };
+    let field =
+        |name_index: u8, value: &str| [&[0x40 | name_index, value.len() as u8], value.as_bytes()].concat();
+    let spelled = [
+        field(1, "http://127.0.0.1:2379"),
+        field(4, "/etcdserverpb.Maintenance/Status"),
+        field(31, "application/grpc"),
+    ];
+    let remembered = [0x80 | 64, 0x80 | 63, 0x80 | 62];
+    let mut socket = TcpStream::connect(server.address).await.unwrap();
+    socket
+        .write_all(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &frame(4, 0, 0, b"")[..]].concat())
+        .await
+        .unwrap();
+    for (stream, fields) in [(1, &spelled.concat()[..]), (3, &remembered[..])] {
+        let headers = frame(1, 4, stream, &[b"\x83\x86", fields].concat());
+        socket.write_all(&[headers, frame(DATA, 1, stream, &[0; 5])].concat()).await.unwrap();
+        let mut header = [0xff; 9];
+        while (header[3], header[8]) != (DATA, stream) {
+            within(socket.read_exact(&mut header)).await.unwrap();
+            assert_ne!(header[3], RST_STREAM, "stream {stream}");
+            socket.read_exact(&mut vec![0; u16::from_be_bytes([header[1], header[2]]).into()]).await.unwrap();
+        }
+    }
 }

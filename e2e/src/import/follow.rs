@@ -1,0 +1,150 @@
+//! `althing import --follow` while the source restarts, compacts and expires leases.
+
+use std::fs::{self, File};
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+
+use super::fill;
+use super::fixture::Fixture;
+use crate::cluster::Cluster;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The source restarts, and compacts what the import has not seen: deletes, a revoked lease, new leases and users.
+pub fn through_a_lost_watch(fixture: &Fixture, seed: u64) -> anyhow::Result<()> {
+    let (mut etcd, moved) = (fixture.etcd()?, fixture.althing(1)?);
+    let source = etcd.endpoints();
+    fixture.block_on(fill::grant(&source))?;
+    fixture.block_on(fill::write(&source, seed, 150))?;
+    let mut import = Import::start(fixture, &etcd, &moved)?;
+    import.wait_for("lag 0 revisions")?;
+
+    import.suspend()?;
+    etcd.stop(0, Signal::KILL)?;
+    etcd.spawn(0)?;
+    etcd.wait_until_serving(0)?;
+    fixture.block_on(fill::write(&source, seed + 1, 50))?;
+    for line in ["del|key1|--prefix", "lease|revoke|2"] {
+        fixture.etcdctl(&etcd, line)?;
+    }
+    fixture.block_on(async { fill::compact(&source, fill::revision(&source).await?).await })?;
+    fixture.etcdctl(&etcd, "put|after|the compaction")?;
+    import.resume()?;
+    import.wait_for("catching up from a new snapshot")?;
+    let revision = fixture.block_on(fill::revision(&source))?;
+    import.wait_for(&format!("at revision {revision} of {revision}"))?;
+
+    // These come after the second snapshot, as does a compaction that the import only has to repeat.
+    fixture.block_on(fill::leased_keys(&source, 100..103, 1000))?;
+    fixture.block_on(fill::compact(&source, revision + 1))?;
+    fixture.etcdctl(&etcd, "user|add|late|--no-password")?;
+    let said = import.finish()?;
+    fixture.contents(&etcd)?.compare(&fixture.contents(&moved)?)?;
+    println!("through a restart and a compaction of the source: {said}");
+    Ok(())
+}
+
+/// Leases expire before, while and after the import finishes. No key may outlive its lease, and no other may go.
+pub fn while_leases_expire(fixture: &Fixture) -> anyhow::Result<()> {
+    let (etcd, moved) = (fixture.etcd()?, fixture.althing(1)?);
+    let source = etcd.endpoints();
+    fixture.block_on(fill::leased_keys(&source, 1..2, 1000))?;
+    let mut import = Import::start(fixture, &etcd, &moved)?;
+    import.wait_for("lag 0 revisions")?;
+    for round in 1..=12 {
+        fixture.block_on(fill::leased_keys(&source, 10 * round..10 * round + 5, 1 + round % 2))?;
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    let said = import.finish()?;
+    let keys = || fixture.etcdctl(&moved, "get|leased|--prefix|--keys-only");
+    wait_until(|| Ok(keys()?.trim() == "leased1"))
+        .with_context(|| format!("these keys are left: {:?}", keys()))?;
+    println!("while leases expire: {said}");
+    Ok(())
+}
+
+/// An import that cannot confirm that it has everything must not exit with 0.
+pub fn is_aborted_without_the_source(fixture: &Fixture) -> anyhow::Result<()> {
+    let (mut etcd, moved) = (fixture.etcd()?, fixture.althing(1)?);
+    let mut import = Import::start(fixture, &etcd, &moved)?;
+    import.wait_for("lag 0 revisions")?;
+    etcd.stop(0, Signal::KILL)?;
+    import.signal(Signal::INT)?;
+    import.wait_for("press Ctrl-C again")?;
+    let failure = import.finish().err().context("it succeeded")?.to_string();
+    ensure!(failure.contains("aborted by a second Ctrl-C"), "{failure}");
+    println!("without the source: a second Ctrl-C fails the import");
+    Ok(())
+}
+
+/// A running `althing import --follow`. Dropping it kills it.
+pub struct Import {
+    process: Child,
+    /// Both of its streams.
+    log: String,
+}
+
+impl Import {
+    pub fn start(fixture: &Fixture, source: &Cluster, target: &Cluster) -> anyhow::Result<Import> {
+        let log = fixture.path("import.log");
+        let file = File::create(&log)?;
+        let mut command = fixture.althing_command(target, &["import", &source.endpoints(), "--follow"]);
+        Ok(Import { process: command.stdout(file.try_clone()?).stderr(file).spawn()?, log })
+    }
+
+    /// Stops the process, once it follows the source.
+    pub fn suspend(&mut self) -> anyhow::Result<()> {
+        self.wait_for("following the source")?;
+        self.signal(Signal::STOP)
+    }
+
+    fn resume(&self) -> anyhow::Result<()> {
+        self.signal(Signal::CONT)
+    }
+
+    /// Presses Ctrl-C, and returns the last line of a successful import.
+    pub fn finish(mut self) -> anyhow::Result<String> {
+        self.signal(Signal::INT)?;
+        self.resume()?;
+        wait_until(|| Ok(self.process.try_wait()?.is_some())).with_context(|| self.said())?;
+        let status = self.process.wait()?;
+        ensure!(status.success(), "the import ended with {status}:\n{}", self.said());
+        Ok(self.said().lines().last().unwrap_or_default().to_owned())
+    }
+
+    fn wait_for(&mut self, words: &str) -> anyhow::Result<()> {
+        let has_said = || {
+            ensure!(self.process.try_wait()?.is_none(), "the import ended");
+            Ok(self.said().contains(words))
+        };
+        wait_until(has_said).with_context(|| format!("waiting for {words:?} in:\n{}", self.said()))
+    }
+
+    fn signal(&self, signal: Signal) -> anyhow::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.process), signal)?)
+    }
+
+    fn said(&self) -> String {
+        fs::read_to_string(&self.log).unwrap_or_default()
+    }
+}
+
+impl Drop for Import {
+    fn drop(&mut self) {
+        // It may have ended already.
+        drop(self.process.kill());
+        drop(self.process.wait());
+    }
+}
+
+fn wait_until(mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    let deadline = Instant::now() + TIMEOUT;
+    while !holds()? {
+        ensure!(Instant::now() < deadline, "it did not happen within {TIMEOUT:?}");
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    Ok(())
+}
