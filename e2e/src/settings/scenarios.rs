@@ -189,7 +189,7 @@ tls-max-version: 'TLS1.3'
         file: "name: a\r\ndata-dir: data\r\ninitial-cluster-token: '007'\r\nca-file: old.pem\r\n\
                listen-client-urls: http://127.0.0.1:{client}\r\nadvertise-client-urls: http://127.0.0.1:{client}\r\n\
                listen-peer-urls: http://127.0.0.1:{peer}\r\ninitial-advertise-peer-urls: http://127.0.0.1:{peer}\r\n\
-               initial-cluster: a=http://localhost:{peer}\r\n",
+               initial-cluster: a=http://127.0.0.1:{peer}\r\n",
         probes: &[MEMBERS],
         ..NOTHING
     },

@@ -93,7 +93,10 @@ fn with_data(settings: &Settings, base: &Path, preferred: &Path) -> Vec<PathBuf>
         }
         found
     };
-    let found = holders(&[vec![settings.text(DATA_DIR)], spellings(settings, DATA_DIR)].concat());
+    let mut patterns = [vec![settings.text(DATA_DIR)], spellings(settings, DATA_DIR)].concat();
+    // An empty value never won over a flag.
+    patterns.retain(|pattern| !(pattern.is_empty() && is_flag(settings, DATA_DIR)));
+    let found = holders(&patterns);
     if found.is_empty() && settings.value(DATA_DIR).is_none() { holders(&["${name}.etcd"]) } else { found }
 }
 
@@ -212,6 +215,7 @@ mod tests {
     #[test]
     fn data_that_was_placed_under_earlier_rules_is_found() {
         assert_eq!(choose(&["althing:."], &[], &[("ETCD_DATA_DIR", "")], ""), "restart .");
+        assert_eq!(choose(&["althing:."], &[("data-dir", "d")], &[("ETCD_DATA_DIR", "")], ""), "new d");
         assert_eq!(choose(&[], &[], &[("ETCD_DATA_DIR", "")], ""), "new default.althing");
         assert_eq!(
             choose(&["althing:v.althing"], &[], &[("ETCD_NAME", "v")], "name: f"),

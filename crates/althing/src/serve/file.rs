@@ -49,6 +49,7 @@ pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
     if text.trim_start().starts_with("ETCD_") || text.contains("\nETCD_") {
         return Err("it sets ETCD_* variables: load it with systemd's EnvironmentFile= or a shell".to_owned());
     }
+    check_spaces(text)?;
     let entries = match yaml::parse(text).map_err(|error| format!("not YAML or JSON: {error}"))? {
         Node::Map(entries) => entries,
         Node::Null => Vec::new(),
@@ -67,10 +68,26 @@ pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
             (None, node) => file.insert(&key, &[""], &key, node)?,
         }
     }
-    if file.values.is_empty() && !file.warnings.is_empty() {
-        return Err(format!("it has no known key: {}", file.warnings[0]));
+    if file.values.is_empty() {
+        if let Some(unknown) = file.warnings.first() {
+            return Err(format!("it has no known key: {unknown}"));
+        }
+        file.warnings.push(format!("the configuration file {path} sets nothing"));
     }
     Ok(file)
+}
+
+/// Text pasted from a web page may have no-break spaces, which YAML takes for letters: an indented key leaves its group.
+fn check_spaces(text: &str) -> Result<(), String> {
+    let is_wrong = |line: &str| {
+        let line = line.split('#').next().unwrap_or_default();
+        !line.trim().is_empty()
+            && (line.trim_start_matches(' ').starts_with('\u{a0}') || line.contains(":\u{a0}"))
+    };
+    match text.lines().position(is_wrong) {
+        Some(index) => Err(format!("line {} has a no-break space (U+00A0) where a space belongs", index + 1)),
+        None => Ok(()),
+    }
 }
 
 impl File {
@@ -91,6 +108,9 @@ impl File {
             return Ok(());
         };
         let mut value = joined(node).ok_or_else(|| format!("{shown} takes a value, not a mapping"))?;
+        if value.text.contains('\0') {
+            return Err(format!("the value of {shown} has a NUL character"));
+        }
         if flag.switch {
             value.text = value.typed.clone(); // YAML also has `yes` and `off`
         }
@@ -200,6 +220,18 @@ mod tests {
         assert!(refusal("apiVersion: v1\nkind: Pod").starts_with("it has no known key"));
         assert!(refusal("# member\nETCD_NAME=a").contains("EnvironmentFile"));
         assert!(refusal("name: {a: b}").contains("not a mapping"));
+    }
+
+    #[test]
+    fn invisible_damage_is_named() {
+        assert!(refusal("name:\u{a0}a").starts_with("line 1 has a no-break space"));
+        assert!(
+            refusal("peer-transport-security:\n\u{a0} cert-file: c")
+                .starts_with("line 2 has a no-break space")
+        );
+        assert!(refusal(r#"name: "a\0""#).contains("NUL"));
+        assert_eq!(values("# note:\u{a0}x\nname: a\u{a0}b")["name"], "a\u{a0}b");
+        assert_eq!(parse("f", "").unwrap().warnings, ["the configuration file f sets nothing"]);
     }
 
     #[test]

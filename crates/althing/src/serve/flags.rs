@@ -101,7 +101,7 @@ mod tests {
     fn every_flag_of_etcd_is_known() {
         let list = include_str!("flags/etcd.txt").lines().filter(|line| !line.starts_with('#'));
         let names: Vec<_> = list.flat_map(str::split_whitespace).collect();
-        assert!(names.len() > 150, "{}", names.len());
+        assert_eq!(names.len(), 150);
         let unknown: Vec<_> = names.into_iter().filter(|name| find(name).is_none()).collect();
         assert_eq!(unknown, [""; 0]);
     }

@@ -96,6 +96,18 @@ fn a_unix_socket_survives_a_kill_and_is_removed_by_a_stop() {
 }
 
 #[test]
+fn the_number_of_learners_can_be_raised() {
+    let machine = Machine::new();
+    let _member = start(machine.etcd(&["--experimental-max-learners=2"]));
+    let add =
+        |name, url| ["--endpoints", &machine.client, "members", "add", name, "--learner", "--peer-urls", url];
+    let urls = [(); 3].map(|()| format!("http://127.0.0.1:{}", free_port()));
+    stdout_of(&add("a", &urls[0]));
+    stdout_of(&add("b", &urls[1]));
+    assert!(failure_of(&add("c", &urls[2])).contains("too many learner"));
+}
+
+#[test]
 fn a_silent_connection_to_the_peer_port_is_closed() {
     let machine = Machine::new();
     let _member = start(machine.etcd(&[]));

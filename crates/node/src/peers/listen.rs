@@ -199,6 +199,9 @@ impl<D: Deliver> Acceptor<D> {
             Ok(Hello { from, purpose: Purpose::Talk(lane), .. }) => (from, lane),
             Ok(Hello { purpose: Purpose::AskMembers, .. }) => return self.tell_members(stream),
             Err(Ended::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return,
+            Err(Ended::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
+                return tracing::warn!(%address, "closed a connection to the peer port that was silent for {HELLO_TIMEOUT:?}");
+            }
             Err(reason) => {
                 tracing::warn!(%address, "connection on the peer port refused: {reason}");
                 return;
