@@ -15,9 +15,9 @@ mod report;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use consensus_dispatch::ProtocolName;
 use e2e::cluster::{Cluster, free_ports};
 use e2e::tools::{Althing, BinaryArgs};
-use protocols::ProtocolName;
 
 use crate::client::{Client, Load};
 use crate::turns::{Extent, by_turns};

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 use serde_json::Value;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
 
 /// Sets the clock of a process that preloads it; from Debian's `libfaketime`.
 pub const LIBFAKETIME: &str = if cfg!(target_arch = "aarch64") {

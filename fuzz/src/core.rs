@@ -16,7 +16,7 @@ use consensus::{
     Action, Change, CheckpointMeta, Config, Entry, EntryKind, Event, GateQueue, Input as Step, Member,
     Membership, Out, ReadLevel, Recovered, Request, Standing, StoreOp, Token, TransferId, WriteSeq,
 };
-use replica::{Common, Core, Integrity, Memory, Record, Stamp};
+use leader_log::{Common, Core, Integrity, Memory, Record, Stamp};
 use types::{Batch, Command, Epoch, NodeId, Now, SessionId, Slot, SlotState, Time, WallTime, Wire};
 
 use crate::Input;

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use checker::{History, STEPS_DEFAULT, check_linearizable, check_revisions};
 use node::Cluster;
-use sim::{Schedule, Shape};
+use sim_consensus::{Schedule, Shape};
 
 /// Longer histories are read but not judged: that takes time by design.
 const OPERATIONS_JUDGED_MAX: usize = 12;

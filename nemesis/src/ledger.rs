@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use campaign::{Begun, Campaign, Cases, Failed, Kind, Operations};
+use report::campaign::{Begun, Campaign, Cases, Failed, Kind, Operations};
 
 use crate::report::Report;
 
@@ -36,7 +36,7 @@ pub fn campaign(begun: &Begun, report: &Report, arguments: &[String]) -> Campaig
         cases: Cases { from: report.seed, count: 1 },
         operations: Operations { answered, unknown },
         faults: report.faults.iter().map(|row| (row.kind.to_owned(), row.count as u64)).collect(),
-        cluster_hours: campaign::hours(std::time::Duration::from_secs_f64(report.seconds)),
+        cluster_hours: report::campaign::hours(std::time::Duration::from_secs_f64(report.seconds)),
         failures: failures.collect(),
         promises: promises.into_iter().chain(["every node recovers".to_owned()]).collect(),
         ..Campaign::ended(Kind::Nemesis, begun)

@@ -102,7 +102,7 @@ fn main() -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let directory = directory(&flags)?;
-    let begun = campaign::Begun::now();
+    let begun = report::campaign::Begun::now();
     let mut report = Report::default();
     for (number, plan) in plans.iter().enumerate() {
         let directory = match plans.len() {

@@ -45,13 +45,13 @@ pub fn run() -> anyhow::Result<()> {
     })
 }
 
-/// Clippy runs twice: without the planted bugs, as the code ships, and with them, as the tests of `sim` compile it.
+/// Clippy runs twice: without the planted bugs, as the code ships, and with them, as the tests of `sim-consensus` compile it.
 fn lints() -> anyhow::Result<()> {
     let clippy = |packages: &[&str]| {
         cargo(&[&["clippy", "--all-targets"], packages, &["--", "--deny", "warnings"]].concat())
     };
-    clippy(&["--workspace", "--exclude", "sim"])?;
-    clippy(&["--package", "sim"])?;
+    clippy(&["--workspace", "--exclude", "sim-consensus"])?;
+    clippy(&["--package", "sim-consensus"])?;
     command::run(Command::new("shellcheck").args(package::MAINTAINER_SCRIPTS))
 }
 

@@ -110,8 +110,12 @@ fn defines(source: &str, test: &str) -> bool {
 }
 
 fn folder(package: &str) -> PathBuf {
-    let inner = root().join("crates").join(package);
-    if inner.is_dir() { inner } else { root().join(package) }
+    let name = package.replace('_', "-");
+    let layers = fs::read_dir(root().join("crates")).into_iter().flatten().flatten();
+    layers
+        .map(|layer| layer.path().join(&name))
+        .find(|path| path.is_dir())
+        .unwrap_or_else(|| root().join(name))
 }
 
 /// All files with this extension below a folder; none if there is no such folder.
@@ -156,7 +160,7 @@ mod tests {
     #[test]
     fn a_test_is_named_by_its_crate_and_its_claim() {
         assert!(is_test_name("raft::tests::bank::a_vote_survives_a_crash"));
-        assert!(!is_test_name("sim::explore"));
+        assert!(!is_test_name("sim_consensus::explore"));
         assert!(!is_test_name("Raft::check_all_the_invariants"));
         let source = "#[tokio::test]\nasync fn a_claim_that_holds() {}\nstory! {\n    another_that_holds, Bug, |x| {}\n";
         assert!(defines(source, "a_claim_that_holds") && defines(source, "another_that_holds"));

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
-use campaign::{Begun, Campaign, Cases, Failed, Kind};
 use clap::Args;
+use report::campaign::{Begun, Campaign, Cases, Failed, Kind};
 
 use crate::command::{cargo, root, run};
 

@@ -12,8 +12,8 @@ use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context, bail, ensure};
-use campaign::{Campaign, Kind};
 use clap::Args;
+use report::campaign::{Campaign, Kind};
 
 use crate::command::root;
 use crate::{docs, parts};
@@ -64,7 +64,7 @@ pub fn check() -> anyhow::Result<()> {
 }
 
 fn read() -> anyhow::Result<Vec<Campaign>> {
-    Ok(campaign::read(&root().join("reliability/ledger.jsonl"))?)
+    Ok(report::campaign::read(&root().join("reliability/ledger.jsonl"))?)
 }
 
 fn each_file(mut act: impl FnMut(&PathBuf, &str) -> anyhow::Result<()>) -> anyhow::Result<()> {
@@ -266,7 +266,7 @@ fn grouped(number: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use campaign::{Begun, Cases, Failed};
+    use report::campaign::{Begun, Cases, Failed};
 
     use super::*;
 

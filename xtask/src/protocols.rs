@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, bail, ensure};
 use consensus::Capabilities;
 use consensus::conformance::{CLAIMS, Claim, Topic};
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
 
 use crate::command::root;
 use crate::{docs, parts};
@@ -47,7 +47,7 @@ fn filled_in(text: &str) -> anyhow::Result<String> {
 
 /// The crate of a protocol makes tests of all claims.
 fn has_suite(name: &str) -> anyhow::Result<()> {
-    let sources = docs::files(&root().join("crates").join(name), "rs")?;
+    let sources = docs::files(&root().join("crates/consensus").join(name), "rs")?;
     let has_line = |path| fs::read_to_string(path).is_ok_and(|text| text.contains("conformance_suite!("));
     ensure!(sources.iter().any(has_line), "{name} has no line with consensus::conformance_suite!");
     Ok(())
@@ -73,7 +73,7 @@ fn claims() -> String {
     let item = |(topic, claims): (Topic, Vec<&Claim>)| {
         let says = |claim: &&Claim| format!("  - {}\n", claim.name.replace('_', " "));
         let module = claims[0].module;
-        let link = format!("../../crates/consensus/src/conformance/{module}.rs");
+        let link = format!("../../crates/consensus/consensus/src/conformance/{module}.rs");
         format!("- [{}]({link})\n{}", title(topic), claims.iter().map(says).collect::<String>())
     };
     topics().into_iter().map(item).collect()

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::ensure;
-use campaign::Campaign;
 use consensus::FaultModel;
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
+use report::campaign::Campaign;
 
 use crate::command::{self, Background, Profile};
 
@@ -42,7 +42,7 @@ pub fn run_seeds(sim: &Path, budget: &SeedBudget, background: &Background) -> an
         let words = ["--protocol", protocol.name(), "--seeds", &count, "--buggify", "--ledger", &file];
         background.run(sim, &words)?;
     }
-    Ok(campaign::read(&ledger)?)
+    Ok(report::campaign::read(&ledger)?)
 }
 
 /// Checks that every buggify point fired in some campaign: one that never fires tests nothing.
@@ -83,7 +83,7 @@ pub fn check_same_traces(sim: &Path, althing: &Path) -> anyhow::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use campaign::{Begun, Kind};
+    use report::campaign::{Begun, Kind};
 
     use super::*;
 

@@ -27,9 +27,9 @@ const E2E_SUITES: [&str; 12] = [
 pub struct Simulator {
     /// Takes the arguments of `althing sim`.
     pub sim: PathBuf,
-    /// `crates/sim/examples/bugbank.rs`.
+    /// `crates/simulation/sim-consensus/examples/bugbank.rs`.
     pub bugbank: PathBuf,
-    /// `crates/sim/examples/known_seeds.rs`.
+    /// `crates/simulation/sim-consensus/examples/known_seeds.rs`.
     pub known_seeds: PathBuf,
 }
 

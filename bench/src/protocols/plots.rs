@@ -4,8 +4,8 @@
 use std::path::Path;
 
 use anyhow::Context;
-use plot::{Bars, Series};
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
+use report::plot::{Bars, Series};
 
 use super::{Compared, Contestant, WORKLOADS};
 use crate::client::Load;

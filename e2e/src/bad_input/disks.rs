@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 
 use super::{claim, output_of};

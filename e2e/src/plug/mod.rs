@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::ensure;
-use protocols::ProtocolName;
+use consensus_dispatch::ProtocolName;
 
 use crate::cluster::{Cluster, free_ports};
 use crate::load::{Load, LoadOptions, Recorded};

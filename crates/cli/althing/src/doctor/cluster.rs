@@ -1,0 +1,351 @@
+//! What the members' answers say about the cluster: whether it serves, and what it can bear.
+
+use consensus_dispatch::ProtocolName;
+
+use super::facts::{Facts, Finding, Member};
+use crate::client::{CallError, Cause};
+use crate::output::size;
+
+/// Log entries that a member may be behind while all is well.
+const BEHIND_MAX: u64 = 10_000;
+
+/// Part of the quota beyond which something should be done.
+const QUOTA_USED_MAX: f64 = 0.8;
+
+/// How to get space back.
+const FREE_SPACE: &str = "delete keys, then althing compact REVISION and althing defrag --cluster";
+
+/// What to do when members hold different states.
+const REPLACE_DIVERGED: &str = "the member that differs from the majority stops by itself and logs why: althing members remove it, then add a new one";
+
+/// Everything about the cluster.
+pub fn findings(facts: &Facts) -> Vec<Finding> {
+    let members = match &facts.members {
+        Ok(members) => members,
+        Err(error) => return vec![unasked(error)],
+    };
+    let mut findings = vec![quorum(facts, members)];
+    let is_any_answering = facts.answering().next().is_some();
+    findings.extend((is_any_answering || !facts.has_quorum).then(|| leader(facts)));
+    findings.extend(members.iter().filter_map(silent));
+    if is_any_answering {
+        findings.extend(progress(facts));
+        findings.extend(complaints(facts));
+        findings.extend([quota(facts), versions(facts)]);
+    }
+    findings
+}
+
+/// No endpoint told who the members are.
+fn unasked(CallError { cause, detail, advice, .. }: &CallError) -> Finding {
+    let advice = advice.unwrap_or("althing status");
+    match cause {
+        Cause::Unreachable => {
+            let next = "althing serve, or --endpoints HOST:PORT,… of a cluster that runs";
+            Finding::wrong("cluster", format_args!("no member answers: {detail}"), next)
+        }
+        Cause::Unavailable | Cause::Refused => Finding::wrong("cluster", detail, advice),
+        Cause::Tls => Finding::wrong("tls", detail, advice),
+        Cause::Credentials => Finding::wrong("credentials", detail, advice),
+    }
+}
+
+/// How many voters have to take part. A member of etcd's does not say what it runs: it is Raft.
+fn needed(voters: usize, consensus: &str) -> usize {
+    let protocol: ProtocolName = consensus.parse().unwrap_or_default();
+    protocol.capabilities().fault.quorum(voters as u64) as usize
+}
+
+fn quorum(facts: &Facts, members: &[Member]) -> Finding {
+    let consensus = facts.answering().next().map_or("", |(_, state)| &state.consensus);
+    // Althing gives an added member its vote when it has caught up. etcd, which names no protocol, does so at once.
+    let has_vote = |member: &&Member| match &member.state {
+        Ok(state) => !state.told.has_no_vote,
+        Err(_) => member.has_started || consensus.is_empty(),
+    };
+    let voters: Vec<&Member> = members.iter().filter(|member| !member.is_learner).filter(has_vote).collect();
+    let takes_part = |member: &&&Member| member.state.as_ref().is_ok_and(|state| !state.told.is_recovering);
+    let up = voters.iter().filter(takes_part).count();
+    let (all, needed) = (voters.len(), needed(voters.len(), consensus));
+    let what = format!("{up} of {all} voters take part, {needed} are needed");
+    let start = "start those that are down, with the data that they had";
+    match up.checked_sub(needed) {
+        None if facts.has_quorum => {
+            let what = format!(
+                "the cluster has a quorum, but only {up} of {all} voters could be confirmed from here"
+            );
+            Finding::unknown("quorum", what, "see the findings about each member")
+        }
+        None => Finding::wrong("quorum", format_args!("{what}: nothing can be written"), start),
+        Some(0) if up < all => {
+            Finding::wrong("quorum", format_args!("{what}: one more failure stops the cluster"), start)
+        }
+        Some(0) if all == 1 => {
+            Finding::fine("quorum", "a cluster of one: it serves as long as that member does")
+        }
+        Some(0) => {
+            let next = "althing members add, until there are 3";
+            Finding::wrong("quorum", format_args!("{what}: any failure stops the cluster"), next)
+        }
+        Some(spare) => Finding::fine("quorum", format_args!("{what}: {spare} may fail")),
+    }
+}
+
+fn leader(facts: &Facts) -> Finding {
+    let mut leaders: Vec<u64> = facts.answering().map(|(_, state)| state.leader).collect();
+    leaders.sort_unstable();
+    leaders.dedup();
+    match leaders[..] {
+        [0] | [] => Finding::wrong(
+            "leader",
+            "there is none: neither writes nor linearizable reads are served",
+            "see quorum; if enough members are up, they cannot reach each other's peer URLs (althing members)",
+        ),
+        [leader] => {
+            let is_leader = |(member, _): &(&Member, _)| member.id == leader;
+            let name = facts.answering().find(is_leader).map(|(member, _)| member.name.clone());
+            Finding::fine("leader", name.unwrap_or_else(|| format!("{leader:x}")))
+        }
+        _ => Finding::wrong(
+            "leader",
+            "the members do not agree on who leads",
+            "ask again in a few seconds; if it stays so, some members cannot reach others",
+        ),
+    }
+}
+
+fn silent(member: &Member) -> Option<Finding> {
+    let CallError { cause, detail, advice, .. } = member.state.as_ref().err()?;
+    let name = &member.name;
+    Some(match cause {
+        _ if !member.has_started => {
+            let next = format!("start it as althing members add printed, or althing members remove {name}");
+            Finding::wrong("member", format_args!("{name} was added and has never started"), next)
+        }
+        Cause::Unreachable => {
+            let next = "on its machine: is the process up (journalctl), is the port open, is the URL right (althing members)";
+            Finding::wrong("member", format_args!("{name} does not answer: {detail}"), next)
+        }
+        _ => Finding::wrong("member", format_args!("{name}: {detail}"), advice.unwrap_or("see its log")),
+    })
+}
+
+fn progress(facts: &Facts) -> Vec<Finding> {
+    let committed = facts.answering().map(|(_, state)| state.committed).max().unwrap_or(0);
+    let behind = |(member, state): (&Member, &super::facts::State)| {
+        let behind = committed.saturating_sub(state.applied);
+        (behind > BEHIND_MAX).then(|| {
+            Finding::wrong(
+                "progress",
+                format_args!("{} is {behind} log entries behind", member.name),
+                "wait if it has just started; else althing doctor --data-dir on its machine",
+            )
+        })
+    };
+    facts.answering().filter_map(behind).collect()
+}
+
+/// What members say is wrong with themselves or with each other.
+fn complaints(facts: &Facts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (member, state) in facts.answering() {
+        let name = &member.name;
+        for error in state.errors.iter().filter(|error| !error.contains("no leader")) {
+            let next = match error {
+                error if error.contains("NOSPACE") => {
+                    format!("make room: {FREE_SPACE}; then althing alarm disarm")
+                }
+                error if error.contains("CORRUPT") => {
+                    format!("{REPLACE_DIVERGED}; then althing alarm disarm")
+                }
+                error if error.contains("damaged") => {
+                    "wait for it to rebuild its state; if it cannot, its log says why and what to do"
+                        .to_owned()
+                }
+                _ => "its log says more: journalctl".to_owned(),
+            };
+            findings.push(Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next));
+        }
+        if state.told.is_recovering {
+            let what = format!("{name} may not vote: its disk lost something, or is another one");
+            let next = "wait while it is repaired; if that does not end, althing members remove, then add";
+            findings.push(Finding::wrong("data", what, next));
+        }
+        if state.told.damaged > 0.0 {
+            let what =
+                format!("the log of {name} had {} damaged records; peers repair them", state.told.damaged);
+            findings.push(Finding::wrong(
+                "data",
+                what,
+                "smartctl -a; a disk that did this once does it again",
+            ));
+        }
+        if state.told.rebuilds > 0.0 {
+            let what = format!("the state of {name} had damaged files and was rebuilt");
+            findings.push(Finding::wrong(
+                "data",
+                what,
+                "smartctl -a; a disk that did this once does it again",
+            ));
+        }
+        if state.told.mismatches > 0.0 {
+            let what = format!("{name} found another state at another member");
+            findings.push(Finding::wrong("data", what, REPLACE_DIVERGED));
+        }
+    }
+    findings
+}
+
+fn quota(facts: &Facts) -> Finding {
+    let used = |quota: u64, size: u64| size as f64 / quota as f64;
+    let with_quota = facts.answering().filter(|(_, state)| state.quota_bytes > 0);
+    let fullest = with_quota.max_by(|(_, a), (_, b)| {
+        used(a.quota_bytes, a.size_bytes).total_cmp(&used(b.quota_bytes, b.size_bytes))
+    });
+    let Some((member, state)) = fullest else {
+        return Finding::fine("quota", "there is none, or the members do not tell");
+    };
+    let part = used(state.quota_bytes, state.size_bytes);
+    let (held, quota) = (size(state.size_bytes), size(state.quota_bytes));
+    let what = format!("{} holds {held} of {quota}", member.name);
+    if part <= QUOTA_USED_MAX {
+        return Finding::fine("quota", what);
+    }
+    let next =
+        format!("{FREE_SPACE}; or serve with --auto-compaction-retention or a larger --quota-backend-bytes");
+    Finding::wrong("quota", format_args!("{what}; beyond it, writes are refused"), next)
+}
+
+fn versions(facts: &Facts) -> Finding {
+    let version = |state: &super::facts::State| match &state.told.release {
+        Some(release) => format!("althing {release}"),
+        None => format!("etcd API {}", state.version),
+    };
+    let mut versions: Vec<String> = facts.answering().map(|(_, state)| version(state)).collect();
+    versions.sort();
+    versions.dedup();
+    match &versions[..] {
+        [one] => Finding::fine("versions", one),
+        several => {
+            Finding::wrong("versions", several.join(", "), "bring all members to the newest, one by one")
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::facts::Told;
+    use super::super::facts::testing::{change, healthy, says, silence, wrongs};
+    use super::*;
+
+    #[test]
+    fn a_healthy_cluster_has_nothing_wrong_and_says_how_many_may_fail() {
+        let findings = findings(&healthy());
+        assert_eq!(wrongs(&findings), "");
+        assert_eq!(findings[0].what, "3 of 3 voters take part, 2 are needed: 1 may fail");
+    }
+
+    #[test]
+    fn lost_members_are_named_and_what_another_loss_would_do() {
+        let mut facts = healthy();
+        silence(&mut facts, 3, "connection refused");
+        says(&facts, "quorum: 2 of 3 voters take part, 2 are needed: one more failure stops the cluster");
+        says(&facts, "member: n3 does not answer: connection refused => on its machine");
+        silence(&mut facts, 2, "connection refused");
+        change(&mut facts, 1, |state| state.leader = 0);
+        facts.has_quorum = false;
+        says(&facts, "1 of 3 voters take part, 2 are needed: nothing can be written");
+        says(&facts, "leader: there is none");
+    }
+
+    #[test]
+    fn nobody_there_is_one_finding() {
+        let facts = Facts { members: Err(CallError::unreachable("connection refused")), ..healthy() };
+        assert_eq!(findings(&facts).len(), 1);
+        says(&facts, "cluster: no member answers: connection refused => althing serve");
+    }
+
+    #[test]
+    fn two_members_are_worse_than_one_and_learners_do_not_count() {
+        let mut facts = healthy();
+        facts.members.as_mut().unwrap()[2].is_learner = true;
+        says(
+            &facts,
+            "2 of 2 voters take part, 2 are needed: any failure stops the cluster => althing members add",
+        );
+        facts.members.as_mut().unwrap().truncate(1);
+        assert_eq!(wrongs(&findings(&facts)), "", "one member is a choice");
+    }
+
+    #[test]
+    fn where_members_may_lie_more_are_needed() {
+        assert_eq!([3, 4, 5].map(|voters| needed(voters, "raft")), [2, 3, 3]);
+        assert_eq!([4, 7].map(|voters| needed(voters, "pbft")), [3, 5]);
+    }
+
+    #[test]
+    fn a_member_that_was_added_counts_only_once_it_has_a_vote() {
+        let mut facts = healthy();
+        facts.members.as_mut().unwrap().truncate(2);
+        change(&mut facts, 2, |state| state.told.has_no_vote = true);
+        assert_eq!(wrongs(&findings(&facts)), "");
+        silence(&mut facts, 2, "it has never started");
+        facts.members.as_mut().unwrap()[1].has_started = false;
+        assert!(findings(&facts)[0].what.starts_with("a cluster of one"));
+        says(&facts, "member: n2 was added and has never started => start it");
+        change(&mut facts, 1, |state| state.consensus.clear());
+        facts.has_quorum = false;
+        says(&facts, "1 of 2 voters take part, 2 are needed: nothing can be written"); // etcd counts it at once
+    }
+
+    #[test]
+    fn members_that_cannot_be_asked_from_here_are_no_outage() {
+        let mut facts = healthy();
+        facts.members.iter_mut().flatten().for_each(|member| member.state = Err(CallError::tls_required()));
+        let wrongs = wrongs(&findings(&facts));
+        assert!(
+            wrongs.lines().all(|line| line.contains("the server expects TLS => --endpoints https://")),
+            "{wrongs}"
+        );
+        assert_eq!(findings(&facts)[0].verdict.word(), "unknown");
+    }
+
+    #[test]
+    fn members_that_disagree_or_lag_or_complain_are_named() {
+        let mut facts = healthy();
+        change(&mut facts, 1, |state| state.committed = 50_100);
+        change(&mut facts, 1, |state| state.applied = 50_100);
+        change(&mut facts, 2, |state| state.applied = 49_000);
+        says(&facts, "progress: n3 is 50000 log entries behind");
+        assert!(!wrongs(&findings(&facts)).contains("n2"), "n2 only follows");
+        change(&mut facts, 2, |state| state.leader = 2);
+        says(&facts, "leader: the members do not agree");
+        change(&mut facts, 2, |state| state.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
+        says(&facts, "alarm: n2: memberID:2 alarm:NOSPACE => make room");
+    }
+
+    #[test]
+    fn harm_to_data_is_told() {
+        let mut facts = healthy();
+        let told =
+            Told { is_recovering: true, damaged: 2.0, rebuilds: 1.0, mismatches: 1.0, ..Told::default() };
+        change(&mut facts, 2, |state| state.told = Told { release: state.told.release.clone(), ..told });
+        says(&facts, "data: n2 may not vote");
+        says(&facts, "data: the log of n2 had 2 damaged records");
+        says(&facts, "data: the state of n2 had damaged files and was rebuilt");
+        says(&facts, "data: n2 found another state");
+        says(&facts, "quorum: 2 of 3 voters take part");
+    }
+
+    #[test]
+    fn a_quota_that_is_nearly_reached_and_an_upgrade_half_done_are_told() {
+        let mut facts = healthy();
+        change(&mut facts, 2, |state| state.size_bytes = 900 << 20);
+        says(
+            &facts,
+            "quota: n2 holds 900.0 MiB of 1.0 GiB; beyond it, writes are refused => delete keys, then althing compact",
+        );
+        change(&mut facts, 2, |state| state.told.release = Some("0.2.0".to_owned()));
+        says(&facts, "versions: althing 0.1.0, althing 0.2.0 => bring all members to the newest");
+    }
+}

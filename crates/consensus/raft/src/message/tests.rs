@@ -1,0 +1,44 @@
+use super::*;
+use leader_log::OWN_TAGS;
+use types::{Epoch, Wire};
+
+/// One of each kind, every field with a value of its own.
+fn one_of_each() -> Vec<Message> {
+    let (term, incarnation) = (7, 11);
+    vec![
+        Message::RequestVote { term, pre: true, told: false, incarnation, last: Slot(3), last_term: 2 },
+        Message::Vote { term, pre: false, incarnation, granted: true },
+        Message::Common(Common::Commit { epoch: Epoch::of(term), commit: Slot(3) }),
+    ]
+}
+
+#[test]
+fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
+    for message in one_of_each() {
+        let bytes = message.to_bytes();
+        assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
+        assert!(message.is_sensible(), "{message:?}");
+        for len in 0..bytes.len() {
+            assert!(Message::from_bytes(bytes.slice(..len)).is_err(), "{message:?} cut to {len} bytes");
+        }
+    }
+}
+
+/// The first bytes of each kind are fixed: replicas of different versions talk to each other.
+#[test]
+fn the_wire_form_is_fixed() {
+    let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
+    assert_eq!(tags, [OWN_TAGS, OWN_TAGS + 1, 4]);
+}
+
+#[test]
+fn numbers_that_no_honest_replica_reaches_are_senseless() {
+    let asks = |term, last, last_term| {
+        Message::RequestVote { term, pre: false, told: false, incarnation: 1, last: Slot(last), last_term }
+            .is_sensible()
+    };
+    assert!(asks(5, 3, 5));
+    assert!(!asks(5, 3, 6), "a log from after the election");
+    assert!(!asks(u64::MAX, 3, 5) && !asks(5, u64::MAX, 5));
+    assert!(!Message::Vote { term: u64::MAX, pre: false, incarnation: 1, granted: true }.is_sensible());
+}

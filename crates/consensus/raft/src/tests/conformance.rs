@@ -1,0 +1,75 @@
+//! What every protocol promises.
+
+use consensus::Consensus;
+
+consensus::conformance_suite!(crate::Raft);
+
+/// Raft offers all that there is; if it did not say so, the suite would notice that it does.
+#[test]
+#[should_panic(expected = "level: Local } at node 1")]
+fn what_is_offered_and_not_declared_is_noticed() {
+    let nothing = consensus::Capabilities { reads: &[], reconfigure: &[], ..crate::Raft::CAPABILITIES };
+    consensus::conformance::refusals::all_but_these_are_refused::<crate::Raft>(&Default::default(), &nothing);
+}
+
+/// A claim that cannot fail claims nothing: each of these does where the bug is that it is there for.
+#[cfg(feature = "planted")]
+#[test]
+fn claims_fail_where_bugs_are_planted() {
+    use consensus::conformance::{
+        Check, elections::*, founding::*, hostility::*, leases::*, membership::*, notices, reads::*,
+        repair::*, replication::*, restarts::*,
+    };
+
+    use leader_log::Planted::*;
+
+    use crate::Planted::*;
+    use crate::Raft;
+    let proofs: &[(types::Bug, Check<Raft>)] = &[
+        (LeadsUnheard.id(), a_leader_that_hears_nobody_is_replaced),
+        (FollowsWhoeverStands.id(), a_follower_that_was_cut_off_does_not_disturb),
+        (VotesEarly.id(), whoever_crashes_keeps_its_word),
+        (CountsUnsynced.id(), nothing_is_applied_before_a_quorum_holds_it_durably),
+        (LoneNeverStands.id(), a_group_of_one_needs_nobody),
+        (ReadsWithoutRound.id(), a_leader_that_was_suspended_serves_no_old_reads),
+        (TrustsClocks.id(), a_lease_is_over_before_another_leads),
+        (ForgetsPromise.id(), a_restart_does_not_end_a_lease_early),
+        (KeepsLeaseOnTransfer.id(), a_lease_ends_when_leadership_is_handed_over),
+        (AcksBeforeDurable.id(), nothing_acknowledged_is_lost_with_slow_disks),
+        (DamageIsTruncation.id(), a_damaged_replica_does_not_count),
+        (CountsAnyDisk.id(), whoever_lost_its_disk_does_not_count),
+        (FoundsByMajority.id(), a_group_is_founded_by_everybody),
+        (CountsNewAlone.id(), several_members_are_replaced_in_one_step),
+        (CountsOldAlone.id(), old_members_do_not_decide_for_new_ones),
+        (KeepsTruncatedMembership.id(), a_change_that_was_not_committed_is_taken_back),
+        (ForgetsCheckpointMembership.id(), a_lagging_member_learns_of_changes_by_checkpoint),
+        (OldAppendTruncates.id(), old_messages_change_nothing),
+    ];
+    for (bug, claim) in proofs {
+        assert!(notices(*claim, *bug), "{bug:?} went unnoticed");
+    }
+}
+
+/// The weather is rough enough to show much of the bank by itself; `bank` tells the story of each.
+#[cfg(feature = "planted")]
+#[test]
+fn bugs_are_caught_in_the_weather() {
+    use consensus::conformance::{Lab, weather};
+    use leader_log::Planted::*;
+
+    use crate::Planted::PreVoteHidesTerm;
+    let bugs = [
+        CommitsOldTerms.id(),
+        OldAppendTruncates.id(),
+        PreVoteHidesTerm.id(),
+        ReadsBeforeOwnCommit.id(),
+        CountsUnsynced.id(),
+        AcksGap.id(),
+        AcksBeforeDurable.id(),
+        DamageIsTruncation.id(),
+    ];
+    for bug in bugs {
+        let lab = Lab::<crate::Raft>::planted(bug);
+        assert!((0..1_000).any(|seed| weather::run(&lab, seed).is_err()), "{bug:?} went unnoticed");
+    }
+}

@@ -1,0 +1,190 @@
+//! Raft's part of a world: who stands is chosen, messages are read, and logs are written by hand.
+
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use consensus::conformance::{self, Machine};
+use consensus::{Consensus, Entry, EntryKind, Protocol, ReadLevel, Role, Token};
+use leader_log::{Common, Record};
+use types::{Batch, Epoch, NodeId, Slot, SlotState, WallTime, Wire};
+
+pub use consensus::conformance::{command, encode, n};
+
+use crate::{Config, Message, Meta, Raft};
+
+/// A message on its way.
+pub type Envelope = conformance::Envelope<Raft>;
+
+/// A cluster of Raft's replicas.
+pub struct World(conformance::World<Raft>);
+
+impl Deref for World {
+    type Target = conformance::World<Raft>;
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl DerefMut for World {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.0
+    }
+}
+
+impl World {
+    /// `nodes` replicas with default times, ids from 1.
+    pub fn new(nodes: u64) -> World {
+        World::with(nodes, |_| {})
+    }
+
+    pub fn with(nodes: u64, adjust: impl Fn(&mut Config)) -> World {
+        World::with_spares(nodes, 0, adjust)
+    }
+
+    /// `nodes` voters, and `spares` that are no members yet.
+    pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> World {
+        let mut world = conformance::World::with_spares(nodes, spares, adjust);
+        world.witness = Some(speaks_durably);
+        world.inspector = Some(leads_durably);
+        World(world)
+    }
+
+    pub fn raft(&self, id: u64) -> &Raft {
+        &self.machines[&n(id)].core
+    }
+
+    pub fn read(&mut self, id: u64) -> Token {
+        self.read_with(id, ReadLevel::ReadIndex)
+    }
+
+    /// Moves the clock to the time-out of `id` and lets it happen, without delivering anything.
+    pub fn time_out(&mut self, id: u64) {
+        let deadline = self.raft(id).deadline().expect("a node that waits for something");
+        self.now = self.now.max(self.world_time(id, deadline));
+        self.timer(id);
+    }
+
+    /// Lets `id` win an election, and its no-op be committed, if the others can be made to vote for it.
+    pub fn elect(&mut self, id: u64) {
+        self.elect_silently(id);
+        self.deliver_all();
+    }
+
+    /// Lets `id` win an election, but nothing that it says as a leader arrives.
+    pub fn elect_silently(&mut self, id: u64) {
+        // It may have to learn of a later term first.
+        for _ in 0..3 {
+            // Long enough for everybody to have forgotten the last leader.
+            self.now = self.now + Duration::from_secs(1);
+            self.time_out(id);
+            while self.role(id) != Role::Leader
+                && let Some(envelope) = self.bag.pop_front()
+            {
+                self.deliver(envelope);
+            }
+            if self.role(id) == Role::Leader {
+                return;
+            }
+        }
+    }
+
+    /// Writes a log of one record per term given to the disk of each node, in order, and restarts it.
+    pub fn give_logs(&mut self, logs: &[&[u64]], term: u64) {
+        for (id, terms) in (1..).zip(logs) {
+            self.crash(id);
+            let disk = &mut self.machine(id).disk;
+            disk.log = (1..).map(Slot).zip(terms.iter().map(|term| SlotState::Ok(record(*term)))).collect();
+            self.set_term(id, term);
+        }
+    }
+
+    /// Restarts a node in `term`, in which it has not voted.
+    pub fn set_term(&mut self, id: u64, term: u64) {
+        self.crash(id);
+        self.machine(id).disk.meta = SlotState::Ok(Meta { term, ..Raft::numbered(id) });
+        self.restart(id);
+    }
+
+    /// Delivers until a message that matches is next.
+    pub fn deliver_until(&mut self, matches: impl Fn(&Envelope) -> bool) {
+        while self.bag.front().is_some_and(|next| !matches(next))
+            && let Some(envelope) = self.bag.pop_front()
+        {
+            self.deliver(envelope);
+        }
+    }
+
+    /// Takes the first message that matches out of the bag.
+    pub fn take_first(&mut self, matches: impl Fn(&Envelope) -> bool) -> Option<Envelope> {
+        let at = self.bag.iter().position(matches)?;
+        self.bag.remove(at)
+    }
+
+    /// Takes the messages that match out of the bag.
+    pub fn take(&mut self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
+        let (taken, left) = std::mem::take(&mut self.bag).into_iter().partition(|it| matches(it));
+        self.bag = left;
+        taken.into()
+    }
+
+    /// The terms of the log of `id`, slot by slot from the first one it still has.
+    pub fn terms(&self, id: u64) -> Vec<u64> {
+        let log = &self.raft(id).log;
+        (log.first().0..=log.last().0).filter_map(|slot| Some(log.epoch_at(Slot(slot))?.number)).collect()
+    }
+}
+
+/// Nobody leads in a term that a crash could still take back (R3).
+fn leads_durably(machine: &Machine<Raft>) -> Result<(), String> {
+    let Some(promised) = promised(machine) else { return Ok(()) };
+    let is_kept = machine.core.status().role != Role::Leader || machine.core.term() <= promised.term;
+    if is_kept { Ok(()) } else { Err(format!("{:?} leads before it is durable", machine.config.id)) }
+}
+
+/// Nothing that leaves rests on what a crash could still take back (R3).
+fn speaks_durably(machine: &Machine<Raft>, to: NodeId, message: &Message) -> Result<(), String> {
+    let Some(promised) = promised(machine) else { return Ok(()) };
+    let is_only_proposed = matches!(
+        message,
+        Message::RequestVote { pre: true, .. } | Message::Vote { pre: true, granted: true, .. }
+    );
+    let is_kept = match message {
+        _ if is_only_proposed => true,
+        _ if term_of(message).is_some_and(|term| term > promised.term) => false,
+        Message::Vote { term, pre: false, granted: true, .. } if *term == promised.term => {
+            promised.vote == Some(to)
+        }
+        Message::Common(Common::Appended { matched, .. }) => *matched <= machine.disk.last(),
+        _ => true,
+    };
+    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", machine.config.id)) }
+}
+
+/// The term and vote that a crash cannot take back; `None` if they are unreadable.
+fn promised(machine: &Machine<Raft>) -> Option<Meta> {
+    match &machine.disk.meta {
+        SlotState::Ok(meta) => Some(meta.clone()),
+        SlotState::Missing => Some(Meta::default()),
+        SlotState::Damaged => None,
+    }
+}
+
+/// The term that a message was sent in, if that matters to it.
+fn term_of(message: &Message) -> Option<u64> {
+    match message {
+        Message::RequestVote { term, .. } | Message::Vote { term, .. } => Some(*term),
+        Message::Common(common) => common.epoch().map(|epoch| epoch.number),
+    }
+}
+
+/// A command of term `term`.
+pub fn record(term: u64) -> Record {
+    let batch = Batch { wall: WallTime(0), commands: vec![command(term, &format!("of term {term}"))] };
+    Record { epoch: Epoch::of(term), entry: Entry { kind: EntryKind::Commands, payload: batch.to_bytes() } }
+}
+
+/// The commands of an entry, as text.
+pub fn commands(entry: &Entry) -> Vec<String> {
+    let commands = conformance::batch(entry).commands;
+    commands.iter().map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect()
+}

@@ -1,0 +1,54 @@
+use super::*;
+use leader_log::OWN_TAGS;
+use types::{NodeId, Wire};
+
+/// One of each kind, every field with a value of its own.
+fn one_of_each() -> Vec<Message> {
+    let (view, incarnation) = (Epoch { number: 7, proposer: NodeId(2) }, 11);
+    let (old, older) = (Epoch { number: 6, proposer: NodeId(1) }, Epoch { number: 4, proposer: NodeId(3) });
+    let history = History { log_view: old, last: Slot(9), last_epoch: older, is_whole: true };
+    vec![
+        Message::StartViewChange { view, incarnation, agreed: true },
+        Message::DoViewChange { view, incarnation, told: old, history },
+        Message::GetState { view, after: Slot(8), after_epoch: older, commit: Slot(5) },
+        Message::NewState { view, prev: Slot(8), prev_epoch: older, entries: Vec::new() },
+        Message::Common(Common::Commit { epoch: view, commit: Slot(3) }),
+    ]
+}
+
+#[test]
+fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
+    for message in one_of_each() {
+        let bytes = message.to_bytes();
+        assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
+        assert!(message.is_sensible(), "{message:?}");
+        for len in 0..bytes.len() {
+            assert!(Message::from_bytes(bytes.slice(..len)).is_err(), "{message:?} cut to {len} bytes");
+        }
+    }
+}
+
+/// The first bytes of each kind are fixed: replicas of different versions talk to each other.
+#[test]
+fn the_wire_form_is_fixed() {
+    let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
+    assert_eq!(tags, [OWN_TAGS, OWN_TAGS + 1, OWN_TAGS + 2, OWN_TAGS + 3, 4]);
+}
+
+#[test]
+fn numbers_that_no_honest_replica_reaches_are_senseless() {
+    let (view, late) = (Epoch::of(5), Epoch::of(6));
+    let joins = |view, log_view, last, last_epoch| {
+        let history = History { log_view, last: Slot(last), last_epoch, is_whole: true };
+        Message::DoViewChange { view, incarnation: 1, told: Epoch::default(), history }.is_sensible()
+    };
+    assert!(joins(view, view, 3, view));
+    assert!(!joins(view, late, 3, view) && !joins(view, view, 3, late), "a history from after the view");
+    assert!(!joins(view, view, u64::MAX, view) && !joins(Epoch::of(u64::MAX), view, 3, view));
+    let asks = |after, commit| {
+        Message::GetState { view, after: Slot(after), after_epoch: view, commit: Slot(commit) }.is_sensible()
+    };
+    assert!(asks(3, 3) && !asks(3, 4) && !asks(u64::MAX, 4));
+    let huge = Message::StartViewChange { view: Epoch::of(u64::MAX), incarnation: 1, agreed: false };
+    assert!(!huge.is_sensible());
+}

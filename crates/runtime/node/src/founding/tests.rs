@@ -1,0 +1,72 @@
+use std::net::TcpListener;
+use std::path::Path;
+use std::time::Duration;
+
+use consensus_dispatch::ProtocolName;
+
+use super::*;
+use crate::{Cluster, Node, Storage};
+
+/// How long a cluster may take to found itself, and to execute something.
+const ENOUGH: Duration = Duration::from_secs(60);
+
+/// The members `n0` to `n3` of one cluster, with their data below `directory`.
+fn configs(directory: &Path) -> Vec<Config> {
+    let listeners: Vec<_> = (0..4).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    let urls = listeners.iter().map(|listener| vec![format!("http://{}", listener.local_addr().unwrap())]);
+    let members = urls.enumerate().map(|(index, urls)| (format!("n{index}"), urls)).collect();
+    let cluster = Cluster::new(members, "test").unwrap();
+    let config = |index| {
+        let storage = Storage::Directory(directory.join(format!("n{index}")));
+        let mut config = Config::new(format!("n{index}"), cluster.clone(), storage);
+        config.consensus = Some(ProtocolName::Pbft);
+        config
+    };
+    (0..4).map(config).collect()
+}
+
+/// Founders wait for each other, so each starts on a thread of its own.
+fn start_all(configs: &[Config]) -> Vec<Node> {
+    std::thread::scope(|scope| {
+        let started: Vec<_> = configs.iter().map(|config| scope.spawn(|| Node::start(config))).collect();
+        started.into_iter().map(|thread| thread.join().unwrap().unwrap()).collect()
+    })
+}
+
+async fn put(node: &Node, value: &str) {
+    let put = kv::PutRequest { key: "k".into(), value: value.to_owned().into(), ..kv::PutRequest::default() };
+    let done = node.handle().propose(kv::Command::Put(put), ENOUGH).await;
+    assert!(done.as_ref().is_ok_and(|applied| applied.result.is_ok()), "{done:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn founders_learn_each_others_keys_and_keep_them() {
+    let directory = tempfile::tempdir().unwrap();
+    let configs = configs(directory.path());
+    let mut nodes = start_all(&configs);
+    put(&nodes[1], "first").await;
+    assert!(nodes.iter().all(|node| node.handle().leader().is_some()));
+
+    // Whoever has another key is nobody, whatever its data says.
+    drop(nodes.remove(3));
+    let key = directory.path().join("n3/member/key");
+    let secret = std::fs::read(&key).unwrap();
+    std::fs::copy(directory.path().join("n2/member/key"), &key).unwrap();
+    let refused = Node::start(&configs[3]).unwrap_err();
+    assert!(matches!(refused, StartError::OtherKey { .. }), "{refused}");
+
+    // The right one needs nobody's word: two of the others are away.
+    std::fs::write(&key, secret).unwrap();
+    drop(nodes.remove(2));
+    nodes.push(Node::start(&configs[3]).unwrap());
+    put(&nodes[2], "second").await;
+}
+
+#[test]
+fn the_first_key_of_a_member_counts() {
+    let mut known = configs(Path::new("/"))[0].cluster.membership();
+    let node = *known.members.keys().next().unwrap();
+    learn(&mut known, node, [1; 32]);
+    learn(&mut known, node, [2; 32]);
+    assert_eq!(key_of(&known, node), Some([1; 32]));
+}

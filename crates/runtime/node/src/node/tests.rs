@@ -1,0 +1,126 @@
+//! Two protocols do not meet: not on a disk, not between members. The other one here is Raft under another number, as a newer
+//! version may have it.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+
+use consensus::Change;
+use consensus_dispatch::{ProtocolName, ProtocolNumber};
+
+use super::*;
+use crate::peers::{UNSIGNED, VERDICT_LEN, Verdict};
+use crate::{Cluster, MemberContext, Storage};
+
+const RAFT: ProtocolNumber = ProtocolName::Raft.number();
+const OTHER: ProtocolNumber = ProtocolNumber(200);
+
+/// How long a member may take that is expected to do something.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+/// The members `n0`, `n1`, … of one cluster, with their data below `directory`.
+fn configs(directory: &Path, count: usize) -> Vec<Config> {
+    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+    let member = |(index, listener): (usize, &TcpListener)| {
+        (format!("n{index}"), vec![format!("http://{}", listener.local_addr().unwrap())])
+    };
+    let cluster = Cluster::new(listeners.iter().enumerate().map(member).collect(), "test").unwrap();
+    let config = |index| {
+        let storage = Storage::Directory(directory.join(format!("n{index}")));
+        Config::new(format!("n{index}"), cluster.clone(), storage)
+    };
+    (0..count).map(config).collect()
+}
+
+/// Starts a founder as another protocol would.
+fn start_other(config: &Config) -> Result<Node, StartError> {
+    let (_, mut whose) = identify(config)?;
+    whose.identity.protocol = OTHER;
+    launch::<raft::Raft>(config, whose)
+}
+
+fn forget_identity(directory: &Path) {
+    std::fs::remove_file(directory.join("n0/member/identity")).unwrap();
+}
+
+#[test]
+fn the_data_of_another_protocol_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut config = configs(directory.path(), 1).remove(0);
+    drop(start_other(&config).unwrap());
+    for consensus in [None, Some(ProtocolName::Raft)] {
+        config.consensus = consensus;
+        let refused = Node::start(&config).unwrap_err();
+        assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");
+    }
+    // The log itself says it too.
+    forget_identity(directory.path());
+    let refused = Node::start(&config).unwrap_err();
+    assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");
+}
+
+#[test]
+fn a_refusal_says_which_protocol_to_ask_for() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = configs(directory.path(), 1).remove(0);
+    drop(Node::start(&config).unwrap());
+    forget_identity(directory.path());
+    let refused = start_other(&config).unwrap_err();
+    assert!(matches!(refused, StartError::OtherProtocol { found: RAFT, asked: OTHER, .. }), "{refused}");
+    assert!(refused.to_string().ends_with("start this member with --consensus raft"), "{refused}");
+    drop(Node::start(&config).expect("its own protocol is still welcome"));
+}
+
+#[test]
+fn the_greeting_of_another_protocol_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = configs(directory.path(), 2).remove(0);
+    let node = Node::start(&config).unwrap();
+    let verdict = |protocol| {
+        let hello = Hello {
+            purpose: Purpose::Talk(Lane::Control),
+            protocol,
+            cluster: config.cluster.id,
+            from: config.cluster.member("n1").unwrap().id,
+            to: node.handle().id(),
+            incarnation: 1,
+            signature: UNSIGNED,
+        };
+        let mut stream = TcpStream::connect(config.listen_peers[0].trim_start_matches("http://")).unwrap();
+        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.write_all(&hello.encode()).unwrap();
+        let mut verdict = [0; VERDICT_LEN];
+        stream.read_exact(&mut verdict).unwrap();
+        Verdict::decode(&verdict).unwrap()
+    };
+    assert_eq!(verdict(OTHER), Verdict::OtherProtocol(RAFT));
+    assert_eq!(verdict(RAFT), Verdict::Welcome);
+}
+
+#[test]
+fn a_founder_is_told_that_the_others_run_another_protocol() {
+    let directory = tempfile::tempdir().unwrap();
+    let configs = configs(directory.path(), 2);
+    let _other = start_other(&configs[0]).unwrap();
+    let refused = Node::start(&configs[1]).unwrap_err();
+    assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");
+    assert!(!directory.path().join("n1").exists(), "nothing was written that would have to be removed");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_joiner_learns_the_protocol_from_the_cluster() {
+    let directory = tempfile::tempdir().unwrap();
+    let founder = configs(&directory.path().join("founder"), 1).remove(0);
+    let other = start_other(&founder).unwrap();
+    let handle = other.handle();
+    assert_eq!(tokio::time::timeout(PATIENCE, handle.wait_ready()).await, Ok(true));
+
+    let mut joiner = configs(&directory.path().join("joiner"), 2).remove(1);
+    let context = MemberContext::at(joiner.peer_urls()).to_bytes();
+    handle.reconfigure(&[Change::AddLearner { node: NodeId(7), context }], PATIENCE).await.unwrap();
+    let members = [("n0".to_owned(), founder.peer_urls()), ("n1".to_owned(), joiner.peer_urls())];
+    joiner.cluster = Cluster::new(members.into(), "test").unwrap();
+    joiner.joins = true;
+    let refused = tokio::task::spawn_blocking(move || Node::start(&joiner)).await.unwrap().unwrap_err();
+    assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");
+}

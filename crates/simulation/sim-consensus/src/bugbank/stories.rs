@@ -1,0 +1,142 @@
+//! Tests that tell the story of a bug: for those that harm only together with a coincidence that seeds seldom draw.
+
+/// Each story, and the bugs that it plants.
+const STORIES: &[(&str, &[&str])] = &[
+    (
+        "sim_consensus::bugbank::tests::a_simulator_that_does_nothing_is_noticed",
+        &["Simulator(ChecksNothing)", "Simulator(InjectsNothing)"],
+    ),
+    ("raft::tests::bank::a_vote_survives_a_crash", &["Raft(ForgetsVote)"]),
+    ("raft::tests::bank::a_late_answer_confirms_no_later_read", &["Replica(ReusesReadRounds)"]),
+    ("raft::tests::bank::a_vote_waits_for_the_disk", &["Replica(AnswersBeforeMeta)"]),
+    ("raft::tests::bank::two_single_steps_from_one_configuration", &["Replica(SkipsJoint)"]),
+    (
+        "raft::tests::conformance::claims_fail_where_bugs_are_planted",
+        &[
+            "Replica(CountsAnyDisk)",
+            "Replica(FoundsByMajority)",
+            "Replica(KeepsTruncatedMembership)",
+            "Replica(ForgetsPromise)",
+            "Replica(KeepsLeaseOnTransfer)",
+            "Replica(TrustsClocks)",
+        ],
+    ),
+    ("raft::tests::bank::a_leader_that_hears_nobody_makes_room", &["Replica(LeadsUnheard)"]),
+    ("raft::tests::bank::whoever_hears_nobody_deposes_nobody", &["Raft(FollowsWhoeverStands)"]),
+    (
+        "raft::tests::checkpoints::a_checkpoint_that_is_installed_although_it_is_overtaken_is_seen",
+        &["Replica(InstallsOvertaken)"],
+    ),
+    ("raft::tests::bank::damage_is_no_reason_to_fall_back", &["Replica(DamageFallsBack)"]),
+    ("raft::tests::bank::a_damaged_replica_does_not_vote", &["Replica(DamageIsTruncation)"]),
+    ("raft::tests::bank::a_repair_is_over_when_the_log_is_whole", &["Replica(RepairEndsEarly)"]),
+    ("raft::tests::bank::a_vote_counts_once", &["Raft(CountsVotesTwice)"]),
+    ("raft::tests::bank::only_a_vote_waits_for_the_disk", &["Raft(VotesEarly)"]),
+    ("raft::tests::bank::a_lone_candidate_waits_for_its_disk", &["Raft(CountsOwnVoteEarly)"]),
+    ("raft::tests::bank::a_candidate_waits_for_its_disk", &["Raft(StandsEarly)"]),
+    ("raft::tests::bank::an_answer_to_a_heartbeat_waits_for_the_disk", &["Replica(AnswersHeartbeatsEarly)"]),
+    ("raft::tests::bank::a_rejection_waits_for_the_disk", &["Replica(RejectsEarly)"]),
+    ("vsr::tests::bank::whoever_asks_for_state_keeps_its_own", &["Vsr(CutsBeforeAsking)"]),
+    (
+        "vsr::tests::bank::the_later_view_wins_over_the_longer_log",
+        &["Vsr(ForgetsLogView)", "Vsr(ComparesLength)"],
+    ),
+    (
+        "vsr::tests::bank::a_primary_begins_with_more_than_its_own",
+        &["Vsr(BeginsWithItsOwn)", "Vsr(ComparesView)"],
+    ),
+    ("vsr::tests::bank::whoever_acknowledges_a_history_has_taken_it_over", &["Vsr(TakesOverLate)"]),
+    ("vsr::tests::bank::what_is_beyond_a_history_is_cut_off", &["Vsr(KeepsRest)"]),
+    ("vsr::tests::bank::a_view_begins_once", &["Vsr(LeadsEarly)"]),
+    ("vsr::tests::bank::a_view_is_joined_durably", &["Vsr(JoinsEarly)"]),
+    ("vsr::tests::bank::a_promise_outlives_an_agreement", &["Vsr(BreaksPromise)"]),
+    (
+        "vsr::tests::damage::a_damaged_replica_that_counts_costs_what_was_acknowledged",
+        &["Vsr(CountsDamaged)"],
+    ),
+    (
+        "zab::tests::synchronisation::a_history_is_durable_before_it_is_acknowledged",
+        &["Zab(AcksNewLeaderEarly)"],
+    ),
+    (
+        "zab::tests::synchronisation::a_history_is_complete_before_its_epoch_is_written",
+        &["Zab(EpochBeforeHistory)"],
+    ),
+    ("zab::tests::synchronisation::a_history_is_not_taken_over_in_part", &["Zab(TakesOverInPart)"]),
+    ("zab::tests::synchronisation::an_inherited_history_is_committed_for_good", &["Zab(ComparesZxids)"]),
+    ("zab::tests::synchronisation::a_leader_leads_once_its_epoch_is_durable", &["Zab(LeadsEarly)"]),
+    ("zab::tests::discovery::an_accepted_epoch_survives_a_crash", &["Zab(ForgetsAccepted)"]),
+    ("zab::tests::discovery::an_epoch_is_accepted_from_one_candidate_only", &["Zab(AcceptsTwice)"]),
+    ("zab::tests::discovery::an_acceptance_waits_for_the_disk", &["Zab(AcceptsEarly)"]),
+    ("zab::tests::discovery::whoever_has_the_most_recent_history_leads", &["Zab(LeadsWithLess)"]),
+    ("zab::tests::connectivity::whoever_hears_no_quorum_does_not_stand", &["Zab(StandsUnheard)"]),
+    ("multipaxos::tests::bank::a_gap_stops_nobody", &["MultiPaxos(LeavesGaps)"]),
+    ("multipaxos::tests::bank::whoever_is_connected_leads_although_it_lags", &["MultiPaxos(IgnoresWhoLags)"]),
+    ("multipaxos::tests::bank::a_promise_counts_once", &["MultiPaxos(CountsPromisesTwice)"]),
+    (
+        "multipaxos::tests::bank::two_changes_from_one_configuration_never_meet",
+        &["MultiPaxos(ConfiguresUnsettled)"],
+    ),
+    (
+        "multipaxos::tests::bank::new_voters_know_what_was_chosen_before_them",
+        &["MultiPaxos(AcceptsConfigurationsAhead)"],
+    ),
+    ("multipaxos::tests::bank::an_unreadable_value_is_not_none", &["MultiPaxos(DamageIsBlank)"]),
+    ("multipaxos::tests::bank::a_promise_waits_for_the_disk", &["MultiPaxos(PromisesEarly)"]),
+    ("multipaxos::tests::bank::a_ballot_waits_for_the_disk", &["MultiPaxos(PreparesEarly)"]),
+    ("multipaxos::tests::bank::an_own_promise_waits_for_the_disk", &["MultiPaxos(CountsOwnPromiseEarly)"]),
+    ("multipaxos::tests::bank::a_value_beyond_a_gap_waits_for_the_disk", &["MultiPaxos(AcceptsAheadEarly)"]),
+    ("multipaxos::tests::bank::what_is_executed_stays_what_it_is", &["MultiPaxos(PromiseOmitsChosen)"]),
+    (
+        "multipaxos::tests::bank::the_highest_ballot_decides",
+        &["MultiPaxos(TakesFirstValue)", "MultiPaxos(IgnoresAccepted)"],
+    ),
+    ("pbft::tests::bank::who_lags_takes_part_in_a_view_that_begins_later", &["Pbft(RefusesLaterCheckpoint)"]),
+    ("pbft::tests::bank::nobody_is_left_out_for_long", &["Pbft(IgnoresUnfairness)"]),
+    ("pbft::tests::bank::a_proposal_waits_for_the_disk", &["Pbft(ProposesEarly)"]),
+    ("pbft::tests::bank::leaving_a_view_waits_for_the_disk", &["Pbft(LeavesViewEarly)"]),
+    ("pbft::tests::bank::damage_is_not_a_shorter_log", &["Pbft(DamageIsForgotten)"]),
+    (
+        "storage::log::tests::planted",
+        &[
+            "Log(FailureIsForgotten)",
+            "Log(HeaderIsNotSynced)",
+            "Log(TornIsNotErased)",
+            "Log(RemovalLeavesGap)",
+            "Log(ChainIsNotChecked)",
+            "Log(ZerosAreTheEnd)",
+            "Log(ScrubIgnoresErrors)",
+            "Log(MetaIsNotRepeated)",
+        ],
+    ),
+    (
+        "consensus::submitter::tests::a_token_that_is_used_again_lets_a_late_answer_serve_a_later_read",
+        &["Submitter(ReusesReadTokens)"],
+    ),
+    (
+        "kv::planted::a_transaction_that_reads_below_the_compacted_revision_is_refused",
+        &["State(ReadsCompactedInTxn)"],
+    ),
+    ("kv::planted::watchers_are_told_what_history_holds", &["State(EventsTwice)"]),
+    ("kv::planted::sessions_expire_in_whatever_groups_entries_come", &["State(ExpiresPerGroup)"]),
+    ("kv::planted::a_checkpoint_holds_everything", &["State(CheckpointLosesLeases)"]),
+    ("kv::planted::half_a_checkpoint_is_not_called_a_state", &["State(HalfInstallIsServed)"]),
+];
+
+/// The story of the bug of this name.
+pub(super) fn of(name: &str) -> Option<&'static str> {
+    STORIES.iter().find(|(_, bugs)| bugs.contains(&name)).map(|(story, _)| *story)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bugbank::Bug;
+
+    #[test]
+    fn every_story_is_of_a_bug_that_can_be_planted() {
+        for name in STORIES.iter().flat_map(|(_, bugs)| *bugs) {
+            assert!(Bug::named(name).is_some(), "{name}");
+        }
+    }
+}
