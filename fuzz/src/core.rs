@@ -16,7 +16,7 @@ use consensus::{
     Action, Change, CheckpointMeta, Config, Entry, EntryKind, Event, GateQueue, Input as Step, Member,
     Membership, Out, ReadLevel, Recovered, Request, Standing, StoreOp, Token, TransferId, WriteSeq,
 };
-use leader_log::{Common, Core, Integrity, Memory, Record, Stamp};
+use leader_log::{Common, Core, HardState, Integrity, Record, Stamp};
 use types::{Batch, Command, Epoch, NodeId, Now, SessionId, Slot, SlotState, Time, WallTime, Wire};
 
 use crate::Input;
@@ -553,8 +553,8 @@ fn commands(input: &mut Input<'_>) -> Vec<Command> {
 }
 
 /// What every protocol keeps of itself.
-pub fn memory(input: &mut Input<'_>) -> Memory {
-    Memory {
+pub fn hard_state(input: &mut Input<'_>) -> HardState {
+    HardState {
         wall: WallTime(input.signed()),
         integrity: input.pick(&[Integrity::Intact, Integrity::LogLost, Integrity::MetaLost]),
         incarnation: disk(input),

@@ -4,7 +4,7 @@ use multipaxos::{Message, Meta, MultiPaxos};
 use types::{Epoch, NodeId, Slot};
 
 use crate::Input;
-use crate::core::{Sight, Talk, bounded, disk, memory, record, stamp};
+use crate::core::{Sight, Talk, bounded, disk, hard_state, record, stamp};
 
 impl Talk for MultiPaxos {
     fn own(sight: &Sight, kind: u8, number: u64, input: &mut Input<'_>) -> Message {
@@ -35,7 +35,7 @@ impl Talk for MultiPaxos {
 
     fn any_meta(input: &mut Input<'_>) -> Meta {
         let (promised, chosen) = (MultiPaxos::epoch(bounded(input)), Slot(bounded(input)));
-        Meta { promised, chosen, memory: memory(input) }
+        Meta { promised, chosen, hard_state: hard_state(input) }
     }
 }
 

@@ -4,7 +4,7 @@ use raft::{Message, Meta, Raft};
 use types::NodeId;
 
 use crate::Input;
-use crate::core::{Sight, Talk, bounded, disk, memory};
+use crate::core::{Sight, Talk, bounded, disk, hard_state};
 
 impl Talk for Raft {
     fn own(sight: &Sight, kind: u8, term: u64, input: &mut Input<'_>) -> Message {
@@ -19,7 +19,7 @@ impl Talk for Raft {
 
     fn any_meta(input: &mut Input<'_>) -> Meta {
         let (term, vote) = (bounded(input), input.flag().then(|| NodeId(1 + input.below(3) as u64)));
-        Meta { term, vote, memory: memory(input) }
+        Meta { term, vote, hard_state: hard_state(input) }
     }
 }
 

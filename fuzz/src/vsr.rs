@@ -4,7 +4,7 @@ use types::{Epoch, NodeId, Slot};
 use vsr::{History, Message, Meta, Vsr};
 
 use crate::Input;
-use crate::core::{Sight, Talk, bounded, disk, memory, record};
+use crate::core::{Sight, Talk, bounded, disk, hard_state, record};
 
 impl Talk for Vsr {
     fn own(sight: &Sight, kind: u8, number: u64, input: &mut Input<'_>) -> Message {
@@ -35,7 +35,7 @@ impl Talk for Vsr {
 
     fn any_meta(input: &mut Input<'_>) -> Meta {
         let (view, log_view) = (Vsr::epoch(bounded(input)), Vsr::epoch(bounded(input)));
-        Meta { view, log_view, reach: Slot(bounded(input)), memory: memory(input) }
+        Meta { view, log_view, reach: Slot(bounded(input)), hard_state: hard_state(input) }
     }
 }
 

@@ -4,7 +4,7 @@ use types::NodeId;
 use zab::{Acceptor, Ballot, History, Message, Meta, Zab, Zxid};
 
 use crate::Input;
-use crate::core::{Sight, Talk, bounded, disk, memory};
+use crate::core::{Sight, Talk, bounded, disk, hard_state};
 
 impl Talk for Zab {
     fn own(sight: &Sight, kind: u8, epoch: u64, input: &mut Input<'_>) -> Message {
@@ -32,7 +32,7 @@ impl Talk for Zab {
     }
 
     fn any_meta(input: &mut Input<'_>) -> Meta {
-        Meta { accepted: bounded(input), current: bounded(input), memory: memory(input) }
+        Meta { accepted: bounded(input), current: bounded(input), hard_state: hard_state(input) }
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use node::{Patient, Survey};
+use node::{OfflineMember, Survey};
 
 use crate::failure::{Failure, Outcome, chain};
 use crate::output;
@@ -27,15 +27,15 @@ pub struct RepairArgs {
 pub fn run(args: &RepairArgs) -> Outcome {
     let dir = report::escape::shell_word(args.data_dir.display());
     let failed = |error: node::RepairError| Failure::new(chain(&error));
-    let patient = Patient::open(&args.data_dir).map_err(failed)?;
-    show(patient.survey())?;
+    let member = OfflineMember::open(&args.data_dir).map_err(failed)?;
+    show(member.survey())?;
     if !args.i_accept_data_loss {
         return Err(Failure::new("nothing was changed").next(format_args!(
             "if no quorum can be brought back, and no survivor's log is longer: \
              althing repair-quorum --data-dir {dir} --i-accept-data-loss"
         )));
     }
-    patient.go_on_alone().map_err(failed)?;
+    member.go_on_alone().map_err(failed)?;
     output::line(format_args!(
         "done: start this member as before. Never start the others on their old data; \
          add them anew, with empty directories: althing members add NAME --peer-urls URL"

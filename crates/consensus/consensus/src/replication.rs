@@ -1,4 +1,4 @@
-//! Layer 2: totally ordered replication of commands, by whichever protocol.
+//! The [`Consensus`] trait: totally ordered replication of commands, by any protocol.
 
 use std::sync::Arc;
 
@@ -8,7 +8,9 @@ use types::{Command, Epoch, NodeId, Reader, Slot, Wire, WireError};
 use crate::{Change, ChangeRefusal, Config, Membership, Protocol};
 
 /// A protocol that puts commands into one order on every replica.
-pub trait Consensus: Protocol<Config: From<Config>, Request = Request, Event = Event> {
+pub trait Consensus:
+    Protocol<Config: From<Config>, Request = Request, Event = Event, Membership = Membership>
+{
     /// What `--consensus` and `--protocol` call it.
     const NAME: &'static str;
 

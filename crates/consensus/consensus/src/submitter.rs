@@ -28,7 +28,7 @@ use types::{Command, SessionId, Time, buggify};
 
 pub use api::{Outcome, SubmitRequest, SubmitterConfig};
 
-use crate::errands::Errands;
+use crate::admin::AdminRequests;
 use crate::pacing::Pacing;
 use crate::{Event, ReadLevel, Refusal, Request, Token};
 
@@ -54,7 +54,7 @@ pub struct Submitter {
     proposed: Vec<(Token, Vec<u64>)>,
     /// Which reads wait for each read token.
     read_rounds: BTreeMap<Token, Vec<u64>>,
-    errands: Errands,
+    admin_requests: AdminRequests,
     /// When to look for time-outs; set while anything is outstanding.
     check_at: Option<Time>,
 }
@@ -101,7 +101,7 @@ impl Submitter {
             reads_due: Vec::new(),
             proposed: Vec::new(),
             read_rounds: BTreeMap::new(),
-            errands: Errands::default(),
+            admin_requests: AdminRequests::default(),
             check_at: None,
         }
     }
@@ -127,7 +127,7 @@ impl Submitter {
                     .insert(ticket, Read { level, deadline, asked_at: None, refusal: Refusal::NoLeader });
                 self.reads_due.push(ticket);
             }
-            SubmitRequest::Once(errand) => self.errands.submit(ticket, errand, deadline),
+            SubmitRequest::Admin(admin) => self.admin_requests.submit(ticket, admin, deadline),
         }
         self.check_at.get_or_insert(now + CHECK_INTERVAL);
         ticket
@@ -144,13 +144,13 @@ impl Submitter {
             return requests;
         }
         let token_next = &mut self.token_next;
-        requests.extend(self.errands.poll(|| next_token(token_next)));
+        requests.extend(self.admin_requests.poll(|| next_token(token_next)));
         requests
     }
 
     /// Takes an event of the core and appends what it decides to `outcomes`.
     pub fn event(&mut self, event: &Event, outcomes: &mut Vec<Outcome>) {
-        self.errands.event(event, outcomes);
+        self.admin_requests.event(event, outcomes);
         match event {
             Event::ReadReady { token, at } => {
                 for ticket in self.read_rounds.remove(token).unwrap_or_default() {
@@ -231,7 +231,7 @@ impl Submitter {
         }
         if !buggify!(self.config.buggify, "submitter.expire.later") {
             self.expire(now, outcomes);
-            self.errands.expire(now, outcomes);
+            self.admin_requests.expire(now, outcomes);
         }
         let mut retry_after = self.config.retry_after;
         if buggify!(self.config.buggify, "submitter.retry.sooner") {
@@ -246,7 +246,7 @@ impl Submitter {
         self.reads_due =
             self.reads.iter().filter(|(_, read)| late(read.asked_at)).map(|(ticket, _)| *ticket).collect();
         self.read_rounds.retain(|_, tickets| tickets.iter().any(|ticket| self.reads.contains_key(ticket)));
-        let idle = self.writes.is_empty() && self.reads.is_empty() && self.errands.is_empty();
+        let idle = self.writes.is_empty() && self.reads.is_empty() && self.admin_requests.is_empty();
         let soon = buggify!(self.config.buggify, "submitter.check.soon");
         let interval = if soon { Duration::from_millis(1) } else { CHECK_INTERVAL };
         self.check_at = (!idle).then(|| now + interval);
@@ -260,7 +260,9 @@ impl Submitter {
 
     /// Whether the next poll has something to send.
     pub fn has_due(&self) -> bool {
-        (!self.writes_due.is_empty() && !self.held) || !self.reads_due.is_empty() || self.errands.has_due()
+        (!self.writes_due.is_empty() && !self.held)
+            || !self.reads_due.is_empty()
+            || self.admin_requests.has_due()
     }
 
     /// How many commands are outstanding.

@@ -16,7 +16,7 @@ use consensus::{
 use types::{Epoch, NodeId, Now, Slot, Time, buggify};
 
 use crate::writes::LogOp;
-use crate::{Common, Memory, Record, Replica};
+use crate::{Common, HardState, Record, Replica};
 
 /// A protocol that stands on a [`Replica`]: how a leader is found, and whose history wins.
 ///
@@ -35,7 +35,7 @@ pub trait Core:
     fn restored(config: Config, seed: u64, disk: Recovered<Self>, now: Now) -> Self;
 
     /// The latest epoch that a meta record knows of, and what it keeps for every protocol.
-    fn remembered(meta: &Self::Meta) -> (Epoch, Memory);
+    fn remembered(meta: &Self::Meta) -> (Epoch, HardState);
 
     /// Whether a replica can have written this meta record. One that none can have written is as good as lost.
     fn is_sensible_meta(_meta: &Self::Meta) -> bool {
@@ -57,7 +57,7 @@ pub trait Core:
 
     /// The meta record of a replica that has promised nothing, and whose log is the history of `epoch`, led by nobody. So does a
     /// new disk begin, and a survivor that goes on alone because a person says so, in an epoch above every other.
-    fn alone(epoch: Epoch, memory: Memory) -> Self::Meta;
+    fn alone(epoch: Epoch, hard_state: HardState) -> Self::Meta;
 
     /// What this replica does when it does not lead: it follows, or looks for a leader.
     fn campaign(&self) -> Role;
@@ -289,13 +289,14 @@ pub trait Core:
             }
             return self.on_leader_timer(now, out);
         }
-        if self.may_campaign() && now.mono + self.impatience() >= self.patience.deadline {
-            let promise = self.patience.promise.filter(|_| self.is_promised_to_other(now, self.config.id));
+        if self.may_campaign() && now.mono + self.spurious_timeout_lead() >= self.election_timer.deadline {
+            let promise =
+                self.election_timer.promise.filter(|_| self.is_promised_to_other(now, self.config.id));
             match promise {
-                Some(promise) => self.patience.deadline = promise.until,
+                Some(promise) => self.election_timer.deadline = promise.until,
                 None => self.miss_leader(now, out),
             }
-        } else if self.must_ask_for_leader() && now.mono >= self.patience.deadline {
+        } else if self.must_ask_for_leader() && now.mono >= self.election_timer.deadline {
             self.ask_for_leader(now, out);
         }
     }
@@ -305,7 +306,7 @@ pub trait Core:
         match &self.leading {
             _ if self.resting => None,
             Some(leading) => leading.deadline(),
-            None if self.may_campaign() || self.must_ask_for_leader() => Some(self.patience.deadline),
+            None if self.may_campaign() || self.must_ask_for_leader() => Some(self.election_timer.deadline),
             None => None,
         }
     }

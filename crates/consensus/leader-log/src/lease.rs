@@ -138,7 +138,7 @@ impl Replica {
         if self.config.lease_drift_ppm.is_some() {
             let longer = if buggify!(self.config.buggify, "replica.lease.promised_longer") { 2 } else { 1 };
             let until = now.mono + self.config.election_timeout * longer;
-            self.patience.promise = Some(Promise { leader: Some(leader), until });
+            self.election_timer.promise = Some(Promise { leader: Some(leader), until });
         }
     }
 
@@ -146,7 +146,7 @@ impl Replica {
     pub(crate) fn promise_after_start(&mut self, now: Now) {
         if self.config.lease_drift_ppm.is_some() && !planted!(self, ForgetsPromise) {
             let until = now.mono + self.config.election_timeout;
-            self.patience.promise = Some(Promise { leader: None, until });
+            self.election_timer.promise = Some(Promise { leader: None, until });
         }
     }
 
@@ -158,7 +158,7 @@ impl Replica {
     /// Until when it has promised not to elect `candidate`, if that still binds it.
     pub fn promised_until(&self, now: Now, candidate: NodeId) -> Option<Time> {
         let binds = |promise: &Promise| now.mono < promise.until && promise.leader != Some(candidate);
-        self.patience.promise.filter(binds).map(|promise| promise.until)
+        self.election_timer.promise.filter(binds).map(|promise| promise.until)
     }
 }
 

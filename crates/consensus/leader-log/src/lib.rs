@@ -30,13 +30,13 @@
 //! A protocol implements [`Core`], and [`protocol!`] makes it one that drivers can run. For its messages there is
 //! [`wire_variants!`], for its part of the bug bank [`planted!`] and [`gated!`]. `docs/protocols/adding.md` says it step by step.
 //!
-//! One file per story:
+//! The files:
 //!
-//! | file | story |
+//! | file | subject |
 //! |---|---|
 //! | `core` | what a protocol must answer, and the order in which a batch is taken and ended |
 //! | `protocol` | what it then is to its driver |
-//! | `patience` | how long a replica waits for a leader, and whom it believes |
+//! | `election_timer` | how long a replica waits for a leader, and which leaders it accepts |
 //! | `propose` | commands become entries; followers forward theirs |
 //! | `replicate`, `progress` | the leader's side of replication, and what it knows of each peer |
 //! | `append` | the follower's side |
@@ -57,6 +57,7 @@ mod append;
 mod commit;
 mod configurations;
 mod core;
+mod election_timer;
 mod handover;
 mod incarnations;
 mod install;
@@ -64,7 +65,6 @@ mod invariants;
 mod lease;
 mod log;
 mod message;
-mod patience;
 mod progress;
 mod propose;
 mod protocol;
@@ -81,14 +81,14 @@ mod writes;
 pub use append::Following;
 pub use configurations::Configurations;
 pub use core::Core;
+pub use election_timer::ElectionTimer;
 pub use log::Log;
 pub use message::{Common, NUMBER_MAX, OWN_TAGS, is_sensible_log};
-pub use patience::Patience;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use progress::Progress;
 pub use protocol::CAPABILITIES;
-pub use record::{Integrity, Memory, Record, Stamp};
+pub use record::{HardState, Integrity, Record, Stamp};
 pub use recovery::Salvage;
 pub use replica::Replica;
 pub use replicate::Leading;

@@ -46,6 +46,7 @@ macro_rules! protocol {
             type Record = $crate::Record;
             type Request = consensus::Request;
             type Event = consensus::Event;
+            type Membership = consensus::Membership;
 
             fn recover(
                 config: consensus::Config,
@@ -103,8 +104,8 @@ macro_rules! protocol {
             }
 
             fn numbered(incarnation: u64) -> $meta {
-                let memory = $crate::Memory { incarnation, ..Default::default() };
-                <Self as $crate::Core>::alone(types::Epoch::default(), memory)
+                let hard_state = $crate::HardState { incarnation, ..Default::default() };
+                <Self as $crate::Core>::alone(types::Epoch::default(), hard_state)
             }
 
             fn incarnation(&self) -> u64 {

@@ -26,12 +26,12 @@ impl Replica {
             return;
         }
         let was_resting = std::mem::take(&mut self.resting);
-        let wait = self.patience.wait;
+        let wait = self.election_timer.wait;
         let Some(leading) = &mut self.leading else {
             if was_resting {
                 // As if the leader had just been heard: it gets its chance to speak.
-                self.patience.contact = self.leader.is_some().then_some(now.mono);
-                self.patience.deadline = now.mono + wait;
+                self.election_timer.contact = self.leader.is_some().then_some(now.mono);
+                self.election_timer.deadline = now.mono + wait;
             }
             return;
         };

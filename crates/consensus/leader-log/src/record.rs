@@ -12,9 +12,9 @@ pub struct Record {
     pub entry: Entry,
 }
 
-/// What a replica remembers of itself, beside what its protocol adds to the meta record.
+/// The part of the durable meta record that all leader-based protocols share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Memory {
+pub struct HardState {
     /// No entry below the log has a later time than this.
     pub wall: WallTime,
     /// Whether it ever lost something durable that it has not got back.
@@ -40,7 +40,7 @@ pub enum Integrity {
 /// Which memory of a replica speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stamp {
-    /// The disk: [`Memory::incarnation`]. Another disk under the same id knows nothing of what this one promised.
+    /// The disk: [`HardState::incarnation`]. Another disk under the same id knows nothing of what this one promised.
     pub incarnation: u64,
     /// The start: drawn at random whenever the replica starts. A disk may forget what it had confirmed.
     pub session: u64,
@@ -66,7 +66,7 @@ impl Record {
 
 types::wire_fields! {
     Record { epoch, entry }
-    Memory { wall, integrity, incarnation, founded }
+    HardState { wall, integrity, incarnation, founded }
     Stamp { incarnation, session }
 }
 

@@ -18,11 +18,11 @@ use types::{Epoch, NodeId, Now, Rng, Slot, SlotState, Time, buggify};
 
 use crate::append::Following;
 use crate::configurations::Configurations;
+use crate::election_timer::ElectionTimer;
 use crate::log::Log;
-use crate::patience::Patience;
 use crate::read::Asking;
 use crate::writes::Writes;
-use crate::{Common, Core, Integrity, Memory, Record, Replica, Stamp};
+use crate::{Common, Core, HardState, Integrity, Record, Replica, Stamp};
 
 /// How far the repair of a damaged replica is.
 #[derive(Clone, Debug, Default, Hash)]
@@ -111,17 +111,17 @@ impl Replica {
         let is_fresh = is_untouched && matches!(disk.meta, SlotState::Missing);
         let is_latest = |meta: &C::Meta| C::remembered(meta).0 >= seen;
         let meta = disk.meta.ok().filter(|meta| C::is_sensible_meta(meta) && is_latest(meta));
-        let (epoch, memory) = match &meta {
+        let (epoch, hard_state) = match &meta {
             Some(meta) => C::remembered(meta),
             // A replica writes its epoch before anything else.
             None if is_fresh => Default::default(),
-            None => (seen, Memory { integrity: Integrity::MetaLost, ..Memory::default() }),
+            None => (seen, HardState { integrity: Integrity::MetaLost, ..HardState::default() }),
         };
         let found = if lost { Integrity::LogLost } else { Integrity::Intact };
         let identity = [config.id.0, epoch.number, log.last().0, applied.0, now.mono.0, now.wall.0 as u64];
         let mut rng = Rng::keyed(seed, &identity);
-        let is_new_disk = memory.incarnation == 0;
-        let incarnation = if is_new_disk { rng.next_u64() | 1 } else { memory.incarnation };
+        let is_new_disk = hard_state.incarnation == 0;
+        let incarnation = if is_new_disk { rng.next_u64() | 1 } else { hard_state.incarnation };
         let stamp = Stamp { incarnation, session: rng.next_u64() };
         let asking = Asking::new(rng.next_u64());
         let settled = match settled {
@@ -129,13 +129,13 @@ impl Replica {
             None => Configurations::new(Slot::ZERO, config.membership.clone()),
         };
         let configurations = with_log(settled, applied, &log);
-        let wall = log.latest_wall().max(Some(memory.wall)).unwrap_or_default();
-        let patience =
-            Patience { deadline: now.mono, wait: config.election_timeout, contact: None, promise: None };
+        let wall = log.latest_wall().max(Some(hard_state.wall)).unwrap_or_default();
+        let election_timer =
+            ElectionTimer { deadline: now.mono, wait: config.election_timeout, contact: None, promise: None };
         let mut replica = Replica {
             epoch,
-            integrity: memory.integrity.max(found),
-            founded: memory.founded || configurations.is_pinned(),
+            integrity: hard_state.integrity.max(found),
+            founded: hard_state.founded || configurations.is_pinned(),
             stamp,
             writes: Writes::new(log.last()),
             log,
@@ -149,7 +149,7 @@ impl Replica {
             wall,
             leading: None,
             leader: None,
-            patience,
+            election_timer,
             following: Following::new(applied, asking),
             resting: false,
             repair: Repair { goal: None, cut_due: lost },
@@ -182,7 +182,7 @@ impl Replica {
             self.draw_deadline(now);
             self.promise_after_start(now);
         } else if planted!(self, LoneNeverStands) && self.log.last() > self.applied {
-            self.patience.deadline = types::Time(u64::MAX);
+            self.election_timer.deadline = types::Time(u64::MAX);
         }
         if planted!(self, NeverReplays) {
             (self.commit, self.emitted) = (self.log.last(), self.log.last());

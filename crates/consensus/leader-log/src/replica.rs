@@ -10,12 +10,12 @@ use types::{Command, Epoch, NodeId, Now, Rng, Slot, Time, WallTime};
 
 use crate::append::Following;
 use crate::configurations::Configurations;
+use crate::election_timer::ElectionTimer;
 use crate::log::Log;
-use crate::patience::Patience;
 use crate::recovery::Repair;
 use crate::replicate::Leading;
 use crate::writes::Writes;
-use crate::{Common, Core, Integrity, Memory, Stamp};
+use crate::{Common, Core, HardState, Integrity, Stamp};
 
 /// What a replica knows and holds, whatever its protocol.
 #[derive(Clone, Debug, Hash)]
@@ -63,7 +63,7 @@ pub struct Replica {
     /// Who leads its epoch, once that is known.
     pub leader: Option<NodeId>,
     /// How long it waits for one.
-    pub patience: Patience,
+    pub election_timer: ElectionTimer,
     /// What it knows as a follower.
     pub following: Following,
     /// The group is silent, and nobody is missed.
@@ -111,8 +111,8 @@ impl Replica {
     }
 
     /// What the meta record keeps for every protocol.
-    pub fn memory(&self) -> Memory {
-        Memory {
+    pub fn hard_state(&self) -> HardState {
+        HardState {
             wall: self.wall,
             integrity: self.integrity,
             incarnation: self.stamp.incarnation,

@@ -31,7 +31,7 @@
 //! | file | story |
 //! |---|---|
 //! | `multipaxos` | what Multi-Paxos adds to a replica |
-//! | `canvass` | who misses a leader, and may ask for promises |
+//! | `pre_vote` | whether a quorum has lost the leader, before any ballot rises |
 //! | `prepare` | phase 1 |
 //! | `accept` | phase 2 at the acceptor: the window |
 //! | `choose` | phase 2 at the leader: slots that are chosen beyond a gap |
@@ -46,13 +46,13 @@
 //! Live" (2007); Ng, Haridi and Carbone, "Omni-Paxos" (EuroSys'23) for leaders that are connected to a quorum.
 
 mod accept;
-mod canvass;
 mod choose;
 mod invariants;
 mod message;
 mod multipaxos;
 #[cfg(feature = "planted")]
 mod planted;
+mod pre_vote;
 mod prepare;
 mod record;
 mod recovery;

@@ -13,7 +13,7 @@ use consensus::EntryKind;
 use leader_log::{Common, NUMBER_MAX, Record, Stamp, wire_variants};
 use types::{Epoch, Slot};
 
-/// A message from one replica to another. `ballot` is the sender's, except in canvassing, where it is the one that the
+/// A message from one replica to another. `ballot` is the sender's, except in a pre-vote, where it is the one that the
 /// sender would prepare.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {

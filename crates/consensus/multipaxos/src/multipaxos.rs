@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use consensus::{CommittedEntry, Config, Out, Recovered, Role, TransferId};
-use leader_log::{Core, Memory, Record, Replica, planted};
+use leader_log::{Core, HardState, Record, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot};
 
 use crate::accept::Accepted;
-use crate::canvass::Campaign;
 use crate::choose::Ahead;
+use crate::pre_vote::Campaign;
 use crate::record::is_blank;
 use crate::{Message, Meta};
 
@@ -34,8 +34,8 @@ impl Core for MultiPaxos {
         MultiPaxos::rebuilt(config, seed, disk, now)
     }
 
-    fn remembered(meta: &Meta) -> (Epoch, Memory) {
-        (meta.promised, meta.memory)
+    fn remembered(meta: &Meta) -> (Epoch, HardState) {
+        (meta.promised, meta.hard_state)
     }
 
     /// R1: a ballot names its proposer. The lowest one has none, whatever number a peer gives itself.
@@ -45,17 +45,17 @@ impl Core for MultiPaxos {
 
     fn meta(&self) -> Meta {
         let chosen = if self.is_installing() { Slot::ZERO } else { self.commit };
-        Meta { promised: self.epoch, chosen, memory: self.memory() }
+        Meta { promised: self.epoch, chosen, hard_state: self.hard_state() }
     }
 
-    fn alone(epoch: Epoch, memory: Memory) -> Meta {
-        Meta { promised: epoch, chosen: Slot::ZERO, memory }
+    fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
+        Meta { promised: epoch, chosen: Slot::ZERO, hard_state }
     }
 
     fn campaign(&self) -> Role {
         match self.campaign {
             Campaign::None => Role::Follower,
-            Campaign::Canvassing(_) => Role::PreCandidate,
+            Campaign::PreVoting(_) => Role::PreCandidate,
             Campaign::Preparing(_) => Role::Candidate,
         }
     }
@@ -69,7 +69,7 @@ impl Core for MultiPaxos {
     }
 
     fn miss_leader(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        self.canvass(now, out);
+        self.pre_vote(now, out);
     }
 
     fn take_over(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
@@ -82,7 +82,7 @@ impl Core for MultiPaxos {
         }
         match message {
             Message::Canvass { ballot, incarnation, first } => {
-                self.on_canvass(now, (from, incarnation), ballot, first, out);
+                self.on_pre_vote(now, (from, incarnation), ballot, first, out);
             }
             Message::Support { ballot, incarnation } => {
                 self.on_support(now, (from, incarnation), ballot, out);

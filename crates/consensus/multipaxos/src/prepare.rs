@@ -21,7 +21,7 @@ use consensus::{Action, Dest, EntryKind, Lane, Membership, Out, WriteSeq};
 use leader_log::{Core, Record, gated, planted};
 use types::{Epoch, NodeId, Now, Slot, buggify};
 
-use crate::canvass::Campaign;
+use crate::pre_vote::Campaign;
 use crate::record::{blank, is_blank};
 use crate::{Message, MultiPaxos};
 

@@ -1,7 +1,7 @@
 //! What is durable: a promise, and for each slot what was last accepted there.
 
 use consensus::Entry;
-use leader_log::{Memory, Record};
+use leader_log::{HardState, Record};
 use types::{Epoch, Slot};
 
 /// The promise, and what every replica remembers of itself.
@@ -13,10 +13,10 @@ pub struct Meta {
     /// takes the state machine's place: below it, the log may then hold what was never chosen.
     pub chosen: Slot,
     /// What every protocol keeps.
-    pub memory: Memory,
+    pub hard_state: HardState,
 }
 
-types::wire_fields! { Meta { promised, chosen, memory } }
+types::wire_fields! { Meta { promised, chosen, hard_state } }
 
 /// "Nothing was accepted here": the log on disk and lists in messages have no gaps. No ballot is as low as this one.
 pub(crate) fn blank() -> Record {

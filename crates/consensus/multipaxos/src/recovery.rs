@@ -22,8 +22,8 @@ use types::{Now, Slot, SlotState};
 
 use crate::MultiPaxos;
 use crate::accept::Accepted;
-use crate::canvass::Campaign;
 use crate::choose::Ahead;
+use crate::pre_vote::Campaign;
 use crate::record::{blank, is_blank};
 
 /// What stands above the state machine's slot.

@@ -112,9 +112,9 @@ impl Pbft {
     /// Whoever waits for long tells everybody; and everybody tells the primary, which then has no excuse.
     pub(crate) fn share_requests(&mut self, now: Now) {
         let id = self.config.common.id;
-        let patience = self.patience() / 2;
+        let timeout = self.view_timeout() / 2;
         let (own, theirs): (Vec<_>, Vec<_>) =
-            self.pool.share(now.mono, patience, id).into_iter().partition(|it| it.origin == id);
+            self.pool.share(now.mono, timeout, id).into_iter().partition(|it| it.origin == id);
         if !own.is_empty() {
             self.send_others(Body::Requests(own));
         }
@@ -123,8 +123,8 @@ impl Pbft {
 
     /// When a request has to be passed on.
     pub(crate) fn pool_deadline(&self) -> Option<Time> {
-        let patience = self.patience() / 2;
-        self.pool.heads().filter(|(_, shared)| !shared).map(|(since, _)| since + patience).min()
+        let timeout = self.view_timeout() / 2;
+        self.pool.heads().filter(|(_, shared)| !shared).map(|(since, _)| since + timeout).min()
     }
 
     /// A request was executed: it answers the reads that waited for it.

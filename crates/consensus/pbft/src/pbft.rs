@@ -74,6 +74,7 @@ impl Protocol for Pbft {
     type Record = Record;
     type Request = Ask;
     type Event = Event;
+    type Membership = consensus::Membership;
 
     fn recover(config: Config, seed: u64, disk: Recovered<Pbft>, now: Now, out: &mut Out<Pbft>) -> Pbft {
         let mut pbft = Pbft::restored(config, seed, disk, now);

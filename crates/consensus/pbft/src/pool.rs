@@ -222,12 +222,12 @@ impl Pool {
         line.flat_map(|line| line.waiting.values()).map(|it| it.request.clone()).collect()
     }
 
-    /// Requests that have waited for `patience` and were not passed on yet; they count as passed on now, and those of
+    /// Requests that have waited for `timeout` and were not passed on yet; they count as passed on now, and those of
     /// `own` begin to wait anew: only now does everybody know of them.
-    pub fn share(&mut self, now: Time, patience: Duration, own: NodeId) -> Vec<Request> {
+    pub fn share(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
         let mut due = Vec::new();
         for it in self.lines.values_mut().flat_map(|line| line.waiting.values_mut()) {
-            if !it.shared && now >= it.since + patience {
+            if !it.shared && now >= it.since + timeout {
                 it.shared = true;
                 if it.request.origin == own {
                     it.since = now;

@@ -69,9 +69,9 @@ impl Pbft {
     /// Asks somebody else if a chunk does not come.
     pub(crate) fn retry_chunk(&mut self, now: Now) {
         let others = self.config.others();
-        let patience = self.config.common.heartbeat_interval * 2;
+        let timeout = self.config.common.heartbeat_interval * 2;
         let Some(it) = &mut self.fetching else { return };
-        if !it.installing && !it.staging && now.mono >= it.asked_at + patience {
+        if !it.installing && !it.staging && now.mono >= it.asked_at + timeout {
             let after = others.iter().find(|node| **node > it.from).or(others.first());
             it.from = after.copied().unwrap_or(it.from);
             self.ask_chunk(now);

@@ -33,7 +33,7 @@ pub(crate) struct Views {
     quorum_since: Option<Time>,
 }
 
-/// Patience doubles so many times at most.
+/// The view timeout doubles so many times at most.
 const DOUBLINGS_MAX: u32 = 3;
 
 impl Views {
@@ -62,7 +62,7 @@ impl Views {
 
 impl Pbft {
     /// How long a primary may take; longer after every failure, so that one view lasts long enough in the end.
-    pub(crate) fn patience(&self) -> Duration {
+    pub(crate) fn view_timeout(&self) -> Duration {
         self.config.common.election_timeout * 2u32.pow(self.views.attempts.min(DOUBLINGS_MAX))
     }
 
@@ -90,7 +90,7 @@ impl Pbft {
             // Not only that something is executed: also that nobody is left out.
             true => self.pool.heads().map(|(since, _)| since).chain(self.views.waiting_since).min(),
         };
-        since.map(|since| since + self.patience())
+        since.map(|since| since + self.view_timeout())
     }
 
     pub(crate) fn suspect(&mut self, now: Now) {

@@ -1,7 +1,7 @@
 //! One Raft replica: what it adds to [`Replica`], and which handler takes which message.
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, Memory, Replica, planted};
+use leader_log::{Core, HardState, Replica, planted};
 use types::{Epoch, NodeId, Now};
 
 use crate::election::Campaign;
@@ -26,17 +26,17 @@ impl Core for Raft {
         Raft { replica, vote, campaign: Campaign::None }
     }
 
-    fn remembered(meta: &Meta) -> (Epoch, Memory) {
-        (Epoch::of(meta.term), meta.memory)
+    fn remembered(meta: &Meta) -> (Epoch, HardState) {
+        (Epoch::of(meta.term), meta.hard_state)
     }
 
     fn meta(&self) -> Meta {
         let vote = if planted!(self, ForgetsVote) { None } else { self.vote };
-        Meta { term: self.term(), vote, memory: self.memory() }
+        Meta { term: self.term(), vote, hard_state: self.hard_state() }
     }
 
-    fn alone(epoch: Epoch, memory: Memory) -> Meta {
-        Meta { term: epoch.number, vote: None, memory }
+    fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
+        Meta { term: epoch.number, vote: None, hard_state }
     }
 
     fn campaign(&self) -> Role {

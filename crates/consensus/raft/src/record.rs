@@ -1,6 +1,6 @@
 //! What is durable besides the log.
 
-use leader_log::Memory;
+use leader_log::HardState;
 use types::NodeId;
 
 /// Raft's hard state, and what every replica remembers of itself.
@@ -11,7 +11,7 @@ pub struct Meta {
     /// Whom it voted for in that term.
     pub vote: Option<NodeId>,
     /// What every protocol keeps.
-    pub memory: Memory,
+    pub hard_state: HardState,
 }
 
-types::wire_fields! { Meta { term, vote, memory } }
+types::wire_fields! { Meta { term, vote, hard_state } }

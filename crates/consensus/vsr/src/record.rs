@@ -1,6 +1,6 @@
 //! What is durable besides the log.
 
-use leader_log::Memory;
+use leader_log::HardState;
 use types::{Epoch, Slot};
 
 /// The views that a replica must not forget, and what every replica remembers of itself.
@@ -13,7 +13,7 @@ pub struct Meta {
     /// How far its log reached before records were lost, until it is whole again; else 0.
     pub reach: Slot,
     /// What every protocol keeps.
-    pub memory: Memory,
+    pub hard_state: HardState,
 }
 
-types::wire_fields! { Meta { view, log_view, reach, memory } }
+types::wire_fields! { Meta { view, log_view, reach, hard_state } }

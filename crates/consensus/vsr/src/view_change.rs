@@ -174,15 +174,15 @@ impl Vsr {
         }
         let message = Message::StartViewChange { view, incarnation: self.stamp.incarnation, agreed: true };
         self.send_control(from, message, WriteSeq::NONE, out);
-        self.lose_patience(now);
+        self.shorten_election_timer(now);
     }
 
     /// Whoever is asked, and hears no primary either, soon asks itself: it may reach more replicas than the asker.
-    fn lose_patience(&mut self, now: Now) {
-        let before = self.patience.deadline;
-        self.patience.contact = None;
+    fn shorten_election_timer(&mut self, now: Now) {
+        let before = self.election_timer.deadline;
+        self.election_timer.contact = None;
         self.wait_for_view(now);
-        self.patience.deadline = self.patience.deadline.min(before);
+        self.election_timer.deadline = self.election_timer.deadline.min(before);
     }
 
     fn count_agreement(&mut self, now: Now, out: &mut Out<Vsr>) {
@@ -210,7 +210,7 @@ impl Vsr {
         let (view, told) = (self.epoch, self.change.told);
         let is_free = told > Epoch::default() || planted!(self, BreaksPromise);
         if let Some(until) = self.promised_until(now, view.proposer).filter(|_| !is_free) {
-            self.patience.deadline = until;
+            self.election_timer.deadline = until;
             return;
         }
         self.change.is_due = false;

@@ -1,7 +1,7 @@
 //! One VSR replica: what it adds to [`Replica`], and which handler takes which message.
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, Integrity, Memory, NUMBER_MAX, Record, Replica, planted};
+use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot, SlotState};
 
 use crate::new_view::NewView;
@@ -35,8 +35,8 @@ impl Core for Vsr {
         Vsr { replica, log_view, reach, change, new_view: NewView::default() }
     }
 
-    fn remembered(meta: &Meta) -> (Epoch, Memory) {
-        (meta.view, meta.memory)
+    fn remembered(meta: &Meta) -> (Epoch, HardState) {
+        (meta.view, meta.hard_state)
     }
 
     /// R3: nobody has the history of a view that it does not know of.
@@ -52,11 +52,11 @@ impl Core for Vsr {
     fn meta(&self) -> Meta {
         let log_view = if planted!(self, ForgetsLogView) { Epoch::default() } else { self.log_view };
         let reach = if self.integrity == Integrity::Intact { Slot::ZERO } else { self.reach };
-        Meta { view: self.epoch, log_view, reach, memory: self.memory() }
+        Meta { view: self.epoch, log_view, reach, hard_state: self.hard_state() }
     }
 
-    fn alone(epoch: Epoch, memory: Memory) -> Meta {
-        Meta { view: epoch, log_view: epoch, reach: Slot::ZERO, memory }
+    fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
+        Meta { view: epoch, log_view: epoch, reach: Slot::ZERO, hard_state }
     }
 
     fn campaign(&self) -> Role {

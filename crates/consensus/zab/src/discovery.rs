@@ -34,7 +34,7 @@ impl Zab {
     /// Wants to begin `epoch`; `told` if this epoch's leader asked for it.
     pub(crate) fn discover(&mut self, now: Now, epoch: u64, told: bool, out: &mut Out<Zab>) {
         self.follow(now, Epoch::of(epoch), None, out);
-        let until = self.patience.deadline;
+        let until = self.election_timer.deadline;
         self.campaign = Campaign::Discovering(Discovery { told, histories: BTreeMap::new(), until });
         self.propose_epoch(now, out);
     }
@@ -44,7 +44,7 @@ impl Zab {
     fn propose_epoch(&mut self, now: Now, out: &mut Out<Zab>) {
         let Campaign::Discovering(discovery) = &self.campaign else { return };
         let (epoch, incarnation, told) = (self.epoch.number, self.stamp.incarnation, discovery.told);
-        self.patience.deadline = discovery.until.min(now.mono + self.config.heartbeat_interval);
+        self.election_timer.deadline = discovery.until.min(now.mono + self.config.heartbeat_interval);
         self.ask_voters(Message::NewEpoch { epoch, incarnation, told }, WriteSeq::NONE, out);
     }
 
@@ -72,7 +72,7 @@ impl Zab {
         }
         if epoch > self.epoch.number {
             self.follow(now, Epoch::of(epoch), None, out);
-            self.campaign = Campaign::Accepted(from, self.patience.deadline);
+            self.campaign = Campaign::Accepted(from, self.election_timer.deadline);
         }
         let is_withheld = buggify!(self.config.buggify, "zab.epoch.withheld");
         if self.has_accepted_from(from) && self.is_sound() && !is_withheld {
@@ -127,7 +127,7 @@ impl Zab {
     /// R1: whoever gives an epoch away never leads it.
     fn let_lead(&mut self, now: Now, to: NodeId, accepted_by: Vec<Acceptor>, out: &mut Out<Zab>) {
         self.draw_deadline(now);
-        self.campaign = Campaign::Accepted(to, self.patience.deadline);
+        self.campaign = Campaign::Accepted(to, self.election_timer.deadline);
         let message = Message::Lead { epoch: self.epoch.number, accepted_by };
         self.send_control(to, message, WriteSeq::NONE, out);
     }

@@ -61,9 +61,9 @@ impl Zab {
     fn enter_round(&mut self, now: Now, round: u64, out: &mut Out<Zab>) {
         self.follow(now, self.epoch, None, out);
         self.round = round;
-        let until = self.patience.deadline;
+        let until = self.election_timer.deadline;
         self.campaign = Campaign::Looking(Election { ballots: BTreeMap::new(), settled_at: None, until });
-        self.patience.deadline = until.min(now.mono + self.config.heartbeat_interval);
+        self.election_timer.deadline = until.min(now.mono + self.config.heartbeat_interval);
     }
 
     pub(crate) fn on_vote(
@@ -105,7 +105,7 @@ impl Zab {
     /// R10: whether it has a leader, or waits for one, and `from` is no reason to look for another. The leader's own vote
     /// is one, unless it is from before it led.
     fn is_content(&self, now: Now, from: NodeId, ballot: &Ballot) -> bool {
-        let is_waiting = now.mono < self.patience.deadline;
+        let is_waiting = now.mono < self.election_timer.deadline;
         match self.campaign {
             Campaign::Looking(_) => false,
             Campaign::Discovering(_) | Campaign::Elected => true,
@@ -160,7 +160,7 @@ impl Zab {
         let Campaign::Looking(election) = &mut self.campaign else { return };
         election.settled_at = is_enough.then_some(settled_at);
         if is_enough {
-            self.patience.deadline = self.patience.deadline.min(settled_at);
+            self.election_timer.deadline = self.election_timer.deadline.min(settled_at);
         }
     }
 
@@ -172,7 +172,7 @@ impl Zab {
             return self.look(now, out);
         }
         let next = (now.mono + self.config.heartbeat_interval).min(election.until);
-        self.patience.deadline = election.settled_at.map_or(next, |settled_at| settled_at.min(next));
+        self.election_timer.deadline = election.settled_at.map_or(next, |settled_at| settled_at.min(next));
         self.tell_all(true, out);
     }
 

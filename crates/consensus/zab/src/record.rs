@@ -1,6 +1,6 @@
 //! What is durable besides the log.
 
-use leader_log::Memory;
+use leader_log::HardState;
 
 /// ZAB's two epochs, and what every replica remembers of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -10,7 +10,7 @@ pub struct Meta {
     /// The latest epoch whose leader's history it has taken over; never later than `accepted`.
     pub current: u64,
     /// What every protocol keeps.
-    pub memory: Memory,
+    pub hard_state: HardState,
 }
 
-types::wire_fields! { Meta { accepted, current, memory } }
+types::wire_fields! { Meta { accepted, current, hard_state } }

@@ -1,7 +1,7 @@
 //! One ZAB replica: what it adds to [`Replica`], and which handler takes which message.
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, Memory, Replica, planted};
+use leader_log::{Core, HardState, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot};
 
 use crate::election::Campaign;
@@ -28,8 +28,8 @@ impl Core for Zab {
         Zab { replica, current, round: 0, campaign: Campaign::None }
     }
 
-    fn remembered(meta: &Meta) -> (Epoch, Memory) {
-        (Epoch::of(meta.accepted), meta.memory)
+    fn remembered(meta: &Meta) -> (Epoch, HardState) {
+        (Epoch::of(meta.accepted), meta.hard_state)
     }
 
     /// R3: nobody follows the history of an epoch that it has not accepted.
@@ -46,11 +46,11 @@ impl Core for Zab {
     fn meta(&self) -> Meta {
         let is_forgotten = planted!(self, ForgetsAccepted);
         let accepted = if is_forgotten { self.history().latest() } else { self.epoch.number };
-        Meta { accepted, current: self.current, memory: self.memory() }
+        Meta { accepted, current: self.current, hard_state: self.hard_state() }
     }
 
-    fn alone(epoch: Epoch, memory: Memory) -> Meta {
-        Meta { accepted: epoch.number, current: epoch.number, memory }
+    fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
+        Meta { accepted: epoch.number, current: epoch.number, hard_state }
     }
 
     fn campaign(&self) -> Role {

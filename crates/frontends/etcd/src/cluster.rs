@@ -119,8 +119,8 @@ async fn look(front: &Front, call: &Call) -> Result<Vec<MemberInfo>, Status> {
 async fn reconfigure(front: &Front, call: &Call, change: Change) -> Result<(), Status> {
     let outcome = front.handle.reconfigure(&[change], front.timeout(call)).await;
     outcome.map_err(|error| match error {
-        node::ErrandError::Unknown => call.timed_out(errors::TIMED_OUT),
-        other => errors::of_errand(other),
+        node::AdminError::Unknown => call.timed_out(errors::TIMED_OUT),
+        other => errors::of_admin_error(other),
     })
 }
 

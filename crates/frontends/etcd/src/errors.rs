@@ -207,13 +207,13 @@ pub(crate) fn of_propose(error: node::ProposeError) -> Status {
 }
 
 /// Why the members, or who leads, were not changed.
-pub(crate) fn of_errand(error: node::ErrandError) -> Status {
+pub(crate) fn of_admin_error(error: node::AdminError) -> Status {
     use consensus::{ChangeRefusal, Refusal as Core};
-    use node::ErrandError;
+    use node::AdminError;
     let refusal = match error {
-        ErrandError::Unknown => TIMED_OUT,
-        ErrandError::Stopped => STOPPED,
-        ErrandError::Refused(refusal) => match refusal {
+        AdminError::Unknown => TIMED_OUT,
+        AdminError::Stopped => STOPPED,
+        AdminError::Refused(refusal) => match refusal {
             Core::NoLeader => NO_LEADER,
             Core::NotLeader => NOT_LEADER,
             Core::Busy | Core::Transferring => TOO_MANY_REQUESTS,

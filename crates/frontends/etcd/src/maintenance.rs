@@ -108,7 +108,7 @@ pub(crate) async fn move_leader(
     request: pb::MoveLeaderRequest,
 ) -> Result<pb::MoveLeaderResponse, Status> {
     use consensus::Refusal;
-    use node::ErrandError;
+    use node::AdminError;
     if front.handle.leader() != Some(front.handle.id()) {
         return Err(errors::NOT_LEADER.into());
     }
@@ -119,10 +119,10 @@ pub(crate) async fn move_leader(
     }
     match front.handle.transfer_leadership(Some(target), front.timeout(&call)).await {
         Ok(()) => Ok(pb::MoveLeaderResponse { header: None }),
-        Err(ErrandError::Unknown) => Err(call.timed_out(errors::TRANSFER_TIMED_OUT)),
+        Err(AdminError::Unknown) => Err(call.timed_out(errors::TRANSFER_TIMED_OUT)),
         // The leader itself answers: it means that the target cannot be reached.
-        Err(ErrandError::Refused(Refusal::NoLeader)) => Err(errors::TRANSFER_TIMED_OUT.into()),
-        Err(other) => Err(errors::of_errand(other)),
+        Err(AdminError::Refused(Refusal::NoLeader)) => Err(errors::TRANSFER_TIMED_OUT.into()),
+        Err(other) => Err(errors::of_admin_error(other)),
     }
 }
 

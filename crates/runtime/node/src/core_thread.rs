@@ -31,8 +31,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus::{
-    Action, CommittedEntry, Errand, Event, GateQueue, Input, Membership, Out, Outcome, ReadLevel, Request,
-    RestartGate, Role, Standing, Status, SubmitRequest, Submitter, Waiting, WriteSeq,
+    Action, AdminRequest, CommittedEntry, Event, GateQueue, Input, Membership, Out, Outcome, ReadLevel,
+    Request, RestartGate, Role, Standing, Status, SubmitRequest, Submitter, Waiting, WriteSeq,
 };
 use tokio::sync::oneshot;
 use types::{Epoch, Now, Slot, Time};
@@ -41,9 +41,9 @@ use self::waiting_log::WaitingLog;
 use crate::brief::are_brief;
 use crate::desk::{Desk, Worker};
 use crate::gathering::Gathering;
-use crate::handle::{ErrandError, ProposeError, ReadError};
+use crate::handle::{AdminError, ProposeError, ReadError};
 use crate::inputs::{
-    AppliedReport, ApplyInput, ClientInput, CoreInput, DiskInput, ErrandReply, Fate, HeldFrame, LeaseAsk,
+    AdminReply, AppliedReport, ApplyInput, ClientInput, CoreInput, DiskInput, Fate, HeldFrame, LeaseAsk,
     Mailboxes, OwnOutcome, WriteReply,
 };
 use crate::leases::LeaseAnswer;
@@ -51,7 +51,7 @@ use crate::mailbox::Patience;
 use crate::node::Driven;
 use crate::peers::{Outbox, Peers, protocol_frame};
 use crate::shared::Shared;
-use crate::waiters::{Ended, ErrandWaiter, ReadReply, ReadWaiter, Waiters, answer_lease, refuse_read};
+use crate::waiters::{AdminWaiter, Ended, ReadReply, ReadWaiter, Waiters, answer_lease, refuse_read};
 
 /// The core thread's state.
 pub(crate) struct CoreThread<P: Driven> {
@@ -224,7 +224,7 @@ impl<P: Driven> CoreThread<P> {
             ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),
             ClientInput::Read { timeout, reply } => self.read(now, timeout, ReadReply::Client(reply)),
             ClientInput::Lease(ask) => self.lease(now, ask),
-            ClientInput::Errand { errand, timeout, reply } => self.errand(now, errand, timeout, reply),
+            ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
             ClientInput::Drain { drained } => {
                 self.draining = true;
                 self.drained = Some(drained);
@@ -260,14 +260,14 @@ impl<P: Driven> CoreThread<P> {
         self.waiters.add_read(ticket, ReadWaiter { deadline, reply });
     }
 
-    fn errand(&mut self, now: Now, errand: Errand, timeout: Duration, reply: ErrandReply) {
+    fn admin(&mut self, now: Now, admin: AdminRequest, timeout: Duration, reply: AdminReply) {
         if self.draining {
-            reply.send(Err(ErrandError::Stopped)).ok(); // a client that went away misses nothing
+            reply.send(Err(AdminError::Stopped)).ok(); // a client that went away misses nothing
             return;
         }
         let deadline = now.mono + timeout;
-        let ticket = self.submitter.submit(now.mono, SubmitRequest::Once(errand), deadline);
-        self.waiters.add_errand(ticket, ErrandWaiter { deadline, reply });
+        let ticket = self.submitter.submit(now.mono, SubmitRequest::Admin(admin), deadline);
+        self.waiters.add_admin(ticket, AdminWaiter { deadline, reply });
     }
 
     /// Only the leader goes on to ask itself; see [`crate::leases`].
@@ -328,7 +328,7 @@ impl<P: Driven> CoreThread<P> {
         match reply {
             ReadReply::Client(reply) => drop(reply.send(Ok(()))), // a client that went away misses nothing
             ReadReply::Lease(ask) => self.apply.push(ApplyInput::Lease(ask)),
-            ReadReply::Errand(reply) => drop(reply.send(Ok(()))), // likewise
+            ReadReply::AdminRequest(reply) => drop(reply.send(Ok(()))), // likewise
         }
     }
 

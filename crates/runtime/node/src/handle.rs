@@ -10,7 +10,7 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use consensus::{Errand, Refusal, Waiting};
+use consensus::{AdminRequest, Refusal, Waiting};
 use consensus_dispatch::ProtocolNumber;
 use kv::LeaseId;
 use storage::Engine;
@@ -92,7 +92,7 @@ pub enum ReadError {
 
 /// Why a change of membership, or of who leads, did not happen or is not known to have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ErrandError {
+pub enum AdminError {
     /// Nothing happened, and nothing will.
     #[error("{0}")]
     Refused(Refusal),
@@ -340,16 +340,12 @@ impl Handle {
     /// Lets another voter lead, `None`: whoever is furthest. Only the leader can be asked.
     ///
     /// # Errors
-    /// [`ErrandError`].
-    pub async fn transfer_leadership(
-        &self,
-        to: Option<NodeId>,
-        timeout: Duration,
-    ) -> Result<(), ErrandError> {
+    /// [`AdminError`].
+    pub async fn transfer_leadership(&self, to: Option<NodeId>, timeout: Duration) -> Result<(), AdminError> {
         if to == Some(self.shared.id) && self.leader() == to {
             return Ok(());
         }
-        self.errand(Errand::TransferLeadership(to), timeout).await
+        self.admin(AdminRequest::TransferLeadership(to), timeout).await
     }
 
     /// If this node leads and another could, lets it: whoever stops in good order need not cost the others an election
@@ -364,12 +360,12 @@ impl Handle {
         }
     }
 
-    async fn errand(&self, errand: Errand, timeout: Duration) -> Result<(), ErrandError> {
+    async fn admin(&self, admin: AdminRequest, timeout: Duration) -> Result<(), AdminError> {
         let (reply, answer) = oneshot::channel();
-        match self.offer(ClientInput::Errand { errand, timeout, reply }).await {
-            Ok(()) => answer.await.unwrap_or(Err(ErrandError::Stopped)),
-            Err(Rejected::Full) => Err(ErrandError::Refused(Refusal::Busy)),
-            Err(Rejected::Closed) => Err(ErrandError::Stopped),
+        match self.offer(ClientInput::AdminRequest { admin, timeout, reply }).await {
+            Ok(()) => answer.await.unwrap_or(Err(AdminError::Stopped)),
+            Err(Rejected::Full) => Err(AdminError::Refused(Refusal::Busy)),
+            Err(Rejected::Closed) => Err(AdminError::Stopped),
         }
     }
 

@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{CommittedEntry, Consensus, Dest, Errand, Event, Lane, Request, StoreOp, WriteSeq};
+use consensus::{AdminRequest, CommittedEntry, Consensus, Dest, Event, Lane, Request, StoreOp, WriteSeq};
 use tokio::sync::oneshot;
 use types::{Epoch, NodeId, SessionId, Slot};
 
-use crate::handle::{Applied, ErrandError, ProposeError, ReadError};
+use crate::handle::{AdminError, Applied, ProposeError, ReadError};
 use crate::leases::LeaseQuestion;
 use crate::mailbox::{Mailbox, Patience, Rejected};
 use crate::node::Driven;
@@ -56,13 +56,13 @@ pub(crate) enum ClientInput {
     /// A question about a lease.
     Lease(LeaseAsk),
     /// Change the membership, or who leads.
-    Errand { errand: Errand, timeout: Duration, reply: ErrandReply },
+    AdminRequest { admin: AdminRequest, timeout: Duration, reply: AdminReply },
     /// Take nothing more from clients, and confirm when the last outcome is known.
     Drain { drained: oneshot::Sender<()> },
 }
 
-/// Who waits for an errand.
-pub(crate) type ErrandReply = oneshot::Sender<Result<(), ErrandError>>;
+/// Who waits for an admin request.
+pub(crate) type AdminReply = oneshot::Sender<Result<(), AdminError>>;
 
 /// Who waits for a command.
 pub(crate) enum WriteReply {

@@ -57,7 +57,7 @@ pub use config::{Config, NodeError, StartError, Storage, check_peer_urls};
 pub use disk::{OpenDiskError, RealDisk, RealFile};
 pub use engine::{StateEngine, StateView};
 pub use handle::{
-    Applied, DefragmentError, ErrandError, Handle, Next, NodeStatus, ProposeError, ReadError, Subscription,
+    AdminError, Applied, DefragmentError, Handle, Next, NodeStatus, ProposeError, ReadError, Subscription,
 };
 pub use identify::{holds_member, stored_token};
 pub use join::JoinError;
@@ -68,5 +68,5 @@ pub use net::{BindError, bind_tcp};
 pub use node::Node;
 pub use peers::PeerTls;
 pub use rebuild::StateFault;
-pub use repair::{Patient, RepairError, Survey};
+pub use repair::{OfflineMember, RepairError, Survey};
 pub use shared::AppliedEvents;

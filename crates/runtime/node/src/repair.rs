@@ -94,7 +94,7 @@ pub enum RepairError {
 }
 
 /// A stopped member's data, opened for nobody else.
-pub struct Patient {
+pub struct OfflineMember {
     identity: MemberIdentity,
     log: Log<RealDisk>,
     membership: Membership,
@@ -114,12 +114,12 @@ struct Kept {
     clearing: Option<LogOp>,
 }
 
-impl Patient {
+impl OfflineMember {
     /// Opens the data of a stopped member, and changes nothing that matters.
     ///
     /// # Errors
     /// [`RepairError`] if there is none, or it cannot go on from what it holds.
-    pub fn open(directory: &Path) -> Result<Patient, RepairError> {
+    pub fn open(directory: &Path) -> Result<OfflineMember, RepairError> {
         let path = directory.display().to_string();
         let member = directory.join("member");
         let no_member = || RepairError::NoMember { path: path.clone() };
@@ -137,10 +137,10 @@ impl Patient {
         let unreadable = |source| StartError::State { path: path.clone(), source };
         let engine = StateEngine::open(&member.join("state")).map_err(|error| unreadable(error.into()))?;
         let kv = Kv::open(engine.clone()).map_err(unreadable)?;
-        let patient = Patient::examine(identity, rules, log, recovery, &kv)?;
+        let offline = OfflineMember::examine(identity, rules, log, recovery, &kv)?;
         // Nothing was written to it, and it is no longer in use when it is dropped.
         drop((kv, engine));
-        Ok(patient)
+        Ok(offline)
     }
 
     fn examine(
@@ -149,7 +149,7 @@ impl Patient {
         log: Log<RealDisk>,
         recovery: Recovery,
         kv: &Kv<StateEngine>,
-    ) -> Result<Patient, RepairError> {
+    ) -> Result<OfflineMember, RepairError> {
         let failed = |error: &dyn std::error::Error| RepairError::Write { reason: with_sources(error) };
         if kv.is_incomplete() {
             return Err(RepairError::NoState);
@@ -173,7 +173,7 @@ impl Patient {
             damaged: kept.damaged,
         };
         let beginning = (rules.begin)(meta, kept.last_epoch);
-        Ok(Patient { identity, log, membership, survey, clearing: kept.clearing, beginning })
+        Ok(OfflineMember { identity, log, membership, survey, clearing: kept.clearing, beginning })
     }
 
     /// What the data holds.
@@ -298,7 +298,7 @@ mod tests {
         };
         std::fs::create_dir(directory.path().join("member")).unwrap();
         identity.write(&directory.path().join("member")).unwrap();
-        let refused = Patient::open(directory.path()).map(drop);
+        let refused = OfflineMember::open(directory.path()).map(drop);
         assert!(matches!(refused, Err(RepairError::Protocol { protocol: found }) if found == protocol));
         assert!(!directory.path().join("member/log").exists(), "nothing was touched");
     }

@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, HashMap};
 use consensus::Refusal;
 use types::{Epoch, Slot, Time, Wire};
 
-use crate::handle::{Applied, ErrandError, ProposeError, ReadError};
-use crate::inputs::{ErrandReply, LeaseAsk, LeaseReply, WriteReply};
+use crate::handle::{AdminError, Applied, ProposeError, ReadError};
+use crate::inputs::{AdminReply, LeaseAsk, LeaseReply, WriteReply};
 use crate::leases::LeaseAnswer;
 use crate::metrics::Metrics;
 use crate::peers::{Peers, answer_frame};
@@ -22,7 +22,7 @@ pub(crate) struct Waiters {
     /// The commands among `writes` that a lessor asked for, with the epoch that it led in.
     revokes: BTreeMap<u64, Epoch>,
     reads: HashMap<u64, ReadWaiter>,
-    errands: HashMap<u64, ErrandWaiter>,
+    admin_requests: HashMap<u64, AdminWaiter>,
     /// Reads whose point is known, by that point, with the time at which they give up.
     placed: BTreeMap<Slot, Vec<(Time, ReadReply)>>,
 }
@@ -33,20 +33,20 @@ pub(crate) struct ReadWaiter {
     pub(crate) reply: ReadReply,
 }
 
-/// An errand that is not done yet.
-pub(crate) struct ErrandWaiter {
+/// An admin request that is not done yet.
+pub(crate) struct AdminWaiter {
     pub(crate) deadline: Time,
-    pub(crate) reply: ErrandReply,
+    pub(crate) reply: AdminReply,
 }
 
-/// Who wants to know that something is applied here: everything acknowledged before, or what an errand did.
+/// Who wants to know that something is applied here: everything acknowledged before, or what an admin request did.
 pub(crate) enum ReadReply {
     /// A reading client.
     Client(oneshot::Sender<Result<(), ReadError>>),
     /// A question to the lessor.
     Lease(LeaseAsk),
     /// Whoever asked for a change of membership.
-    Errand(ErrandReply),
+    AdminRequest(AdminReply),
 }
 
 /// What the core thread has to do about an ended request besides what has been done here.
@@ -71,8 +71,8 @@ impl Waiters {
         self.reads.insert(ticket, read);
     }
 
-    pub(crate) fn add_errand(&mut self, ticket: u64, errand: ErrandWaiter) {
-        self.errands.insert(ticket, errand);
+    pub(crate) fn add_admin(&mut self, ticket: u64, admin: AdminWaiter) {
+        self.admin_requests.insert(ticket, admin);
     }
 
     /// How many commands wait.
@@ -108,10 +108,10 @@ impl Waiters {
         None
     }
 
-    /// An errand is done, and the entry at `at` tells of it. Returns whom to tell at once.
+    /// An admin request is done, and the entry at `at` tells of it. Returns whom to tell at once.
     pub(crate) fn done(&mut self, ticket: u64, at: Option<Slot>, applied: Slot) -> Option<ReadReply> {
-        let ErrandWaiter { deadline, reply } = self.errands.remove(&ticket)?;
-        let reply = ReadReply::Errand(reply);
+        let AdminWaiter { deadline, reply } = self.admin_requests.remove(&ticket)?;
+        let reply = ReadReply::AdminRequest(reply);
         match at {
             Some(at) if at > applied => {
                 self.placed.entry(at).or_default().push((deadline, reply));
@@ -148,8 +148,8 @@ impl Waiters {
             counter.add(1);
             refuse_read(read.reply, read_error(refusal), peers);
         }
-        if let Some(errand) = self.errands.remove(&ticket) {
-            errand.reply.send(Err(refusal.map_or(ErrandError::Unknown, ErrandError::Refused))).ok();
+        if let Some(admin) = self.admin_requests.remove(&ticket) {
+            admin.reply.send(Err(refusal.map_or(AdminError::Unknown, AdminError::Refused))).ok();
         }
         Ended::Answered
     }
@@ -197,8 +197,9 @@ impl Waiters {
         }
         let unplaced = self.reads.into_values().map(|read| read.reply);
         let placed = self.placed.into_values().flatten().map(|(_, reply)| reply);
-        let errands = self.errands.into_values().map(|errand| ReadReply::Errand(errand.reply));
-        let replies = unplaced.chain(placed).chain(errands);
+        let admin_requests =
+            self.admin_requests.into_values().map(|admin| ReadReply::AdminRequest(admin.reply));
+        let replies = unplaced.chain(placed).chain(admin_requests);
         replies.for_each(|reply| refuse_read(reply, ReadError::Stopped, peers));
     }
 }
@@ -215,9 +216,9 @@ pub(crate) fn refuse_read(reply: ReadReply, error: ReadError, peers: &Peers) {
     match reply {
         ReadReply::Client(reply) => drop(reply.send(Err(error))),
         ReadReply::Lease(ask) => answer_lease(ask.reply, LeaseAnswer::NotLeader, peers),
-        ReadReply::Errand(reply) => {
+        ReadReply::AdminRequest(reply) => {
             let stops = error == ReadError::Stopped;
-            reply.send(Err(if stops { ErrandError::Stopped } else { ErrandError::Unknown })).ok();
+            reply.send(Err(if stops { AdminError::Stopped } else { AdminError::Unknown })).ok();
         }
     }
 }

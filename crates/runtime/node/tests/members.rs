@@ -9,12 +9,12 @@ use common::{
     PATIENCE, TIMEOUT, TestCluster, add, change_until_known, get, put_ok, put_until_done, standing, until,
 };
 use consensus::{Change, ChangeRefusal, Refusal, Standing};
-use node::{ErrandError, JoinError, MemberContext, Node, NodeError, Patient, StartError};
+use node::{AdminError, JoinError, MemberContext, Node, NodeError, OfflineMember, StartError};
 use types::{NodeId, Wire};
 
 async fn remove(cluster: &TestCluster, asked: usize, node: NodeId) {
     match change_until_known(&cluster.handle(asked), Change::Remove { node }).await {
-        Ok(()) | Err(ErrandError::Refused(Refusal::Change(ChangeRefusal::Unknown(_)))) => {}
+        Ok(()) | Err(AdminError::Refused(Refusal::Change(ChangeRefusal::Unknown(_)))) => {}
         refused => panic!("it is removed: {refused:?}"),
     }
 }
@@ -76,7 +76,7 @@ async fn a_learner_is_promoted_once_it_has_caught_up_and_not_before() {
     let node = add(&cluster.handle(0), index, &urls, true).await.unwrap();
     let promote = [Change::Promote { node }];
     let refused = cluster.handle(0).reconfigure(&promote, TIMEOUT).await;
-    assert_eq!(refused, Err(ErrandError::Refused(Refusal::Change(ChangeRefusal::NotCaughtUp(node)))));
+    assert_eq!(refused, Err(AdminError::Refused(Refusal::Change(ChangeRefusal::NotCaughtUp(node)))));
     cluster.start(index);
     cluster.ready(index).await;
     until("it learns that it is a learner", || cluster.handle(index).is_learner()).await;
@@ -85,7 +85,7 @@ async fn a_learner_is_promoted_once_it_has_caught_up_and_not_before() {
     assert!(!cluster.handle(index).is_learner());
     put_ok(&cluster.handle(index), "k", "v").await;
     let again = cluster.handle(0).reconfigure(&promote, TIMEOUT).await;
-    assert_eq!(again, Err(ErrandError::Refused(Refusal::Change(ChangeRefusal::NotLearner(node)))));
+    assert_eq!(again, Err(AdminError::Refused(Refusal::Change(ChangeRefusal::NotLearner(node)))));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -301,15 +301,15 @@ async fn a_lone_survivor_goes_on_when_it_is_told_to_and_the_others_are_told_so()
         put_ok(&cluster.handle(0), &format!("k{index}"), "v").await;
     }
     get(&cluster.handle(2), "k49").await;
-    assert!(Patient::open(&cluster.data_dir(2)).is_err(), "it still runs");
+    assert!(OfflineMember::open(&cluster.data_dir(2)).is_err(), "it still runs");
     for index in 0..3 {
         cluster.kill(index);
     }
-    let patient = Patient::open(&cluster.data_dir(2)).unwrap();
-    let survey = patient.survey();
+    let offline = OfflineMember::open(&cluster.data_dir(2)).unwrap();
+    let survey = offline.survey();
     assert_eq!((survey.members.len(), survey.damaged), (3, 0));
     assert!(survey.last >= survey.applied && survey.last.0 > 0, "{survey:?}");
-    patient.go_on_alone().unwrap();
+    offline.go_on_alone().unwrap();
 
     cluster.start(2);
     put_until_done(&cluster.handle(2), "alone", "v").await;
@@ -337,7 +337,7 @@ async fn a_leader_hands_over_to_whom_it_is_told() {
     let to = (leader + 1) % 3;
     let target = Some(cluster.id(to));
     let refused = cluster.handle(to).transfer_leadership(target, TIMEOUT).await;
-    assert_eq!(refused, Err(ErrandError::Refused(Refusal::NotLeader)));
+    assert_eq!(refused, Err(AdminError::Refused(Refusal::NotLeader)));
     cluster.handle(leader).transfer_leadership(target, TIMEOUT).await.unwrap();
     assert_eq!(cluster.leader().await, to);
     put_ok(&cluster.handle(leader), "k", "v").await;

@@ -19,8 +19,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{
-    Action, Consensus, Dest, Errand, GateQueue, Input, Out, Request, RestartGate, Submitter, TransferId,
-    WriteSeq,
+    Action, AdminRequest, Consensus, Dest, GateQueue, Input, Out, Request, RestartGate, Submitter,
+    TransferId, WriteSeq,
 };
 use kv::{CheckpointWriter, Kv};
 use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
@@ -43,7 +43,7 @@ pub(crate) enum Incoming<P: Consensus> {
     /// A client's question; its call stands in the history.
     Ask(OpId),
     /// What the operator wants.
-    Errand(Errand),
+    AdminRequest(AdminRequest),
     /// To be proposed; nobody waits for what comes of it.
     Proposal(Bytes),
 }
@@ -301,7 +301,7 @@ impl<P: Consensus> Life<P> {
             match incoming {
                 Incoming::Input(input) => self.core.step(now, input, &mut out),
                 Incoming::Ask(op) => self.ask(op, now.mono, shared)?,
-                Incoming::Errand(errand) => self.run_errand(errand, now.mono, shared),
+                Incoming::AdminRequest(errand) => self.run_errand(errand, now.mono, shared),
                 Incoming::Proposal(bytes) => self.propose(bytes, now.mono, shared),
             }
         }

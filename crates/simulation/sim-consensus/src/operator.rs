@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{Change, Consensus, Errand, FaultModel, Membership, Standing};
+use consensus::{AdminRequest, Change, Consensus, FaultModel, Membership, Standing};
 use types::{NodeId, Slot, Time};
 
 use crate::keys::{self, Purpose};
@@ -136,7 +136,7 @@ impl<P: Consensus> World<P> {
             MemberChange::Describe => vec![Change::Describe { node, context }],
             MemberChange::Replace(old) => vec![Change::Promote { node }, Change::Remove { node: old }],
         };
-        self.errand(key, Errand::Reconfigure(changes))
+        self.errand(key, AdminRequest::Reconfigure(changes))
     }
 
     /// Asks for another leader.
@@ -145,11 +145,11 @@ impl<P: Consensus> World<P> {
             Target::All => None,
             _ => self.resolve(to).first().copied(),
         };
-        self.errand(key, Errand::TransferLeadership(to))
+        self.errand(key, AdminRequest::TransferLeadership(to))
     }
 
     /// The operator asks the leader, or now and then, but not in a calm world, anybody.
-    fn errand(&mut self, key: u64, errand: Errand) -> Result<(), Broken> {
+    fn errand(&mut self, key: u64, errand: AdminRequest) -> Result<(), Broken> {
         let mut rng = keys::rng(self.shared.seed, Purpose::Operator, [key, 0, 0]);
         let all: Vec<NodeId> = self.nodes.keys().copied().collect();
         let anybody = rng.pick(&all).copied();
@@ -157,7 +157,7 @@ impl<P: Consensus> World<P> {
         let Some(asked) = asked else { return Ok(()) };
         self.shared.oracle.register.asked_at = Some(self.shared.now());
         self.with_life(asked, |life, shared| {
-            life.take(Incoming::Errand(errand), shared);
+            life.take(Incoming::AdminRequest(errand), shared);
             Ok(())
         })
     }

@@ -11,7 +11,7 @@ use super::machine::{batch, n};
 use crate::{Change, Consensus, Event, ReadLevel, Refusal, Request, Role, Status, Token};
 
 /// How long a healthy group may take for anything: many election time-outs.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// After which a client asks again.
 const RETRY: Duration = Duration::from_secs(2);
@@ -73,7 +73,7 @@ impl<P: Consensus> World<P> {
     }
 }
 
-/// Patience: what takes several messages and time-outs.
+/// Waiting for what takes several messages and time-outs.
 impl<P: Consensus> World<P> {
     /// Lets time pass until something is so, at most `limit`. Returns whether it came to be.
     pub fn until_within(&mut self, limit: Duration, is_so: impl Fn(&World<P>) -> bool) -> bool {
@@ -91,9 +91,9 @@ impl<P: Consensus> World<P> {
     /// If it does not come to be.
     #[track_caller]
     pub fn until(&mut self, what: &str, is_so: impl Fn(&World<P>) -> bool) {
-        let came = self.until_within(PATIENCE, is_so);
+        let came = self.until_within(TIMEOUT, is_so);
         self.assert_sound();
-        assert!(came, "{PATIENCE:?} later still not: {what}\n{}", self.portrait());
+        assert!(came, "{TIMEOUT:?} later still not: {what}\n{}", self.portrait());
     }
 
     /// Lets one thing happen after the other until something is so: no more than that has happened then.
@@ -102,9 +102,9 @@ impl<P: Consensus> World<P> {
     /// If it does not come to be.
     #[track_caller]
     pub fn advance_until(&mut self, what: &str, is_so: impl Fn(&World<P>) -> bool) {
-        let end = self.now + PATIENCE;
+        let end = self.now + TIMEOUT;
         while !is_so(self) {
-            assert!(self.now < end, "{PATIENCE:?} later still not: {what}\n{}", self.portrait());
+            assert!(self.now < end, "{TIMEOUT:?} later still not: {what}\n{}", self.portrait());
             self.advance();
             self.assert_sound();
         }
@@ -143,9 +143,9 @@ impl<P: Consensus> World<P> {
     /// As [`try_commit`](World::try_commit), where it must succeed.
     #[track_caller]
     pub fn commit(&mut self, text: &str) {
-        let is_done = self.try_commit(text, PATIENCE);
+        let is_done = self.try_commit(text, TIMEOUT);
         self.assert_sound();
-        assert!(is_done, "{text:?} was not applied within {PATIENCE:?}\n{}", self.portrait());
+        assert!(is_done, "{text:?} was not applied within {TIMEOUT:?}\n{}", self.portrait());
     }
 
     /// Asks for a read point until there is one.
@@ -165,8 +165,8 @@ impl<P: Consensus> World<P> {
 
     /// As [`try_read`](World::try_read), where it must succeed.
     #[track_caller]
-    pub fn read_within_patience(&mut self, id: u64, level: ReadLevel) -> Slot {
-        let at = self.try_read(id, level, PATIENCE);
+    pub fn read_within_timeout(&mut self, id: u64, level: ReadLevel) -> Slot {
+        let at = self.try_read(id, level, TIMEOUT);
         self.assert_sound();
         at.unwrap_or_else(|| panic!("node {id} did not answer a {level:?} read\n{}", self.portrait()))
     }

@@ -39,7 +39,7 @@ pub mod weather;
 use types::NodeId;
 
 pub use claims::{CLAIMS, Check, Claim, Topic, check};
-pub use client::{PATIENCE, command, command_of};
+pub use client::{TIMEOUT, command, command_of};
 pub use disk::Disk;
 pub use judge::Judge;
 pub use lab::Lab;

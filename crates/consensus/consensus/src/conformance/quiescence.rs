@@ -31,7 +31,7 @@ pub fn a_silent_group_wakes_for_whoever_asks<P: Consensus>(lab: &Lab<P>) {
         world.until("it is applied", |world| world.up().all(|id| world.has(id, "after")));
         world.run_for(Duration::from_secs(10));
         if let Some(level) = lab.fresh_levels().find(|level| *level != ReadLevel::Lease) {
-            world.read_within_patience(id, level);
+            world.read_within_timeout(id, level);
         }
     }
 }

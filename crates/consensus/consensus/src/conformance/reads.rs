@@ -11,7 +11,7 @@ pub fn every_replica_serves_reads_of_what_is_committed<P: Consensus>(lab: &Lab<P
     for level in lab.fresh_levels() {
         for id in 1..=lab.replicas(1) {
             world.commit(&format!("{level:?} at {id}"));
-            let at = world.read_within_patience(id, level);
+            let at = world.read_within_timeout(id, level);
             assert!(Some(at) >= world.committed_last());
         }
     }
@@ -52,7 +52,7 @@ pub fn a_leader_that_was_suspended_serves_no_old_reads<P: Consensus>(lab: &Lab<P
         let token = world.read_with(old, level);
         assert!(!matches!(world.answer(old, token), Some(Event::ReadReady { .. })), "{level:?}");
         world.heal();
-        world.read_within_patience(old, level);
+        world.read_within_timeout(old, level);
         world.assert_sound();
     }
 }
@@ -96,7 +96,7 @@ pub fn reads_survive_the_loss_of_messages<P: Consensus>(lab: &Lab<P>) {
             world.bag.clear();
             late.into_iter().for_each(|it| world.deliver(it));
             for id in 1..=lab.replicas(1) {
-                world.read_within_patience(id, level);
+                world.read_within_timeout(id, level);
             }
         }
         world.assert_sound();

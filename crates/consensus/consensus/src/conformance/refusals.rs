@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::membership::add_learner;
 use super::reads::vouch_for_clocks;
-use super::{Lab, PATIENCE};
+use super::{Lab, TIMEOUT};
 use crate::{Capabilities, Consensus, Extra, ReadLevel, Refusal, Request, Token};
 
 /// Whoever asks learns at once, or from the leader, that asking again is of no use.
@@ -22,7 +22,7 @@ pub fn all_but_these_are_refused<P: Consensus>(lab: &Lab<P>, capabilities: &Capa
         for id in 1..=lab.replicas(1) {
             let token = world.next_token();
             world.request(id, request(token));
-            world.until_within(PATIENCE, |world| world.answer(id, token).is_some());
+            world.until_within(TIMEOUT, |world| world.answer(id, token).is_some());
             let refusal = world.refusal(id, token);
             assert_eq!(refusal, Some(Refusal::Unsupported), "{:?} at node {id}", request(token));
         }

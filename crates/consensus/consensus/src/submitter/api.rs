@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use types::{Buggify, Slot};
 
-use crate::errands::Errand;
+use crate::admin::AdminRequest;
 use crate::{ReadLevel, Refusal};
 
 /// Time-outs and sizes of a [`Submitter`].
@@ -50,7 +50,7 @@ pub enum SubmitRequest {
     /// Find a point in the log at which a read may be served.
     Read(ReadLevel),
     /// Ask once, and never again.
-    Once(Errand),
+    Admin(AdminRequest),
 }
 
 /// What became of a request, by the ticket that [`Submitter::submit`] returned.
@@ -63,7 +63,7 @@ pub enum Outcome {
         /// The slot to wait for.
         at: Slot,
     },
-    /// The errand is done.
+    /// The admin request is done.
     Done {
         /// The request.
         ticket: u64,

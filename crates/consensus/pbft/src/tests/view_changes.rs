@@ -45,7 +45,7 @@ fn views_change_until_a_primary_works() {
 /// Found by `althing sim --protocol pbft --seed 600205725 --buggify`: whatever was executed set the time-out back, and a group that was
 /// slower changed views for ever.
 #[test]
-fn patience_stays_while_somebody_is_left_out() {
+fn the_view_timeout_stays_while_somebody_is_left_out() {
     let mut world = World::new(7);
     world.liars.insert(1, liars::unfair_to_the_third);
     world.liars.insert(2, liars::unfair_to_the_third);
@@ -56,13 +56,13 @@ fn patience_stays_while_somebody_is_left_out() {
         world.propose(4, &number.to_string());
         world.run_for(Duration::from_millis(100));
         if world.view(4) == 1 {
-            unfair_view.push(world.pbft(4).patience());
+            unfair_view.push(world.pbft(4).view_timeout());
         }
     }
     world.assert_sound();
     assert!(!unfair_view.is_empty() && unfair_view.iter().all(|it| *it == one_view * 2), "{unfair_view:?}");
     assert!(world.applied(4).contains(&"left out".to_owned()));
-    assert_eq!(world.pbft(4).patience(), one_view, "view 2 is fair");
+    assert_eq!(world.pbft(4).view_timeout(), one_view, "view 2 is fair");
 }
 
 /// Slot 3 was prepared and slot 2 was not: slot 2 gets the null request, and slot 3 keeps what it had.
@@ -186,20 +186,20 @@ fn a_primary_that_was_replaced_proposes_nothing_where_something_is_ordered() {
 }
 
 #[test]
-fn patience_doubles_until_something_is_executed() {
+fn the_view_timeout_doubles_until_something_is_executed() {
     let mut world = World::new(4);
     (2..=3).for_each(|id| world.crash(id));
-    let patience = world.pbft(4).patience();
+    let timeout = world.pbft(4).view_timeout();
     world.propose(4, "a");
     world.run_for(Duration::from_secs(2));
-    assert_eq!(world.pbft(4).patience(), patience * 2);
+    assert_eq!(world.pbft(4).view_timeout(), timeout * 2);
     world.run_for(Duration::from_secs(60));
     assert_eq!(world.view(4), 1, "alone it goes no further");
     (2..=3).for_each(|id| world.restart(id));
     world.run_for(Duration::from_secs(20));
     world.assert_sound();
     assert_eq!(world.applied(4), ["a"]);
-    assert_eq!(world.pbft(4).patience(), patience);
+    assert_eq!(world.pbft(4).view_timeout(), timeout);
 }
 
 #[test]

@@ -117,7 +117,7 @@ fn nothing_that_reveals_a_vote_leaves_before_it_is_durable() {
 
 #[test]
 fn waits_are_drawn_from_the_seed_between_one_and_two_timeouts() {
-    let waits = |world: &World| (1..=5).map(|node| world.raft(node).patience.wait).collect::<Vec<_>>();
+    let waits = |world: &World| (1..=5).map(|node| world.raft(node).election_timer.wait).collect::<Vec<_>>();
     let (first, again) = (World::new(5), World::new(5));
     assert_eq!(waits(&first), waits(&again));
     let range = Duration::from_secs(1)..Duration::from_secs(2);

@@ -31,7 +31,7 @@ pub fn primary(world: &World<Vsr>, id: u64) -> u64 {
 
 /// Moves the clock to the time-out of a replica and lets it happen, without delivering anything.
 pub fn time_out(world: &mut World<Vsr>, id: u64) {
-    let deadline = vsr(world, id).patience.deadline;
+    let deadline = vsr(world, id).election_timer.deadline;
     world.now = world.now.max(world.world_time(id, deadline));
     world.timer(id);
 }

@@ -1,8 +1,8 @@
 //! What the stories of this protocol need besides the world of the conformance suite.
 
-use consensus::conformance::{self, Envelope, PATIENCE, n};
+use consensus::conformance::{self, Envelope, TIMEOUT, n};
 use consensus::{Config, Entry, EntryKind, Input, Membership};
-use leader_log::{Common, Memory, Record};
+use leader_log::{Common, HardState, Record};
 use types::{Batch, Epoch, Slot, SlotState, WallTime, Wire};
 
 use crate::{Message, Meta, Zab};
@@ -35,9 +35,9 @@ pub fn histories(given: &[Given], plant: &dyn Fn(&mut Config)) -> World {
     let mut world = World::with(given.len() as u64, plant);
     for (id, (accepted, current, epochs)) in (1..).zip(given) {
         world.crash(id);
-        let memory = Memory { incarnation: id, founded: true, ..Memory::default() };
+        let hard_state = HardState { incarnation: id, founded: true, ..HardState::default() };
         let disk = &mut world.machine(id).disk;
-        disk.meta = SlotState::Ok(Meta { accepted: *accepted, current: *current, memory });
+        disk.meta = SlotState::Ok(Meta { accepted: *accepted, current: *current, hard_state });
         let mut records: Vec<Record> =
             epochs.iter().zip(0..).map(|(epoch, at)| proposal(*epoch, at)).collect();
         if let Some(first) = records.first_mut() {
@@ -87,7 +87,7 @@ pub fn lose(world: &mut World, ids: &[u64]) {
 
 /// Whoever is left goes on.
 pub fn go_on(mut world: World) -> World {
-    if !world.try_commit("after", PATIENCE) {
+    if !world.try_commit("after", TIMEOUT) {
         let broken = format!("nobody goes on\n{}", world.portrait());
         world.judge.accuse(broken);
     }

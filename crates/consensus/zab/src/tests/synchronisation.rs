@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use consensus::Config;
-use consensus::conformance::{Envelope, PATIENCE, n};
+use consensus::conformance::{Envelope, TIMEOUT, n};
 use types::Slot;
 
 use super::stage::{World, await_message, deliver_until, go_on, histories, is_history, lose, start, take};
@@ -73,7 +73,7 @@ story! {
         world.propose(3, "in vain");
         world.until("another leads", |world| world.leader().is_some_and(|leader| leader != 3));
         world.heal();
-        world.until_within(PATIENCE, |world| world.status(3).last == world.status(1).last);
+        world.until_within(TIMEOUT, |world| world.status(3).last == world.status(1).last);
         go_on(world)
     }
 }

@@ -35,6 +35,7 @@ impl Protocol for Told {
     type Record = u64;
     type Request = Request;
     type Event = Event;
+    type Membership = consensus::Membership;
 
     fn recover(_: consensus::Config, _: u64, _: Recovered<Told>, _: Now, _: &mut Out<Told>) -> Told {
         Told { epoch: 0, asked: Vec::new() }

@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use consensus::{Change, ChangeRefusal, Errand, Refusal, Standing};
+use consensus::{AdminRequest, Change, ChangeRefusal, Refusal, Standing};
 use types::{NodeId, Wire};
 
-use super::{ASK_AGAIN_AFTER, ErrandError, Handle, ReadError};
+use super::{ASK_AGAIN_AFTER, AdminError, Handle, ReadError};
 use crate::{MemberContext, MemberInfo, NodeError};
 
 /// How long one attempt waits for its answer while the leader stays the same.
@@ -20,16 +20,16 @@ impl Handle {
     /// node may be asked. Waits while there is no leader, or another change is under way.
     ///
     /// # Errors
-    /// [`ErrandError`].
-    pub async fn reconfigure(&self, changes: &[Change], timeout: Duration) -> Result<(), ErrandError> {
+    /// [`AdminError`].
+    pub async fn reconfigure(&self, changes: &[Change], timeout: Duration) -> Result<(), AdminError> {
         match self.attempt_until(changes, Instant::now() + timeout).await {
             // A member that learns of its removal stops, possibly before the answer arrives.
-            Err(ErrandError::Stopped) if self.is_removed_by(changes) => Ok(()),
+            Err(AdminError::Stopped) if self.is_removed_by(changes) => Ok(()),
             outcome => outcome,
         }
     }
 
-    async fn attempt_until(&self, changes: &[Change], deadline: Instant) -> Result<(), ErrandError> {
+    async fn attempt_until(&self, changes: &[Change], deadline: Instant) -> Result<(), AdminError> {
         let left = || deadline.saturating_duration_since(Instant::now());
         let mut may_have_happened = false;
         loop {
@@ -37,7 +37,7 @@ impl Handle {
                 Ok(()) => return Ok(()),
                 Err(error) => error,
             };
-            may_have_happened |= error == ErrandError::Unknown;
+            may_have_happened |= error == AdminError::Unknown;
             if may_have_happened && self.has_happened(changes, left()).await? {
                 return Ok(());
             }
@@ -45,27 +45,27 @@ impl Handle {
                 return Err(error);
             }
             if left() <= ASK_AGAIN_AFTER {
-                return Err(if may_have_happened { ErrandError::Unknown } else { error });
+                return Err(if may_have_happened { AdminError::Unknown } else { error });
             }
             tokio::time::sleep(ASK_AGAIN_AFTER).await;
         }
     }
 
     /// Asks once, and stops waiting when the leader changes.
-    async fn attempt(&self, changes: &[Change], timeout: Duration) -> Result<(), ErrandError> {
+    async fn attempt(&self, changes: &[Change], timeout: Duration) -> Result<(), AdminError> {
         let mut leader = self.shared.leader.subscribe();
         let asked = *leader.borrow();
         tokio::select! {
             biased;
-            outcome = self.errand(Errand::Reconfigure(changes.to_vec()), timeout.min(ATTEMPT_TIMEOUT)) => outcome,
-            _ = leader.wait_for(|leader| asked.is_some() && *leader != asked) => Err(ErrandError::Unknown),
+            outcome = self.admin(AdminRequest::Reconfigure(changes.to_vec()), timeout.min(ATTEMPT_TIMEOUT)) => outcome,
+            _ = leader.wait_for(|leader| asked.is_some() && *leader != asked) => Err(AdminError::Unknown),
         }
     }
 
-    async fn has_happened(&self, changes: &[Change], timeout: Duration) -> Result<bool, ErrandError> {
+    async fn has_happened(&self, changes: &[Change], timeout: Duration) -> Result<bool, AdminError> {
         self.read_barrier(timeout).await.map_err(|error| match error {
-            ReadError::Stopped => ErrandError::Stopped,
-            ReadError::NoLeader | ReadError::TimedOut => ErrandError::Unknown,
+            ReadError::Stopped => AdminError::Stopped,
+            ReadError::NoLeader | ReadError::TimedOut => AdminError::Unknown,
         })?;
         let is_applied = |members: Vec<MemberInfo>| changes.iter().all(|change| shows(&members, change));
         Ok(self.applied_members().is_ok_and(is_applied))
@@ -78,11 +78,11 @@ impl Handle {
 }
 
 /// Whether another attempt may end differently.
-fn is_transient(error: ErrandError) -> bool {
+fn is_transient(error: AdminError) -> bool {
     matches!(
         error,
-        ErrandError::Unknown
-            | ErrandError::Refused(
+        AdminError::Unknown
+            | AdminError::Refused(
                 Refusal::NoLeader | Refusal::NotLeader | Refusal::Change(ChangeRefusal::Pending)
             )
     )

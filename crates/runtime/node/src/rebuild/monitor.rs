@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use consensus::{Errand, FaultModel};
+use consensus::{AdminRequest, FaultModel};
 use tokio::sync::oneshot;
 use types::NodeId;
 
@@ -187,10 +187,10 @@ impl Monitor {
     /// Asks `heir` to lead, and waits until it does or the attempt is over. `None` if the node ends.
     fn hand_over(&self, heir: NodeId) -> Option<()> {
         let (reply, mut answer) = oneshot::channel();
-        let errand = Errand::TransferLeadership(Some(heir));
+        let admin = AdminRequest::TransferLeadership(Some(heir));
         if self
             .port
-            .offer(ClientInput::Errand { errand, timeout: self.config.election_timeout, reply })
+            .offer(ClientInput::AdminRequest { admin, timeout: self.config.election_timeout, reply })
             .is_ok()
         {
             self.port.see_to();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use consensus_dispatch::{ProtocolName, ProtocolNumber, cores};
-use leader_log::{Core, Integrity, Memory};
+use leader_log::{Core, HardState, Integrity};
 use types::{Epoch, SlotState, Wire};
 
 /// What a protocol says of a member that goes on alone.
@@ -44,12 +44,13 @@ impl Rules {
 
 fn begin<C: Core>(meta: SlotState<Bytes>, last: Epoch) -> Beginning {
     let found = meta.ok().and_then(|bytes| C::Meta::from_bytes(bytes).ok());
-    let (known, memory) = found.as_ref().map(C::remembered).unwrap_or_default();
+    let (known, hard_state) = found.as_ref().map(C::remembered).unwrap_or_default();
     // No replica leads in it: a person has decided what its history is.
     let epoch = Epoch::of(known.max(last).number + 1);
-    let incarnation = if memory.incarnation == 0 { rand::random::<u64>() | 1 } else { memory.incarnation };
-    let memory = Memory { integrity: Integrity::Intact, incarnation, founded: true, ..memory };
-    Beginning { epoch, incarnation, meta: C::alone(epoch, memory).to_bytes() }
+    let incarnation =
+        if hard_state.incarnation == 0 { rand::random::<u64>() | 1 } else { hard_state.incarnation };
+    let hard_state = HardState { integrity: Integrity::Intact, incarnation, founded: true, ..hard_state };
+    Beginning { epoch, incarnation, meta: C::alone(epoch, hard_state).to_bytes() }
 }
 
 #[cfg(test)]
@@ -66,14 +67,14 @@ mod tests {
     /// R1, R13: what it promised to others does not bind it in an epoch that none of them knows; its disk stays its disk.
     #[test]
     fn a_survivor_begins_above_all_that_it_has_heard_of_with_the_disk_that_it_has() {
-        let memory =
-            Memory { wall: WallTime(5), integrity: Integrity::LogLost, incarnation: 11, founded: false };
-        let found = raft::Meta { term: 7, vote: Some(NodeId(2)), memory };
+        let hard_state =
+            HardState { wall: WallTime(5), integrity: Integrity::LogLost, incarnation: 11, founded: false };
+        let found = raft::Meta { term: 7, vote: Some(NodeId(2)), hard_state };
         for (last, next) in [(3, 8), (9, 10)] {
             let (beginning, meta) = begun(SlotState::Ok(found.to_bytes()), last);
             assert_eq!((beginning.epoch, beginning.incarnation), (Epoch::of(next), 11));
-            let memory = Memory { integrity: Integrity::Intact, founded: true, ..memory };
-            assert_eq!(meta, raft::Meta { term: next, vote: None, memory });
+            let hard_state = HardState { integrity: Integrity::Intact, founded: true, ..hard_state };
+            assert_eq!(meta, raft::Meta { term: next, vote: None, hard_state });
         }
     }
 
@@ -82,7 +83,7 @@ mod tests {
         for lost in [SlotState::Missing, SlotState::Damaged, SlotState::Ok(Bytes::from_static(b"?"))] {
             let (beginning, meta) = begun(lost, 4);
             assert_eq!((beginning.epoch, meta.term), (Epoch::of(5), 5));
-            assert!(beginning.incarnation != 0 && meta.memory.incarnation == beginning.incarnation);
+            assert!(beginning.incarnation != 0 && meta.hard_state.incarnation == beginning.incarnation);
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus::{Change, ChangeRefusal, Membership, Refusal, Standing};
 use node::{
-    Applied, Cluster, Config, ErrandError, Handle, InitialMember, MemberContext, Node, ProposeError, Storage,
+    AdminError, Applied, Cluster, Config, Handle, InitialMember, MemberContext, Node, ProposeError, Storage,
 };
 use types::{NodeId, Wire};
 
@@ -170,7 +170,7 @@ pub async fn add(
     number: usize,
     peer_urls: &[String],
     as_learner: bool,
-) -> Result<NodeId, ErrandError> {
+) -> Result<NodeId, AdminError> {
     let node = node::added_member_id(peer_urls, handle.cluster_id(), number as u128);
     let context = MemberContext::at(peer_urls.to_vec()).to_bytes();
     let change = match as_learner {
@@ -178,17 +178,17 @@ pub async fn add(
         false => Change::AddVoter { node, context },
     };
     match change_until_known(handle, change).await {
-        Err(ErrandError::Refused(Refusal::Change(ChangeRefusal::Exists(known)))) if known == node => Ok(node),
+        Err(AdminError::Refused(Refusal::Change(ChangeRefusal::Exists(known)))) if known == node => Ok(node),
         outcome => outcome.map(|()| node),
     }
 }
 
 /// Asks until the outcome is known, as an operator does: what a dead leader was asked is not answered.
-pub async fn change_until_known(handle: &Handle, change: Change) -> Result<(), ErrandError> {
+pub async fn change_until_known(handle: &Handle, change: Change) -> Result<(), AdminError> {
     let start = Instant::now();
     loop {
         let outcome = handle.reconfigure(std::slice::from_ref(&change), Duration::from_secs(2)).await;
-        let may_be_repeated = [ErrandError::Unknown, ErrandError::Refused(Refusal::NoLeader)].map(Err);
+        let may_be_repeated = [AdminError::Unknown, AdminError::Refused(Refusal::NoLeader)].map(Err);
         if !may_be_repeated.contains(&outcome) || start.elapsed() > PATIENCE {
             return outcome;
         }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use checker::{Level, Outcome};
-use consensus::{Consensus, Errand, Event, Outcome as Attempt, ReadLevel, SubmitRequest};
+use consensus::{AdminRequest, Consensus, Event, Outcome as Attempt, ReadLevel, SubmitRequest};
 use kv::ReadError;
 use trace::{Details, Kind, OpId};
 use types::{Epoch, NodeId, Slot, Time, Wire};
@@ -36,8 +36,8 @@ impl<P: Consensus> Life<P> {
     }
 
     /// Takes what the operator wants; what becomes of it shows in the membership.
-    pub(super) fn run_errand(&mut self, errand: Errand, mono: Time, shared: &Shared) {
-        self.submitter.submit(mono, SubmitRequest::Once(errand), mono + shared.setup.workload.patience);
+    pub(super) fn run_errand(&mut self, errand: AdminRequest, mono: Time, shared: &Shared) {
+        self.submitter.submit(mono, SubmitRequest::Admin(errand), mono + shared.setup.workload.patience);
     }
 
     /// Proposes a command, or what is none. Nobody waits for an answer; the replicas' states must stay equal.

@@ -1,5 +1,5 @@
-//! Layer 1: any protocol. Nothing here knows about logs of commands, leaders or reads, so that gossip and
-//! atomic commitment can use the same drivers, simulator and traces.
+//! The [`Protocol`] trait with its inputs and outputs. It knows nothing of commands, leaders or reads, so gossip and atomic
+//! commitment can use the same drivers, simulator and traces as consensus.
 
 use types::{Fingerprinter, NodeId, Now, Slot, SlotState, Time, Wire};
 
@@ -19,6 +19,8 @@ pub trait Protocol: Sized + Clone + std::fmt::Debug {
     type Request: Clone + std::fmt::Debug;
     /// What the core tells the driver.
     type Event: Clone + std::fmt::Debug;
+    /// The members, as the state machine stores them and hands them back at recovery.
+    type Membership: Clone + std::fmt::Debug;
 
     /// Builds a replica from what its disk holds; a fresh replica is recovery from an empty store.
     ///
@@ -228,5 +230,5 @@ pub struct Recovered<P: Protocol> {
     /// with the epoch of that slot. The log need not reach back to it or up to it.
     pub applied: (Slot, types::Epoch),
     /// Who took part at that slot, as the state machine holds it; nobody if no entry up to there says it.
-    pub membership: crate::Membership,
+    pub membership: P::Membership,
 }

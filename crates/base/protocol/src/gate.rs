@@ -1,4 +1,4 @@
-//! Holds what may not leave before a write is durable: contract C1, the same text for both drivers.
+//! Holds messages and events until the write that they depend on is durable (contract C1). The server and the simulator share it.
 
 use std::collections::VecDeque;
 

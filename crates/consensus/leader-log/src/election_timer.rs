@@ -1,4 +1,4 @@
-//! How long a replica waits for a leader, and whom it believes.
+//! The election timer: how long a replica waits for a leader, and which leaders it accepts.
 //!
 //! ```text
 //!   a leader is heard ──▶ wait for [T, 2T) ──▶ nobody: the protocol looks for another
@@ -13,10 +13,10 @@ use types::{Epoch, NodeId, Now, Time, buggify};
 use crate::lease::Promise;
 use crate::{Core, Integrity, Replica};
 
-/// When to look for another leader, and how long ago there was one.
+/// When to start an election, and when the leader was last heard.
 #[derive(Clone, Debug, Hash)]
-pub struct Patience {
-    /// Nobody is waited for any longer than this.
+pub struct ElectionTimer {
+    /// When the timer fires.
     pub deadline: Time,
     /// The wait that was drawn for this round, from `[T, 2T)`.
     pub wait: Duration,
@@ -49,14 +49,14 @@ impl Replica {
             return true;
         }
         let is_recent = |contact: Time| now.mono.since(contact) < self.config.election_timeout;
-        self.leader.is_some_and(|leader| leader != from) && self.patience.contact.is_some_and(is_recent)
+        self.leader.is_some_and(|leader| leader != from) && self.election_timer.contact.is_some_and(is_recent)
     }
 
     /// A message of this epoch's leader arrived.
     pub(crate) fn note_leader(&mut self, now: Now) {
         self.resting = false;
-        self.patience.contact = Some(now.mono);
-        self.patience.deadline = now.mono + self.patience.wait;
+        self.election_timer.contact = Some(now.mono);
+        self.election_timer.deadline = now.mono + self.election_timer.wait;
     }
 
     /// Takes part in a later epoch from now on.
@@ -78,20 +78,20 @@ impl Replica {
         self.leading = None;
         self.resting = false;
         self.leader = leader;
-        self.patience.contact = None;
+        self.election_timer.contact = None;
         self.following.restart();
         self.draw_deadline(now);
     }
 
     /// Waits from now on for as long as is drawn from `[least, 2 * least)`, until a leader is heard.
     pub fn wait_at_least(&mut self, now: Now, least: Duration) {
-        self.patience.deadline = now.mono + self.draw(least);
+        self.election_timer.deadline = now.mono + self.draw(least);
     }
 
     /// Waits for a whole new round.
     pub fn draw_deadline(&mut self, now: Now) {
-        self.patience.wait = self.draw(self.config.election_timeout);
-        self.patience.deadline = now.mono + self.patience.wait;
+        self.election_timer.wait = self.draw(self.config.election_timeout);
+        self.election_timer.deadline = now.mono + self.election_timer.wait;
     }
 
     /// Draws from `[least, 2 * least)`.
@@ -112,13 +112,13 @@ impl Replica {
         if self.is_promised_to_other(now, self.config.id) {
             return; // and it would have to wait anyway
         }
-        self.patience.contact = None;
-        self.patience.deadline = self.patience.deadline.min(now.mono + wait);
+        self.election_timer.contact = None;
+        self.election_timer.deadline = self.election_timer.deadline.min(now.mono + wait);
     }
 
     /// How much of its wait for a leader it does without: nothing, unless a simulator asks for it.
-    pub(crate) fn impatience(&self) -> Duration {
+    pub(crate) fn spurious_timeout_lead(&self) -> Duration {
         let is_spurious = buggify!(self.config.buggify, "replica.patience.spurious");
-        if is_spurious { self.patience.wait / 2 } else { Duration::ZERO }
+        if is_spurious { self.election_timer.wait / 2 } else { Duration::ZERO }
     }
 }

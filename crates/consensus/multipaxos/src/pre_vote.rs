@@ -1,4 +1,4 @@
-//! Who misses a leader: before a replica asks for promises it asks whether anybody wants another leader.
+//! Pre-vote: before a replica asks for promises, it asks whether a quorum has also lost the leader.
 //!
 //! ```text
 //!   no leader for [T, 2T) ──▶ Canvass: "do you miss it too?"     nobody's ballot changes
@@ -25,7 +25,7 @@ pub(crate) enum Campaign {
     /// It follows, or waits for a leader.
     None,
     /// It asks who misses a leader. Who does, and by which disk.
-    Canvassing(BTreeMap<NodeId, u64>),
+    PreVoting(BTreeMap<NodeId, u64>),
     /// Phase 1.
     Preparing(Box<Preparation>),
 }
@@ -38,17 +38,17 @@ impl MultiPaxos {
     }
 
     /// Nobody has led for a while: asks whether others think so too.
-    pub(crate) fn canvass(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
+    pub(crate) fn pre_vote(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
         self.follow(now, self.epoch, None, out);
         let (me, incarnation) = (self.config.id, self.stamp.incarnation);
-        self.campaign = Campaign::Canvassing([(me, incarnation)].into());
+        self.campaign = Campaign::PreVoting([(me, incarnation)].into());
         let (ballot, first) = (self.next_ballot(), self.commit.next());
         let message = Message::Canvass { ballot, incarnation, first };
         self.ask_voters(message, WriteSeq::NONE, out);
         self.count_support(now, out);
     }
 
-    pub(crate) fn on_canvass(
+    pub(crate) fn on_pre_vote(
         &mut self,
         now: Now,
         (from, disk): (NodeId, u64),
@@ -76,7 +76,7 @@ impl MultiPaxos {
         out: &mut Out<MultiPaxos>,
     ) {
         let is_other = self.is_other_disk(from, disk) || ballot != self.next_ballot();
-        if let Campaign::Canvassing(support) = &mut self.campaign
+        if let Campaign::PreVoting(support) = &mut self.campaign
             && !is_other
         {
             support.insert(from, disk);
@@ -85,7 +85,7 @@ impl MultiPaxos {
     }
 
     fn count_support(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        if let Campaign::Canvassing(support) = &self.campaign
+        if let Campaign::PreVoting(support) = &self.campaign
             && self.is_quorum(|node| support.contains_key(&node))
         {
             self.prepare(now, false, out);

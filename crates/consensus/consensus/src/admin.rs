@@ -1,6 +1,6 @@
-//! Requests that are asked once and never repeated: changes of membership and of leadership.
+//! Administrative requests: membership changes and leadership transfers.
 //!
-//! Repeating one could do it twice: whoever asked to remove a member, and got no answer, has to look first.
+//! They are never retried, because a retry could apply one twice. A caller that gets no answer must read the membership first.
 
 use std::collections::BTreeMap;
 
@@ -8,20 +8,20 @@ use types::{NodeId, Time};
 
 use crate::{Change, Event, Outcome, Request, Role, Token};
 
-/// What to ask once.
+/// A request that is sent to the core once and never retried.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum AdminRequest {
     /// As [`Request::Reconfigure`].
     Reconfigure(Vec<Change>),
     /// As [`Request::TransferLeadership`].
     TransferLeadership(Option<NodeId>),
 }
 
-/// The errands under way.
+/// The admin requests under way.
 #[derive(Debug, Default)]
-pub(crate) struct Errands {
+pub(crate) struct AdminRequests {
     /// Accepted and not asked yet.
-    due: Vec<(u64, Errand, Time)>,
+    due: Vec<(u64, AdminRequest, Time)>,
     asked: BTreeMap<Token, Asked>,
 }
 
@@ -29,11 +29,11 @@ pub(crate) struct Errands {
 struct Asked {
     ticket: u64,
     deadline: Time,
-    /// Done as soon as somebody else leads; `None` for any other errand.
+    /// Done as soon as somebody else leads; `None` for any other admin request.
     transfer: Option<Option<NodeId>>,
 }
 
-impl Errands {
+impl AdminRequests {
     pub fn is_empty(&self) -> bool {
         self.due.is_empty() && self.asked.is_empty()
     }
@@ -42,18 +42,18 @@ impl Errands {
         !self.due.is_empty()
     }
 
-    pub fn submit(&mut self, ticket: u64, errand: Errand, deadline: Time) {
-        self.due.push((ticket, errand, deadline));
+    pub fn submit(&mut self, ticket: u64, admin: AdminRequest, deadline: Time) {
+        self.due.push((ticket, admin, deadline));
     }
 
     /// What to ask of the core now.
     pub fn poll(&mut self, mut token: impl FnMut() -> Token) -> Vec<Request> {
         let mut requests = Vec::new();
-        for (ticket, errand, deadline) in self.due.drain(..) {
+        for (ticket, admin, deadline) in self.due.drain(..) {
             let token = token();
-            let (request, transfer) = match errand {
-                Errand::Reconfigure(changes) => (Request::Reconfigure { token, changes }, None),
-                Errand::TransferLeadership(to) => (Request::TransferLeadership { token, to }, Some(to)),
+            let (request, transfer) = match admin {
+                AdminRequest::Reconfigure(changes) => (Request::Reconfigure { token, changes }, None),
+                AdminRequest::TransferLeadership(to) => (Request::TransferLeadership { token, to }, Some(to)),
             };
             self.asked.insert(token, Asked { ticket, deadline, transfer });
             requests.push(request);
@@ -104,34 +104,34 @@ mod tests {
     use crate::{ChangeRefusal, Refusal};
     use types::{Epoch, Slot};
 
-    fn asked(errand: Errand) -> Errands {
-        let mut errands = Errands::default();
-        errands.submit(7, errand, Time(100));
-        assert_eq!(errands.poll(|| Token(1)).len(), 1);
-        assert!(errands.poll(|| Token(2)).is_empty(), "asked once");
-        errands
+    fn asked(admin: AdminRequest) -> AdminRequests {
+        let mut admin_requests = AdminRequests::default();
+        admin_requests.submit(7, admin, Time(100));
+        assert_eq!(admin_requests.poll(|| Token(1)).len(), 1);
+        assert!(admin_requests.poll(|| Token(2)).is_empty(), "asked once");
+        admin_requests
     }
 
-    fn outcomes(errands: &mut Errands, event: Event) -> Vec<Outcome> {
+    fn outcomes(admin_requests: &mut AdminRequests, event: Event) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
-        errands.event(&event, &mut outcomes);
+        admin_requests.event(&event, &mut outcomes);
         outcomes
     }
 
     #[test]
     fn a_change_ends_with_its_answer_its_refusal_or_its_time() {
-        let change = || asked(Errand::Reconfigure(vec![Change::Remove { node: NodeId(3) }]));
+        let change = || asked(AdminRequest::Reconfigure(vec![Change::Remove { node: NodeId(3) }]));
         let done = Event::Reconfigured { token: Token(1), at: Slot(9) };
         assert_eq!(outcomes(&mut change(), done), [Outcome::Done { ticket: 7, at: Some(Slot(9)) }]);
         let refusal = Refusal::Change(ChangeRefusal::LastVoter);
         let refused = Event::Refused { token: Token(1), refusal };
         assert_eq!(outcomes(&mut change(), refused), [Outcome::Refused { ticket: 7, refusal }]);
-        let (mut errands, mut outcomes) = (change(), Vec::new());
-        errands.expire(Time(99), &mut outcomes);
+        let (mut admin_requests, mut outcomes) = (change(), Vec::new());
+        admin_requests.expire(Time(99), &mut outcomes);
         assert!(outcomes.is_empty());
-        errands.expire(Time(100), &mut outcomes);
+        admin_requests.expire(Time(100), &mut outcomes);
         assert_eq!(outcomes, [Outcome::Unknown { ticket: 7 }], "it may still happen");
-        assert!(errands.is_empty());
+        assert!(admin_requests.is_empty());
     }
 
     #[test]
@@ -141,10 +141,10 @@ mod tests {
             epoch: Epoch::of(2),
             leader: Some(NodeId(leader)),
         };
-        let mut errands = asked(Errand::TransferLeadership(Some(NodeId(3))));
-        assert_eq!(outcomes(&mut errands, follows(2)), [], "somebody else was faster");
-        assert_eq!(outcomes(&mut errands, follows(3)), [Outcome::Done { ticket: 7, at: None }]);
-        let mut errands = asked(Errand::TransferLeadership(None));
-        assert_eq!(outcomes(&mut errands, follows(2)), [Outcome::Done { ticket: 7, at: None }]);
+        let mut admin_requests = asked(AdminRequest::TransferLeadership(Some(NodeId(3))));
+        assert_eq!(outcomes(&mut admin_requests, follows(2)), [], "somebody else was faster");
+        assert_eq!(outcomes(&mut admin_requests, follows(3)), [Outcome::Done { ticket: 7, at: None }]);
+        let mut admin_requests = asked(AdminRequest::TransferLeadership(None));
+        assert_eq!(outcomes(&mut admin_requests, follows(2)), [Outcome::Done { ticket: 7, at: None }]);
     }
 }
