@@ -1,7 +1,7 @@
 # Alerts about an Althing cluster, for Prometheus: `rule_files: [alerts.yaml]`.
 #
-# A cluster is one job, whose name holds "althing" or "etcd"; each member is an instance of it. The conditions and thresholds are
-# those that etcd's operators are used to; docs/operations.md says how each was seen to fire. `runbook` names what to do next.
+# A cluster is one job, whose name contains "althing" or "etcd"; each member is an instance of it. The conditions and thresholds are
+# those of etcd's usual alerts. The annotation `runbook` says what to do. See docs/operations.md.
 # `promtool test rules alerts.test.yaml` tests all of them.
 groups:
   - name: althing-availability
@@ -12,10 +12,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} member(s) of {{ $labels.job }} do not answer."
+          summary: "{{ $value }} member(s) of {{ $labels.job }} are down."
           runbook: >-
-            `althing status` says which. On its machine: `journalctl -u althing -n 50`; the last line names what ended it and what
-            to do. If the machine is gone for good: `althing members remove ID`, then `althing members add`.
+            `althing status` shows which. On its machine, `journalctl -u althing -n 50` shows why it exited and what to do. If the
+            machine is permanently lost: `althing members remove ID`, then `althing members add`.
 
       - alert: AlthingQuorumLost
         expr: >-
@@ -26,8 +26,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} member(s) left: too few to serve."
           runbook: >-
-            Start the members that are down, with the data that they had: `systemctl start althing`. Only if most of them are lost
-            for good: `althing repair-quorum` on one that survived; it says first what may be lost.
+            Restart the members that are down, with their existing data: `systemctl start althing`. Only if a majority is permanently
+            lost, run `althing repair-quorum` on a survivor; it first shows what may be lost.
 
       - alert: AlthingNoLeader
         expr: etcd_server_has_leader{job=~".*(althing|etcd).*"} == 0
@@ -35,9 +35,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} knows no leader: it serves neither writes nor linearizable reads."
+          summary: "{{ $labels.instance }} has no leader: it serves neither writes nor linearizable reads."
           runbook: >-
-            `althing doctor --endpoints` with all members: it tells too few members from members that cannot reach each other.
+            Run `althing doctor --endpoints` with all members. It shows whether too few are up, or they cannot reach each other.
 
       - alert: AlthingManyLeaderChanges
         expr: >-
@@ -48,8 +48,8 @@ groups:
         annotations:
           summary: "{{ $labels.job }} changed its leader {{ $value | humanize }} times within 15 minutes."
           runbook: >-
-            `althing doctor --data-dir DIR` on the machines of recent leaders: slow disks, slow networks and busy processors all
-            look like this. Where the network is slow by nature: `--election-timeout` ten times the longest round trip.
+            Run `althing doctor --data-dir DIR` on the machines of recent leaders: the usual causes are slow disks, slow networks and
+            busy CPUs. On a high-latency network, set `--election-timeout` to ten times the longest round trip.
 
       - alert: AlthingPeersCutOff
         expr: >-
@@ -61,8 +61,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach {{ $value }} member(s), though all of them are up."
           runbook: >-
-            On that machine: `althing doctor --endpoints` with all members, and `nc -vz HOST 2380` for those that it cannot reach:
-            a firewall, a route or a certificate stands between them.
+            On that machine, run `althing doctor --endpoints` with all members, and `nc -vz HOST 2380` for those that it cannot reach.
+            Check firewalls, routes and certificates.
 
       - alert: AlthingMemberRecovering
         expr: althing_recovering{job=~".*(althing|etcd).*"} == 1
@@ -70,10 +70,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} has no vote: its disk lost something, or is another one."
+          summary: "{{ $labels.instance }} cannot vote: its disk lost data or was replaced."
           runbook: >-
-            It is repaired from the others, who must be up: `althing status`. If this does not pass, replace it:
-            `althing members remove ID`, empty its data directory, `althing members add`.
+            Its peers repair it, and must be up: `althing status`. If the repair does not finish, replace it: `althing members remove
+            ID`, empty its data directory, `althing members add`.
 
       - alert: AlthingMemberBehind
         expr: >-
@@ -101,8 +101,8 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of {{ $labels.grpc_method }} fail at {{ $labels.instance }}."
           runbook: &failing >-
-            `althing doctor --endpoints` with all members. The code says what kind it is: `sum by (grpc_code)
-            (rate(grpc_server_handled_total[5m]))`; ResourceExhausted is the quota, Unavailable a missing leader.
+            Run `althing doctor --endpoints` with all members, and check the error codes: `sum by (grpc_code)
+            (rate(grpc_server_handled_total[5m]))`. ResourceExhausted means the quota, Unavailable a missing leader.
 
       - alert: AlthingRequestsFail
         expr: >-
@@ -126,10 +126,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "One in a hundred {{ $labels.grpc_method }} takes more than {{ $value | humanizeDuration }} at {{ $labels.instance }}."
+          summary: "The p99 latency of {{ $labels.grpc_method }} is {{ $value | humanizeDuration }} at {{ $labels.instance }}."
           runbook: >-
-            `althing doctor --data-dir DIR` on the leader's machine. If disks and network are quick, somebody asks for much:
-            `topk(3, rate(grpc_server_started_total[5m]))`, and for large ranges `rate(etcd_server_range_duration_seconds_sum[5m])`.
+            Run `althing doctor --data-dir DIR` on the leader's machine. If disk and network are fast, look for heavy load: `topk(3,
+            rate(grpc_server_started_total[5m]))`, and for large ranges `rate(etcd_server_range_duration_seconds_sum[5m])`.
 
       - alert: AlthingProposalsFail
         expr: rate(etcd_server_proposals_failed_total{job=~".*(althing|etcd).*"}[15m]) > 5
@@ -137,7 +137,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value | humanize }} writes a second come to nothing at {{ $labels.instance }}."
+          summary: "{{ $value | humanize }} writes per second fail at {{ $labels.instance }}."
           runbook: >-
             `althing status`: without a leader every write fails; with one, it cannot keep up, and `althing doctor` says why.
 
@@ -150,10 +150,10 @@ groups:
         labels:
           severity: warning
         annotations: &disk
-          summary: "One in a hundred syncs of the log takes more than {{ $value | humanizeDuration }} at {{ $labels.instance }}."
+          summary: "The p99 fsync latency of the log is {{ $value | humanizeDuration }} at {{ $labels.instance }}."
           runbook: >-
-            `althing doctor --data-dir DIR` there measures the disk, and says what it is good enough for; `iostat -x 5` shows who
-            else uses it. Until it is better: `althing move-leader` to a member with a good one.
+            Measure the disk with `althing doctor --data-dir DIR` on that machine; `iostat -x 5` shows its load. Until it is fixed,
+            `althing move-leader` to a member with a faster disk.
 
       - alert: AlthingDiskSlow
         expr: >-
@@ -170,10 +170,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "One in a hundred groups of entries takes more than {{ $value | humanizeDuration }} to apply at {{ $labels.instance }}."
+          summary: "The p99 latency of applying a batch is {{ $value | humanizeDuration }} at {{ $labels.instance }}."
           runbook: >-
-            Most often requests are large: `etcd_server_slow_apply_total` counts them, and a lower `--max-txn-ops` refuses them.
-            Else `althing doctor --data-dir DIR` there.
+            The usual cause is large requests: `etcd_server_slow_apply_total` counts them, and a lower `--max-txn-ops` refuses them.
+            Otherwise run `althing doctor --data-dir DIR` on that machine.
 
       - alert: AlthingPeersSlow
         expr: >-
@@ -182,10 +182,11 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "It takes {{ $value | humanizeDuration }} from {{ $labels.instance }} to {{ $labels.To }} and back."
+          summary: "The round trip from {{ $labels.instance }} to {{ $labels.To }} takes {{ $value | humanizeDuration }}."
           runbook: >-
-            `althing doctor --endpoints` with all members, from that machine. If `ping` is quick, the process at the other end is
-            held up: `top` there. If distances are long: `--heartbeat-interval` of a round trip, `--election-timeout` ten times that.
+            Run `althing doctor --endpoints` with all members from that machine. If `ping` is fast, the peer's process is stalled:
+            check `top` there. On a high-latency network, set `--heartbeat-interval` to one round trip and `--election-timeout` to
+            ten.
 
       - alert: AlthingClockOff
         expr: >-
@@ -195,10 +196,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}, seen from here."
+          summary: "The clock of {{ $labels.instance }} differs from Prometheus's by {{ $value | humanizeDuration }}."
           runbook: >-
-            `chronyc tracking` there and here. Consensus, leases and locks do not depend on it; certificates, tokens and whoever
-            reads the logs do.
+            Run `chronyc tracking` on that machine and on Prometheus's. Clock skew affects certificates, tokens and log timestamps,
+            but not consensus, leases or locks.
 
       - alert: AlthingFewFileDescriptors
         expr: os_fd_used{job=~".*(althing|etcd).*"} / os_fd_limit > 0.8
@@ -206,10 +207,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of the file descriptors that it may have."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptor limit."
           runbook: >-
-            Beyond the limit nobody can connect. `ss -tn state established '( sport = :2379 )'` shows by whom; raise
-            `LimitNOFILE=` in the service's unit.
+            At the limit no client can connect. `ss -tn state established '( sport = :2379 )'` lists the connections; raise
+            `LimitNOFILE=` in the systemd unit.
 
   - name: althing-data
     rules:
@@ -222,10 +223,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota; beyond it, writes are refused."
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota; writes are refused above it."
           runbook: >-
-            `althing compact REVISION` (the revision is in `althing status`), delete what is not needed, or restart with a larger
-            `--quota-backend-bytes`. Writes go on by themselves when there is room again. `--auto-compaction-retention` prevents it.
+            Delete unneeded keys and run `althing compact REVISION` (the revision is in `althing status`), or restart with a larger
+            `--quota-backend-bytes`. Writes resume when there is room. `--auto-compaction-retention` limits the history.
 
       - alert: AlthingQuotaSoonFull
         expr: >-
@@ -235,7 +236,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} will have reached its quota within four hours, if it grows on as it does."
+          summary: "{{ $labels.instance }} will reach its quota within four hours at the current rate."
           runbook: >-
             See who writes: `topk(3, rate(grpc_server_started_total[5m]))`. Then as for AlthingQuotaNearlyFull.
 
@@ -244,10 +245,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} found that members of {{ $labels.job }} hold different states."
+          summary: "{{ $labels.instance }} found that members of {{ $labels.job }} have diverged."
           runbook: >-
-            `althing doctor` shows which member is down: one whose state differs from the others' ends by itself, unless nobody has a
-            majority. Save `althing snapshot save FILE` of one that is right, then replace the other.
+            `althing doctor` shows which member is down: a diverged member exits if a majority agrees on the state. Run `althing
+            snapshot save FILE` against a correct member, then replace the diverged one.
 
       - alert: AlthingLogDamaged
         expr: >-
@@ -259,8 +260,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} damaged the log."
           runbook: >-
-            It repairs itself from the others. One such disk seldom stays alone with one bad sector: `smartctl -a DEVICE`, then
-            replace it: `althing members add`, and `remove` the old one.
+            The member repairs its log from its peers. Such damage tends to recur: check the disk with `smartctl -a DEVICE`, and if it
+            is failing, replace the member with `althing members add` and `remove`.
 
       - alert: AlthingStateDamaged
         expr: >-
@@ -280,10 +281,10 @@ groups:
         labels:
           severity: warning
         annotations: &certificate
-          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} is good for {{ $value | humanizeDuration }} more."
+          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}."
           runbook: >-
-            Renew it and replace the files of `--cert-file` and `--key-file` (`--peer-…`): they are read again by themselves.
-            `althing doctor --endpoints https://…` shows which certificate is served.
+            Renew it and replace the files of `--cert-file` and `--key-file` (or `--peer-…`); the member reloads them. `althing doctor
+            --endpoints https://…` shows which certificate is served.
 
       - alert: AlthingCertificateExpires
         expr: althing_certificate_expiry_timestamp_seconds{job=~".*(althing|etcd).*"} - time() < 86400
