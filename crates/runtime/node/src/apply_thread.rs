@@ -1,4 +1,4 @@
-//! The thread that owns the state machine: entries in, one engine write a group, results and events out.
+//! The thread that owns the state machine: it applies entries in batches, with one engine write each, and publishes the results.
 //!
 //! ```text
 //!   [Committed 7-9, Committed 10, Leading, Lease …] ──▶ apply 7-10 as one group ──▶ events ──▶ subscribers
@@ -6,13 +6,13 @@
 //!                                                             └──▶ AppliedReport ──▶ core ──▶ clients
 //! ```
 //!
-//! - Y1  Entries are applied in slot order, each once; what comes twice is skipped.
-//! - Y2  A revision's events are published before anyone is told of the revision.
-//! - Y3  The leader's lessor proposes revokes and never deletes anything itself. One proposal of so many leases is under way
-//!   at a time: a hundred thousand that run out together leave room for clients between them.
-//! - Y4  A stand-in with [`Patience::Medium`] does only what is brief: it neither sweeps nor waits for the engine.
-//! - Y5  No stand-in works on a checkpoint. A reader that installs one reads nothing for minutes; the leader takes that for silence,
-//!   drops the log that it has kept for this member, and has to send the state again.
+//! - Y1  Entries are applied in slot order, each once; duplicates are skipped.
+//! - Y2  A revision's events are published before any client learns of the revision.
+//! - Y3  The leader's lessor proposes revokes and never deletes anything itself. One proposal, of a bounded number of leases, is in
+//!   flight at a time, so that a mass expiry leaves room for clients.
+//! - Y4  A combiner with [`BlockingBudget::Medium`] applies only small commands: it neither sweeps nor waits for the engine.
+//! - Y5  No combiner handles a checkpoint. A peer reader that installed one would read nothing for minutes; the leader would drop the
+//!   log that it kept for this member, and would have to send the state again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -23,17 +23,18 @@ use consensus::{CommittedEntry, Entry, EntryKind};
 use kv::{ApplyOutput, CheckpointWriter, Content, Executed, Kv, LeaseChange, LeaseId, Lessor, Outcome};
 use types::{Batch, Epoch, NodeId, SessionId, Slot, Time, Wire};
 
-use crate::brief::are_brief;
 use crate::checkpoints::Checkpoints;
+use crate::combining_lock::Worker;
 use crate::config::NodeError;
-use crate::desk::Worker;
 use crate::disk_thread::with_sources;
 use crate::handle::Applied;
+use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
-    AppliedReport, ApplyInput, ClientInput, CoreInput, Fate, LeaseAsk, Mailboxes, OwnOutcome, WriteReply,
+    AppliedReport, ApplyInput, ClientInput, CommandOutcome, CoreInput, LeaseAsk, Mailboxes, OwnOutcome,
+    WriteReply,
 };
 use crate::leases::{LeaseAnswer, LeaseQuestion};
-use crate::mailbox::Patience;
+use crate::mailbox::BlockingBudget;
 use crate::metrics::SLOW_APPLY;
 use crate::node::Driven;
 use crate::peers::Peers;
@@ -56,7 +57,7 @@ pub(crate) struct ApplyThread<P: Driven> {
     checkpoints: Checkpoints<P>,
     /// The session that this run of the node began with; it may have moved on to the ids right above.
     session: SessionId,
-    group: Group,
+    group: ApplyBatch,
     mailboxes: Mailboxes<P>,
     peers: Arc<Peers>,
     shared: Arc<Shared>,
@@ -67,7 +68,7 @@ pub(crate) struct ApplyThread<P: Driven> {
     /// Between two batches empty; keeps its memory.
     inputs: Vec<ApplyInput>,
     /// Of whoever runs the batch.
-    patience: Patience,
+    budget: BlockingBudget,
 }
 
 /// When the state is digested, and who does it.
@@ -79,7 +80,7 @@ pub(crate) struct Audits {
 
 /// Consecutive entries that wait to be applied together.
 #[derive(Default)]
-struct Group {
+struct ApplyBatch {
     first: Slot,
     entries: Vec<(Epoch, Content)>,
     bytes: u64,
@@ -115,14 +116,14 @@ impl<P: Driven> ApplyThread<P> {
             sweeps: Sweeps::default(),
             checkpoints,
             session,
-            group: Group::default(),
+            group: ApplyBatch::default(),
             mailboxes,
             peers,
             shared,
             audits: None,
             path,
             inputs: Vec::new(),
-            patience: Patience::Short,
+            budget: BlockingBudget::Short,
         }
     }
 
@@ -156,7 +157,7 @@ impl<P: Driven> ApplyThread<P> {
                 match other {
                     ApplyInput::Committed { .. } => {}
                     ApplyInput::Checkpoint(event) => {
-                        assert_eq!(self.patience, Patience::Short, "Y5");
+                        assert_eq!(self.budget, BlockingBudget::Short, "Y5");
                         self.checkpoint(event)?;
                     }
                     ApplyInput::Leading(epoch) => self.lead(epoch)?,
@@ -213,8 +214,8 @@ impl<P: Driven> ApplyThread<P> {
         let output =
             self.kv.apply(group.first, &group.entries).map_err(|error| self.failed(error.to_string()))?;
         self.count(&output, started.elapsed());
-        if let Some(recollections) = &self.shared.recollections {
-            recollections.remember(&batches(&group.entries), &output.executed);
+        if let Some(reply_cache) = &self.shared.reply_cache {
+            reply_cache.record(&batches(&group.entries), &output.executed);
         }
         let (slot, _) = self.kv.applied();
         for undecodable in &output.undecodable {
@@ -235,7 +236,7 @@ impl<P: Driven> ApplyThread<P> {
         }
         let own = output.executed.into_iter().filter_map(|executed| self.own(executed)).collect();
         let report = AppliedReport { upto: slot, bytes: group.bytes, own, skipped: false };
-        self.mailboxes.core.bring(CoreInput::Applied(report), self.patience);
+        self.mailboxes.core.bring(CoreInput::Applied(report), self.budget);
         self.checkpoints.applied(slot);
         if is_removed {
             self.shared.removed(); // whoever asked for it gets an answer before the core ends
@@ -267,13 +268,13 @@ impl<P: Driven> ApplyThread<P> {
         if session.0.wrapping_sub(self.session.0) >= SESSIONS_OF_A_RUN {
             return None;
         }
-        let fate = match outcome {
-            Outcome::Done { result, revision } => Fate::Done(Applied { result, revision, slot }),
-            Outcome::Duplicate => Fate::Duplicate,
-            Outcome::SessionMissing => Fate::SessionMissing,
-            Outcome::SessionOpened => Fate::SessionOpened,
+        let outcome = match outcome {
+            Outcome::Done { result, revision } => CommandOutcome::Done(Applied { result, revision, slot }),
+            Outcome::Duplicate => CommandOutcome::Duplicate,
+            Outcome::SessionMissing => CommandOutcome::SessionMissing,
+            Outcome::SessionOpened => CommandOutcome::SessionOpened,
         };
-        Some(OwnOutcome { session, number, fate })
+        Some(OwnOutcome { session, number, outcome })
     }
 
     fn checkpoint(&mut self, event: consensus::Event) -> Result<(), NodeError> {
@@ -361,20 +362,20 @@ impl<P: Driven> ApplyThread<P> {
 impl<P: Driven> Worker for ApplyThread<P> {
     const NAME: &'static str = "apply";
 
-    fn work(&mut self, patience: Patience) -> bool {
-        if patience == Patience::Medium {
+    fn work(&mut self, budget: BlockingBudget) -> bool {
+        if budget == BlockingBudget::Medium {
             if self.kv.is_sweep_due() || self.shared.engine.is_busy() {
                 return true; // Y4
             }
-            self.mailboxes.apply.take_if(&mut self.inputs, are_brief);
-        } else if patience == Patience::Long {
+            self.mailboxes.apply.take_if(&mut self.inputs, can_apply_inline);
+        } else if budget == BlockingBudget::Long {
             let is_checkpoint = |input: &ApplyInput| matches!(input, ApplyInput::Checkpoint(_));
             self.mailboxes.apply.take_if(&mut self.inputs, |inputs| !inputs.iter().any(is_checkpoint)); // Y5
         } else if !self.mailboxes.apply.take_now(&mut self.inputs) {
             return false;
         }
         let mut inputs = std::mem::take(&mut self.inputs);
-        self.patience = patience;
+        self.budget = budget;
         let done = self.batch(&mut inputs);
         self.inputs = inputs;
         done.map_err(|error| self.shared.fail(error)).is_ok()

@@ -1,20 +1,19 @@
-//! Replicas compare their states, each as it was at the same slot.
+//! Detects divergence: replicas compare digests of their states at the same slot.
 //!
 //! ```text
 //!   apply thread: slot is a multiple of `audit_entries` ──view──▶ audit thread: digests all of it, at the scrub's pace
 //!                                    peers: "what have you found?" ──▶ the same at the same slot? ──▶ alarm, or end
 //! ```
 //!
-//! Reading everything also finds what the engine's files have lost before somebody needs it.
+//! Reading the whole state also finds damage in the engine's files before a client does.
 //!
-//! - A1  A replica whose state differs from what a majority of the members have ends: it must not answer, and must not be what
-//!   others are repaired from.
-//! - A2  If nobody has a majority on its side, nobody can tell who is right: the members raise the `CORRUPT` alarm, and no key is
-//!   read or written until an operator has decided (`docs/decisions/0011-diverged-member-exits.md`).
-//! - A3  Who ends for being odd tells the others first, and they count the mismatch: it may have been the last to have its digest,
-//!   and nobody reads the metrics of a process that is gone.
+//! - A1  A replica whose state differs from a majority's exits: it must neither answer nor serve as a source for repairs.
+//! - A2  Without a majority for one digest, the members raise the `CORRUPT` alarm, and no key is read or written until an operator
+//!   has decided (`docs/decisions/0011-diverged-member-exits.md`).
+//! - A3  A diverged member tells the others before it exits, and they count the mismatch: it may have been the last to compute its
+//!   digest, and its own metrics vanish with it.
 //!
-//! A slot that comes while the one before is still being digested is left out.
+//! An audit is skipped if the previous one is still running.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
@@ -32,14 +31,14 @@ use crate::engine::hurried;
 use crate::inputs::{ClientInput, CoreInput, WriteReply};
 use crate::mailbox::Mailbox;
 use crate::node::Driven;
+use crate::peer_rpc::PeerRpc;
 use crate::peers::{Peers, question_frame};
-use crate::questions::Questions;
 use crate::shared::Shared;
 
 /// The question for [`Digests`]; no question about a lease begins with this.
 pub(crate) const QUESTION: &[u8] = &[0xd1];
 
-/// The same question, from a member that ends because its state is odd (A3).
+/// The same question, from a member that ends because its state has diverged (A3).
 pub(crate) const LAST_QUESTION: &[u8] = &[0xd3];
 
 /// So many of the latest digests are kept.
@@ -112,7 +111,7 @@ pub(crate) struct Auditor {
     pub(crate) bytes_per_second: u64,
     pub(crate) shared: Arc<Shared>,
     pub(crate) peers: Arc<Peers>,
-    pub(crate) questions: Arc<Questions>,
+    pub(crate) peer_rpc: Arc<PeerRpc>,
     /// Raises the alarm that this member's state may be wrong (A2).
     pub(crate) alarm: Box<dyn Fn() + Send>,
     /// Where the state is, for messages.
@@ -127,13 +126,13 @@ enum Verdict {
     /// Nobody differs, and somebody has not answered for this slot.
     Open,
     /// A majority has the same as this replica, and somebody else has not.
-    OtherIsOdd,
+    OtherDiverged,
     /// Somebody differs, and those who have not answered may yet tell who is right.
     Differs,
     /// Everybody has answered, and no majority has the same.
     Split,
     /// A majority of the members has something else than this replica.
-    Odd,
+    Diverged,
 }
 
 impl Auditor {
@@ -205,7 +204,7 @@ impl Auditor {
         match judge(digest, &others) {
             Verdict::Equal => None,
             Verdict::Open => again,
-            Verdict::OtherIsOdd => {
+            Verdict::OtherDiverged => {
                 self.shared.metrics.state_mismatches.add(1);
                 tracing::error!(%slot, "another member's state is not what most have; it ends when it notices");
                 again
@@ -225,7 +224,7 @@ impl Auditor {
                 (self.alarm)();
                 None
             }
-            Verdict::Odd => {
+            Verdict::Diverged => {
                 self.shared.metrics.state_mismatches.add(1);
                 for (peer, _) in peers().zip(others).filter(|(_, answer)| answer.is_some()) {
                     self.ask(peer, LAST_QUESTION);
@@ -237,7 +236,7 @@ impl Auditor {
     }
 
     fn ask(&self, peer: NodeId, question: &'static [u8]) -> BTreeMap<Slot, u128> {
-        let (id, mut answer) = self.questions.open();
+        let (id, mut answer) = self.peer_rpc.open();
         self.peers.send_control(peer, question_frame(id, &Bytes::from_static(question)));
         let until = Instant::now() + ANSWER;
         let answered = loop {
@@ -249,7 +248,7 @@ impl Auditor {
                 Err(_) => break BTreeMap::new(),
             }
         };
-        self.questions.close(id);
+        self.peer_rpc.close(id);
         answered
     }
 }
@@ -270,10 +269,10 @@ fn judge(own: u128, others: &[Option<u128>]) -> Verdict {
     let of_most = votes.iter().find(|(_, count)| **count * 2 > members).map(|(digest, _)| *digest);
     let have_all_answered = others.iter().all(Option::is_some);
     match (of_most, votes.len()) {
-        (Some(digest), _) if digest != own => Verdict::Odd,
+        (Some(digest), _) if digest != own => Verdict::Diverged,
         (_, 1) if have_all_answered => Verdict::Equal,
         (_, 1) => Verdict::Open,
-        (Some(_), _) => Verdict::OtherIsOdd,
+        (Some(_), _) => Verdict::OtherDiverged,
         (None, _) if have_all_answered => Verdict::Split,
         (None, _) => Verdict::Differs,
     }
@@ -284,11 +283,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_majority_of_all_members_tells_who_is_odd() {
+    fn only_a_majority_of_all_members_tells_who_diverged() {
         assert_eq!(judge(1, &[Some(1), Some(1)]), Verdict::Equal);
         assert_eq!(judge(1, &[Some(1), None]), Verdict::Open);
-        assert_eq!(judge(1, &[Some(2), Some(2)]), Verdict::Odd);
-        assert_eq!(judge(2, &[Some(2), Some(1)]), Verdict::OtherIsOdd);
+        assert_eq!(judge(1, &[Some(2), Some(2)]), Verdict::Diverged);
+        assert_eq!(judge(2, &[Some(2), Some(1)]), Verdict::OtherDiverged);
         assert_eq!(judge(1, &[Some(2), None]), Verdict::Differs, "one against one");
         assert_eq!(judge(1, &[Some(2)]), Verdict::Split);
         assert_eq!(judge(1, &[Some(2), Some(3)]), Verdict::Split);

@@ -1,4 +1,4 @@
-//! Who the members are: ids as etcd computes them, and the initial cluster as its flags spell it.
+//! The initial cluster from the flags, and member and cluster ids as etcd computes them.
 //!
 //! ```text
 //!   token + sorted peer URLs ──SHA-1──▶ member id        member ids, sorted ──SHA-1──▶ cluster id
@@ -110,7 +110,7 @@ impl Cluster {
         Cluster::new(members, token)
     }
 
-    /// Who takes part when the cluster is founded.
+    /// Who takes part when the cluster is bootstrapped.
     pub(crate) fn membership(&self) -> Membership {
         let voter = |member: &InitialMember| {
             let context = MemberContext::at(member.peer_urls.clone());

@@ -1,4 +1,4 @@
-//! What a node is told when it starts, and why it may refuse.
+//! A node's configuration, and the errors that stop it from starting or running.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub struct Config {
     pub consensus: Option<ProtocolName>,
     /// Where log and state are kept.
     pub storage: Storage,
-    /// Where peers are awaited: `http://host:port`, or `https://host:port` for those who speak in secret.
+    /// Where peers are awaited: `http://host:port`, or `https://host:port` for those who speak over TLS.
     pub listen_peers: Vec<String>,
     /// Whether other sockets may listen on the same ports (etcd's `--socket-reuse-port`).
     pub reuse_port: bool,
@@ -113,7 +113,7 @@ pub enum StartError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The secret is not the one that the cluster was founded with.
+    /// The secret is not the one that the cluster was bootstrapped with.
     #[error(
         "the other members know {member} by another key than the one in member/key; bring back the right one"
     )]
@@ -121,15 +121,15 @@ pub enum StartError {
         /// This member.
         member: NodeId,
     },
-    /// Another founder has a key that is none.
+    /// Another initial member has a key that is none.
     #[error(transparent)]
-    FoundersKey(#[from] consensus::KeyError),
-    /// The founders do not know each other yet.
+    PeerKey(#[from] consensus::KeyError),
+    /// The initial members do not know each other yet.
     #[error(
         "no agreement on keys with {missing}: a cluster whose members may lie is founded by all of them together; start \
          the missing ones, then this one again"
     )]
-    Founders {
+    KeyExchange {
         /// Their names.
         missing: String,
     },
@@ -395,7 +395,7 @@ pub fn check_peer_urls(urls: &[String]) -> Result<(), StartError> {
 /// Where a member can be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Address {
-    /// Whether it is spoken to in secret.
+    /// Whether it is spoken to over TLS.
     pub(crate) is_secure: bool,
     /// `host:port`.
     pub(crate) authority: String,

@@ -1,4 +1,4 @@
-//! The thread that owns the protocol core: inputs in batches, one flush each, outputs to where they belong.
+//! The thread that owns the protocol core: it steps a batch of inputs, flushes once, and dispatches the outputs.
 //!
 //! ```text
 //!   take everything ──▶ step each ──▶ poll submitter, step each ──▶ flush ──▶ dispatch
@@ -6,20 +6,19 @@
 //!                                          └─────────────────────────────────────┘
 //! ```
 //!
-//! Whoever brings something while the thread sleeps runs the batch in its place ([`crate::desk`]). Writes of many clients may wait
-//! for a later batch ([`crate::gathering`]).
+//! A sender that finds the thread asleep runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
+//! batch ([`crate::write_batcher`]).
 //!
 //! - T1  The core sees nothing but `Input`s, the clocks and its seed.
-//! - T2  Of one batch, what needs no gate leaves first: to the apply thread, because clients wait for that, and to peers. Then
-//!   the disk gets its work.
-//! - T3  What the apply thread gets arrives in the order in which the core emitted it: an item waits until the gates of all
-//!   before it are open, too.
-//! - T4  Every wish of a client gets exactly one answer, also when the node stops.
-//! - T5  The core is asked for a revoke only while it leads, in the epoch in which the lessor decided it: any other leader
-//!   may have renewed the lease. What it has appended by then may be committed; its successor sees it before it renews.
-//!   The lessor hears of a deposition after the core, and this thread's own view (T2) is a batch old: the core is asked.
-//! - T6  A leader that is about to answer its own clients does so before it tells its peers what is committed: its bulk frames
-//!   leave with the next batch, which is the report of what was applied at the latest. Control frames never wait.
+//! - T2  A batch's ungated outputs leave first: to the apply thread, because clients wait for that, and to peers. Then the disk
+//!   gets its work.
+//! - T3  The apply thread gets items in the order in which the core emitted them: an item also waits for the gates of all earlier ones.
+//! - T4  Every client request gets exactly one answer, even when the node stops.
+//! - T5  A revoke is proposed only while the core leads, in the epoch in which the lessor decided it: another leader may have renewed
+//!   the lease. A revoke that is already appended may still commit; the next leader sees it before it renews. The lessor and this
+//!   thread's own view (T2) both learn of lost leadership after the core, so the core is asked.
+//! - T6  A leader that is about to answer its own clients does so before it tells its peers the commit slot: its bulk frames leave
+//!   with the next batch, at the latest with the apply thread's report. Control frames never wait.
 
 #[cfg(test)]
 mod tests;
@@ -38,20 +37,20 @@ use tokio::sync::oneshot;
 use types::{Epoch, Now, Slot, Time};
 
 use self::waiting_log::WaitingLog;
-use crate::brief::are_brief;
-use crate::desk::{Desk, Worker};
-use crate::gathering::Gathering;
+use crate::combining_lock::{CombiningLock, Worker};
 use crate::handle::{AdminError, ProposeError, ReadError};
+use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
-    AdminReply, AppliedReport, ApplyInput, ClientInput, CoreInput, DiskInput, Fate, HeldFrame, LeaseAsk,
-    Mailboxes, OwnOutcome, WriteReply,
+    AdminReply, AppliedReport, ApplyInput, ClientInput, CommandOutcome, CoreInput, DiskInput, HeldFrame,
+    LeaseAsk, Mailboxes, OwnOutcome, WriteReply,
 };
 use crate::leases::LeaseAnswer;
-use crate::mailbox::Patience;
+use crate::mailbox::BlockingBudget;
 use crate::node::Driven;
 use crate::peers::{Outbox, Peers, protocol_frame};
 use crate::shared::Shared;
 use crate::waiters::{AdminWaiter, Ended, ReadReply, ReadWaiter, Waiters, answer_lease, refuse_read};
+use crate::write_batcher::WriteBatcher;
 
 /// The core thread's state.
 pub(crate) struct CoreThread<P: Driven> {
@@ -60,7 +59,7 @@ pub(crate) struct CoreThread<P: Driven> {
     heartbeat_interval: Duration,
     submitter: Submitter,
     /// Clients' writes that the submitter does not have yet.
-    gathering: Gathering<Write>,
+    write_batcher: WriteBatcher<Write>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
     /// Events that wait for a write.
@@ -92,14 +91,14 @@ pub(crate) struct CoreThread<P: Driven> {
     was_leading: bool,
     was_role: Role,
     /// The disks of the voters were not settled when last heard of.
-    was_founding: bool,
+    was_bootstrapping: bool,
     /// Work for the other threads, collected over a batch.
     disk: Vec<DiskInput<P>>,
     apply: Vec<ApplyInput>,
     /// Between two batches empty; keeps its memory.
     inputs: Vec<CoreInput<P>>,
     /// Of whoever runs the batch.
-    patience: Patience,
+    budget: BlockingBudget,
 }
 
 /// A command, until when it is tried, and who hears of it.
@@ -147,7 +146,7 @@ impl<P: Driven> CoreThread<P> {
             out: start.out,
             heartbeat_interval: start.heartbeat_interval,
             submitter: start.submitter,
-            gathering: Gathering::default(),
+            write_batcher: WriteBatcher::default(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
             gated: GateQueue::default(),
@@ -169,20 +168,20 @@ impl<P: Driven> CoreThread<P> {
             drained: None,
             was_leading: false,
             was_role: Role::Follower,
-            was_founding: false,
+            was_bootstrapping: false,
             disk: Vec::new(),
             apply: Vec::new(),
             inputs: Vec::new(),
-            patience: Patience::Short,
+            budget: BlockingBudget::Short,
         }
     }
 
     /// Works until the inbox is closed and empty.
-    pub(crate) fn run(mut self, desk: &Desk<CoreThread<P>>) {
+    pub(crate) fn run(mut self, lock: &CombiningLock<CoreThread<P>>) {
         self.on_membership(&self.core.status().membership);
         self.settle(self.shared.clock.now());
         let inbox = self.mailboxes.core.clone();
-        desk.run(self, &inbox);
+        lock.run(self, &inbox);
     }
 
     fn timers(&mut self, now: Now) {
@@ -240,7 +239,7 @@ impl<P: Driven> CoreThread<P> {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
                 drop(reply.send(Err(error))); // a client that went away misses nothing
             }
-            WriteReply::Client(_) => self.gathering.add(now.mono, Write { body, deadline, reply }),
+            WriteReply::Client(_) => self.write_batcher.add(now.mono, Write { body, deadline, reply }),
             // The node's own do not wait: a revoke must be where it can be abandoned (T5).
             _ => Write { body, deadline, reply }.submit(now, &mut self.submitter, &mut self.waiters),
         }
@@ -248,7 +247,7 @@ impl<P: Driven> CoreThread<P> {
 
     /// How many commands have no answer yet.
     fn writes(&self) -> usize {
-        self.waiters.writes() + self.gathering.len()
+        self.waiters.writes() + self.write_batcher.len()
     }
 
     fn read(&mut self, now: Now, timeout: Duration, reply: ReadReply) {
@@ -307,16 +306,16 @@ impl<P: Driven> CoreThread<P> {
     }
 
     fn own_outcome(&mut self, now: Now, outcome: OwnOutcome) {
-        let OwnOutcome { session, number, fate } = outcome;
-        let answer = match fate {
-            Fate::SessionMissing => return self.submitter.session_missing(session),
-            Fate::SessionOpened => {
+        let OwnOutcome { session, number, outcome } = outcome;
+        let answer = match outcome {
+            CommandOutcome::SessionMissing => return self.submitter.session_missing(session),
+            CommandOutcome::SessionOpened => {
                 self.submitter.executed(session, 0);
                 return;
             }
-            Fate::Done(applied) => Ok(applied),
+            CommandOutcome::Done(applied) => Ok(applied),
             // Executed, but where the answer was seen nobody can say any more.
-            Fate::Duplicate => Err(ProposeError::Unknown),
+            CommandOutcome::Duplicate => Err(ProposeError::Unknown),
         };
         if let Some(ticket) = self.submitter.executed(session, number) {
             let ended = self.waiters.applied(ticket, answer);
@@ -344,7 +343,7 @@ impl<P: Driven> CoreThread<P> {
     fn settle(&mut self, now: Now) {
         loop {
             self.abandon_revokes();
-            for write in self.gathering.due(now.mono, self.waiters.writes()) {
+            for write in self.write_batcher.due(now.mono, self.waiters.writes()) {
                 write.submit(now, &mut self.submitter, &mut self.waiters);
             }
             if !self.restart_gate.is_open() {
@@ -395,7 +394,7 @@ impl<P: Driven> CoreThread<P> {
             self.outbox.flush();
         }
         if !self.disk.is_empty() {
-            self.mailboxes.disk.pass(self.disk.drain(..), self.patience);
+            self.mailboxes.disk.pass(self.disk.drain(..), self.budget);
         }
     }
 
@@ -403,21 +402,21 @@ impl<P: Driven> CoreThread<P> {
     fn is_about_to_answer(&self) -> bool {
         let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
         self.was_leading
-            && self.patience == Patience::Medium
+            && self.budget == BlockingBudget::Medium
             && self.waiters.writes() > 0
             && self.disk.is_empty()
             && *first == self.applied.next()
-            && are_brief(&self.apply)
+            && can_apply_inline(&self.apply)
     }
 
     fn pass_on(&mut self) {
         if self.apply.is_empty() {
             return;
         }
-        if self.patience == Patience::Medium && !are_brief(&self.apply) {
+        if self.budget == BlockingBudget::Medium && !can_apply_inline(&self.apply) {
             self.mailboxes.apply.post_all(self.apply.drain(..));
         } else {
-            self.mailboxes.apply.pass(self.apply.drain(..), self.patience);
+            self.mailboxes.apply.pass(self.apply.drain(..), self.budget);
         }
     }
 
@@ -474,10 +473,10 @@ impl<P: Driven> CoreThread<P> {
     }
 
     fn on_membership(&mut self, membership: &Membership) {
-        let is_founding = !membership.is_pinned();
-        if is_founding != self.was_founding {
-            self.was_founding = is_founding;
-            if is_founding {
+        let is_bootstrapping = !membership.is_pinned();
+        if is_bootstrapping != self.was_bootstrapping {
+            self.was_bootstrapping = is_bootstrapping;
+            if is_bootstrapping {
                 let founders: Vec<u64> = membership.voters().map(|node| node.0).collect();
                 tracing::warn!(
                     ?founders,
@@ -569,11 +568,11 @@ impl<P: Driven> CoreThread<P> {
 impl<P: Driven> Worker for CoreThread<P> {
     const NAME: &'static str = "core";
 
-    fn work(&mut self, patience: Patience) -> bool {
+    fn work(&mut self, budget: BlockingBudget) -> bool {
         let mut inputs = std::mem::take(&mut self.inputs);
         let is_open = self.mailboxes.core.take_now(&mut inputs);
         if is_open {
-            self.patience = patience;
+            self.budget = budget;
             let now = self.shared.clock.now();
             for input in inputs.drain(..) {
                 self.input(now, input);
@@ -590,7 +589,7 @@ impl<P: Driven> Worker for CoreThread<P> {
         let all = [
             self.core.deadline(),
             self.submitter.deadline(),
-            self.gathering.deadline(),
+            self.write_batcher.deadline(),
             self.publish_at,
             self.restart_gate.deadline(),
             placed,
@@ -600,7 +599,7 @@ impl<P: Driven> Worker for CoreThread<P> {
 
     /// T4.
     fn end(self) {
-        self.waiters.stop(&self.peers); // who is still gathered hears the same, when their reply is dropped
+        self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
     }
 }
 

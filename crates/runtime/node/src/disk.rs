@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use storage::{Disk, DiskError, DiskFile};
 
-use crate::removed::Removed;
+use crate::reclaimer::Reclaimer;
 pub(crate) use hard_links::unshare;
 
 /// Locked while the directory is in use; its content means nothing.
@@ -37,7 +37,7 @@ const DIRECT_BYTES_MAX: usize = 1 << 20;
 pub struct RealDisk {
     path: PathBuf,
     directory: File,
-    removed: Removed,
+    reclaimer: Reclaimer,
     /// Holds the lock; the system releases it when the process ends, however it ends.
     _lock: File,
 }
@@ -106,9 +106,12 @@ impl RealDisk {
             .open(&lock_path)
             .map_err(|source| refused(&lock_path, source))?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-            Ok(()) => {
-                Ok(RealDisk { path: path.to_owned(), directory, removed: Removed::default(), _lock: lock })
-            }
+            Ok(()) => Ok(RealDisk {
+                path: path.to_owned(),
+                directory,
+                reclaimer: Reclaimer::default(),
+                _lock: lock,
+            }),
             Err(rustix::io::Errno::WOULDBLOCK) => {
                 Err(OpenDiskError::InUse { path: path.display().to_string() })
             }
@@ -189,7 +192,7 @@ impl Disk for RealDisk {
         let file = OpenOptions::new().write(true).open(&path);
         fs::remove_file(&path).map_err(|source| DiskError::new("remove", path.display(), source))?;
         if let Ok(file) = file {
-            self.removed.take(file);
+            self.reclaimer.take(file);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The thread that owns the log: merges writes, syncs once, and lets go of what waited for it.
+//! The thread that owns the log: it merges writes, syncs once, and releases the messages that waited for the sync.
 //!
 //! ```text
 //!   [Write 5, Send 5, Write 6, Send 6] ──▶ append both ──▶ one sync ──▶ frames ──▶ peers
@@ -19,10 +19,10 @@ use consensus::{GateQueue, StoreOp, WriteSeq};
 use storage::{Disk, Log, LogOp, ReadLogError, WriteLogError};
 use types::{Slot, Wire};
 
+use crate::combining_lock::Worker;
 use crate::config::NodeError;
-use crate::desk::Worker;
 use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
-use crate::mailbox::Patience;
+use crate::mailbox::BlockingBudget;
 use crate::node::Driven;
 use crate::peers::Outbox;
 use crate::scrub::Scrubber;
@@ -64,7 +64,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         }
     }
 
-    fn batch(&mut self, inputs: &mut Vec<DiskInput<P>>, patience: Patience) -> Result<(), NodeError> {
+    fn batch(&mut self, inputs: &mut Vec<DiskInput<P>>, budget: BlockingBudget) -> Result<(), NodeError> {
         let mut ops = Vec::new();
         let mut written = None;
         let mut reads = Vec::new();
@@ -88,17 +88,17 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             self.write(&ops)?;
             self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame)); // D1
             self.outbox.flush();
-            self.report(upto, patience);
+            self.report(upto, budget);
         }
         reads.into_iter().try_for_each(|(first, last, bytes_max)| self.read(first, last, bytes_max))
     }
 
-    /// D2. Who has waited for a sync can wait for a key, too. One with long patience sees to everything later.
-    fn report(&self, upto: WriteSeq, patience: Patience) {
-        let patience = patience.max(Patience::Medium);
-        self.mailboxes.core.bring(CoreInput::Durable { upto }, patience);
-        if patience == Patience::Medium {
-            self.mailboxes.finish(patience);
+    /// D2. This thread already blocked on fsync, so it may apply small commands inline. A caller with a long budget dispatches later.
+    fn report(&self, upto: WriteSeq, budget: BlockingBudget) {
+        let budget = budget.max(BlockingBudget::Medium);
+        self.mailboxes.core.bring(CoreInput::Durable { upto }, budget);
+        if budget == BlockingBudget::Medium {
+            self.mailboxes.finish(budget);
         }
     }
 
@@ -142,12 +142,12 @@ impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
     const NAME: &'static str = "disk";
 
     /// D3.
-    fn work(&mut self, patience: Patience) -> bool {
+    fn work(&mut self, budget: BlockingBudget) -> bool {
         let mut inputs = std::mem::take(&mut self.inputs);
         if !self.mailboxes.disk.take_now(&mut inputs) {
             return false;
         }
-        let done = if inputs.is_empty() { Ok(()) } else { self.batch(&mut inputs, patience) };
+        let done = if inputs.is_empty() { Ok(()) } else { self.batch(&mut inputs, budget) };
         self.inputs = inputs;
         let done = done.and_then(|()| self.scrub());
         done.map_err(|error| self.shared.fail(error)).is_ok()

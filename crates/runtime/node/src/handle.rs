@@ -1,4 +1,4 @@
-//! What a front-end can ask of a running node. Clonable, usable from any task.
+//! A front-end's interface to a running node. It can be cloned and used from any task.
 
 mod defragment;
 mod reconfigure;
@@ -21,8 +21,8 @@ use crate::inputs::{ClientInput, ClientPort, LeaseAsk, LeaseReply, WriteReply};
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
 use crate::mailbox::Rejected;
 use crate::metrics::Metrics;
+use crate::peer_rpc::PeerRpc;
 use crate::peers::{Peers, question_frame};
-use crate::questions::Questions;
 use crate::shared::{AppliedEvents, Published, Shared};
 use crate::{MemberInfo, StateEngine, StateFault, member, stores};
 
@@ -34,7 +34,7 @@ pub struct Handle {
     shared: Arc<Shared>,
     port: Arc<dyn ClientPort>,
     peers: Arc<Peers>,
-    questions: Arc<Questions>,
+    peer_rpc: Arc<PeerRpc>,
 }
 
 /// A command's own outcome (etcd's answer or refusal) and the store revision after it.
@@ -123,12 +123,12 @@ pub struct Subscription {
 /// Between two questions about a lease while there is no leader to answer.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// Has the core see to what was offered when this is dropped.
-struct SeeTo<'a>(&'a dyn ClientPort);
+/// Dispatches the queued requests when it is dropped.
+struct DispatchOnDrop<'a>(&'a dyn ClientPort);
 
-impl Drop for SeeTo<'_> {
+impl Drop for DispatchOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.see_to();
+        self.0.dispatch();
     }
 }
 
@@ -137,17 +137,17 @@ impl Handle {
         shared: Arc<Shared>,
         port: Arc<dyn ClientPort>,
         peers: Arc<Peers>,
-        questions: Arc<Questions>,
+        peer_rpc: Arc<PeerRpc>,
     ) -> Handle {
-        Handle { shared, port, peers, questions }
+        Handle { shared, port, peers, peer_rpc }
     }
 
-    /// Puts a wish before the core. Requests that are ready to run now add theirs first: then one batch serves them all.
+    /// Queues a client request for the consensus core. Requests that are ready to run now add theirs first: then one batch serves them all.
     async fn offer(&self, input: ClientInput) -> Result<(), Rejected> {
         if !self.port.offer(input)? {
             return Ok(());
         }
-        let _seen_to = SeeTo(&*self.port); // also if the client goes away in between
+        let _dispatch = DispatchOnDrop(&*self.port); // also if the client goes away in between
         // One turn through the run queue. Tokio's `yield_now` waits until nobody else is ready, which under load is long.
         let mut is_back = false;
         std::future::poll_fn(|cx| {
@@ -190,14 +190,14 @@ impl Handle {
         answer.await.unwrap_or(Err(ProposeError::Stopped))
     }
 
-    /// What came of a proposal that another node was asked to replicate. Its nonce tells which one is meant; only where replicas
-    /// may lie do they remember such things.
+    /// What came of a proposal that another node was asked to replicate. Its nonce tells which one is meant; only BFT replicas
+    /// cache results.
     ///
     /// # Errors
     /// [`ProposeError::Unknown`] if nothing is known of it within `timeout`.
     pub async fn recall(&self, proposal: &kv::Proposal, timeout: Duration) -> Result<Applied, ProposeError> {
-        let recollections = self.shared.recollections.as_ref().ok_or(ProposeError::Unknown)?;
-        recollections.recall(&proposal.to_bytes(), timeout).await.ok_or(ProposeError::Unknown)
+        let reply_cache = self.shared.reply_cache.as_ref().ok_or(ProposeError::Unknown)?;
+        reply_cache.wait_for(&proposal.to_bytes(), timeout).await.ok_or(ProposeError::Unknown)
     }
 
     /// Waits until everything that was acknowledged anywhere before this call is visible in
@@ -235,10 +235,10 @@ impl Handle {
     /// # Errors
     /// As for `read_barrier`.
     pub async fn ask(&self, peer: NodeId, question: Bytes, timeout: Duration) -> Result<Bytes, ReadError> {
-        let (id, answer) = self.questions.open();
+        let (id, answer) = self.peer_rpc.open();
         self.peers.send_control(peer, question_frame(id, &question));
         let answer = tokio::time::timeout(timeout, answer).await;
-        self.questions.close(id);
+        self.peer_rpc.close(id);
         answer.map_err(|_| ReadError::TimedOut)?.map_err(|_| ReadError::Stopped)
     }
 

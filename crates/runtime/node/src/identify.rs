@@ -1,4 +1,4 @@
-//! Who a member is when it starts.
+//! Determines a member's identity at start-up.
 //!
 //! ```text
 //!   member/identity ──▶ that        (the flags only must not contradict it)
@@ -12,11 +12,11 @@ use storage::OpenLogError;
 
 use crate::config::{Config, StartError, Storage};
 use crate::member_file::MemberIdentity;
-use crate::peers::Acquaintance;
+use crate::peers::JoinResponse;
 use crate::{JoinError, join};
 
 /// Who this member is.
-pub(crate) struct Whose {
+pub(crate) struct Identified {
     pub(crate) identity: MemberIdentity,
     /// Whether its data directory says so.
     pub(crate) is_written: bool,
@@ -27,15 +27,15 @@ pub(crate) struct Whose {
 ///
 /// # Errors
 /// [`StartError`] if the data is somebody else's, nobody can tell, or the protocol is not the one of the flags.
-pub(crate) fn identify(config: &Config) -> Result<(ProtocolName, Whose), StartError> {
-    let whose = find_out(config)?;
-    let found = whose.identity.protocol;
+pub(crate) fn identify(config: &Config) -> Result<(ProtocolName, Identified), StartError> {
+    let identified = find_out(config)?;
+    let found = identified.identity.protocol;
     let asked = config.consensus.map_or(found, ProtocolName::number);
     match found.name() {
-        Some(protocol) if asked == found => Ok((protocol, whose)),
+        Some(protocol) if asked == found => Ok((protocol, identified)),
         _ => {
             let says_so = match &config.storage {
-                Storage::Directory(path) if whose.is_written => {
+                Storage::Directory(path) if identified.is_written => {
                     format!("the member whose data is in {}", path.display())
                 }
                 _ => "the cluster".to_owned(),
@@ -46,13 +46,13 @@ pub(crate) fn identify(config: &Config) -> Result<(ProtocolName, Whose), StartEr
 }
 
 /// As [`identify`], whatever the protocol.
-fn find_out(config: &Config) -> Result<Whose, StartError> {
+fn find_out(config: &Config) -> Result<Identified, StartError> {
     let Storage::Directory(directory) = &config.storage else {
         let identity = match config.joins {
             true => join::discover(config)?.without_data()?,
-            false => founder(config)?,
+            false => initial_member(config)?,
         };
-        return Ok(Whose { identity, is_written: false });
+        return Ok(Identified { identity, is_written: false });
     };
     let member = directory.join("member");
     let log_path = member.join("log");
@@ -61,23 +61,25 @@ fn find_out(config: &Config) -> Result<Whose, StartError> {
         if found.is_removed {
             return Err(StartError::Removed { path: directory.display().to_string() });
         }
-        return Ok(Whose { identity: found, is_written: true });
+        return Ok(Identified { identity: found, is_written: true });
     }
     // Without a log it can have forgotten what it voted for; a log says itself whether it is this member's.
     let is_new = !holds_log(&log_path);
     let identity = match (config.joins, is_new) {
         (true, true) => join::discover(config)?.without_data()?,
-        (true, false) => join::discover(config).map(|found| found.identity).or_else(|_| founder(config))?,
-        (false, _) => founder(config)?,
+        (true, false) => {
+            join::discover(config).map(|found| found.identity).or_else(|_| initial_member(config))?
+        }
+        (false, _) => initial_member(config)?,
     };
     if is_new {
         join::others_say(config, identity.member).try_for_each(|answer| check_is_new(&identity, &answer))?;
     }
-    Ok(Whose { identity, is_written: false })
+    Ok(Identified { identity, is_written: false })
 }
 
 /// Checks that another member of the cluster does not know better than an empty data directory.
-fn check_is_new(identity: &MemberIdentity, other: &Acquaintance) -> Result<(), StartError> {
+fn check_is_new(identity: &MemberIdentity, other: &JoinResponse) -> Result<(), StartError> {
     if other.started.contains(&identity.member) {
         return Err(JoinError::StartedBefore { id: identity.member }.into());
     }
@@ -89,13 +91,13 @@ fn check_is_new(identity: &MemberIdentity, other: &Acquaintance) -> Result<(), S
 }
 
 /// Who a member is that founds the cluster of its flags.
-fn founder(config: &Config) -> Result<MemberIdentity, StartError> {
+fn initial_member(config: &Config) -> Result<MemberIdentity, StartError> {
     Ok(MemberIdentity {
         cluster: config.cluster.id,
         member: config.cluster.member(&config.name)?.id,
         protocol: config.consensus.unwrap_or_default().number(),
         token: config.cluster.token.clone(),
-        is_founder: true,
+        is_initial_member: true,
         is_removed: false,
         known: config.cluster.membership(),
     })
@@ -114,7 +116,7 @@ fn check_same_member(found: &MemberIdentity, config: &Config, log_path: &Path) -
     if is_anothers && by_flags != found.member {
         return Err(refused(OpenLogError::OtherMember { found: found.member, expected: by_flags }));
     }
-    if found.is_founder && !config.joins && found.cluster != config.cluster.id {
+    if found.is_initial_member && !config.joins && found.cluster != config.cluster.id {
         tracing::warn!(
             path = %log_path.display(),
             "the flags describe another initial cluster than this member was founded with; its data counts"

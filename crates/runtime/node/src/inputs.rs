@@ -1,4 +1,4 @@
-//! What the threads of a node say to each other, and in which directions.
+//! The messages between a node's threads.
 //!
 //! ```text
 //!        clients, readers of peers' connections
@@ -9,10 +9,9 @@
 //!    disk ─── bring ──┘  └── bring ─── apply
 //! ```
 //!
-//! The core waits for neither of the others. Whoever does their work may do the core's meanwhile ([`crate::desk`]), and
-//! never the other way round, so there is no cycle to dead-lock in. What is queued is bounded all the same: writes by the
-//! core's windows and `credit()`, clients by what `offer` lets in, entries to be applied by pausing the bulk lane of the
-//! peers ([`crate::mailbox`]).
+//! The core never waits for the other two. A thread that does their work may run the core meanwhile ([`crate::combining_lock`]), but
+//! never the reverse, so they cannot deadlock. The queues are still bounded: writes by the core's windows and `credit()`, clients
+//! by `offer`, and entries to apply by pausing the peers' bulk lane ([`crate::mailbox`]).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,14 +23,14 @@ use types::{Epoch, NodeId, SessionId, Slot};
 
 use crate::handle::{AdminError, Applied, ProposeError, ReadError};
 use crate::leases::LeaseQuestion;
-use crate::mailbox::{Mailbox, Patience, Rejected};
+use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
 use crate::node::Driven;
 
 /// What happens to the core thread.
 pub(crate) enum CoreInput<P: Consensus> {
     /// A peer's message.
     Recv { from: NodeId, message: P::Message },
-    /// A client's wish.
+    /// A client's request.
     Client(ClientInput),
     /// A peer asks about a lease.
     Asked(LeaseAsk),
@@ -107,11 +106,11 @@ pub(crate) struct AppliedReport {
 pub(crate) struct OwnOutcome {
     pub(crate) session: SessionId,
     pub(crate) number: u64,
-    pub(crate) fate: Fate,
+    pub(crate) outcome: CommandOutcome,
 }
 
 /// See [`OwnOutcome`].
-pub(crate) enum Fate {
+pub(crate) enum CommandOutcome {
     Done(Applied),
     Duplicate,
     SessionMissing,
@@ -149,14 +148,14 @@ pub(crate) enum ApplyInput {
 
 /// A core's inbox, whatever its protocol: what front-ends hold.
 pub(crate) trait ClientPort: Send + Sync {
-    /// Puts a wish before the core. Returns whether [`see_to`](ClientPort::see_to) must follow.
+    /// Queues a client request for the consensus core. Returns whether [`dispatch`](ClientPort::dispatch) must follow.
     ///
     /// # Errors
     /// If there is no room or the node is stopping.
     fn offer(&self, input: ClientInput) -> Result<bool, Rejected>;
 
-    /// Has the core see to all that was offered.
-    fn see_to(&self);
+    /// Runs the core on the queued requests, or wakes its thread.
+    fn dispatch(&self);
 }
 
 impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
@@ -164,8 +163,8 @@ impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
         Mailbox::offer(self, CoreInput::Client(input))
     }
 
-    fn see_to(&self) {
-        Mailbox::see_to(self, Patience::Short);
+    fn dispatch(&self) {
+        Mailbox::dispatch(self, BlockingBudget::Short);
     }
 }
 
@@ -177,13 +176,13 @@ pub(crate) struct Mailboxes<P: Consensus> {
 }
 
 impl<P: Consensus> Mailboxes<P> {
-    /// Sees to what a batch that ran with this patience has passed on, and to what comes of that.
-    pub(crate) fn finish(&self, patience: Patience) {
-        match patience {
-            Patience::Short => {}
-            Patience::Medium => drop(self.apply.see_to(patience)),
+    /// Dispatches the work that a batch with this budget has passed on, and the work that follows from it.
+    pub(crate) fn finish(&self, budget: BlockingBudget) {
+        match budget {
+            BlockingBudget::Short => {}
+            BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
             // Not `||`: both have their turn.
-            Patience::Long => while self.disk.see_to(patience) | self.apply.see_to(patience) {},
+            BlockingBudget::Long => while self.disk.dispatch(budget) | self.apply.dispatch(budget) {},
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How a member that was added to a running cluster learns who it is: it asks the others, and finds its own peer URLs.
+//! Joining a running cluster: a new member fetches the membership and finds its id by its own peer URLs.
 //!
 //! ```text
 //!   joiner ──hello: who are the members?──▶ any member        answer: cluster, membership, who has ever started
@@ -19,7 +19,7 @@ use crate::config::{Address, Config};
 use crate::member::peer_urls;
 use crate::member_file::MemberIdentity;
 use crate::peers::{
-    Acquaintance, Conduit, Frame, Hello, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
+    Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
 };
 
 /// Why a member could not join.
@@ -60,7 +60,7 @@ pub enum JoinError {
 }
 
 /// How long the others may take altogether.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(200);
 /// How long one of them may take.
@@ -96,7 +96,7 @@ pub(crate) fn discover(config: &Config) -> Result<Found, JoinError> {
     if others.is_empty() {
         return Err(JoinError::NobodyToAsk);
     }
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TOTAL_TIMEOUT;
     loop {
         let refusal = match ask_all(config, &others) {
             Ok(found) => return Ok(found),
@@ -111,8 +111,8 @@ pub(crate) fn discover(config: &Config) -> Result<Found, JoinError> {
 }
 
 /// What the members of the cluster say that `config` describes, but for the member `id`; each is asked when its turn comes.
-/// Nobody may answer: when a cluster is founded, somebody has to be the first.
-pub(crate) fn others_say(config: &Config, id: NodeId) -> impl Iterator<Item = Acquaintance> {
+/// Nobody may answer: when a cluster is bootstrapped, somebody has to be the first.
+pub(crate) fn others_say(config: &Config, id: NodeId) -> impl Iterator<Item = JoinResponse> {
     let others = config.cluster.members.iter().filter(move |member| member.id != id);
     let answers = others.flat_map(|member| &member.peer_urls).filter_map(|url| ask(config, url).ok());
     answers.filter(|answer| answer.cluster == config.cluster.id)
@@ -137,7 +137,7 @@ fn ask_all(config: &Config, others: &[String]) -> Result<Found, JoinError> {
 }
 
 /// Finds this member in what another one says.
-fn recognise(config: &Config, answer: Acquaintance) -> Result<Found, JoinError> {
+fn recognise(config: &Config, answer: JoinResponse) -> Result<Found, JoinError> {
     let own = config.peer_urls();
     let ids = answer.membership.members.keys();
     let Some(id) = ids.copied().find(|id| peer_urls(&answer.membership, *id) == own) else {
@@ -148,7 +148,7 @@ fn recognise(config: &Config, answer: Acquaintance) -> Result<Found, JoinError> 
         member: id,
         protocol: answer.protocol,
         token: config.cluster.token.clone(),
-        is_founder: false,
+        is_initial_member: false,
         is_removed: false,
         known: answer.membership,
     };
@@ -156,7 +156,7 @@ fn recognise(config: &Config, answer: Acquaintance) -> Result<Found, JoinError> 
 }
 
 /// Asks a member who the members are.
-pub(crate) fn ask(config: &Config, url: &str) -> io::Result<Acquaintance> {
+pub(crate) fn ask(config: &Config, url: &str) -> io::Result<JoinResponse> {
     let address = Address::of(url).map_err(io::Error::other)?;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for resolved in address.authority.to_socket_addrs()? {
@@ -169,10 +169,10 @@ pub(crate) fn ask(config: &Config, url: &str) -> io::Result<Acquaintance> {
     Err(last)
 }
 
-fn converse(stream: &TcpStream, address: &Address, config: &Config) -> io::Result<Acquaintance> {
+fn converse(stream: &TcpStream, address: &Address, config: &Config) -> io::Result<JoinResponse> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
-    let mut stream = Conduit::dial(stream, address, config.peer_tls.as_ref())?;
+    let mut stream = PeerStream::dial(stream, address, config.peer_tls.as_ref())?;
     let nobody = NodeId(0);
     let hello = Hello {
         purpose: Purpose::AskMembers,
@@ -195,7 +195,7 @@ fn converse(stream: &TcpStream, address: &Address, config: &Config) -> io::Resul
     loop {
         match next_frame(&mut buffer).map_err(io::Error::other)? {
             Some(Frame::Answer { body, .. }) => {
-                return Acquaintance::from_bytes(body).map_err(io::Error::other);
+                return JoinResponse::from_bytes(body).map_err(io::Error::other);
             }
             Some(_) => return Err(io::Error::other("it sends something else than an answer")),
             None => match stream.read(&mut chunk)? {

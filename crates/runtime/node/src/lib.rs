@@ -1,4 +1,4 @@
-//! The real world around the same cores: threads, disks and sockets that drive one replica.
+//! Drives one replica with real threads, disks and sockets.
 //!
 //! ```text
 //!   front-ends (tokio) ──Handle──▶ core thread ──▶ disk thread ──▶ gated messages ──▶ peers
@@ -12,23 +12,22 @@
 
 mod apply_thread;
 mod audit;
-mod brief;
+mod bootstrap;
 mod checkpoints;
 mod cluster;
+mod combining_lock;
 mod config;
 mod core_thread;
-mod desk;
 mod disk;
 mod disk_thread;
 mod engine;
-mod founding;
+mod frame_router;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod gathering;
 mod handle;
 mod identify;
+mod inline_apply;
 mod inputs;
-mod intake;
 mod join;
 mod leases;
 mod mailbox;
@@ -39,18 +38,19 @@ mod member_key;
 mod metrics;
 mod net;
 mod node;
+mod peer_rpc;
 mod peers;
-mod probe;
-mod questions;
 mod rebuild;
-mod recollections;
-mod removed;
+mod reclaimer;
 mod repair;
+mod reply_cache;
+mod rtt;
 mod scrub;
 mod shared;
 mod stores;
 mod sweeps;
 mod waiters;
+mod write_batcher;
 
 pub use cluster::{Cluster, ClusterError, InitialMember, added_member_id, cluster_id, member_id};
 pub use config::{Config, NodeError, StartError, Storage, check_peer_urls};

@@ -1,4 +1,4 @@
-//! A thread's inbox: many senders, one owner who takes everything at once.
+//! A thread's inbox: many senders, and one owner that takes everything at once.
 //!
 //! ```text
 //!   post ──────────────┐
@@ -6,38 +6,37 @@
 //!   offer ─────────────┘
 //! ```
 //!
-//! One lock and at most one wake-up per batch, however many items it holds. Who may use which sender keeps
-//! the threads free of deadlocks:
+//! One lock and at most one wake-up per batch, however many items it holds. These rules prevent deadlocks:
 //!
-//! - M1  The node's own threads `post`, which never blocks. What they post is bounded by what they were given.
-//! - M2  Readers of peers' connections `post_when_room`: TCP then slows the peer down. Nobody waits for a reader.
-//! - M3  Clients `offer`, and are told at once when there is no room.
-//! - M4  Whoever brings something to an owner that sleeps does its work, if it has a [`StandIn`] and they the patience: to wake
-//!   a thread takes longer than most work. What is only `post`ed is left to the owner.
-//! - M5  Who has the patience for what comes of that work `pass`es it on, and then sees to it, too: nobody is woken for it.
-//! - M6  What a stand-in leaves inside, the owner is woken for.
+//! - M1  The node's own threads `post`, which never blocks. What they post is bounded by their input.
+//! - M2  Readers of peer connections `post_when_room`, so TCP slows the peer down. Nothing waits for a reader.
+//! - M3  Clients `offer`, and are refused at once when the inbox is full.
+//! - M4  A sender that finds the owner asleep does its work, if the inbox has a [`Combiner`] and the sender's [`BlockingBudget`]
+//!   suffices: a wake-up takes longer than most work. Items that are only `post`ed are left to the owner.
+//! - M5  A combiner whose budget also covers the follow-up work uses `pass`, which wakes nobody, and then calls `dispatch`.
+//! - M6  The owner is woken for whatever a combiner leaves in the inbox.
 
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::Lane;
 
-/// Takes what is inside and does the owner's work on it, with the patience of whoever calls. Returns when the owner must be
+/// Does the owner's work on the queued items, within the caller's budget. Returns when the owner must be
 /// awake again, if ever.
-pub(crate) type StandIn = Box<dyn Fn(Patience) -> Option<Instant> + Send + Sync>;
+pub(crate) type Combiner = Box<dyn Fn(BlockingBudget) -> Option<Instant> + Send + Sync>;
 
-/// How long a thread can be kept with the work of others.
+/// How long a thread may block while it does another thread's work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Patience {
-    /// For what never waits.
+pub(crate) enum BlockingBudget {
+    /// Only work that never blocks.
     Short,
-    /// Also for a few keys that may have to be read from a disk ([`crate::brief`]).
+    /// Also a few keys that may have to be read from a disk ([`crate::inline_apply`]).
     Medium,
-    /// Also for a disk, and for what takes long.
+    /// Also disk writes and long work.
     Long,
 }
 
-/// Batches that a stand-in does in a row while more comes. Then the owner is woken: whoever stands in has work of its own.
+/// Batches that a combiner does in a row while more comes. Then the owner is woken: a combiner has work of its own.
 const BATCHES_MAX: usize = 4;
 
 /// Deadlines that differ by less are the same one: each is reckoned from two clocks, and they are read one after the other.
@@ -48,8 +47,8 @@ pub(crate) struct Mailbox<T> {
     inner: Mutex<Inner<T>>,
     ready: Condvar,
     room: Condvar,
-    /// And the patience that it takes.
-    stand_in: OnceLock<(Patience, StandIn)>,
+    /// With the least budget that a sender needs to run it.
+    combiner: OnceLock<(BlockingBudget, Combiner)>,
     /// Bytes that `post_when_room` lets in before it waits for the owner.
     weight_max: u64,
     /// Items beyond which `offer` refuses.
@@ -68,7 +67,7 @@ struct Inner<T> {
     sleeps_until: Option<Instant>,
     /// The owner must not sleep before it has looked at its deadline again.
     is_early: bool,
-    /// A stand-in is at work.
+    /// A combiner is at work.
     is_served: bool,
     senders_sleeping: u32,
 }
@@ -92,15 +91,15 @@ impl<T> Mailbox<T> {
             inner: Mutex::new(inner),
             ready: Condvar::new(),
             room: Condvar::new(),
-            stand_in: OnceLock::new(),
+            combiner: OnceLock::new(),
             weight_max,
             items_max,
         }
     }
 
-    /// Has others who have the patience do the owner's work while it sleeps (M4). Only the first call counts.
-    pub(crate) fn stand_in(&self, needs: Patience, stand_in: StandIn) {
-        self.stand_in.set((needs, stand_in)).ok(); // it has one
+    /// Lets senders with at least the budget `needs` do the owner's work while it sleeps (M4). Only the first call counts.
+    pub(crate) fn set_combiner(&self, needs: BlockingBudget, combiner: Combiner) {
+        self.combiner.set((needs, combiner)).ok(); // it has one
     }
 
     /// Adds one item. Never blocks; after `close` the item is dropped.
@@ -117,23 +116,23 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// As `post_all`, but whoever has the patience of a stand-in sees to it afterwards (M5).
-    pub(crate) fn pass(&self, items: impl IntoIterator<Item = T>, patience: Patience) {
+    /// As `post_all`, but a sender whose budget suffices wakes nobody and dispatches afterwards (M5).
+    pub(crate) fn pass(&self, items: impl IntoIterator<Item = T>, budget: BlockingBudget) {
         let mut inner = self.lock();
         if !inner.closed {
             inner.items.extend(items);
-            if self.stand_in_with(patience).is_none() {
+            if self.combiner_for(budget).is_none() {
                 self.wake_owner(inner);
             }
         }
     }
 
     /// As `post`, from somebody who can do the owner's work (M4).
-    pub(crate) fn bring(&self, item: T, patience: Patience) {
+    pub(crate) fn bring(&self, item: T, budget: BlockingBudget) {
         let mut inner = self.lock();
         if !inner.closed {
             inner.items.push(item);
-            self.serve(inner, patience);
+            self.serve(inner, budget);
         }
     }
 
@@ -144,7 +143,7 @@ impl<T> Mailbox<T> {
         lane: Lane,
         items: impl IntoIterator<Item = T>,
         weight: u64,
-        patience: Patience,
+        budget: BlockingBudget,
     ) -> bool {
         let mut inner = self.lock();
         let paused = |inner: &Inner<T>| inner.paused && lane == Lane::Bulk;
@@ -158,11 +157,11 @@ impl<T> Mailbox<T> {
         }
         inner.weight += weight;
         inner.items.extend(items);
-        self.serve(inner, patience);
+        self.serve(inner, budget);
         true
     }
 
-    /// Adds an item if there is room. Returns whether nobody is on it yet: then [`see_to`](Mailbox::see_to) must follow.
+    /// Adds an item if there is room. Returns whether nobody is on it yet: then [`dispatch`](Mailbox::dispatch) must follow.
     ///
     /// # Errors
     /// If the inbox is full or closed.
@@ -174,18 +173,18 @@ impl<T> Mailbox<T> {
         if inner.items.len() >= self.items_max {
             return Err(Rejected::Full);
         }
-        // Whoever has found it empty sees to what others add.
+        // The sender that found it empty dispatches what others add.
         let is_first = inner.items.is_empty() && inner.owner_sleeps && !inner.is_served;
         inner.items.push(item);
         Ok(is_first)
     }
 
-    /// Has what is inside worked on, by whomever (M4). Returns whether it was done here.
-    pub(crate) fn see_to(&self, patience: Patience) -> bool {
+    /// Works on the queued items here, or wakes the owner (M4). Returns whether it was done here.
+    pub(crate) fn dispatch(&self, budget: BlockingBudget) -> bool {
         let inner = self.lock();
-        // The most patient go on until nothing is done here. They must not spin on what the owner has been woken for (M6).
-        let is_left = inner.is_early && patience == Patience::Long;
-        !inner.items.is_empty() && !is_left && self.serve(inner, patience)
+        // Callers with a long budget loop until nothing is done here. They must not spin on what the owner has been woken for (M6).
+        let is_left = inner.is_early && budget == BlockingBudget::Long;
+        !inner.items.is_empty() && !is_left && self.serve(inner, budget)
     }
 
     /// Waits until there is something or `deadline` has passed, then moves everything into `items`, which must
@@ -195,7 +194,7 @@ impl<T> Mailbox<T> {
         self.hand_out(inner, items)
     }
 
-    /// Waits until there is something, or `deadline` has passed, or a stand-in has set another.
+    /// Waits until there is something, or `deadline` has passed, or a combiner has set another.
     pub(crate) fn wait(&self, deadline: Option<Instant>) {
         drop(self.sleep(deadline));
     }
@@ -257,8 +256,8 @@ impl<T> Mailbox<T> {
         self.room.notify_all();
     }
 
-    fn stand_in_with(&self, patience: Patience) -> Option<&StandIn> {
-        self.stand_in.get().filter(|(needs, _)| patience >= *needs).map(|(_, stand_in)| stand_in)
+    fn combiner_for(&self, budget: BlockingBudget) -> Option<&Combiner> {
+        self.combiner.get().filter(|(needs, _)| budget >= *needs).map(|(_, combiner)| combiner)
     }
 
     fn wake_owner(&self, inner: MutexGuard<'_, Inner<T>>) {
@@ -270,11 +269,11 @@ impl<T> Mailbox<T> {
     }
 
     /// M4. Whoever is at work looks for more before it ends. Returns whether it was done here.
-    fn serve<'a>(&'a self, mut inner: MutexGuard<'a, Inner<T>>, patience: Patience) -> bool {
+    fn serve<'a>(&'a self, mut inner: MutexGuard<'a, Inner<T>>, budget: BlockingBudget) -> bool {
         if !inner.owner_sleeps || inner.is_served {
             return false;
         }
-        let Some(stand_in) = self.stand_in_with(patience) else {
+        let Some(combiner) = self.combiner_for(budget) else {
             self.wake_owner(inner);
             return false;
         };
@@ -282,7 +281,7 @@ impl<T> Mailbox<T> {
         let mut deadline = None;
         for _ in 0..BATCHES_MAX {
             drop(inner);
-            deadline = stand_in(patience);
+            deadline = combiner(budget);
             inner = self.lock();
             if inner.items.is_empty() {
                 break;
@@ -335,11 +334,11 @@ mod tests {
     #[test]
     fn clients_are_refused_and_readers_wait_when_it_is_full() {
         let mailbox = Arc::new(Mailbox::new(10, 1));
-        assert!(mailbox.post_when_room(Lane::Bulk, [1], 50, Patience::Short));
+        assert!(mailbox.post_when_room(Lane::Bulk, [1], 50, BlockingBudget::Short));
         assert!(matches!(mailbox.offer(2), Err(Rejected::Full)));
         let reader = std::thread::spawn({
             let mailbox = mailbox.clone();
-            move || mailbox.post_when_room(Lane::Bulk, [3], 1, Patience::Short)
+            move || mailbox.post_when_room(Lane::Bulk, [3], 1, BlockingBudget::Short)
         });
         let mut items = Vec::new();
         assert!(mailbox.take(&mut items, None));
@@ -355,9 +354,9 @@ mod tests {
         mailbox.pause(true);
         let reader = std::thread::spawn({
             let mailbox = mailbox.clone();
-            move || mailbox.post_when_room(Lane::Bulk, [2], 1, Patience::Short)
+            move || mailbox.post_when_room(Lane::Bulk, [2], 1, BlockingBudget::Short)
         });
-        assert!(mailbox.post_when_room(Lane::Control, [1], 1, Patience::Short));
+        assert!(mailbox.post_when_room(Lane::Control, [1], 1, BlockingBudget::Short));
         let mut items = Vec::new();
         assert!(mailbox.take(&mut items, None));
         assert_eq!(items, [1]);
@@ -368,10 +367,10 @@ mod tests {
     #[test]
     fn closing_lets_everyone_go() {
         let mailbox = Arc::new(Mailbox::new(1, 1));
-        assert!(mailbox.post_when_room(Lane::Bulk, [1], 1, Patience::Short));
+        assert!(mailbox.post_when_room(Lane::Bulk, [1], 1, BlockingBudget::Short));
         let reader = std::thread::spawn({
             let mailbox = mailbox.clone();
-            move || mailbox.post_when_room(Lane::Bulk, [2], 1, Patience::Short)
+            move || mailbox.post_when_room(Lane::Bulk, [2], 1, BlockingBudget::Short)
         });
         mailbox.close();
         assert!(!reader.join().unwrap());
@@ -387,8 +386,11 @@ mod tests {
     /// Who worked on what, in which order.
     type Done = Arc<Mutex<Vec<(ThreadId, u32)>>>;
 
-    /// An owner whose work needs this patience of a stand-in, and is due again at this time.
-    fn staffed(needs: Patience, deadline: Option<Instant>) -> (Arc<Mailbox<u32>>, Done, JoinHandle<()>) {
+    /// An owner whose work needs this budget of a combiner, and is due again at this time.
+    fn staffed(
+        needs: BlockingBudget,
+        deadline: Option<Instant>,
+    ) -> (Arc<Mailbox<u32>>, Done, JoinHandle<()>) {
         let (mailbox, done) = (Arc::new(Mailbox::new(10, 10)), Done::default());
         let work = |mailbox: &Mailbox<u32>, done: &mut Vec<_>| {
             let mut items = Vec::new();
@@ -396,7 +398,7 @@ mod tests {
             done.extend(items.into_iter().map(|item| (std::thread::current().id(), item)));
             is_open
         };
-        mailbox.stand_in(
+        mailbox.set_combiner(
             needs,
             Box::new({
                 let (mailbox, done) = (Arc::downgrade(&mailbox), done.clone());
@@ -418,20 +420,20 @@ mod tests {
     }
 
     #[test]
-    fn who_brings_something_to_a_sleeper_does_its_work() {
-        let (mailbox, done, owner) = staffed(Patience::Short, Some(Instant::now()));
+    fn a_sender_does_the_work_of_a_sleeping_owner() {
+        let (mailbox, done, owner) = staffed(BlockingBudget::Short, Some(Instant::now()));
         while !mailbox.lock().owner_sleeps {
             std::thread::yield_now();
         }
-        mailbox.bring(7, Patience::Short);
+        mailbox.bring(7, BlockingBudget::Short);
         assert_eq!(*done.lock().unwrap(), [(std::thread::current().id(), 7)]);
         mailbox.close();
         owner.join().unwrap();
     }
 
     #[test]
-    fn what_takes_long_is_left_to_those_who_have_the_patience() {
-        let (mailbox, done, owner) = staffed(Patience::Long, None);
+    fn blocking_work_is_left_to_senders_with_the_budget_for_it() {
+        let (mailbox, done, owner) = staffed(BlockingBudget::Long, None);
         let (here, there) = (std::thread::current().id(), owner.thread().id());
         let await_sleep = || {
             while !mailbox.lock().owner_sleeps {
@@ -439,12 +441,12 @@ mod tests {
             }
         };
         await_sleep();
-        mailbox.bring(1, Patience::Long);
-        mailbox.pass([2], Patience::Long);
+        mailbox.bring(1, BlockingBudget::Long);
+        mailbox.pass([2], BlockingBudget::Long);
         assert_eq!(*done.lock().unwrap(), [(here, 1)], "it is passed on, and nobody is woken");
-        assert!(mailbox.see_to(Patience::Long));
-        assert!(!mailbox.see_to(Patience::Long), "nothing is left");
-        mailbox.bring(3, Patience::Short);
+        assert!(mailbox.dispatch(BlockingBudget::Long));
+        assert!(!mailbox.dispatch(BlockingBudget::Long), "nothing is left");
+        mailbox.bring(3, BlockingBudget::Short);
         mailbox.close();
         owner.join().unwrap();
         assert_eq!(*done.lock().unwrap(), [(here, 1), (here, 2), (there, 3)]);
@@ -452,11 +454,11 @@ mod tests {
 
     /// M6.
     #[test]
-    fn what_does_not_suit_a_stand_in_reaches_the_owner_whole() {
+    fn what_a_combiner_declines_reaches_the_owner_whole() {
         let mailbox = Arc::new(Mailbox::new(10, 10));
         let inside = Arc::downgrade(&mailbox);
-        mailbox.stand_in(
-            Patience::Medium,
+        mailbox.set_combiner(
+            BlockingBudget::Medium,
             Box::new(move |_| {
                 inside.upgrade().unwrap().take_if(&mut Vec::new(), |items| items.len() == 1);
                 None
@@ -473,10 +475,10 @@ mod tests {
         while !mailbox.lock().owner_sleeps {
             std::thread::yield_now();
         }
-        mailbox.bring(1, Patience::Medium);
-        mailbox.pass([2, 3], Patience::Medium);
-        mailbox.see_to(Patience::Medium);
-        assert!(!mailbox.see_to(Patience::Long), "it is the owner's now");
+        mailbox.bring(1, BlockingBudget::Medium);
+        mailbox.pass([2, 3], BlockingBudget::Medium);
+        mailbox.dispatch(BlockingBudget::Medium);
+        assert!(!mailbox.dispatch(BlockingBudget::Long), "it is the owner's now");
         assert_eq!(owner.join().unwrap(), [2, 3]);
     }
 
@@ -487,8 +489,8 @@ mod tests {
         for (earlier, wakes) in [(Duration::from_nanos(300), false), (Duration::from_millis(1), true)] {
             let mailbox = Arc::new(Mailbox::new(10, 10));
             let inside = Arc::downgrade(&mailbox);
-            mailbox.stand_in(
-                Patience::Short,
+            mailbox.set_combiner(
+                BlockingBudget::Short,
                 Box::new(move |_| {
                     inside.upgrade().unwrap().take_now(&mut Vec::new());
                     Some(until - earlier)
@@ -501,7 +503,7 @@ mod tests {
             while !mailbox.lock().owner_sleeps {
                 std::thread::yield_now();
             }
-            mailbox.bring(7, Patience::Short);
+            mailbox.bring(7, BlockingBudget::Short);
             if !wakes {
                 assert!(!mailbox.lock().is_early);
                 mailbox.close();
@@ -511,12 +513,12 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_lost_or_overtaken_between_owner_and_stand_ins() {
-        let (mailbox, done, owner) = staffed(Patience::Short, Some(Instant::now()));
+    fn nothing_is_lost_or_reordered_between_owner_and_combiners() {
+        let (mailbox, done, owner) = staffed(BlockingBudget::Short, Some(Instant::now()));
         let bring = |from: u32| {
             let mailbox = mailbox.clone();
             std::thread::spawn(move || {
-                (0..5_000).for_each(|number| mailbox.bring(from * 5_000 + number, Patience::Short))
+                (0..5_000).for_each(|number| mailbox.bring(from * 5_000 + number, BlockingBudget::Short))
             })
         };
         let bringing: Vec<_> = (0..3).map(bring).collect();

@@ -1,4 +1,4 @@
-//! What the log says about a member besides its id and standing, and what clients are told about it.
+//! A member's context in the log (peer URLs and public key), and its description for clients.
 
 use consensus::{Membership, Standing};
 use types::{NodeId, Reader, Wire, WireError};
@@ -8,7 +8,7 @@ use types::{NodeId, Reader, Wire, WireError};
 pub struct MemberContext {
     /// Sorted.
     pub peer_urls: Vec<String>,
-    /// Its public key (Ed25519), where members may lie.
+    /// Its public key (Ed25519), under BFT.
     pub key: Option<[u8; 32]>,
 }
 

@@ -1,7 +1,7 @@
-//! `member/identity`: who a data directory belongs to, since the day it was first used.
+//! `member/identity`: the member and cluster that a data directory belongs to.
 //!
-//! The flags of a later start may say anything: members have come and gone, addresses have changed. What counts is
-//! what this file, the log and the state say. Its bytes are specified in `docs/state-format.md`.
+//! The flags of a later start may be out of date, so this file, the log and the state take precedence. Its bytes are specified in
+//! `docs/state-format.md`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -26,11 +26,11 @@ pub(crate) struct MemberIdentity {
     pub protocol: ProtocolNumber,
     /// What `--initial-cluster-token` was.
     pub token: String,
-    /// Whether it founded the cluster, rather than being added to it.
-    pub is_founder: bool,
+    /// Whether it bootstrapped the cluster, rather than joining it.
+    pub is_initial_member: bool,
     /// It was removed, and must never take part again.
     pub is_removed: bool,
-    /// A founder: who takes part at first. Else: whom to tell that it is here, until the log says who takes part.
+    /// An initial member: who takes part at first. Else: whom to tell that it is here, until the log says who takes part.
     pub known: Membership,
 }
 
@@ -74,7 +74,7 @@ impl MemberIdentity {
         self.member.encode(&mut out);
         self.protocol.0.encode(&mut out);
         self.token.encode(&mut out);
-        self.is_founder.encode(&mut out);
+        self.is_initial_member.encode(&mut out);
         self.is_removed.encode(&mut out);
         self.known.encode(&mut out);
         crc32c::crc32c(&out).encode(&mut out);
@@ -107,7 +107,7 @@ impl MemberIdentity {
                 _ => ProtocolNumber(u8::decode(&mut input)?),
             },
             token: String::decode(&mut input)?,
-            is_founder: bool::decode(&mut input)?,
+            is_initial_member: bool::decode(&mut input)?,
             is_removed: bool::decode(&mut input)?,
             known: Membership::decode(&mut input)?,
         };
@@ -137,7 +137,7 @@ mod tests {
             member: NodeId(9),
             protocol: ProtocolNumber(3),
             token: "t".to_owned(),
-            is_founder: true,
+            is_initial_member: true,
             is_removed: false,
             known: Membership::of([NodeId(9)]),
         }

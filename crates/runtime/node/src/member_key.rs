@@ -1,7 +1,7 @@
-//! `member/key`: the secret that a member signs with where members may lie.
+//! `member/key`: a member's secret signing key under BFT.
 //!
-//! It is made when the member first starts, and never again: the others know the public half since the cluster was founded,
-//! and believe nobody else. Its bytes are specified in `docs/state-format.md`.
+//! It is generated once, at the first start: the other members learn the public key at bootstrap and accept no other. Its bytes
+//! are specified in `docs/state-format.md`.
 
 use std::fs;
 use std::io;

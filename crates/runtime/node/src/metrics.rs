@@ -1,4 +1,4 @@
-//! What a node counts about itself: plain atomics that any thread bumps and a front-end reads.
+//! A node's metrics: atomics that any thread updates and a front-end reads.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

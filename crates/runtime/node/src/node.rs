@@ -1,4 +1,4 @@
-//! Starting and stopping: which thread gets what, and in which order they end.
+//! Starts and stops a node's threads, in order.
 //!
 //! ```text
 //!   start: check ─▶ who are we? ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ threads
@@ -17,23 +17,23 @@ use types::{NodeId, SessionId, Wire};
 
 use crate::apply_thread::{ApplyThread, Audits};
 use crate::audit::{self, Auditor};
+use crate::bootstrap;
 use crate::checkpoints::Checkpoints;
+use crate::combining_lock::CombiningLock;
 use crate::config::{Address, Config, NodeError, StartError};
 use crate::core_thread::{CoreStart, CoreThread};
-use crate::desk::Desk;
 use crate::disk_thread::DiskThread;
-use crate::founding;
+use crate::frame_router::FrameRouter;
 use crate::handle::Handle;
-use crate::identify::{Whose, identify};
+use crate::identify::{Identified, identify};
 use crate::inputs::{ClientInput, ClientPort, CoreInput, Mailboxes};
-use crate::intake::Intake;
-use crate::mailbox::{Mailbox, Patience};
+use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::member_file::MemberIdentity;
 use crate::net::{BindError, bind_tcp};
+use crate::peer_rpc::PeerRpc;
 use crate::peers::{
-    Acceptor, Hello, LinkNews, Listening, Outbox, Peers, Purpose, Roster, UNSIGNED, introduction_frame,
+    Acceptor, Hello, LinkEvents, Listening, Outbox, Peers, Purpose, Roster, UNSIGNED, introduction_frame,
 };
-use crate::questions::Questions;
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::shared::{Clock, PanicGuard, Shared};
 use crate::stores::{AnyLog, Stores, members, recovered};
@@ -68,7 +68,7 @@ struct Stage {
 /// Bytes from peers that may wait for the core before their connections are held up.
 const CORE_BYTES_MAX: u64 = 16 << 20;
 
-/// Wishes of clients that may wait for the core before more are refused.
+/// Client requests that may wait for the core before more are refused.
 const CORE_ITEMS_MAX: usize = 65_536;
 
 /// How long `stop` waits for the outcome of what clients have asked.
@@ -82,8 +82,8 @@ impl Node {
     pub fn start(config: &Config) -> Result<Node, StartError> {
         config.check()?;
         // Before this member listens: those who start at the same time would wait for each other's answers.
-        let (protocol, whose) = identify(config)?;
-        dispatch!(protocol, P => launch::<P>(config, whose))
+        let (protocol, identified) = identify(config)?;
+        dispatch!(protocol, P => launch::<P>(config, identified))
     }
 
     /// Access for front-ends.
@@ -108,7 +108,7 @@ impl Node {
     pub async fn stop(mut self) {
         let (drained, done) = oneshot::channel();
         if self.port.offer(ClientInput::Drain { drained }).is_ok() {
-            self.port.see_to();
+            self.port.dispatch();
             // Whatever is not decided in time is answered `Stopped`.
             tokio::time::timeout(DRAIN_TIMEOUT, done).await.ok();
         }
@@ -146,13 +146,13 @@ impl std::fmt::Debug for Node {
     }
 }
 
-fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartError> {
+fn launch<P: Driven>(config: &Config, mut identified: Identified) -> Result<Node, StartError> {
     let listeners = listen(config)?;
     let keys = match P::CAPABILITIES.fault {
         FaultModel::Crash => None,
-        FaultModel::Byzantine => Some(founding::keys(config, &mut whose, &listeners)?),
+        FaultModel::Byzantine => Some(bootstrap::keys(config, &mut identified, &listeners)?),
     };
-    let stores = Stores::open(config, whose)?;
+    let stores = Stores::open(config, identified)?;
     stores.log_report();
     let Stores { identity, member_dir, log, recovery, engine, kv, staged, rebuilder, log_path, state_path } =
         stores;
@@ -166,7 +166,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     let disk = recovered::<P>(recovery, kv.applied(), membership.clone(), &log_path)?;
     let core_config: P::Config = core_config(config, &identity, keys.clone()).into();
     let core = P::recover(core_config.clone(), rand::random(), disk, clock.now(), &mut out);
-    let (founders, contacts) = match identity.is_founder {
+    let (initial_members, contacts) = match identity.is_initial_member {
         true => (identity.known.clone(), Membership::default()),
         false => (Membership::default(), identity.known.clone()),
     };
@@ -184,10 +184,10 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
         disk: Arc::new(Mailbox::new(0, 0)),
         apply: Arc::new(Mailbox::new(0, 0)),
     };
-    let Connections { peers, acceptor, questions } =
+    let Connections { peers, acceptor, peer_rpc } =
         connect(config, &contacts, (keys, core_config), shared.clone(), &mailboxes)?;
-    // Until who takes part is applied, other founders ask for it.
-    let applied = if membership.members.is_empty() { founders } else { membership };
+    // Until who takes part is applied, other initial members ask for it.
+    let applied = if membership.members.is_empty() { initial_members } else { membership };
     if peers.apply(&applied, published.iter().map(|member| NodeId(member.id)).collect()) {
         shared.removed(); // a crash came before that was written down
     }
@@ -206,8 +206,8 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
         publication: publication(config, id).to_bytes(),
     });
 
-    let core_desk = Desk::new(&mailboxes.core, Patience::Short, &shared);
-    let apply_desk = Desk::new(&mailboxes.apply, Patience::Medium, &shared);
+    let core_lock = CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared);
+    let apply_lock = CombiningLock::new(&mailboxes.apply, BlockingBudget::Medium, &shared);
     let mut threads = Threads { shared: shared.clone(), stages: Vec::new() };
     let checkpoints =
         Checkpoints::start(staged, engine, mailboxes.clone(), shared.clone(), state_path.clone())
@@ -218,7 +218,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
         bytes_per_second: config.scrub_bytes_per_second,
         shared: shared.clone(),
         peers: peers.clone(),
-        questions: questions.clone(),
+        peer_rpc: peer_rpc.clone(),
         alarm: audit::alarm(id, mailboxes.core.clone()),
         path: state_path.clone(),
     };
@@ -237,7 +237,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     threads.stage(Box::new(|| ()), [("audit", Box::new(|| auditor.run()) as Body)])?;
     // The last stage to end is started first.
     let inbox = mailboxes.apply.clone();
-    let apply_body: Body = Box::new(move || apply_desk.run(apply_thread, &inbox));
+    let apply_body: Body = Box::new(move || apply_lock.run(apply_thread, &inbox));
     threads.stage(closer(&mailboxes.apply), [("apply", apply_body)])?;
     let outbox = Outbox::new(peers.clone());
     let disk_body = match log {
@@ -263,13 +263,13 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
     )?;
     threads.stage(
         Box::new({
-            let (core, questions) = (mailboxes.core.clone(), questions.clone());
+            let (core, peer_rpc) = (mailboxes.core.clone(), peer_rpc.clone());
             move || {
                 core.close();
-                questions.stop();
+                peer_rpc.stop();
             }
         }),
-        [("core", Box::new(move || core_thread.run(&core_desk)) as Body)],
+        [("core", Box::new(move || core_thread.run(&core_lock)) as Body)],
     )?;
     shared.on_failure({
         let core = mailboxes.core.clone();
@@ -281,7 +281,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
         let (monitor, stop) = Monitor::new(config, rebuilder.clone(), shared.clone(), port.clone());
         threads.stage(Box::new(stop), [("state-monitor", Box::new(|| monitor.run()) as Body)])?;
     }
-    let handle = Handle::new(shared.clone(), port.clone(), peers, questions);
+    let handle = Handle::new(shared.clone(), port.clone(), peers, peer_rpc);
     threads.stages.reverse();
     Ok(Node { handle, shared, port, rebuilder, stages: threads.stages })
 }
@@ -290,7 +290,7 @@ fn launch<P: Driven>(config: &Config, mut whose: Whose) -> Result<Node, StartErr
 fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -> consensus::Config {
     let mut core = consensus::Config::new(identity.member, []);
     core.keys = keys.unwrap_or(core.keys);
-    if identity.is_founder {
+    if identity.is_initial_member {
         core.membership = identity.known.clone();
     }
     core.heartbeat_interval = config.heartbeat_interval;
@@ -305,8 +305,8 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
 /// What peers are talked to by.
 struct Connections<P: Driven> {
     peers: Arc<Peers>,
-    acceptor: Arc<Acceptor<Intake<P>>>,
-    questions: Arc<Questions>,
+    acceptor: Arc<Acceptor<FrameRouter<P>>>,
+    peer_rpc: Arc<PeerRpc>,
 }
 
 /// Dials `contacts` and whoever turns up later; what arrives goes to the core.
@@ -329,20 +329,20 @@ fn connect<P: Driven>(
         signature: UNSIGNED,
     };
     let introduction = introduction_frame(&config.peer_urls());
-    let news = Arc::new(News { core: mailboxes.core.clone(), shared: shared.clone() });
+    let events = Arc::new(LinkObserver { core: mailboxes.core.clone(), shared: shared.clone() });
     let metrics = shared.metrics.clone();
     let peers = Arc::new(Peers::new(
         (me, keys),
         (introduction, config.peer_tls.clone()),
         Roster::new(id, contacts),
         shared,
-        news,
+        events,
     ));
-    let questions = Arc::new(Questions::default());
-    let intake = Intake::new(mailboxes.clone(), peers.clone(), questions.clone(), audited, core);
-    let acceptor = Acceptor::new(me, intake, peers.clone(), metrics)
+    let peer_rpc = Arc::new(PeerRpc::default());
+    let frame_router = FrameRouter::new(mailboxes.clone(), peers.clone(), peer_rpc.clone(), audited, core);
+    let acceptor = Acceptor::new(me, frame_router, peers.clone(), metrics)
         .map_err(|source| StartError::System { what: "a descriptor", source })?;
-    Ok(Connections { peers, acceptor: Arc::new(acceptor), questions })
+    Ok(Connections { peers, acceptor: Arc::new(acceptor), peer_rpc })
 }
 
 /// What a thread does.
@@ -385,18 +385,18 @@ impl Threads {
 }
 
 /// What links tell goes to the core.
-struct News<P: Driven> {
+struct LinkObserver<P: Driven> {
     core: Arc<Mailbox<CoreInput<P>>>,
     shared: Arc<Shared>,
 }
 
-impl<P: Driven> LinkNews for News<P> {
+impl<P: Driven> LinkEvents for LinkObserver<P> {
     fn lost(&self, peer: NodeId) {
         self.core.post(CoreInput::Unreachable { peer });
     }
 
     fn removed(&self) {
-        // Who may lie does not end others by a word.
+        // Under BFT, ignore a peer's claim that we were removed.
         if P::CAPABILITIES.fault == FaultModel::Crash {
             self.shared.removed();
         }
@@ -417,9 +417,9 @@ fn disk_body<P: Driven, D: Disk>(
     path: String,
 ) -> Body {
     let inbox = mailboxes.disk.clone();
-    let desk = Desk::new(&inbox, Patience::Long, &shared);
+    let lock = CombiningLock::new(&inbox, BlockingBudget::Long, &shared);
     let thread = DiskThread::new(log, outbox, mailboxes, shared, scrub_bytes_per_second, path);
-    Box::new(move || desk.run(thread, &inbox))
+    Box::new(move || lock.run(thread, &inbox))
 }
 
 fn listen(config: &Config) -> Result<Vec<Listening>, StartError> {

@@ -292,7 +292,7 @@ mod tests {
             member: NodeId(9),
             protocol,
             token: "t".to_owned(),
-            is_founder: true,
+            is_initial_member: true,
             is_removed: false,
             known: Membership::of([NodeId(9)]),
         };

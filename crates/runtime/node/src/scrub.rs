@@ -1,4 +1,4 @@
-//! Reads the log again, piece by piece and seldom, to find what the disk has lost before it is needed.
+//! Rereads the log slowly in the background, to find damage before the records are needed.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! What every thread of a node and every handle on it can see.
+//! The state that all of a node's threads and handles share.
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
@@ -16,7 +16,7 @@ use crate::audit::Digests;
 use crate::config::NodeError;
 use crate::member_file::MemberIdentity;
 use crate::metrics::Metrics;
-use crate::recollections::Recollections;
+use crate::reply_cache::ReplyCache;
 
 /// Both clocks of this run of the node. The monotonic one counts the time that the machine is suspended:
 /// a lease must not outlive its time because nobody was awake.
@@ -97,8 +97,8 @@ pub(crate) struct Shared {
     pub(crate) reader: kv::Reader<StateEngine>,
     pub(crate) events: broadcast::Sender<Published>,
     pub(crate) digests: Digests,
-    /// Where replicas may lie.
-    pub(crate) recollections: Option<Recollections>,
+    /// Under BFT.
+    pub(crate) reply_cache: Option<ReplyCache>,
     /// Whether this member is a learner in the configuration in force.
     pub(crate) is_learner: AtomicBool,
     /// Whether a defragmentation waits for compacted rows to be removed.
@@ -125,7 +125,7 @@ impl Shared {
         status: Status,
     ) -> Shared {
         let fault = identity.protocol.name().map(|protocol| protocol.capabilities().fault);
-        let may_lie = fault == Some(FaultModel::Byzantine);
+        let is_byzantine = fault == Some(FaultModel::Byzantine);
         Shared {
             id: identity.member,
             identity,
@@ -136,7 +136,7 @@ impl Shared {
             reader: kv.reader(),
             events: broadcast::channel(SUBSCRIBER_GROUPS).0,
             digests: Digests::default(),
-            recollections: may_lie.then(Recollections::default),
+            reply_cache: is_byzantine.then(ReplyCache::default),
             is_learner: AtomicBool::new(false),
             wants_room: AtomicBool::new(false),
             waiting: watch::channel(Some(Waiting::Leader)).0,

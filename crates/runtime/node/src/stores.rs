@@ -1,4 +1,4 @@
-//! What a node finds when it starts: its log and its state, on disk or fresh in memory.
+//! Opens a node's log and state at start-up, on disk or in memory.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ use types::{Epoch, Slot, SlotState, Wire};
 
 use crate::checkpoints::Staged;
 use crate::config::{Config, StartError, Storage};
-use crate::identify::Whose;
+use crate::identify::Identified;
 use crate::mem_disk::MemDisk;
 use crate::member_file::MemberIdentity;
 use crate::rebuild::{self, Rebuilder};
@@ -47,24 +47,28 @@ impl Stores {
     ///
     /// # Errors
     /// [`StartError`], naming the directory.
-    pub(crate) fn open(config: &Config, whose: Whose) -> Result<Stores, StartError> {
+    pub(crate) fn open(config: &Config, identified: Identified) -> Result<Stores, StartError> {
         match &config.storage {
-            Storage::Directory(directory) => Stores::open_directory(config, directory, whose),
-            Storage::Ephemeral => Stores::open_memory(config, whose),
+            Storage::Directory(directory) => Stores::open_directory(config, directory, identified),
+            Storage::Ephemeral => Stores::open_memory(config, identified),
         }
     }
 
-    fn open_directory(config: &Config, directory: &Path, whose: Whose) -> Result<Stores, StartError> {
-        let Whose { identity, is_written } = whose;
+    fn open_directory(
+        config: &Config,
+        directory: &Path,
+        identified: Identified,
+    ) -> Result<Stores, StartError> {
+        let Identified { identity, is_written } = identified;
         let member = directory.join("member");
         let (log_path, state_path) = (member.join("log"), member.join("state"));
         // The log's directory is locked first, and tells whose it is: nothing is touched that is not ours.
         let disk = RealDisk::open(&log_path)?;
-        if !is_written && !identity.is_founder {
+        if !is_written && !identity.is_initial_member {
             identity.write(&member)?; // before there is a log that the flags do not explain
         }
         let (log, recovery) = open_log(disk, config.log_segment_bytes, &identity, &log_path)?;
-        if !is_written && identity.is_founder {
+        if !is_written && identity.is_initial_member {
             identity.write(&member)?; // after the log has turned out to be ours
         }
         let state_text = state_path.display().to_string();
@@ -88,8 +92,8 @@ impl Stores {
         })
     }
 
-    fn open_memory(config: &Config, whose: Whose) -> Result<Stores, StartError> {
-        let identity = whose.identity;
+    fn open_memory(config: &Config, identified: Identified) -> Result<Stores, StartError> {
+        let identity = identified.identity;
         let path = Path::new("memory");
         let segment_bytes = config.log_segment_bytes.min(MEMORY_SEGMENT_BYTES);
         let (log, recovery) = open_log(MemDisk::default(), segment_bytes, &identity, path)?;

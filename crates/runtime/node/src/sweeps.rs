@@ -1,7 +1,7 @@
-//! When the remains of compacted revisions are removed, and how many at a time.
+//! Schedules the removal of compacted revisions.
 //!
-//! It is the apply thread that removes them, and writes wait for it. So it goes in short steps with pauses, and faster only as history
-//! grows, or while a defragmentation waits for it.
+//! The apply thread removes them, and writes wait meanwhile. So it works in short steps with pauses, and speeds up only as history
+//! grows or while a defragmentation waits.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Who waits for what: clients' requests from their arrival at the core to their answer.
+//! Pending client requests, from their arrival at the core to their answer.
 //!
-//! The submitter knows requests by tickets; here a ticket becomes a client again. A read is answered in two
-//! steps: its point in the log is found, then that point is applied.
+//! The submitter identifies requests by tickets; this module maps tickets back to clients. A read is answered in two steps: its
+//! read index is found, then that slot is applied.
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use bytes::Bytes;
-use common::{PATIENCE, TIMEOUT, TestCluster, get, get_local, put, put_ok, put_until_done, until};
+use common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, put_until_done, until};
 use consensus::Role;
 use node::{Cluster, Next, Node, NodeError, StartError, StateEngine, Storage};
 use storage::{Engine, Space, View, WriteBatch};
@@ -123,7 +123,7 @@ async fn a_follower_that_is_far_behind_gets_a_checkpoint() {
         assert!(get(&cluster.handle(behind), &format!("k{index}")).await.is_some(), "k{index}");
     }
     assert_eq!(cluster.handle(behind).metrics().install.snapshot().count, 1);
-    let next = tokio::time::timeout(PATIENCE, subscription.next()).await.unwrap();
+    let next = tokio::time::timeout(WAIT_MAX, subscription.next()).await.unwrap();
     assert!(matches!(next, Some(Next::Missed)), "subscribers learn of the jump: {next:?}");
 
     // It is a full member again: it can make up a quorum.
@@ -176,7 +176,7 @@ async fn garbage_on_the_peer_port_is_hung_up_on() {
     let address = cluster.configs[0].listen_peers[0].trim_start_matches("http://").to_owned();
     let hung_up = move |bytes: Vec<u8>| {
         let mut stream = TcpStream::connect(&address).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.write_all(&bytes).ok(); // it may hang up before we are through
         // Closed or reset; not left open until the time-out.
         match stream.read(&mut [0; 100]) {
@@ -268,7 +268,7 @@ async fn a_member_whose_state_is_odd_ends_and_the_others_go_on() {
         put_until_done(&cluster.handle(0), &format!("k{number}"), "v").await;
     }
     let ended = cluster.nodes[2].as_ref().expect("it runs").failed();
-    let error = tokio::time::timeout(PATIENCE, ended).await.expect("it ends");
+    let error = tokio::time::timeout(WAIT_MAX, ended).await.expect("it ends");
     assert!(matches!(error, NodeError::Diverged { .. }), "{error}");
     cluster.kill(2);
     put_until_done(&cluster.handle(1), "after", "v").await;
@@ -290,7 +290,7 @@ async fn the_others_learn_of_an_odd_member_that_is_the_last_to_compare() {
     }
     cluster.start(2);
     let ended = cluster.nodes[2].as_ref().expect("it runs").failed();
-    tokio::time::timeout(PATIENCE, ended).await.expect("it ends");
+    tokio::time::timeout(WAIT_MAX, ended).await.expect("it ends");
     cluster.kill(2);
     assert!((0..2).all(|index| cluster.handle(index).metrics().state_mismatches.get() > 0));
 }
@@ -309,12 +309,12 @@ async fn two_members_that_differ_raise_an_alarm_and_serve_no_key() {
     cluster.start(1);
     let put = || kv::Command::Put(kv::PutRequest { key: "k".into(), ..Default::default() });
     let corrupt = async || loop {
-        match cluster.handle(0).propose(put(), PATIENCE).await {
+        match cluster.handle(0).propose(put(), WAIT_MAX).await {
             Ok(applied) if applied.result == Err(kv::KvError::Corrupt) => return,
             _ => tokio::task::yield_now().await,
         }
     };
-    tokio::time::timeout(PATIENCE, corrupt()).await.expect("an alarm is raised");
+    tokio::time::timeout(WAIT_MAX, corrupt()).await.expect("an alarm is raised");
     let alarms = || cluster.handle(0).reader().alarms().unwrap().into_iter().map(|alarm| alarm.member);
     let members: BTreeSet<u64> = (0..2).map(|index| cluster.handle(index).id().0).collect();
     until("both have raised it", || alarms().collect::<BTreeSet<_>>() == members).await;

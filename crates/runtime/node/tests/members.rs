@@ -6,7 +6,7 @@ use std::fs;
 use std::time::Duration;
 
 use common::{
-    PATIENCE, TIMEOUT, TestCluster, add, change_until_known, get, put_ok, put_until_done, standing, until,
+    TIMEOUT, TestCluster, WAIT_MAX, add, change_until_known, get, put_ok, put_until_done, standing, until,
 };
 use consensus::{Change, ChangeRefusal, Refusal, Standing};
 use node::{AdminError, JoinError, MemberContext, Node, NodeError, OfflineMember, StartError};
@@ -26,7 +26,7 @@ async fn votes(cluster: &TestCluster, asked: usize, node: NodeId) {
 
 /// Why a node ended by itself.
 async fn ended(node: &Node) -> NodeError {
-    tokio::time::timeout(PATIENCE, node.failed()).await.expect("it ends")
+    tokio::time::timeout(WAIT_MAX, node.failed()).await.expect("it ends")
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use common::{PATIENCE, TestCluster, get, get_local, put, put_until_done, until};
+use common::{TestCluster, WAIT_MAX, get, get_local, put, put_until_done, until};
 use consensus_dispatch::ProtocolName;
 use node::{Handle, Node, NodeError, StartError, StateFault};
 
@@ -57,7 +57,7 @@ async fn a_leader_whose_read_meets_damage_hands_over_and_rebuilds() {
     let mut cluster = damaged_unnoticed(3).await;
     while cluster.leader().await != 0 {
         let leader = cluster.handle(cluster.leader().await);
-        leader.transfer_leadership(Some(cluster.id(0)), PATIENCE).await.ok();
+        leader.transfer_leadership(Some(cluster.id(0)), WAIT_MAX).await.ok();
     }
     assert!(read_all(&cluster.handle(0)).is_err());
     assert!(matches!(cluster.handle(0).state_fault(), Some(StateFault::Damaged(_))));
@@ -113,7 +113,7 @@ async fn the_only_copy_is_served_as_far_as_it_can_be_and_never_removed() {
     assert_keeps_running(&cluster, 0).await;
     assert_eq!(get_local(&cluster.handle(0), &key(0)), Some(value(0)));
 
-    cluster.handle(0).propose(put(&key(KEYS / 2), "v"), PATIENCE).await.ok();
+    cluster.handle(0).propose(put(&key(KEYS / 2), "v"), WAIT_MAX).await.ok();
     let error = failure(&cluster, 0).await;
     assert!(matches!(error, NodeError::StateDamaged { .. }), "{error}");
     assert!(error.to_string().contains("restore a backup"), "{error}");
@@ -220,7 +220,7 @@ async fn restart_when_asked(cluster: &mut TestCluster, index: usize) {
 
 async fn failure(cluster: &TestCluster, index: usize) -> NodeError {
     let node = cluster.nodes[index].as_ref().expect("it runs");
-    tokio::time::timeout(PATIENCE, node.failed()).await.expect("it ends")
+    tokio::time::timeout(WAIT_MAX, node.failed()).await.expect("it ends")
 }
 
 /// For longer than any member waits before it requests a rebuild.

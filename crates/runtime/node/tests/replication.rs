@@ -5,7 +5,7 @@ mod common;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use common::{PATIENCE, TIMEOUT, TestCluster, get, get_local, put, put_ok, until};
+use common::{TIMEOUT, TestCluster, WAIT_MAX, get, get_local, put, put_ok, until};
 use node::{Next, ProposeError, ReadError, Storage};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,7 +66,7 @@ async fn subscribers_see_every_revision_in_order() {
     }
     let mut seen = Vec::new();
     while seen.len() < 50 {
-        match tokio::time::timeout(PATIENCE, subscription.next()).await.unwrap() {
+        match tokio::time::timeout(WAIT_MAX, subscription.next()).await.unwrap() {
             Some(Next::Events(group)) => seen.extend(group.revisions.iter().map(|one| one.revision)),
             other => panic!("{other:?}"),
         }

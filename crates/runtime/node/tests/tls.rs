@@ -1,4 +1,4 @@
-//! Members that speak in secret, and know each other by certificates.
+//! Members that speak over TLS, and know each other by certificates.
 #![allow(clippy::unwrap_used)]
 
 mod common;
@@ -52,7 +52,7 @@ async fn members_replicate_in_secret_through_deaths_and_large_values() {
     assert_eq!(get(&cluster.handle(leader), "k7").await, Some(large));
 }
 
-/// Their founders tell each other keys before anything else runs.
+/// Their initial members tell each other keys before anything else runs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_may_lie_are_founded_in_secret_too() {
     let mut cluster = encrypted(4, &Authority::new());

@@ -1,4 +1,4 @@
-//! The thread around a core that does as it is told: what the thread asks of it, and when.
+//! Tests the core thread against a scripted core.
 
 use consensus::{
     Capabilities, Consensus, Entry, FaultModel, Input, Protocol, Recovered, Status, SubmitterConfig, WriteSeq,
@@ -8,10 +8,10 @@ use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 
 use super::*;
 use crate::StateEngine;
-use crate::brief::tests::{committed, put};
+use crate::inline_apply::tests::{committed, put};
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
-use crate::peers::{Hello, LinkNews, Purpose, Roster, UNSIGNED};
+use crate::peers::{Hello, LinkEvents, Purpose, Roster, UNSIGNED};
 use crate::shared::Clock;
 
 /// A core that leads and follows as its messages say: an odd epoch is its own.
@@ -112,9 +112,9 @@ impl Consensus for Told {
     }
 }
 
-struct NoNews;
+struct NoEvents;
 
-impl LinkNews for NoNews {
+impl LinkEvents for NoEvents {
     fn lost(&self, _: NodeId) {}
     fn removed(&self) {}
 }
@@ -134,7 +134,7 @@ fn thread() -> CoreThread<Told> {
         member: NodeId(1),
         protocol: ProtocolNumber::default(),
         token: String::new(),
-        is_founder: true,
+        is_initial_member: true,
         is_removed: false,
         known: Membership::default(),
     };
@@ -151,7 +151,7 @@ fn thread() -> CoreThread<Told> {
     };
     let roster = Roster::new(NodeId(1), &Membership::default());
     let peers =
-        Arc::new(Peers::new((me, None), (Bytes::new(), None), roster, shared.clone(), Arc::new(NoNews)));
+        Arc::new(Peers::new((me, None), (Bytes::new(), None), roster, shared.clone(), Arc::new(NoEvents)));
     let mut thread = CoreThread::new(CoreStart {
         core,
         out: Out::default(),
@@ -308,7 +308,7 @@ fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
         let mut thread = thread();
         thread.batch(0, [hears_of(1)]);
         thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0));
-        thread.patience = Patience::Medium;
+        thread.budget = BlockingBudget::Medium;
         thread.apply = vec![committed(1, put(1, 0))];
         change(&mut thread);
         thread.is_about_to_answer()

@@ -1,5 +1,4 @@
-//! Says of most keys that a layer does not have that it does not: to look for one there takes a dozen fetches from memory, and
-//! most of what is looked for was written long before.
+//! A layer's Bloom filter. A lookup in a layer costs a dozen cache misses, and most keys that are read were written long before.
 //!
 //! A Bloom filter with all bits of a key in one word (Putze, Sanders and Singler, "Cache-, Hash- and Space-Efficient Bloom
 //! Filters", 2007).

@@ -1,5 +1,5 @@
-//! Merges take their time: at full speed they keep the disk busy for seconds, and every sync of the log waits behind them. They keep
-//! step with the loads, hurry as those gather, and if that is not enough, writes slow down.
+//! Rate-limits merges: at full speed they keep the disk busy for seconds and delay every sync of the log. They speed up as loads
+//! accumulate, and if that is not enough, writes are slowed down.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,7 +1,6 @@
-//! Brings rows into the processor's cache before they are worked on.
+//! Prefetches rows into the processor's cache.
 //!
-//! Who works on one row after the other waits for memory once for each. In a loop that does nothing but read a byte here and there,
-//! the processor waits for many at a time.
+//! Processing rows one by one stalls on a cache miss for each. A loop that only touches them lets the misses overlap.
 
 /// Rows that are fetched together: they must still be there when their turn comes.
 pub(super) const ROWS_AT_ONCE: usize = 32;

@@ -1,5 +1,4 @@
-//! Keys of rows in memory. A short one stands in place: whoever looks for a row compares its key with dozens, and each that
-//! stands elsewhere has to be fetched from memory first.
+//! Keys of rows in memory. Short keys are stored inline: a lookup compares dozens, and each pointer would cost a cache miss.
 
 use std::borrow::Borrow;
 use std::cmp::Ordering;

@@ -1,5 +1,5 @@
-//! Memory for the rows of a layer. Many are written one after the other, and all are given up at once: so they stand side by side, and
-//! the next layer takes over their memory. Else each would be allocated by one thread, and freed by another once no cache has it any more.
+//! An arena for the rows of a layer. They are written in sequence and freed together, and the next layer reuses the memory.
+//! Otherwise one thread would allocate each row, and another would free it after it has left every cache.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,5 +1,4 @@
-//! Has the system write a table while it is being made. At its end all of it would go to the disk at once, and the log's syncs
-//! would wait behind it.
+//! Starts write-back of a table while it is being written. Otherwise all of it would reach the disk at once, and delay the log's syncs.
 
 use std::fs::{self, File};
 use std::num::NonZeroU64;

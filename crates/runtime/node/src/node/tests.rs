@@ -16,7 +16,7 @@ const RAFT: ProtocolNumber = ProtocolName::Raft.number();
 const OTHER: ProtocolNumber = ProtocolNumber(200);
 
 /// How long a member may take that is expected to do something.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The members `n0`, `n1`, … of one cluster, with their data below `directory`.
 fn configs(directory: &Path, count: usize) -> Vec<Config> {
@@ -32,11 +32,11 @@ fn configs(directory: &Path, count: usize) -> Vec<Config> {
     (0..count).map(config).collect()
 }
 
-/// Starts a founder as another protocol would.
+/// Starts an initial member as another protocol would.
 fn start_other(config: &Config) -> Result<Node, StartError> {
-    let (_, mut whose) = identify(config)?;
-    whose.identity.protocol = OTHER;
-    launch::<raft::Raft>(config, whose)
+    let (_, mut identified) = identify(config)?;
+    identified.identity.protocol = OTHER;
+    launch::<raft::Raft>(config, identified)
 }
 
 fn forget_identity(directory: &Path) {
@@ -87,7 +87,7 @@ fn the_greeting_of_another_protocol_is_refused() {
             signature: UNSIGNED,
         };
         let mut stream = TcpStream::connect(config.listen_peers[0].trim_start_matches("http://")).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(WAIT_MAX)).unwrap();
         stream.write_all(&hello.encode()).unwrap();
         let mut verdict = [0; VERDICT_LEN];
         stream.read_exact(&mut verdict).unwrap();
@@ -113,11 +113,11 @@ async fn a_joiner_learns_the_protocol_from_the_cluster() {
     let founder = configs(&directory.path().join("founder"), 1).remove(0);
     let other = start_other(&founder).unwrap();
     let handle = other.handle();
-    assert_eq!(tokio::time::timeout(PATIENCE, handle.wait_ready()).await, Ok(true));
+    assert_eq!(tokio::time::timeout(WAIT_MAX, handle.wait_ready()).await, Ok(true));
 
     let mut joiner = configs(&directory.path().join("joiner"), 2).remove(1);
     let context = MemberContext::at(joiner.peer_urls()).to_bytes();
-    handle.reconfigure(&[Change::AddLearner { node: NodeId(7), context }], PATIENCE).await.unwrap();
+    handle.reconfigure(&[Change::AddLearner { node: NodeId(7), context }], WAIT_MAX).await.unwrap();
     let members = [("n0".to_owned(), founder.peer_urls()), ("n1".to_owned(), joiner.peer_urls())];
     joiner.cluster = Cluster::new(members.into(), "test").unwrap();
     joiner.joins = true;

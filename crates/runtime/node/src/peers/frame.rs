@@ -8,7 +8,7 @@
 //!                                                 kind u8, payload
 //! ```
 //!
-//! The signature is 64 zeros where members do not lie; else Ed25519 over everything before it, so that nobody takes the place
+//! The signature is 64 zeros except under BFT, where it is Ed25519 over everything before it, so that nobody takes the place
 //! of another.
 //!
 //! The first frame is an introduction: where the dialer lives. To a dialer that asks who the members are, the acceptor
@@ -73,7 +73,7 @@ pub(crate) enum Frame {
 
 /// What a node is told that was added to a cluster and does not know who it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Acquaintance {
+pub(crate) struct JoinResponse {
     /// The cluster's id.
     pub(crate) cluster: u64,
     /// Which protocol it runs.
@@ -364,7 +364,7 @@ pub(crate) fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameEr
     }
 }
 
-impl Wire for Acquaintance {
+impl Wire for JoinResponse {
     fn encode(&self, out: &mut Vec<u8>) {
         self.cluster.encode(out);
         self.protocol.0.encode(out);
@@ -372,7 +372,7 @@ impl Wire for Acquaintance {
         self.started.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(Acquaintance {
+        Ok(JoinResponse {
             cluster: u64::decode(input)?,
             protocol: ProtocolNumber(u8::decode(input)?),
             membership: Membership::decode(input)?,

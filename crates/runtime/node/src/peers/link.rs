@@ -25,7 +25,7 @@ use tls::rustls::Connection;
 use types::NodeId;
 
 use super::frame::{FrameError, Hello, VERDICT_LEN, Verdict};
-use super::{Conduit, PeerTls};
+use super::{PeerStream, PeerTls};
 use crate::config::Address;
 use crate::metrics::PeerMetrics;
 
@@ -47,7 +47,7 @@ pub(crate) struct Link {
 type Dialed = (TcpStream, Option<Box<Connection>>);
 
 /// What a link has to tell.
-pub(crate) trait LinkNews: Send + Sync {
+pub(crate) trait LinkEvents: Send + Sync {
     /// A connection to the peer was lost.
     fn lost(&self, peer: NodeId);
 
@@ -174,7 +174,7 @@ impl Link {
     }
 
     /// Dials, keeps the connection, and dials again, until [`stop`](Link::stop).
-    pub(crate) fn run(&self, news: &dyn LinkNews) {
+    pub(crate) fn run(&self, events: &dyn LinkEvents) {
         let mut pause = PAUSE_MIN;
         let mut logged = String::new();
         while !self.lock().stopping {
@@ -183,12 +183,12 @@ impl Link {
                     logged.clear();
                     pause = PAUSE_MIN;
                     self.keep(Arc::new(stream), seal);
-                    news.lost(self.hello.to);
+                    events.lost(self.hello.to);
                 }
                 Err(error) => {
                     self.log_once(&error, &mut logged);
                     if matches!(error, DialError::Removed { .. }) {
-                        news.removed();
+                        events.removed();
                     }
                     self.sleep(pause);
                     pause = (pause * 2).min(PAUSE_MAX);
@@ -239,7 +239,7 @@ impl Link {
         os::set_unacknowledged_timeout(&stream, UNACKNOWLEDGED_TIMEOUT)?;
         stream.set_read_timeout(Some(VERDICT_TIMEOUT))?;
         stream.set_write_timeout(Some(VERDICT_TIMEOUT))?;
-        let mut conduit = Conduit::dial(&stream, address, self.tls.as_ref())?;
+        let mut conduit = PeerStream::dial(&stream, address, self.tls.as_ref())?;
         conduit.write_all(&self.hello.encode())?;
         let mut verdict = [0; VERDICT_LEN];
         conduit.read_exact(&mut verdict)?;

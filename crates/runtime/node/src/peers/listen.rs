@@ -1,4 +1,4 @@
-//! Incoming connections: who is let in, and what becomes of what they send.
+//! Incoming peer connections: the handshake, and reading frames.
 //!
 //! ```text
 //!   accept ──▶ hello within 2 s? ──▶ same cluster, meant for us, not removed? ──▶ welcome ──▶ frames ──▶ Deliver
@@ -25,7 +25,7 @@ use types::{NodeId, Wire};
 
 use super::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
 use super::link::shut;
-use super::{Conduit, Peers};
+use super::{PeerStream, Peers};
 use crate::metrics::Metrics;
 
 /// Takes what peers send. Called on the connection's own thread, which may be blocked to slow the peer down.
@@ -50,7 +50,7 @@ pub(crate) trait Deliver: Send + Sync + 'static {
 #[derive(Debug)]
 pub(crate) struct Listening {
     pub(crate) socket: TcpListener,
-    /// Whether they do so in secret.
+    /// Whether they do so over TLS.
     pub(crate) is_secure: bool,
 }
 
@@ -185,7 +185,7 @@ impl<D: Deliver> Acceptor<D> {
     }
 
     fn serve(&self, stream: &TcpStream, number: u64, address: SocketAddr, is_secure: bool) {
-        let mut stream = match Conduit::accept(stream, self.peers.tls().filter(|_| is_secure)) {
+        let mut stream = match PeerStream::accept(stream, self.peers.tls().filter(|_| is_secure)) {
             Ok(conduit) => conduit,
             Err(error) => {
                 self.greetings.fetch_sub(1, Ordering::Relaxed);
@@ -223,13 +223,13 @@ impl<D: Deliver> Acceptor<D> {
     }
 
     /// Answers a node that wants to know who it is. It asks again, perhaps elsewhere, if the answer is lost.
-    fn tell_members(&self, stream: &mut Conduit<'_>) {
-        let answer = answer_frame(0, &self.peers.acquaintance().to_bytes());
+    fn tell_members(&self, stream: &mut PeerStream<'_>) {
+        let answer = answer_frame(0, &self.peers.join_response().to_bytes());
         stream.write_all(&answer).ok();
         shut(stream.socket());
     }
 
-    fn greet(&self, stream: &mut Conduit<'_>) -> Result<Hello, Ended> {
+    fn greet(&self, stream: &mut PeerStream<'_>) -> Result<Hello, Ended> {
         let socket = stream.socket();
         socket.set_nonblocking(false)?; // on BSD and macOS it inherits the mode of the listener
         socket.set_read_timeout(Some(HELLO_TIMEOUT))?;
@@ -275,14 +275,14 @@ impl<D: Deliver> Acceptor<D> {
     }
 
     /// Reads until the connection ends.
-    fn read(&self, stream: &mut Conduit<'_>, from: NodeId, lane: Lane) -> Result<(), Ended> {
+    fn read(&self, stream: &mut PeerStream<'_>, from: NodeId, lane: Lane) -> Result<(), Ended> {
         let counters = self.metrics.peer(from);
         let mut buffer = BytesMut::new();
         let mut chunk = vec![0; READ_BYTES];
         let mut frames = Vec::new();
         loop {
             // Nothing ever goes the other way, so the system would confirm each frame with a packet of its own before it lets us
-            // read it. It forgets this wish after every pause, and nothing but time is lost if it refuses.
+            // read it. It forgets this setting after every pause, and nothing but time is lost if it refuses.
             os::delay_acks(stream.socket());
             let mut count = match stream.read(&mut chunk) {
                 Ok(0) => return Ok(()),
@@ -347,7 +347,7 @@ impl<D: Deliver> Acceptor<D> {
 
 /// Reads a whole greeting, but gives up on the first bytes that cannot begin one: a stranger who sends little
 /// and waits is told so at once.
-fn read_greeting(stream: &mut Conduit<'_>, bytes: &mut [u8; HELLO_LEN]) -> Result<(), Ended> {
+fn read_greeting(stream: &mut PeerStream<'_>, bytes: &mut [u8; HELLO_LEN]) -> Result<(), Ended> {
     let (magic, rest) = bytes.split_at_mut(8);
     stream.read_exact(magic)?;
     super::frame::check_magic(magic)?;

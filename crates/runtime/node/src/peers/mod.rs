@@ -7,11 +7,11 @@
 //!   log, state, strangers ──▶ Roster ──▶ links are made, re-made and ended while the node runs
 //! ```
 
-mod conduit;
 mod frame;
 mod link;
 mod listen;
 mod roster;
+mod stream;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -22,32 +22,32 @@ use bytes::Bytes;
 use consensus::{Dest, Keys, Lane, Membership};
 use types::NodeId;
 
-pub(crate) use conduit::Conduit;
-pub use conduit::PeerTls;
 pub(crate) use frame::{
-    Acquaintance, Frame, FrameError, HELLO_LEN, Hello, Purpose, UNSIGNED, VERDICT_LEN, Verdict, answer_frame,
+    Frame, FrameError, HELLO_LEN, Hello, JoinResponse, Purpose, UNSIGNED, VERDICT_LEN, Verdict, answer_frame,
     introduction_frame, next_frame, protocol_frame, question_frame,
 };
 #[cfg(feature = "fuzzing")]
 pub(crate) use frame::{HEADER_LEN, frame_header, renew_seal};
-pub(crate) use link::{Link, LinkNews};
+pub(crate) use link::{Link, LinkEvents};
 pub(crate) use listen::{Acceptor, Deliver, Listening};
 pub(crate) use roster::Roster;
+pub(crate) use stream::PeerStream;
+pub use stream::PeerTls;
 
 use crate::config::Address;
-use crate::probe;
+use crate::rtt;
 use crate::shared::{PanicGuard, Shared};
 
 /// The outgoing side: a link a lane and peer.
 pub(crate) struct Peers {
     me: Hello,
-    /// What members know each other by, where they may lie.
+    /// What members know each other by, under BFT.
     keys: Option<Keys>,
     /// Where this node lives, to be told on every connection.
     introduction: Bytes,
     tls: Option<PeerTls>,
     shared: Arc<Shared>,
-    news: Arc<dyn LinkNews>,
+    events: Arc<dyn LinkEvents>,
     roster: Mutex<Roster>,
     links: RwLock<Arc<Vec<PeerLinks>>>,
     threads: Mutex<Threads>,
@@ -74,10 +74,10 @@ impl Peers {
         (introduction, tls): (Bytes, Option<PeerTls>),
         roster: Roster,
         shared: Arc<Shared>,
-        news: Arc<dyn LinkNews>,
+        events: Arc<dyn LinkEvents>,
     ) -> Peers {
         let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), Mutex::default());
-        let peers = Peers { me, keys, introduction, tls, shared, news, roster, links, threads };
+        let peers = Peers { me, keys, introduction, tls, shared, events, roster, links, threads };
         peers.follow(&peers.roster());
         peers
     }
@@ -121,11 +121,11 @@ impl Peers {
     }
 
     /// What a node is told that was added and does not know who it is.
-    pub(crate) fn acquaintance(&self) -> Acquaintance {
+    pub(crate) fn join_response(&self) -> JoinResponse {
         let roster = self.roster();
         let (membership, started) = roster.applied();
         let started = started.iter().copied().collect();
-        Acquaintance {
+        JoinResponse {
             cluster: self.me.cluster,
             protocol: self.me.protocol,
             membership: membership.clone(),
@@ -209,10 +209,10 @@ impl Peers {
         }
         threads.running.retain(|thread| !thread.is_finished());
         let guard = PanicGuard::new("peer-link", self.shared.clone());
-        let news = self.news.clone();
+        let events = self.events.clone();
         threads.running.push(std::thread::Builder::new().name("peer-link".into()).spawn(move || {
             let _guard = guard;
-            link.run(&*news);
+            link.run(&*events);
         })?);
         Ok(())
     }
@@ -292,7 +292,7 @@ impl Outbox {
             for (peer, [control, bulk]) in &mut self.frames {
                 match (lane, of(*peer)) {
                     (Lane::Control, Some(links)) if !control.is_empty() => {
-                        control.extend(probe::due(links.control.counters(), self.peers.shared.clock.mono()));
+                        control.extend(rtt::due(links.control.counters(), self.peers.shared.clock.mono()));
                         links.control.send(control);
                     }
                     (Lane::Bulk, Some(links)) if !bulk.is_empty() => links.bulk.send(bulk),

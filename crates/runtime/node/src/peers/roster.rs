@@ -1,4 +1,4 @@
-//! Whom to dial and whom to let in, from what the log, the state machine and strangers say.
+//! Decides which peers to dial and accept, from the log, the state machine and introductions by unknown members.
 //!
 //! ```text
 //!   in force (log) ∪ applied (state) ∪ introduced (strangers)  −  removed (state)  =  peers

@@ -193,7 +193,7 @@ impl Monitor {
             .offer(ClientInput::AdminRequest { admin, timeout: self.config.election_timeout, reply })
             .is_ok()
         {
-            self.port.see_to();
+            self.port.dispatch();
         }
         while answer.try_recv() == Err(oneshot::error::TryRecvError::Empty) {
             self.sleep(POLL).then_some(())?;

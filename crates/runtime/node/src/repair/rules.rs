@@ -1,4 +1,4 @@
-//! What a survivor must remember so that it can go on alone: that differs from protocol to protocol.
+//! The meta record that a survivor needs to continue alone, for each protocol.
 
 use bytes::Bytes;
 use consensus_dispatch::{ProtocolName, ProtocolNumber, cores};
@@ -31,7 +31,7 @@ pub(super) fn of(protocol: ProtocolNumber) -> Option<Rules> {
         ProtocolName::MultiPaxos => Some(Rules::of::<cores::MultiPaxos>()),
         ProtocolName::Vsr => Some(Rules::of::<cores::Vsr>()),
         ProtocolName::Zab => Some(Rules::of::<cores::Zab>()),
-        // Nobody believes a single replica.
+        // Under BFT no single replica is trusted.
         ProtocolName::Pbft => None,
     }
 }

@@ -14,7 +14,7 @@ use node::{
 use types::{NodeId, Wire};
 
 /// Every wait for a condition ends here, with a panic that names the condition.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// What a test's request may take.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
@@ -116,7 +116,7 @@ impl TestCluster {
 
     pub async fn ready(&self, index: usize) {
         let handle = self.handle(index);
-        let ready = tokio::time::timeout(PATIENCE, handle.wait_ready()).await;
+        let ready = tokio::time::timeout(WAIT_MAX, handle.wait_ready()).await;
         assert_eq!(ready, Ok(true), "n{index} became ready");
     }
 
@@ -141,7 +141,7 @@ impl TestCluster {
             .expect("the leader is one of us")
     }
 
-    /// Waits until the members that run know that the cluster is founded: until then each of its founders is needed.
+    /// Waits until the members that run know that the cluster is bootstrapped: until then each of its initial members is needed.
     pub async fn founded(&self) {
         let running: Vec<Handle> = self.nodes.iter().flatten().map(Node::handle).collect();
         let is_founded = |handle: &Handle| {
@@ -189,7 +189,7 @@ pub async fn change_until_known(handle: &Handle, change: Change) -> Result<(), A
     loop {
         let outcome = handle.reconfigure(std::slice::from_ref(&change), Duration::from_secs(2)).await;
         let may_be_repeated = [AdminError::Unknown, AdminError::Refused(Refusal::NoLeader)].map(Err);
-        if !may_be_repeated.contains(&outcome) || start.elapsed() > PATIENCE {
+        if !may_be_repeated.contains(&outcome) || start.elapsed() > WAIT_MAX {
             return outcome;
         }
     }
@@ -204,7 +204,7 @@ pub fn standing(handle: &Handle, node: NodeId) -> Option<Standing> {
 pub async fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
-        assert!(start.elapsed() < PATIENCE, "still waiting: {what}");
+        assert!(start.elapsed() < WAIT_MAX, "still waiting: {what}");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -231,7 +231,7 @@ pub async fn put_until_done(handle: &Handle, key: &str, value: &str) {
         match handle.propose(put(key, value), TIMEOUT).await {
             Ok(_) => return,
             Err(ProposeError::Stopped) => panic!("the node stopped"),
-            Err(error) => assert!(start.elapsed() < PATIENCE, "putting {key}: {error}"),
+            Err(error) => assert!(start.elapsed() < WAIT_MAX, "putting {key}: {error}"),
         }
     }
 }

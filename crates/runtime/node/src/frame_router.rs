@@ -1,4 +1,4 @@
-//! Where frames from peers go: messages and questions to the core, answers to whoever asked, introductions to the links.
+//! Routes frames from peers: messages and requests to the core, responses to their callers, introductions to the roster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use types::{NodeId, Wire};
 
 use crate::audit;
 use crate::inputs::{CoreInput, LeaseAsk, LeaseReply, Mailboxes};
-use crate::mailbox::Patience;
+use crate::mailbox::BlockingBudget;
 use crate::node::Driven;
+use crate::peer_rpc::PeerRpc;
 use crate::peers::{Deliver, Frame, FrameError, Peers, answer_frame};
-use crate::probe::{self, PROBE};
-use crate::questions::Questions;
+use crate::rtt::{self, PROBE};
 use crate::shared::Shared;
 
 /// Takes frames on the threads of the connections they came by.
-pub(crate) struct Intake<P: Driven> {
+pub(crate) struct FrameRouter<P: Driven> {
     mailboxes: Mailboxes<P>,
     peers: Arc<Peers>,
-    questions: Arc<Questions>,
+    peer_rpc: Arc<PeerRpc>,
     shared: Arc<Shared>,
     /// What messages are checked by.
     config: P::Config,
@@ -30,15 +30,15 @@ pub(crate) struct Intake<P: Driven> {
 /// by then.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-impl<P: Driven> Intake<P> {
+impl<P: Driven> FrameRouter<P> {
     pub(crate) fn new(
         mailboxes: Mailboxes<P>,
         peers: Arc<Peers>,
-        questions: Arc<Questions>,
+        peer_rpc: Arc<PeerRpc>,
         shared: Arc<Shared>,
         config: P::Config,
-    ) -> Intake<P> {
-        Intake { mailboxes, peers, questions, shared, config }
+    ) -> FrameRouter<P> {
+        FrameRouter { mailboxes, peers, peer_rpc, shared, config }
     }
 
     fn question(from: NodeId, id: u64, body: Bytes) -> Result<CoreInput<P>, FrameError> {
@@ -50,7 +50,7 @@ impl<P: Driven> Intake<P> {
     }
 }
 
-impl<P: Driven> Deliver for Intake<P> {
+impl<P: Driven> Deliver for FrameRouter<P> {
     fn connected(&self, from: NodeId) {
         self.peers.peer_is_back(from);
     }
@@ -66,7 +66,7 @@ impl<P: Driven> Deliver for Intake<P> {
         for frame in frames.drain(..) {
             match frame {
                 Frame::Protocol(message) => {
-                    // Signatures are checked here, beside the core's thread. A liar is no reason to hang up on its link.
+                    // Signatures are checked here, beside the core's thread. A Byzantine member is no reason to hang up on its link.
                     let message = P::verify(&self.config, from, P::Message::from_bytes(message)?);
                     inputs.extend(message.map(|message| CoreInput::Recv { from, message }));
                 }
@@ -81,24 +81,24 @@ impl<P: Driven> Deliver for Intake<P> {
                     self.peers.send_control(from, answer_frame(id, &body));
                 }
                 Frame::Answer { id, body } if body == PROBE => {
-                    probe::answered(&self.shared.metrics.peer(from), id, self.shared.clock.mono());
+                    rtt::answered(&self.shared.metrics.peer(from), id, self.shared.clock.mono());
                 }
                 Frame::Question { id, body } => inputs.push(Self::question(from, id, body)?),
-                Frame::Answer { id, body } => self.questions.answered(id, body),
+                Frame::Answer { id, body } => self.peer_rpc.answered(id, body),
                 Frame::Introduction(urls) => self.peers.introduce(from, urls),
             }
         }
         if !inputs.is_empty() {
-            let patience = match (lane, self.shared.is_leading()) {
+            let budget = match (lane, self.shared.is_leading()) {
                 // Mostly for its disk.
-                (Lane::Bulk, false) => Patience::Long,
+                (Lane::Bulk, false) => BlockingBudget::Long,
                 // Acknowledgements, which clients wait for.
-                (Lane::Control, true) => Patience::Medium,
+                (Lane::Control, true) => BlockingBudget::Medium,
                 // Commands, which others can have committed however slow the leader's disk is; and a leader's heartbeats.
-                (Lane::Bulk, true) | (Lane::Control, false) => Patience::Short,
+                (Lane::Bulk, true) | (Lane::Control, false) => BlockingBudget::Short,
             };
-            self.mailboxes.core.post_when_room(lane, inputs, bytes, patience);
-            self.mailboxes.finish(patience);
+            self.mailboxes.core.post_when_room(lane, inputs, bytes, budget);
+            self.mailboxes.finish(budget);
         }
         Ok(())
     }

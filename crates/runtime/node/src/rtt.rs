@@ -1,11 +1,11 @@
-//! How long it takes to a peer's process and back.
+//! Measures the round-trip time to a peer's process.
 //!
 //! ```text
 //!   control frames, if the last probe is a second old ──▶ … and a probe ──▶ peer's reader thread
 //!                               round_trip.record ◀── answer, which names the probe by its time ◀──┘
 //! ```
 //!
-//! A probe rides along with what is sent anyway, so that an idle cluster stays silent.
+//! A probe is sent only together with other frames, so that an idle cluster stays silent.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ pub(crate) fn due(peer: &PeerMetrics, now: Time) -> Option<Bytes> {
 
 /// The probe that left at `sent` was answered.
 pub(crate) fn answered(peer: &PeerMetrics, sent: u64, now: Time) {
-    // Nobody but a liar names a time that has not come yet.
+    // Nobody but a Byzantine member names a time that has not come yet.
     if sent <= now.0 {
         peer.round_trip.record(now.since(Time(sent)));
     }

@@ -1,6 +1,6 @@
-//! A connection between two members, in the clear or encrypted, while they greet each other: whoever reads or writes waits.
+//! A blocking connection between two members, with or without TLS.
 //!
-//! What comes after the greetings is for `link` and `listen`; they keep the socket, and the state of the encryption.
+//! After the greetings, `link` and `listen` take over the socket and the TLS state.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
@@ -23,33 +23,33 @@ pub struct PeerTls {
 }
 
 /// See the module's description.
-pub(crate) struct Conduit<'s> {
+pub(crate) struct PeerStream<'s> {
     stream: &'s TcpStream,
     pub(crate) seal: Option<Box<Connection>>,
 }
 
-impl<'s> Conduit<'s> {
+impl<'s> PeerStream<'s> {
     /// To a member at `address`; the handshake happens with the first bytes.
     ///
     /// # Errors
-    /// It wants to be spoken to in secret, and we have no certificates.
+    /// It wants to be spoken to over TLS, and we have no certificates.
     pub(crate) fn dial(
         stream: &'s TcpStream,
         address: &Address,
         tls: Option<&PeerTls>,
-    ) -> io::Result<Conduit<'s>> {
+    ) -> io::Result<PeerStream<'s>> {
         if !address.is_secure {
-            return Ok(Conduit { stream, seal: None });
+            return Ok(PeerStream { stream, seal: None });
         }
         let tls =
             tls.ok_or_else(|| io::Error::other("its URL is https://, and we have no --peer-cert-file"))?;
         let name = ServerName::try_from(address.host().to_owned()).map_err(io::Error::other)?;
         let connection = ClientConnection::new(tls.dialing.latest(), name).map_err(io::Error::other)?;
-        Ok(Conduit { stream, seal: Some(Box::new(connection.into())) })
+        Ok(PeerStream { stream, seal: Some(Box::new(connection.into())) })
     }
 
     /// From somebody who has connected; `tls` if that port is encrypted.
-    pub(crate) fn accept(stream: &'s TcpStream, tls: Option<&PeerTls>) -> io::Result<Conduit<'s>> {
+    pub(crate) fn accept(stream: &'s TcpStream, tls: Option<&PeerTls>) -> io::Result<PeerStream<'s>> {
         let seal = match tls {
             Some(tls) => {
                 let connection = ServerConnection::new(tls.accepting.latest()).map_err(io::Error::other)?;
@@ -57,7 +57,7 @@ impl<'s> Conduit<'s> {
             }
             None => None,
         };
-        Ok(Conduit { stream, seal })
+        Ok(PeerStream { stream, seal })
     }
 
     /// Reads on after `last` bytes, but only what has arrived by now: `None` if that is nothing.
@@ -112,7 +112,7 @@ fn arrived(read: io::Result<usize>) -> io::Result<Option<usize>> {
     }
 }
 
-impl Read for Conduit<'_> {
+impl Read for PeerStream<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let Some(seal) = &mut self.seal else { return (&*self.stream).read(buffer) };
         loop {
@@ -128,7 +128,7 @@ impl Read for Conduit<'_> {
     }
 }
 
-impl Write for Conduit<'_> {
+impl Write for PeerStream<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(seal) = &mut self.seal else { return (&*self.stream).write(bytes) };
         let written = seal.writer().write(bytes)?;
@@ -170,13 +170,13 @@ mod tests {
             std::thread::scope(|scope| {
                 scope.spawn(|| {
                     let stream = TcpStream::connect(&address.authority).unwrap();
-                    let mut conduit = Conduit::dial(&stream, &address, tls.as_ref()).unwrap();
+                    let mut conduit = PeerStream::dial(&stream, &address, tls.as_ref()).unwrap();
                     conduit.write_all(&[1]).unwrap();
                     conduit.write_all(&[2; 40_000]).unwrap();
                     sent.send(stream).unwrap();
                 });
                 let (stream, _) = listener.accept().unwrap();
-                let mut conduit = Conduit::accept(&stream, tls.as_ref()).unwrap();
+                let mut conduit = PeerStream::accept(&stream, tls.as_ref()).unwrap();
                 conduit.read_exact(&mut [0]).unwrap();
                 let _open = has_sent.recv().unwrap();
                 let mut buffer = [0; 10_000];

@@ -1,7 +1,7 @@
-//! Files that are gone, but whose space is not free yet.
+//! Frees the space of deleted files in the background.
 //!
-//! To free a segment of the log takes the system tens of milliseconds, and a checkpoint makes dozens of them needless at once. Who
-//! removes one is the thread that syncs the log: it takes the name away, and the space is freed here, bit by bit.
+//! Freeing a log segment takes the kernel tens of milliseconds, and a checkpoint makes dozens obsolete at once. The thread that
+//! syncs the log therefore only unlinks a file; this thread truncates it in steps.
 
 use std::fs::File;
 use std::io;
@@ -17,9 +17,9 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// Takes files without names. Its thread begins with the first of them.
 #[derive(Debug, Default)]
-pub(crate) struct Removed(OnceLock<Sender<File>>);
+pub(crate) struct Reclaimer(OnceLock<Sender<File>>);
 
-impl Removed {
+impl Reclaimer {
     /// `file` must be open for writing. If there is no thread for it, its space is free when this returns.
     pub(crate) fn take(&self, file: File) {
         let thread = self.0.get_or_init(|| {
@@ -79,8 +79,8 @@ mod tests {
         file.set_len(3 * STEP_BYTES + 1).unwrap();
         let seen = File::open(&path).unwrap();
         std::fs::remove_file(&path).unwrap();
-        let removed = Removed::default();
-        removed.take(file);
+        let reclaimer = Reclaimer::default();
+        reclaimer.take(file);
         let started = Instant::now();
         while seen.metadata().unwrap().len() > 0 {
             assert!(started.elapsed() < Duration::from_secs(20), "it still takes room");

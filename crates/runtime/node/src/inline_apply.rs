@@ -1,6 +1,6 @@
-//! Which work of the state machine is done in less time than it takes to wake its thread.
+//! Decides which entries are cheaper to apply inline than to wake the apply thread for.
 //!
-//! The size of a command does not tell: twenty bytes may delete a million keys. Brief is what names a few keys, each by itself
+//! A command's size does not tell: twenty bytes may delete a million keys. Only commands that name a few single keys qualify
 //! (`docs/decisions/0012-combining-lock.md`).
 
 use consensus::{Entry, EntryKind};
@@ -15,9 +15,9 @@ const LOOKUPS_MAX: usize = 8;
 /// A larger entry is not looked into.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
-/// Whether all of this together is brief.
-pub(crate) fn are_brief(inputs: &[ApplyInput]) -> bool {
-    let mut budget = Budget { lookups: LOOKUPS_MAX };
+/// Whether all of `inputs` together are small enough to apply inline.
+pub(crate) fn can_apply_inline(inputs: &[ApplyInput]) -> bool {
+    let mut budget = LookupBudget { lookups: LOOKUPS_MAX };
     inputs.iter().all(|input| match input {
         ApplyInput::Committed { entries, .. } => entries.iter().all(|it| budget.entry(&it.entry)),
         ApplyInput::Lease(_) => budget.lookup(),
@@ -26,11 +26,11 @@ pub(crate) fn are_brief(inputs: &[ApplyInput]) -> bool {
 }
 
 /// What is left. Each method takes what something costs, and returns whether there was as much.
-struct Budget {
+struct LookupBudget {
     lookups: usize,
 }
 
-impl Budget {
+impl LookupBudget {
     fn entry(&mut self, Entry { kind, payload }: &Entry) -> bool {
         if *kind != EntryKind::Commands || payload.len() > ENTRY_BYTES_MAX {
             return false;
@@ -86,32 +86,32 @@ pub(crate) mod tests {
     use super::*;
 
     #[test]
-    fn a_few_small_puts_are_brief_however_they_are_spread_over_entries() {
+    fn a_few_small_puts_are_inline_however_they_are_spread_over_entries() {
         let puts = |count| (0..count).map(|_| committed(1, put(256, 0))).collect::<Vec<_>>();
-        assert!(are_brief(&puts(LOOKUPS_MAX)));
-        assert!(!are_brief(&puts(LOOKUPS_MAX + 1)));
-        assert!(!are_brief(&[committed(1, put(ENTRY_BYTES_MAX, 0))]));
+        assert!(can_apply_inline(&puts(LOOKUPS_MAX)));
+        assert!(!can_apply_inline(&puts(LOOKUPS_MAX + 1)));
+        assert!(!can_apply_inline(&[committed(1, put(ENTRY_BYTES_MAX, 0))]));
     }
 
     #[test]
-    fn a_range_is_not_brief_wherever_it_hides() {
-        for (range_end, is_brief) in [("", true), ("z", false)] {
+    fn a_range_is_never_inline_even_when_nested() {
+        for (range_end, is_inline) in [("", true), ("z", false)] {
             let delete =
                 DeleteRangeRequest { key: "a".into(), range_end: range_end.into(), ..Default::default() };
             let otherwise = |op| TxnRequest { failure: vec![op], ..TxnRequest::default() };
             let nested = otherwise(RequestOp::Txn(otherwise(RequestOp::DeleteRange(delete.clone()))));
-            assert_eq!(are_brief(&[committed(1, Command::DeleteRange(delete))]), is_brief);
-            assert_eq!(are_brief(&[committed(1, Command::Txn(nested))]), is_brief);
+            assert_eq!(can_apply_inline(&[committed(1, Command::DeleteRange(delete))]), is_inline);
+            assert_eq!(can_apply_inline(&[committed(1, Command::Txn(nested))]), is_inline);
         }
     }
 
     #[test]
-    fn nothing_is_brief_that_goes_through_all_leases_or_all_keys_of_one() {
+    fn nothing_is_inline_that_scans_all_leases_or_all_keys_of_one() {
         let user = Caller::User { name: "ada".into(), revision: 1 };
-        assert!(are_brief(&[committed(1, put(1, 7))]));
-        assert!(!are_brief(&[committed(1, put(1, 7).by(user))]));
-        assert!(!are_brief(&[committed(1, Command::LeaseRevoke { id: 7 })]));
-        assert!(!are_brief(&[ApplyInput::Leading(Some(Epoch::of(1)))]));
+        assert!(can_apply_inline(&[committed(1, put(1, 7))]));
+        assert!(!can_apply_inline(&[committed(1, put(1, 7).by(user))]));
+        assert!(!can_apply_inline(&[committed(1, Command::LeaseRevoke { id: 7 })]));
+        assert!(!can_apply_inline(&[ApplyInput::Leading(Some(Epoch::of(1)))]));
     }
 
     pub(crate) fn put(value_len: usize, lease: i64) -> Command {

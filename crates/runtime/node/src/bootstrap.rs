@@ -1,12 +1,12 @@
-//! How founders whose members may lie learn each other's public keys, before anything runs.
+//! Key exchange between the initial members of a BFT cluster, before consensus starts.
 //!
 //! ```text
-//!   every founder ──who are the members?──▶ every other        answer: the members, with the keys that it knows
-//!   its own key, then all keys; over when all say the same ──▶ the first entry of the log, for good
+//!   each initial member ──who are the members?──▶ each other      answer: the members, with the keys known so far
+//!   done when all answers agree ──▶ the keys become the first entry of the log
 //! ```
 //!
-//! Who is believed here is believed for ever: found a cluster while the network between its members is yours. That all have to
-//! say the same keeps a founder from showing one key to some and another to the rest.
+//! This is trust on first use: bootstrap a cluster on a network that you control. Requiring all answers to agree stops a member
+//! from showing different keys to different peers.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -19,17 +19,17 @@ use consensus::{Keys, Membership};
 use types::{NodeId, Wire};
 
 use crate::config::{Config, StartError};
-use crate::identify::Whose;
+use crate::identify::Identified;
 use crate::join;
 use crate::member::{MemberContext, key_of};
 use crate::member_file::MemberIdentity;
 use crate::member_key;
 use crate::peers::{
-    Acquaintance, Conduit, HELLO_LEN, Hello, Listening, PeerTls, Purpose, Verdict, answer_frame,
+    HELLO_LEN, Hello, JoinResponse, Listening, PeerStream, PeerTls, Purpose, Verdict, answer_frame,
 };
 
-/// How long all founders together may take to turn up.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long all initial members together may take to turn up.
+const TOTAL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Between two looks for who wants to know something.
@@ -37,16 +37,20 @@ const LISTEN_EVERY: Duration = Duration::from_millis(5);
 /// How long somebody may take who asks.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns this member's keys, and writes into `whose` those that it has learned, if the cluster is being founded.
+/// Returns this member's keys, and writes into `identified` those that it has learned, if the cluster is being bootstrapped.
 ///
 /// # Errors
-/// [`StartError::Key`] and [`StartError::Founders`].
-pub(crate) fn keys(config: &Config, whose: &mut Whose, listeners: &[Listening]) -> Result<Keys, StartError> {
-    let identity = &mut whose.identity;
+/// [`StartError::Key`] and [`StartError::KeyExchange`].
+pub(crate) fn keys(
+    config: &Config,
+    identified: &mut Identified,
+    listeners: &[Listening],
+) -> Result<Keys, StartError> {
+    let identity = &mut identified.identity;
     let secret = member_key::secret(config)?;
-    if !whose.is_written {
+    if !identified.is_written {
         learn(&mut identity.known, identity.member, Keys::public(secret));
-        if identity.is_founder {
+        if identity.is_initial_member {
             meet(config, identity, listeners)?;
         }
     }
@@ -58,11 +62,11 @@ pub(crate) fn keys(config: &Config, whose: &mut Whose, listeners: &[Listening]) 
     Ok(Keys::ed25519(secret, replicas)?)
 }
 
-/// Talks to the other founders until all know all keys.
+/// Talks to the other initial members until all know all keys.
 fn meet(config: &Config, identity: &mut MemberIdentity, listeners: &[Listening]) -> Result<(), StartError> {
     let known = Mutex::new(identity.known.clone());
     let is_over = AtomicBool::new(false);
-    let answer = |known: Membership| Acquaintance {
+    let answer = |known: Membership| JoinResponse {
         cluster: identity.cluster,
         protocol: identity.protocol,
         membership: known,
@@ -90,7 +94,7 @@ fn meet(config: &Config, identity: &mut MemberIdentity, listeners: &[Listening])
 }
 
 fn ask_all(config: &Config, own: NodeId, known: &Mutex<Membership>) -> Result<(), StartError> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TOTAL_TIMEOUT;
     let others: Vec<_> = config.cluster.members.iter().filter(|member| member.id != own).collect();
     let mut is_first = true;
     loop {
@@ -110,7 +114,7 @@ fn ask_all(config: &Config, own: NodeId, known: &Mutex<Membership>) -> Result<()
             return Ok(());
         }
         if Instant::now() > deadline {
-            return Err(StartError::Founders { missing: differing.join(", ") });
+            return Err(StartError::KeyExchange { missing: differing.join(", ") });
         }
         if std::mem::take(&mut is_first) {
             tracing::info!("waiting for the keys of the other founders: {}", differing.join(", "));
@@ -130,11 +134,11 @@ fn learn(known: &mut Membership, node: NodeId, key: [u8; 32]) {
 }
 
 /// Answers one who wants to know who the members are; nobody else has any business here yet.
-fn tell(stream: &TcpStream, tls: Option<&PeerTls>, answer: &Acquaintance) -> io::Result<()> {
+fn tell(stream: &TcpStream, tls: Option<&PeerTls>, answer: &JoinResponse) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(HELLO_TIMEOUT))?;
     stream.set_write_timeout(Some(HELLO_TIMEOUT))?;
-    let mut stream = Conduit::accept(stream, tls)?;
+    let mut stream = PeerStream::accept(stream, tls)?;
     let mut bytes = [0; HELLO_LEN];
     stream.read_exact(&mut bytes)?;
     let hello = Hello::decode(&bytes).map_err(io::Error::other)?;

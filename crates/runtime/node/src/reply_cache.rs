@@ -1,7 +1,7 @@
-//! What commands have come to lately, for clients that believe no single replica.
+//! Recent command results, for BFT clients, which trust no single replica.
 //!
-//! Such a client has one replica order a command with a nonce, and asks the others what came of it. Each executes every command, and
-//! remembers the outcomes of those with a nonce for a while. Only where replicas may lie; elsewhere nobody asks.
+//! Such a client has one replica order a command with a nonce, and asks the others for its result. Every replica executes every
+//! command and caches the results of those with a nonce. Crash-tolerant protocols have no cache.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -22,25 +22,25 @@ const BYTES_MAX: u64 = 64 << 20;
 
 /// See the module's description.
 #[derive(Debug, Default)]
-pub(crate) struct Recollections {
+pub(crate) struct ReplyCache {
     latest: Mutex<Latest>,
     news: watch::Sender<()>,
 }
 
 #[derive(Debug, Default)]
 struct Latest {
-    outcomes: HashMap<Name, Applied>,
+    outcomes: HashMap<ProposalHash, Applied>,
     /// The oldest first.
-    names: VecDeque<Name>,
+    names: VecDeque<ProposalHash>,
     bytes: u64,
 }
 
 /// The SHA-256 of a proposal, nonce and all: nobody finds another with the same.
-type Name = [u8; 32];
+type ProposalHash = [u8; 32];
 
-impl Recollections {
+impl ReplyCache {
     /// Remembers what the commands of some entries came to.
-    pub(crate) fn remember(&self, batches: &[Batch], executed: &[Executed]) {
+    pub(crate) fn record(&self, batches: &[Batch], executed: &[Executed]) {
         let commands = batches.iter().flat_map(|batch| &batch.commands);
         let asked_for = commands.filter(|it| Proposal::has_nonce(&it.body));
         let bodies: BTreeMap<_, _> = asked_for.map(|it| ((it.session, it.number), &it.body)).collect();
@@ -60,7 +60,7 @@ impl Recollections {
     }
 
     /// What a proposal came to; waits until it is executed. `None` if it is not within `timeout`.
-    pub(crate) async fn recall(&self, proposal: &[u8], timeout: Duration) -> Option<Applied> {
+    pub(crate) async fn wait_for(&self, proposal: &[u8], timeout: Duration) -> Option<Applied> {
         let name = Sha256::digest(proposal).into();
         let mut news = self.news.subscribe();
         let recalled = async {
@@ -76,14 +76,14 @@ impl Recollections {
         tokio::time::timeout(timeout, recalled).await.ok()
     }
 
-    fn find(&self, name: &Name) -> Option<Applied> {
+    fn find(&self, name: &ProposalHash) -> Option<Applied> {
         self.latest.lock().unwrap_or_else(PoisonError::into_inner).outcomes.get(name).cloned()
     }
 }
 
 impl Latest {
-    /// A liar can have the same proposal executed again: what counts at every replica is the first time.
-    fn push(&mut self, name: Name, outcome: Applied) {
+    /// A Byzantine member can have the same proposal executed again: what counts at every replica is the first time.
+    fn push(&mut self, name: ProposalHash, outcome: Applied) {
         let Entry::Vacant(entry) = self.outcomes.entry(name) else { return };
         self.bytes += len(&outcome.result);
         entry.insert(outcome);
@@ -131,51 +131,51 @@ mod tests {
         Proposal { nonce: Some(nonce), ..delete.into() }.to_bytes().into()
     }
 
-    fn execute(recollections: &Recollections, number: u64, body: Vec<u8>) {
+    fn execute(reply_cache: &ReplyCache, number: u64, body: Vec<u8>) {
         let command = types::Command { session: SessionId(1), number, acked_below: 0, body: body.into() };
         let outcome = Outcome::Done { result: Ok(Response::Compact), revision: 5 };
         let executed = Executed { slot: Slot(number), session: SessionId(1), number, outcome };
-        recollections.remember(&[Batch { wall: WallTime(0), commands: vec![command] }], &[executed]);
+        reply_cache.record(&[Batch { wall: WallTime(0), commands: vec![command] }], &[executed]);
     }
 
-    async fn slot(recollections: &Recollections, nonce: u128) -> Option<Slot> {
-        recollections.recall(&delete(nonce), SOON).await.map(|outcome| outcome.slot)
+    async fn slot(reply_cache: &ReplyCache, nonce: u128) -> Option<Slot> {
+        reply_cache.wait_for(&delete(nonce), SOON).await.map(|outcome| outcome.slot)
     }
 
     #[tokio::test]
     async fn an_earlier_command_of_the_same_words_is_not_taken_for_it() {
-        let recollections = Recollections::default();
-        execute(&recollections, 1, delete(7));
-        assert_eq!(slot(&recollections, 7).await, Some(Slot(1)));
-        assert_eq!(slot(&recollections, 8).await, None, "it is not executed here yet");
-        execute(&recollections, 2, delete(8));
-        assert_eq!(slot(&recollections, 8).await, Some(Slot(2)));
+        let reply_cache = ReplyCache::default();
+        execute(&reply_cache, 1, delete(7));
+        assert_eq!(slot(&reply_cache, 7).await, Some(Slot(1)));
+        assert_eq!(slot(&reply_cache, 8).await, None, "it is not executed here yet");
+        execute(&reply_cache, 2, delete(8));
+        assert_eq!(slot(&reply_cache, 8).await, Some(Slot(2)));
     }
 
     #[tokio::test]
     async fn what_is_executed_again_came_to_what_it_first_did() {
-        let recollections = Recollections::default();
-        execute(&recollections, 1, delete(7));
-        execute(&recollections, 2, delete(7));
-        assert_eq!(slot(&recollections, 7).await, Some(Slot(1)));
+        let reply_cache = ReplyCache::default();
+        execute(&reply_cache, 1, delete(7));
+        execute(&reply_cache, 2, delete(7));
+        assert_eq!(slot(&reply_cache, 7).await, Some(Slot(1)));
     }
 
     #[tokio::test]
     async fn whoever_asks_early_waits() {
-        let recollections = Recollections::default();
+        let reply_cache = ReplyCache::default();
         let asked = delete(7);
-        let early = recollections.recall(&asked, Duration::from_secs(60));
-        let (outcome, ()) = tokio::join!(early, async { execute(&recollections, 1, delete(7)) });
+        let early = reply_cache.wait_for(&asked, Duration::from_secs(60));
+        let (outcome, ()) = tokio::join!(early, async { execute(&reply_cache, 1, delete(7)) });
         assert_eq!(outcome.map(|outcome| outcome.slot), Some(Slot(1)));
     }
 
     #[test]
     fn old_outcomes_are_forgotten() {
-        let recollections = Recollections::default();
+        let reply_cache = ReplyCache::default();
         for number in 0..OUTCOMES_MAX as u64 + 3 {
-            execute(&recollections, number, delete(number.into()));
+            execute(&reply_cache, number, delete(number.into()));
         }
-        let latest = recollections.latest.lock().unwrap();
+        let latest = reply_cache.latest.lock().unwrap();
         assert_eq!((latest.outcomes.len(), latest.names.len()), (OUTCOMES_MAX, OUTCOMES_MAX));
     }
 }

@@ -1,4 +1,4 @@
-//! Questions to peers and the answers to them.
+//! Matches responses from peers to the requests that wait for them.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 
 /// Questions to peers that wait for an answer.
 #[derive(Debug, Default)]
-pub(crate) struct Questions {
+pub(crate) struct PeerRpc {
     next: AtomicU64,
     open: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
 }
 
-impl Questions {
+impl PeerRpc {
     pub(crate) fn open(&self) -> (u64, oneshot::Receiver<Bytes>) {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();

@@ -25,7 +25,7 @@ fn configs(directory: &Path) -> Vec<Config> {
     (0..4).map(config).collect()
 }
 
-/// Founders wait for each other, so each starts on a thread of its own.
+/// Initial members wait for each other, so each starts on a thread of its own.
 fn start_all(configs: &[Config]) -> Vec<Node> {
     std::thread::scope(|scope| {
         let started: Vec<_> = configs.iter().map(|config| scope.spawn(|| Node::start(config))).collect();
