@@ -165,7 +165,7 @@ impl SubjectArgs {
     /// The options for runs of these seeds.
     fn options(&self, seeds: RangeInclusive<u64>) -> Result<Options, Failure> {
         let Self { protocol, nodes, calm, buggify, .. } = *self;
-        let mut options = Options { protocol, nodes, calm, buggify, ..Options::default() };
+        let mut options = Options { protocol, nodes, baseline: calm, buggify, ..Options::default() };
         if let Some(path) = &self.schedule {
             options.schedule = Some(schedule::read(path)?);
             options.schedule_file = Some(shell_word(path.display()));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use report::failure::Failure;
 use report::{input, output};
 use sim_consensus::compare::Scenario;
-use sim_consensus::{Fault, Liar, MemberChange, Options, Schedule, Setup, Shape, Target, Timed};
+use sim_consensus::{ByzantineNode, Fault, MemberChange, Options, Schedule, Setup, Shape, Target, Timed};
 use types::{NodeId, Time};
 
 /// Some twenty thousand faults.
@@ -56,7 +56,7 @@ pub fn read(path: &Path) -> Result<Schedule, Failure> {
 /// No line can happen with any of them, or the run would be too long.
 pub fn check(options: &Options, seeds: impl Iterator<Item = u64>) -> Result<(), Failure> {
     let Some(schedule) = &options.schedule else { return Ok(()) };
-    if options.calm && schedule.end() > Time(0) + CALM_END_MAX {
+    if options.baseline && schedule.end() > Time(0) + CALM_END_MAX {
         return Err(Failure::new(format_args!(
             "with --calm, a schedule must end within the limit of {CALM_END_MAX:?}"
         )));
@@ -76,15 +76,19 @@ pub fn check(options: &Options, seeds: impl Iterator<Item = u64>) -> Result<(), 
 
 /// Returns a warning for each line with a problem, and whether every line is skipped with every seed.
 fn review(options: &Options, schedule: &Schedule, seeds: &[u64]) -> (Vec<String>, bool) {
-    let lines =
-        schedule.liars.iter().map(Liar::to_string).chain(schedule.faults.iter().map(Timed::to_string));
+    let lines = schedule
+        .byzantine_nodes
+        .iter()
+        .map(ByzantineNode::to_string)
+        .chain(schedule.faults.iter().map(Timed::to_string));
     let mut found: Vec<(String, Vec<(u64, Problem)>)> = lines.map(|line| (line, Vec::new())).collect();
     for seed in seeds {
         // A seed's own faults may fall after the end of its run. Handing them back unchanged is no mistake.
         let generated =
             if seeds.len() == 1 { sim_consensus::schedule_of(options, *seed).faults } else { Vec::new() };
         let run = Run::new(options, schedule, *seed);
-        let of_liars = schedule.liars.iter().enumerate().map(|(index, liar)| run.liar_problem(index, liar));
+        let of_liars =
+            schedule.byzantine_nodes.iter().enumerate().map(|(index, liar)| run.liar_problem(index, liar));
         let of_faults =
             schedule.faults.iter().map(|timed| run.problem(timed).filter(|_| !generated.contains(timed)));
         for ((_, problems), problem) in found.iter_mut().zip(of_liars.chain(of_faults)) {
@@ -118,12 +122,12 @@ impl<'a> Run<'a> {
     fn new(options: &'a Options, schedule: &Schedule, seed: u64) -> Run<'a> {
         let setup = Setup::draw(seed, options);
         let liars_max = options.protocol.capabilities().fault.liars_max(setup.nodes) as usize;
-        let liars = schedule.liars.iter().map(|liar| liar.who).enumerate();
+        let liars = schedule.byzantine_nodes.iter().map(|liar| liar.who).enumerate();
         let liars = liars.filter(|(_, who)| (1..=setup.nodes).contains(&who.0)).take(liars_max).collect();
         Run { options, setup, liars }
     }
 
-    fn liar_problem(&self, index: usize, liar: &Liar) -> Option<Problem> {
+    fn liar_problem(&self, index: usize, liar: &ByzantineNode) -> Option<Problem> {
         let (protocol, nodes) = (self.options.protocol, self.setup.nodes);
         if !(1..=nodes).contains(&liar.who.0) {
             return skipped(format!("only the initial members n1 to n{nodes} can be liars"));
@@ -135,8 +139,8 @@ impl<'a> Run<'a> {
     }
 
     fn problem(&self, Timed { at, fault, .. }: &Timed) -> Option<Problem> {
-        if at.since(Time(0)) >= self.setup.storm {
-            return skipped(format!("faults end at {:?} in this run", self.setup.storm));
+        if at.since(Time(0)) >= self.setup.fault_phase {
+            return skipped(format!("faults end at {:?} in this run", self.setup.fault_phase));
         }
         match fault {
             Fault::Member { .. } if self.options.protocol.capabilities().reconfigure.is_empty() => {

@@ -1,10 +1,10 @@
 //! Plants every bug of the bank and counts the seeds that it takes to catch it, in STARTS searches of up to SEEDS_MAX
 //! seeds each; exits with 1 if one of them catches nothing: `bugbank [SEEDS_MAX] [STARTS] [PART] [--ledger FILE]`. Only
-//! bugs whose name has PART in it; one whose story a test tells is searched for only if PART is its name.
+//! bugs whose name has PART in it; one with a regression test is searched for only if PART is its name.
 
 use std::sync::Mutex;
 
-/// Worlds allocate small things all the time.
+/// Runs allocate small things all the time.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -39,8 +39,8 @@ fn main() {
                 loop {
                     let taken = next.lock().ok().and_then(|mut next| next.next());
                     let Some((at, bug)) = taken else { return };
-                    let row = match bug.story().filter(|_| !named(bug)) {
-                        Some(story) => (told(*bug, story), true),
+                    let row = match bug.regression_test().filter(|_| !named(bug)) {
+                        Some(regression_test) => (told(*bug, regression_test), true),
                         None => searched(*bug, seeds_max, starts),
                     };
                     if sender.send((at, row)).is_err() {
@@ -53,7 +53,8 @@ fn main() {
         print_in_order(found)
     });
     if let Some(path) = ledger {
-        let searches = bugs.iter().filter(|bug| named(bug) || bug.story().is_none()).count() as u64 * starts;
+        let searches =
+            bugs.iter().filter(|bug| named(bug) || bug.regression_test().is_none()).count() as u64 * starts;
         let line = ledger_line(&begun, searches, &missed, threads);
         line.append(&path).expect("the ledger can be written");
     }
@@ -101,8 +102,8 @@ fn print_in_order(found: std::sync::mpsc::Receiver<(usize, Row)>) -> Vec<String>
     missed
 }
 
-fn told(bug: sim_consensus::bugbank::Bug, story: &str) -> String {
-    format!("| {} | {}: {} | `{story}` | a story | | |", bug.row(), bug.name(), bug.source())
+fn told(bug: sim_consensus::bugbank::Bug, regression_test: &str) -> String {
+    format!("| {} | {}: {} | `{regression_test}` | a story | | |", bug.row(), bug.name(), bug.source())
 }
 
 fn searched(bug: sim_consensus::bugbank::Bug, seeds_max: u64, starts: u64) -> Row {

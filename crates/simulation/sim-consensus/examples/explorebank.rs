@@ -1,4 +1,4 @@
-//! Plants bugs of the bank in small worlds, explores each and prints how many states it took to find it; exits with 1 if
+//! Plants bugs of the bank in small clusters, explores each and prints how many states it took to find it; exits with 1 if
 //! one is not found: `explorebank [NAME]`.
 
 use sim_consensus::bugbank::Bug;
@@ -14,7 +14,7 @@ fn main() {
     std::process::exit(i32::from(missed > 0));
 }
 
-/// Each bug and a world that is large enough for it.
+/// Each bug and a cluster that is large enough for it.
 fn rows() -> Vec<(&'static str, Bounds)> {
     let election = Bounds { terms: 1, proposals: 0, timers: 1, crashes: 0, ..Bounds::default() };
     let two_candidates = Bounds { timers: 2, crashes: 1, ..election.clone() };

@@ -25,7 +25,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // A failed assertion in a core counts as a catch, and needs no backtrace.
     std::panic::set_hook(Box::new(|_| {}));
     let (mut lines, mut missed) = (Vec::new(), 0);
-    for bug in bugbank::all().into_iter().filter(|bug| bug.story().is_none()) {
+    for bug in bugbank::all().into_iter().filter(|bug| bug.regression_test().is_none()) {
         let name = bug.name();
         let seed = known.get(name.as_str()).map(|seed| seed.parse()).transpose()?;
         match catch(bug, seed, updates) {

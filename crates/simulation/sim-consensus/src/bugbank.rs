@@ -8,7 +8,7 @@
 //! break, behind the feature `planted`. Those of protocol cores come in banks, one or more a protocol (`cores`).
 
 mod cores;
-mod stories;
+mod regression_tests;
 
 use consensus::Planted as SubmitterBug;
 use kv::Planted as StateBug;
@@ -17,7 +17,7 @@ use storage::Planted as LogBug;
 pub use cores::CoreBug;
 
 use crate::options::{Mutation, Options};
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 use crate::run::run_seed;
 
 /// A bug that can be planted.
@@ -61,7 +61,7 @@ pub enum DriverBug {
     UnappliedReads,
     /// A checkpoint is called installed before it is.
     EarlyInstall,
-    /// A restarted node goes on with the session of its first life.
+    /// A restarted node goes on with the session of its first boot.
     ReusesSessions,
     /// Commands get the time at which they are applied here.
     StampsAtApply,
@@ -92,7 +92,7 @@ pub struct CaughtAt {
     /// The seed that caught it.
     pub seed: u64,
     /// What was broken.
-    pub broken: Broken,
+    pub broken: Violation,
 }
 
 /// Every bug that can be planted.
@@ -138,10 +138,10 @@ impl Bug {
         Options { protocol, planted: Some(self), ..Options::default() }
     }
 
-    /// Where its story is told, if it harms only together with a coincidence that seeds seldom draw: a test that plants it
+    /// Its regression test, if it needs a coincidence that seeds seldom draw: a test that plants it
     /// and must see it. Such a bug is not searched for unless it is asked for by name.
-    pub fn story(self) -> Option<&'static str> {
-        stories::of(&self.name())
+    pub fn regression_test(self) -> Option<&'static str> {
+        regression_tests::of(&self.name())
     }
 
     /// The bug's row in the bank.
@@ -264,18 +264,18 @@ mod tests {
         assert_eq!(caught(Some(SimulatorBug::InjectsNothing)), 0);
     }
 
-    /// Whoever believes everybody is none the worse for it, as long as nobody lies.
+    /// Skipping authentication is harmless until a node is Byzantine.
     #[test]
-    fn what_only_a_liar_shows_is_found() {
+    fn a_bug_that_needs_a_byzantine_node_is_found() {
         let bug = Bug::named("Pbft(BelievesEverybody)").expect("a bug of the bank");
-        let fails = |seed: u64, weather: &str, planted| {
-            let schedule = Some(weather.parse().expect("a schedule"));
+        let fails = |seed: u64, text: &str, planted| {
+            let schedule = Some(text.parse().expect("a schedule"));
             let options = Options { schedule, nodes: Some(4), planted, ..bug.options() };
             !run_seed(&options, seed).is_ok()
         };
-        let lies = "liar n1 parts=200ms replayed=10% forged=20%";
-        let seed = (0..20).find(|seed| fails(*seed, lies, Some(bug))).expect("a seed that shows it");
-        assert!(!fails(seed, lies, None) && !fails(seed, "", Some(bug)));
+        let byzantine = "liar n1 parts=200ms replayed=10% forged=20%";
+        let seed = (0..20).find(|seed| fails(*seed, byzantine, Some(bug))).expect("a seed that shows it");
+        assert!(!fails(seed, byzantine, None) && !fails(seed, "", Some(bug)));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Between the words of histories and the words of the store.
+//! Conversions between the checker's history types and the store's commands and responses.
 
 use bytes::Bytes;
 use checker::{Answer, Call, Compare, Found, Item, Step, Txn};

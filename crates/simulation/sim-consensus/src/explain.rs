@@ -1,20 +1,20 @@
-//! Why a healed cluster stands still: the first link that is missing in the chain from a quorum to an answer.
+//! Diagnoses a liveness failure: finds the first missing step between a healed quorum and a response.
 //!
 //! ```text
 //!   quorum of intact voters ─▶ leader ─▶ followers ─▶ durable copies ─▶ commit ─▶ applied everywhere ─▶ answer
 //! ```
 //!
-//! Only what every protocol reports of itself ([`Status`]) is looked at. Where no protocol could go on, because the
-//! weather took more than a quorum survives, that is said too: then the atlas of faults is wrong, not the protocol.
+//! It uses only the [`Status`] that every protocol reports. If the faults left no quorum, no protocol could make
+//! progress; that is reported as a defect of the simulator's fault budget.
 
 use std::collections::BTreeSet;
 
 use consensus::{Consensus, FaultModel, Membership, Role, Status};
 use types::{NodeId, Slot};
 
-use crate::oracle::Broken;
+use crate::cluster::Cluster;
+use crate::oracle::Violation;
 use crate::twins::member;
-use crate::world::World;
 
 /// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,11 +35,11 @@ struct Standing {
     is_well: bool,
     /// Whether bits of its disk have ever flipped.
     is_rotten: bool,
-    process: Process,
+    process: ProcessState,
 }
 
 #[derive(Clone, Debug)]
-enum Process {
+enum ProcessState {
     /// Its disk cannot be read.
     Lost,
     Down,
@@ -50,12 +50,12 @@ enum Process {
 struct Up {
     status: Status,
     applied: Slot,
-    waiting: Waiting,
+    backlog: Backlog,
 }
 
 /// What a node has taken and not finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Waiting {
+pub(crate) struct Backlog {
     /// Commands of its clients without an outcome.
     pub(crate) writes: u64,
     /// Reads that have a point and wait for the state machine to reach it.
@@ -66,26 +66,26 @@ pub(crate) struct Waiting {
     pub(crate) disk: u64,
 }
 
-/// Explains a world whose `core` has been well for long, and still not reached its `aim`.
-pub(crate) fn explain<P: Consensus>(world: &World<P>, core: &BTreeSet<NodeId>, aim: &Aim) -> Broken {
+/// Explains a cluster whose `core` has been well for long, and still not reached its `aim`.
+pub(crate) fn explain<P: Consensus>(cluster: &Cluster<P>, core: &BTreeSet<NodeId>, aim: &Aim) -> Violation {
     let standing = |node: &crate::node::Node<P>| Standing {
         id: node.id,
         is_well: core.contains(&node.id),
         is_rotten: node.was_rotten(),
-        process: match &node.life {
-            None if node.lost => Process::Lost,
-            None => Process::Down,
-            Some(life) => Process::Up(Box::new(Up {
-                status: life.core.status(),
-                applied: life.kv.applied().0,
-                waiting: life.waiting(),
+        process: match &node.process {
+            None if node.lost => ProcessState::Lost,
+            None => ProcessState::Down,
+            Some(process) => ProcessState::Up(Box::new(Up {
+                status: process.core.status(),
+                applied: process.kv.applied().0,
+                backlog: process.backlog(),
             })),
         },
     };
-    let nodes = world.nodes.values().map(standing).collect();
+    let nodes = cluster.nodes.values().map(standing).collect();
     let mut broken = Scene::new(nodes, P::CAPABILITIES.fault).explain(aim);
-    let liars: BTreeSet<NodeId> = world.twins.keys().map(|twin| member(*twin)).collect();
-    liars.iter().for_each(|liar| broken.detail.push_str(&format!("\n  {liar:?} lies")));
+    let byzantine_nodes: BTreeSet<NodeId> = cluster.twins.keys().map(|twin| member(*twin)).collect();
+    byzantine_nodes.iter().for_each(|byzantine| broken.detail.push_str(&format!("\n  {byzantine:?} lies")));
     broken
 }
 
@@ -116,7 +116,7 @@ impl Scene {
         self.membership.is_quorum_of(self.fault, has)
     }
 
-    fn explain(&self, aim: &Aim) -> Broken {
+    fn explain(&self, aim: &Aim) -> Violation {
         let reason = self.reason(aim);
         let check = if reason.is_impossible { "the atlas is survivable" } else { "liveness" };
         let mut detail = reason.text;
@@ -124,7 +124,7 @@ impl Scene {
             detail.push_str("\n  ");
             detail.push_str(&node.whereabouts());
         }
-        Broken { check, detail }
+        Violation { check, detail }
     }
 
     /// The first missing link.
@@ -169,12 +169,12 @@ impl Scene {
                 "{:?} {}",
                 node.id,
                 match &node.process {
-                    Process::Lost => "cannot read its disk",
-                    Process::Down if node.is_well => "is well and does not start",
-                    Process::Down => "is down for ever",
-                    Process::Up(_) if !node.is_well => "is cut off for ever",
-                    Process::Up(_) if node.is_rotten => "is recovering what its disk lost",
-                    Process::Up(_) => "is recovering, though its disk lost nothing",
+                    ProcessState::Lost => "cannot read its disk",
+                    ProcessState::Down if node.is_well => "is well and does not start",
+                    ProcessState::Down => "is down for ever",
+                    ProcessState::Up(_) if !node.is_well => "is cut off for ever",
+                    ProcessState::Up(_) if node.is_rotten => "is recovering what its disk lost",
+                    ProcessState::Up(_) => "is recovering, though its disk lost nothing",
                 }
             )
         };
@@ -185,9 +185,9 @@ impl Scene {
         );
         // A node that was healed and does not start, or misses what its disk never lost, is somebody's bug.
         let at_fault = |node: &&Standing| match node.process {
-            Process::Down => node.is_well,
-            Process::Up(_) => node.is_well && !node.is_rotten,
-            Process::Lost => false,
+            ProcessState::Down => node.is_well,
+            ProcessState::Up(_) => node.is_well && !node.is_rotten,
+            ProcessState::Lost => false,
         };
         let bugs: BTreeSet<NodeId> = disabled.filter(at_fault).map(|node| node.id).collect();
         let is_enough = self.is_quorum(|node| able.contains(&node) || bugs.contains(&node));
@@ -278,7 +278,7 @@ impl Scene {
         let committed = leading.status.committed;
         let behind = |node: &Standing| {
             let up = node.up()?;
-            let Up { status, applied, waiting } = up;
+            let Up { status, applied, backlog } = up;
             if *applied >= committed {
                 return None;
             }
@@ -290,7 +290,7 @@ impl Scene {
                     () if status.committed < committed =>
                         format!("knows of {} as committed", status.committed),
                     () if status.durable < committed => format!("has {} durably", status.durable),
-                    () => format!("has applied {applied}, {} jobs to do", waiting.jobs),
+                    () => format!("has applied {applied}, {} jobs to do", backlog.jobs),
                 }
             ))
         };
@@ -303,13 +303,13 @@ impl Scene {
     }
 
     fn no_answer(&self, aim: &Aim) -> Reason {
-        let waiting = |id: &NodeId| {
+        let backlog = |id: &NodeId| {
             let up = self.nodes.iter().find(|node| node.id == *id).and_then(Standing::up);
-            up.map(|up| up.waiting).unwrap_or_default()
+            up.map(|up| up.backlog).unwrap_or_default()
         };
         let all = "all that is committed is applied wherever it is well";
         Reason::bug(match aim {
-            Aim::Write(at) => match waiting(at).writes {
+            Aim::Write(at) => match backlog(at).writes {
                 0 => format!(
                     "{all}, and the session of {at:?} has no write under way: it was refused, or never came in"
                 ),
@@ -318,7 +318,7 @@ impl Scene {
                      nobody tells it of their outcome"
                 ),
             },
-            Aim::Read(at) => match waiting(at).reads {
+            Aim::Read(at) => match backlog(at).reads {
                 0 => format!(
                     "{all}, and {at:?} gets no read point: no majority confirms the leader's round, or its answer is lost"
                 ),
@@ -368,8 +368,8 @@ impl Reason {
 impl Standing {
     fn up(&self) -> Option<&Up> {
         match &self.process {
-            Process::Up(up) => Some(up),
-            Process::Lost | Process::Down => None,
+            ProcessState::Up(up) => Some(up),
+            ProcessState::Lost | ProcessState::Down => None,
         }
     }
 
@@ -377,14 +377,14 @@ impl Standing {
         let id = self.id;
         let ill = if self.is_well { "" } else { ", cut off for ever" };
         match &self.process {
-            Process::Lost => format!("{id:?} cannot read its disk"),
-            Process::Down => format!("{id:?} is down"),
-            Process::Up(up) => {
-                let Up { status, applied, waiting } = &**up;
+            ProcessState::Lost => format!("{id:?} cannot read its disk"),
+            ProcessState::Down => format!("{id:?} is down"),
+            ProcessState::Up(up) => {
+                let Up { status, applied, backlog } = &**up;
                 let Status { role, epoch, leader, first, last, durable, committed, membership, .. } = status;
                 let membership = in_words(membership);
                 let leader = leader.map_or("nobody".to_owned(), |leader| format!("{leader:?}"));
-                let Waiting { writes, reads, jobs, disk } = waiting;
+                let Backlog { writes, reads, jobs, disk } = backlog;
                 format!(
                     "{id:?} is {role:?} in {epoch:?} of {leader}, log {first}..{last}, durable {durable}, committed \
                      {committed}, applied {applied}, sees {membership}; waiting: {writes} writes, {reads} reads, {jobs} jobs, {disk} of \
@@ -414,12 +414,12 @@ mod tests {
             checkpoint: Slot::ZERO,
             membership: Membership::of([1, 2, 3].map(NodeId)).into(),
         };
-        let up = Up { status, applied, waiting: Waiting::default() };
-        Standing { id: NodeId(id), is_well: true, is_rotten: true, process: Process::Up(Box::new(up)) }
+        let up = Up { status, applied, backlog: Backlog::default() };
+        Standing { id: NodeId(id), is_well: true, is_rotten: true, process: ProcessState::Up(Box::new(up)) }
     }
 
     fn down(id: u64, is_well: bool) -> Standing {
-        Standing { id: NodeId(id), is_well, is_rotten: false, process: Process::Down }
+        Standing { id: NodeId(id), is_well, is_rotten: false, process: ProcessState::Down }
     }
 
     /// The check, and the first line of its detail.

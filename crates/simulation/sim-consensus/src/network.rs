@@ -1,15 +1,15 @@
-//! What becomes of one message: lost, late, doubled, held back, or simply delivered.
+//! The simulated network: loss, delay, duplication and partitions.
 //!
-//! A message's fate is drawn with a key of (link, moment, which message of that moment), so it does not depend
-//! on anything that happens elsewhere. Delays differ from message to message, which is also what reorders them.
+//! Each message's fate is drawn with the key (link, time, sequence number), so traffic on other links does not affect it.
+//! Delays vary between messages, which also reorders them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use types::{NodeId, Rng, Time};
 
-use crate::keys::{self, Purpose};
-use crate::schedule::Weather;
+use crate::random::{self, Purpose};
+use crate::schedule::NetworkProfile;
 
 /// From one node to another.
 pub(crate) type Link = (NodeId, NodeId);
@@ -18,7 +18,7 @@ pub(crate) type Link = (NodeId, NodeId);
 #[derive(Debug)]
 pub(crate) struct Network {
     seed: u64,
-    base: Weather,
+    base: NetworkProfile,
     effects: BTreeMap<u64, Effect>,
     /// Messages that each link has taken in the current bucket of time.
     bucket: BTreeMap<Link, (u64, u64)>,
@@ -37,8 +37,8 @@ pub(crate) enum Disturbance {
     Cut,
     /// Everything is held back until then.
     Clog(Time),
-    /// Worse weather.
-    Storm(Weather),
+    /// A degraded network.
+    Storm(NetworkProfile),
 }
 
 /// When a message arrives: never, once or twice.
@@ -52,7 +52,7 @@ pub(crate) struct Fate {
 const BUCKET: Duration = Duration::from_millis(1);
 
 impl Network {
-    pub(crate) fn new(seed: u64, base: Weather) -> Network {
+    pub(crate) fn new(seed: u64, base: NetworkProfile) -> Network {
         Network { seed, base, effects: BTreeMap::new(), bucket: BTreeMap::new() }
     }
 
@@ -62,13 +62,13 @@ impl Network {
     }
 
     /// Ends a disturbance.
-    pub(crate) fn calm(&mut self, fault: u64) {
+    pub(crate) fn clear(&mut self, fault: u64) {
         self.effects.remove(&fault);
     }
 
     /// Ends every disturbance among `core`, and makes all others on other links permanent.
     pub(crate) fn heal(&mut self, core: &BTreeSet<NodeId>) {
-        self.base = Weather::FAIR;
+        self.base = NetworkProfile::RELIABLE;
         for effect in self.effects.values_mut() {
             effect.links.retain(|(from, to)| !(core.contains(from) && core.contains(to)));
             if let Disturbance::Clog(until) = &mut effect.what {
@@ -86,21 +86,21 @@ impl Network {
 
     /// Decides about a message that leaves now.
     pub(crate) fn send(&mut self, now: Time, link: Link) -> Fate {
-        let mut weather = self.base;
+        let mut profile = self.base;
         let mut held_until = now;
         for effect in self.effects.values().filter(|effect| effect.links.contains(&link)) {
             match effect.what {
                 Disturbance::Cut => return Fate::default(),
                 Disturbance::Clog(until) => held_until = held_until.max(until),
-                Disturbance::Storm(storm) => weather = storm,
+                Disturbance::Storm(storm) => profile = storm,
             }
         }
         let mut rng = self.draw(now, link);
-        if rng.chance_ppm(weather.loss_ppm) || held_until == Time(u64::MAX) {
+        if rng.chance_ppm(profile.loss_ppm) || held_until == Time(u64::MAX) {
             return Fate::default();
         }
-        let arrives = Some(held_until + weather.delay(&mut rng));
-        let again = rng.chance_ppm(weather.dup_ppm).then(|| held_until + weather.delay(&mut rng) * 4);
+        let arrives = Some(held_until + profile.delay(&mut rng));
+        let again = rng.chance_ppm(profile.dup_ppm).then(|| held_until + profile.delay(&mut rng) * 4);
         Fate { arrives, again }
     }
 
@@ -111,11 +111,11 @@ impl Network {
             (*last, *count) = (bucket, 0);
         }
         *count += 1;
-        keys::rng(self.seed, Purpose::Link, [from.0 << 32 | to.0, bucket, *count])
+        random::rng(self.seed, Purpose::Link, [from.0 << 32 | to.0, bucket, *count])
     }
 }
 
-impl Weather {
+impl NetworkProfile {
     /// Most messages take little longer than the shortest way; some take up to the longest.
     fn delay(&self, rng: &mut Rng) -> Duration {
         let spread = self.delay_max.saturating_sub(self.delay_min).as_micros() as u64;
@@ -135,7 +135,7 @@ mod tests {
         let delay = Duration::from_millis(1);
         Network::new(
             7,
-            Weather { loss_ppm: 200_000, dup_ppm: 200_000, delay_min: delay, delay_max: delay * 9 },
+            NetworkProfile { loss_ppm: 200_000, dup_ppm: 200_000, delay_min: delay, delay_max: delay * 9 },
         )
     }
 
@@ -156,13 +156,13 @@ mod tests {
 
     #[test]
     fn disturbances_stand_on_their_links_until_they_end() {
-        let mut net = Network::new(7, Weather::FAIR);
+        let mut net = Network::new(7, NetworkProfile::RELIABLE);
         net.disturb(1, BTreeSet::from([LINK]), Disturbance::Cut);
         net.disturb(2, BTreeSet::from([BACK]), Disturbance::Clog(Time(5_000_000_000)));
         assert_eq!(net.send(Time(0), LINK), Fate::default());
         assert!(net.is_cut(LINK) && !net.is_cut(BACK));
         assert!(net.send(Time(0), BACK).arrives.unwrap() > Time(5_000_000_000));
-        net.calm(1);
+        net.clear(1);
         assert!(net.send(Time(0), LINK).arrives.unwrap() < Time(1_000_000));
     }
 

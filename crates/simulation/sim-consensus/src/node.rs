@@ -1,4 +1,4 @@
-//! A node: what survives its crashes, and its current life if it has one.
+//! A simulated machine: the disk and state that survive a crash, and the process that runs on it.
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use storage::{Engine, Identity, Log, LogOptions, MemEngine, OpenLogError, Plan, 
 use trace::{Details, Kind, Stamp};
 use types::{Buggify, NodeId, Rng, SessionId, Slot, SlotState, Time, Wire, buggify};
 
-use crate::keys::{self, Purpose};
-use crate::life::{Birth, Life};
 use crate::options::Options;
+use crate::process::{BootState, Process};
+use crate::random::{self, Purpose};
 use crate::schedule::CrashPoint;
 use crate::shadow::Harm;
-use crate::shared::{Coming, Shared, Stop, Work};
+use crate::shared::{Event, Shared, Stop, Work};
 use crate::twins::member;
 
 /// A machine with a disk, on which a process runs now and then.
 pub(crate) struct Node<P: Consensus> {
     pub(crate) id: NodeId,
-    pub(crate) life: Option<Life<P>>,
+    pub(crate) process: Option<Process<P>>,
     pub(crate) disk: SimDisk,
     pub(crate) buggify: Buggify,
     engine: MemEngine,
-    lives: u64,
+    boots: u64,
     /// Which planned start is the valid one; a later plan replaces an earlier one.
     restart: u64,
     /// How long it stays down after the next crash.
@@ -62,22 +62,22 @@ const CLUSTER: u64 = 0xa17;
 /// that in every case: what is forgotten may be the vote, or the copy, that a majority rested on. The sweep does it (`forgot`).
 const LAST_WRITES_MAY_VANISH: bool = false;
 /// An armed crash that finds no occasion happens anyway after this long.
-const PATIENCE: Duration = Duration::from_millis(200);
+const CRASH_POINT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A supervisor starts a process again after this long if it ended because its disk failed.
 const RETRY: Duration = Duration::from_millis(5);
 
 impl<P: Consensus> Node<P> {
     pub(crate) fn new(id: NodeId, shared: &Shared) -> Node<P> {
         let drift_usual_ppm = shared.setup.pace.drift_of(shared.seed, id);
-        let mut rng = keys::rng(shared.seed, Purpose::Node, [id.0, 0, 0]);
+        let mut rng = random::rng(shared.seed, Purpose::Node, [id.0, 0, 0]);
         let skew = shared.setup.pace.skew.as_millis() as u64;
         Node {
             id,
-            life: None,
+            process: None,
             disk: disk_of(id, shared.seed),
             buggify: shared.buggify_of(id.0),
             engine: MemEngine::default(),
-            lives: 0,
+            boots: 0,
             restart: 0,
             down_for: Duration::ZERO,
             paused_until: None,
@@ -102,14 +102,14 @@ impl<P: Consensus> Node<P> {
     pub(crate) fn plan_start(&mut self, after: Duration, shared: &mut Shared) {
         self.restart += 1;
         let at = shared.now() + after;
-        shared.queue.at(at, Coming::Start { node: self.id, restart: self.restart });
+        shared.queue.at(at, Event::Start { node: self.id, restart: self.restart });
     }
 
     /// Its monotonic clock runs at another speed; `None` for its usual one.
     pub(crate) fn set_drift(&mut self, drift_ppm: Option<i64>, shared: &mut Shared) {
         self.drift_ppm = drift_ppm.unwrap_or(self.drift_usual_ppm);
-        if let Some(life) = &mut self.life {
-            life.drift(self.drift_ppm, shared);
+        if let Some(process) = &mut self.process {
+            process.drift(self.drift_ppm, shared);
         }
     }
 
@@ -120,12 +120,12 @@ impl<P: Consensus> Node<P> {
 
     /// Starts, if this is the latest plan: opens the disk and recovers a replica.
     pub(crate) fn start(&mut self, restart: u64, options: &Options, shared: &mut Shared) -> Result<(), Stop> {
-        if restart != self.restart || self.life.is_some() || self.lost {
+        if restart != self.restart || self.process.is_some() || self.lost {
             return Ok(());
         }
-        self.lives += 1;
-        let kind = if self.lives == 1 { Kind::Spawn } else { Kind::Restart };
-        shared.note(6, self.id, self.lives);
+        self.boots += 1;
+        let kind = if self.boots == 1 { Kind::Spawn } else { Kind::Restart };
+        shared.note(6, self.id, self.boots);
         shared.record(self.id, Stamp::NONE, kind, Details::none);
         self.lose_disk(shared);
         self.flip_bits(shared);
@@ -176,12 +176,13 @@ impl<P: Consensus> Node<P> {
     ) -> Result<(), Stop> {
         let voters = shared.setup.voters();
         let id = member(self.id);
-        let founders = if voters.contains(&id) { Membership::of(voters) } else { Membership::default() };
-        let config = shared.setup.tuning.config(id, founders, options, &self.buggify).into();
+        let initial_members =
+            if voters.contains(&id) { Membership::of(voters) } else { Membership::default() };
+        let config = shared.setup.tuning.config(id, initial_members, options, &self.buggify).into();
         let dies = std::mem::take(&mut self.dies_in_recovery);
-        let birth = Birth {
+        let boot = BootState {
             id: self.id,
-            number: self.lives,
+            number: self.boots,
             config,
             log,
             disk: self.disk.clone(),
@@ -195,17 +196,17 @@ impl<P: Consensus> Node<P> {
             buggify: self.buggify.clone(),
             armed: dies.then_some(CrashPoint::Recovery),
         };
-        let (mut life, began) = Life::begin(birth, shared);
-        life.extra_sync = self.extra_sync;
-        life.extra_apply = self.extra_apply;
-        life.extra_step = self.extra_step;
-        self.life = Some(life);
+        let (mut process, began) = Process::begin(boot, shared);
+        process.extra_sync = self.extra_sync;
+        process.extra_apply = self.extra_apply;
+        process.extra_step = self.extra_step;
+        self.process = Some(process);
         began
     }
 
     fn submitter(&self, options: &Options, shared: &Shared) -> Submitter {
-        let life = if options.mutation().draws_sessions() { self.lives } else { 1 };
-        let mut rng = keys::rng(shared.seed, Purpose::Node, [self.id.0, life, 1]);
+        let boot = if options.mutation().draws_sessions() { self.boots } else { 1 };
+        let mut rng = random::rng(shared.seed, Purpose::Node, [self.id.0, boot, 1]);
         let session = SessionId::of(member(self.id), rng.next_u64());
         let config = SubmitterConfig {
             retry_after: shared.setup.tuning.election,
@@ -221,13 +222,13 @@ impl<P: Consensus> Node<P> {
 
     /// Dies: what was not synced may be lost, in part or whole.
     pub(crate) fn crash(&mut self, why: &'static str, shared: &mut Shared) {
-        let Some(mut life) = self.life.take() else { return };
+        let Some(mut process) = self.process.take() else { return };
         shared.counters.crashes += 1;
-        shared.note(7, self.id, life.number);
+        shared.note(7, self.id, process.number);
         shared.record(self.id, Stamp::NONE, Kind::Crash, || Details::named(why));
-        life.abandon(shared);
+        process.abandon(shared);
         shared.watchers.left(self.id);
-        drop(life);
+        drop(process);
         self.paused_until = None;
         self.lose_unsynced(shared);
         let mut down_for = std::mem::take(&mut self.down_for);
@@ -250,7 +251,7 @@ impl<P: Consensus> Node<P> {
 
     /// The power fails, or only the process dies and the system keeps what was written.
     fn lose_unsynced(&mut self, shared: &Shared) {
-        let mut rng = keys::rng(shared.seed, Purpose::Disk, [self.id.0, self.lives, 0]);
+        let mut rng = random::rng(shared.seed, Purpose::Disk, [self.id.0, self.boots, 0]);
         let power_fails = std::mem::take(&mut self.power_fails);
         let process_only = rng.below(3) == 0 || self.machine_survives;
         if process_only && !self.disk.is_off() && !power_fails {
@@ -261,20 +262,20 @@ impl<P: Consensus> Node<P> {
         }
     }
 
-    /// Lets the current life end at `point`, or after some patience.
+    /// Lets the current process end at `point`, or after a timeout.
     pub(crate) fn arm(&mut self, point: CrashPoint, fault: u64, shared: &mut Shared) -> Result<(), Stop> {
-        let Some(life) = &mut self.life else { return Ok(()) };
+        let Some(process) = &mut self.process else { return Ok(()) };
         match point {
             CrashPoint::Now => return Err(Stop::Crash("fault")),
             CrashPoint::Recovery => {
                 self.dies_in_recovery = true;
                 return Err(Stop::Crash("fault"));
             }
-            _ => life.armed = Some(point),
+            _ => process.armed = Some(point),
         }
         let work = Work::Die { fault };
-        let at = shared.now() + PATIENCE;
-        shared.queue.at(at, Coming::Work { node: self.id, life: life.number, work });
+        let at = shared.now() + CRASH_POINT_TIMEOUT;
+        shared.queue.at(at, Event::Work { node: self.id, boot: process.number, work });
         Ok(())
     }
 
@@ -303,7 +304,7 @@ impl<P: Consensus> Node<P> {
             return;
         }
         self.rotten = true;
-        self.disk = disk_of(self.id, shared.seed ^ self.lives);
+        self.disk = disk_of(self.id, shared.seed ^ self.boots);
         self.engine = MemEngine::default();
         shared.oracle.lost_disk(self.id);
         shared.record(self.id, Stamp::NONE, Kind::DiskFault, || Details::named("lost"));
@@ -326,7 +327,7 @@ impl<P: Consensus> Node<P> {
             return;
         }
         self.rotten = true;
-        let mut rng = keys::rng(shared.seed, Purpose::Disk, [self.id.0, self.lives, 1]);
+        let mut rng = random::rng(shared.seed, Purpose::Disk, [self.id.0, self.boots, 1]);
         for _ in 0..rot {
             flip_bit(&self.disk, &mut rng);
         }
@@ -349,7 +350,7 @@ fn open_state(engine: MemEngine, options: &Options) -> Result<Kv<MemEngine>, Ope
 /// A disk whose particulars are its own.
 fn disk_of(id: NodeId, seed: u64) -> SimDisk {
     let disk = SimDisk::default();
-    disk.set_plan(Plan::random(keys::rng(seed, Purpose::Disk, [id.0, 0, 2]).next_u64(), []));
+    disk.set_plan(Plan::random(random::rng(seed, Purpose::Disk, [id.0, 0, 2]).next_u64(), []));
     disk.keep_last_write(!LAST_WRITES_MAY_VANISH);
     disk
 }

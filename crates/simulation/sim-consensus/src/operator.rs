@@ -1,5 +1,4 @@
-//! The operator: changes of membership and of leadership while everything else goes on, and what they mean for the
-//! faults that a correct cluster can be asked to survive.
+//! A simulated operator, who changes the membership and transfers leadership during a run.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,15 +7,15 @@ use bytes::Bytes;
 use consensus::{AdminRequest, Change, Consensus, FaultModel, Membership, Standing};
 use types::{NodeId, Slot, Time};
 
-use crate::keys::{self, Purpose};
-use crate::life::Incoming;
-use crate::oracle::Broken;
+use crate::cluster::Cluster;
+use crate::oracle::Violation;
+use crate::process::Incoming;
+use crate::random::{self, Purpose};
 use crate::schedule::{MemberChange, Target};
-use crate::world::World;
 
 /// The configurations that anybody has ever put in force, and when somebody last asked for another.
 #[derive(Debug)]
-pub(crate) struct Register {
+pub(crate) struct MembershipTracker {
     /// Which faults the protocol survives: what a quorum is follows from it.
     fault: FaultModel,
     /// Those at or above the latest committed one, with their slots.
@@ -25,34 +24,34 @@ pub(crate) struct Register {
     committed: Option<(Slot, Membership)>,
     /// When the operator last asked for something.
     asked_at: Option<Time>,
-    /// Founders that do not know yet, durably, that the group is founded.
-    founding: BTreeSet<NodeId>,
+    /// Initial members that do not know yet, durably, that the group is bootstrapped.
+    bootstrapping: BTreeSet<NodeId>,
     /// Configurations that were committed.
     pub(crate) changes: u64,
 }
 
-impl Register {
+impl MembershipTracker {
     /// A group that begins with these voters.
-    pub(crate) fn new(voters: &[NodeId], fault: FaultModel) -> Register {
+    pub(crate) fn new(voters: &[NodeId], fault: FaultModel) -> MembershipTracker {
         let first = (Slot::ZERO, Membership::of(voters.iter().copied()));
-        Register {
+        MembershipTracker {
             fault,
             announced: vec![first.clone()],
             committed: Some(first),
             asked_at: None,
-            founding: voters.iter().copied().collect(),
+            bootstrapping: voters.iter().copied().collect(),
             changes: 0,
         }
     }
 
-    /// A node knows durably that the group is founded.
-    pub(crate) fn knows_founded(&mut self, node: NodeId) {
-        self.founding.remove(&node);
+    /// A node knows durably that the group is bootstrapped.
+    pub(crate) fn knows_bootstrapped(&mut self, node: NodeId) {
+        self.bootstrapping.remove(&node);
     }
 
     /// Whether anybody can be done without: not as long as some do not know whose disks count.
-    pub(crate) fn is_founded(&self) -> bool {
-        self.founding.is_empty()
+    pub(crate) fn is_bootstrapped(&self) -> bool {
+        self.bootstrapping.is_empty()
     }
 
     /// A node put a configuration in force.
@@ -100,8 +99,8 @@ impl Register {
     }
 
     /// Whether something that was asked for may still be on its way.
-    pub(crate) fn is_busy(&self, now: Time, patience: Duration) -> bool {
-        self.asked_at.is_some_and(|at| now.since(at) < patience)
+    pub(crate) fn is_busy(&self, now: Time, timeout: Duration) -> bool {
+        self.asked_at.is_some_and(|at| now.since(at) < timeout)
     }
 }
 
@@ -114,17 +113,17 @@ fn with_joining(membership: &Membership) -> Membership {
     next
 }
 
-impl<P: Consensus> World<P> {
-    /// Asks for a change of membership. Not once a disk has rotted, unless a person has written the schedule for a calm
-    /// world: whoever removes the healthy then, removes the last copy.
+impl<P: Consensus> Cluster<P> {
+    /// Asks for a change of membership. Not once a disk has rotted, unless a person has written the schedule for a baseline
+    /// cluster: whoever removes the healthy then, removes the last copy.
     pub(crate) fn change_members(
         &mut self,
         key: u64,
         who: Target,
         change: MemberChange,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(node) = self.resolve(who).first().copied() else { return Ok(()) };
-        if !self.options.calm && self.nodes.values().any(|node| node.was_rotten()) {
+        if !self.options.baseline && self.nodes.values().any(|node| node.was_rotten()) {
             return Ok(());
         }
         let context = Bytes::from(format!("n{}", node.0));
@@ -140,7 +139,7 @@ impl<P: Consensus> World<P> {
     }
 
     /// Asks for another leader.
-    pub(crate) fn transfer_leadership(&mut self, key: u64, to: Target) -> Result<(), Broken> {
+    pub(crate) fn transfer_leadership(&mut self, key: u64, to: Target) -> Result<(), Violation> {
         let to = match to {
             Target::All => None,
             _ => self.resolve(to).first().copied(),
@@ -148,16 +147,17 @@ impl<P: Consensus> World<P> {
         self.errand(key, AdminRequest::TransferLeadership(to))
     }
 
-    /// The operator asks the leader, or now and then, but not in a calm world, anybody.
-    fn errand(&mut self, key: u64, errand: AdminRequest) -> Result<(), Broken> {
-        let mut rng = keys::rng(self.shared.seed, Purpose::Operator, [key, 0, 0]);
+    /// The operator asks the leader, or now and then, but not in a baseline cluster, anybody.
+    fn errand(&mut self, key: u64, errand: AdminRequest) -> Result<(), Violation> {
+        let mut rng = random::rng(self.shared.seed, Purpose::Operator, [key, 0, 0]);
         let all: Vec<NodeId> = self.nodes.keys().copied().collect();
         let anybody = rng.pick(&all).copied();
-        let asked = if rng.below(4) == 0 && !self.options.calm { anybody } else { self.leader().or(anybody) };
+        let asked =
+            if rng.below(4) == 0 && !self.options.baseline { anybody } else { self.leader().or(anybody) };
         let Some(asked) = asked else { return Ok(()) };
-        self.shared.oracle.register.asked_at = Some(self.shared.now());
-        self.with_life(asked, |life, shared| {
-            life.take(Incoming::AdminRequest(errand), shared);
+        self.shared.oracle.memberships.asked_at = Some(self.shared.now());
+        self.with_process(asked, |process, shared| {
+            process.take(Incoming::AdminRequest(errand), shared);
             Ok(())
         })
     }
@@ -171,37 +171,37 @@ mod tests {
         Membership::of(voters.iter().map(|number| NodeId(*number)))
     }
 
-    fn register() -> Register {
-        Register::new(&[NodeId(1), NodeId(2), NodeId(3)], FaultModel::Crash)
+    fn memberships() -> MembershipTracker {
+        MembershipTracker::new(&[NodeId(1), NodeId(2), NodeId(3)], FaultModel::Crash)
     }
 
     #[test]
     fn who_may_fail_is_decided_by_every_configuration_on_its_way() {
-        let mut register = register();
+        let mut memberships = memberships();
         let without = |node: u64| move |other: NodeId| other.0 != node;
-        assert!(register.can_do_with(without(3)));
+        assert!(memberships.can_do_with(without(3)));
         let smaller = group(&[1, 2, 3]).changed(&[Change::Remove { node: NodeId(2) }]).expect("a change");
-        register.announce(Slot(9), &smaller);
-        assert!(!register.can_do_with(without(3)), "1 and 3 may be all that is left");
-        register.commit(Slot(12), group(&[1, 2, 3]));
-        assert!(register.can_do_with(without(3)), "it came to nothing");
+        memberships.announce(Slot(9), &smaller);
+        assert!(!memberships.can_do_with(without(3)), "1 and 3 may be all that is left");
+        memberships.commit(Slot(12), group(&[1, 2, 3]));
+        assert!(memberships.can_do_with(without(3)), "it came to nothing");
     }
 
     #[test]
-    fn who_may_lie_makes_a_quorum_larger() {
+    fn byzantine_faults_make_a_quorum_larger() {
         let voters = [1, 2, 3, 4, 5].map(NodeId);
         let can_spare =
-            |fault, spared: u64| Register::new(&voters, fault).can_do_with(|node| node.0 > spared);
+            |fault, spared: u64| MembershipTracker::new(&voters, fault).can_do_with(|node| node.0 > spared);
         assert!(can_spare(FaultModel::Crash, 2) && !can_spare(FaultModel::Crash, 3));
         assert!(can_spare(FaultModel::Byzantine, 1) && !can_spare(FaultModel::Byzantine, 2));
     }
 
     #[test]
     fn whoever_joins_counts_as_if_it_voted_already() {
-        let mut register = register();
+        let mut memberships = memberships();
         let add = Change::AddVoter { node: NodeId(4), context: Bytes::new() };
-        register.commit(Slot(5), group(&[1, 2, 3]).changed(&[add]).expect("a change"));
-        assert!(!register.can_do_with(|node| node.0 <= 2), "two of four");
-        assert!(register.can_do_with(|node| node.0 <= 3));
+        memberships.commit(Slot(5), group(&[1, 2, 3]).changed(&[add]).expect("a change"));
+        assert!(!memberships.can_do_with(|node| node.0 <= 2), "two of four");
+        assert!(memberships.can_do_with(|node| node.0 <= 3));
     }
 }

@@ -1,4 +1,4 @@
-//! What a person can ask of a run.
+//! The options of a run, and the switches that plant bugs in the simulated driver.
 
 use consensus::WriteSeq;
 use consensus_dispatch::ProtocolName;
@@ -12,13 +12,13 @@ pub struct Options {
     pub protocol: ProtocolName,
     /// How many replicas; else the seed decides.
     pub nodes: Option<u64>,
-    /// The weather; else the seed decides.
+    /// The fault schedule; else the seed decides.
     pub schedule: Option<Schedule>,
     /// What to call the schedule's file in the line that replays a run.
     pub schedule_file: Option<String>,
     /// Whether the cluster, its clients and its time-outs are those of comparisons instead of the seed's.
-    pub calm: bool,
-    /// Whether what is rare and legal is done more often at named sites (`types::buggify`). Nothing comes of it in a
+    pub baseline: bool,
+    /// Whether what is rare and legal is done more often at buggify points (`types::buggify`). Nothing comes of it in a
     /// build without the feature of that name.
     pub buggify: bool,
     /// The bug to plant.
@@ -39,7 +39,7 @@ impl Options {
         if self.schedule.is_some() {
             line.push_str(&format!(" --schedule {}", self.schedule_file.as_deref().unwrap_or("FILE")));
         }
-        if self.calm {
+        if self.baseline {
             line.push_str(" --calm");
         }
         if self.buggify {
@@ -118,7 +118,7 @@ impl Mutation {
         !breaks!(self, UnappliedReads)
     }
 
-    /// Whether every life of a node opens a session of its own.
+    /// Whether every boot of a node opens a session of its own.
     pub(crate) fn draws_sessions(self) -> bool {
         !breaks!(self, ReusesSessions)
     }

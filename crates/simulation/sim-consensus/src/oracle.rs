@@ -1,9 +1,9 @@
-//! What must hold across the whole cluster, checked as it happens.
+//! Cluster-wide safety invariants, checked as the run proceeds.
 //!
 //! - O1  At most one leader per epoch.
 //! - O2  Agreement: whoever reports a committed entry of a slot reports the same one, in slot order, no gaps.
 //! - O3  Committed means durable: when a slot is first reported, its entry is durable on a quorum.
-//! - O4  A leader holds everything that was committed in earlier epochs. Not where replicas may lie: there a view begins with
+//! - O4  A leader holds everything that was committed in earlier epochs. Not where replicas may be Byzantine: there a view begins with
 //!   what a quorum proves, whatever its leader holds, and O2 judges that.
 //! - O5  A state machine is never ahead of what is durable in the log below it.
 //! - O6  Replicas that have applied the same slots have the same state.
@@ -26,10 +26,10 @@ use kv::{KeyValue, Revision, RevisionEvents};
 use storage::{LogOp, Recovery};
 use types::{Epoch, Fingerprinter, NodeId, Slot, Wire};
 
-use crate::operator::Register;
+use crate::operator::MembershipTracker;
 use crate::shadow::{Harm, Shadow};
 
-/// What every run is judged by, as [`Broken::check`] names it; what a world cannot even begin with (a log that does not
+/// What every run is judged by, as [`Violation::check`] names it; what a cluster cannot even begin with (a log that does not
 /// open, say) has other names.
 pub const PROMISES: [&str; 15] = [
     "one leader per epoch",
@@ -51,14 +51,14 @@ pub const PROMISES: [&str; 15] = [
 
 /// A promise that did not hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broken {
+pub struct Violation {
     /// Which check noticed, in a few words.
     pub check: &'static str,
     /// The numbers that show it.
     pub detail: String,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.check, self.detail)
     }
@@ -86,9 +86,9 @@ pub(crate) struct Oracle {
     /// The numbers of the nodes' disks.
     disks: BTreeMap<NodeId, u64>,
     /// Who takes part.
-    pub(crate) register: Register,
+    pub(crate) memberships: MembershipTracker,
     /// Members that may say and hold anything.
-    liars: BTreeSet<NodeId>,
+    byzantine_nodes: BTreeSet<NodeId>,
 }
 
 impl Oracle {
@@ -109,19 +109,19 @@ impl Oracle {
             served: MonotonicReads::default(),
             events: BTreeMap::new(),
             shadows: nodes.iter().map(|node| (*node, Shadow::new())).collect(),
-            register: Register::new(voters, fault),
-            liars: BTreeSet::new(),
+            memberships: MembershipTracker::new(voters, fault),
+            byzantine_nodes: BTreeSet::new(),
         }
     }
 
-    /// This member lies: nothing that it does is judged, and wherever a quorum is needed, it may be part of it.
-    pub(crate) fn trusts_no_more(&mut self, member: NodeId) {
-        self.liars.insert(member);
+    /// This member is Byzantine: nothing that it does is judged, and wherever a quorum is needed, it may be part of it.
+    pub(crate) fn mark_byzantine(&mut self, member: NodeId) {
+        self.byzantine_nodes.insert(member);
         self.shadows.remove(&member);
-        self.register.knows_founded(member);
+        self.memberships.knows_bootstrapped(member);
     }
 
-    /// Whether what a machine does is judged: not if it plays a liar.
+    /// Whether what a machine does is judged: not if it plays a Byzantine node.
     pub(crate) fn judges(&self, machine: NodeId) -> bool {
         self.shadows.contains_key(&machine)
     }
@@ -137,13 +137,13 @@ impl Oracle {
     }
 
     /// Looks at a node after a batch (O1, O4).
-    pub(crate) fn observe(&mut self, node: NodeId, status: &Status) -> Result<(), Broken> {
+    pub(crate) fn observe(&mut self, node: NodeId, status: &Status) -> Result<(), Violation> {
         if status.role != Role::Leader || !self.judges(node) {
             return Ok(());
         }
         match self.leaders.insert(status.epoch, node) {
             Some(other) if other == node => Ok(()),
-            Some(other) => Err(Broken {
+            Some(other) => Err(Violation {
                 check: "one leader per epoch",
                 detail: format!("{other:?} and {node:?} both lead in {:?}", status.epoch),
             }),
@@ -152,13 +152,13 @@ impl Oracle {
         }
     }
 
-    fn leader_is_complete(&self, node: NodeId, status: &Status) -> Result<(), Broken> {
+    fn leader_is_complete(&self, node: NodeId, status: &Status) -> Result<(), Violation> {
         let earlier = self.committed.iter().rposition(|(_, epoch)| *epoch < status.epoch);
         let must_hold = Slot(earlier.map_or(0, |index| index as u64 + 1));
         if status.last >= must_hold {
             return Ok(());
         }
-        Err(Broken {
+        Err(Violation {
             check: "leader completeness",
             detail: format!(
                 "{node:?} leads in {:?} with a log up to {}, but {must_hold} was committed before",
@@ -174,14 +174,14 @@ impl Oracle {
         epoch: Epoch,
         first: Slot,
         entries: &[CommittedEntry],
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         if !self.judges(node) {
             return Ok(());
         }
         let last = first.prev().plus(entries.len() as u64);
         let durable = self.shadows.get(&node).map_or(Slot::ZERO, Shadow::last);
         if last > durable {
-            return Err(Broken {
+            return Err(Violation {
                 check: "apply after durable",
                 detail: format!("{node:?} hands out slot {last}, and holds {durable} durably"),
             });
@@ -190,7 +190,7 @@ impl Oracle {
             self.commit_one(node, epoch, slot, entry)?;
             if !self.is_durable_at(node, slot, &entry.entry) {
                 let detail = format!("{node:?} hands out slot {slot}, and holds something else durably");
-                return Err(Broken { check: "apply after durable", detail });
+                return Err(Violation { check: "apply after durable", detail });
             }
         }
         Ok(())
@@ -202,18 +202,18 @@ impl Oracle {
         epoch: Epoch,
         slot: Slot,
         entry: &CommittedEntry,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let CommittedEntry { entry, epoch: proposed_in } = entry;
         let next = self.committed_last().next();
         if slot > next {
             let detail = format!("{node:?} reports slot {slot}, the next one to be reported is {next}");
-            return Err(Broken { check: "no gaps", detail });
+            return Err(Violation { check: "no gaps", detail });
         }
         if slot == next {
             self.committed.push((entry.clone(), epoch));
             self.is_durable_on_quorum(slot, entry)?;
             if let Some(membership) = entry.membership() {
-                self.register.commit(slot, membership);
+                self.memberships.commit(slot, membership);
             }
             return Ok(());
         }
@@ -221,13 +221,13 @@ impl Oracle {
         if known.is_some_and(|(known, _)| known == entry) {
             return Ok(());
         }
-        Err(Broken {
+        Err(Violation {
             check: "agreement per slot",
             detail: format!("{node:?} reports another entry of slot {slot} (proposed in {proposed_in:?})"),
         })
     }
 
-    fn is_durable_on_quorum(&self, slot: Slot, entry: &Entry) -> Result<(), Broken> {
+    fn is_durable_on_quorum(&self, slot: Slot, entry: &Entry) -> Result<(), Violation> {
         let is_holder =
             |node: &NodeId| self.is_durable_at(*node, slot, entry) || self.held_until_rot(*node, slot);
         let holders: BTreeSet<NodeId> = self.shadows.keys().copied().filter(is_holder).collect();
@@ -237,10 +237,11 @@ impl Oracle {
             is_named || self.shadows.get(&node).is_some_and(|shadow| shadow.held_before(slot))
         };
         let holds = |it: &Membership, node| holders.contains(&node) && counts(it, node);
-        if self.register.is_some_quorum(|it, node| self.liars.contains(&node) || holds(it, node)) {
+        if self.memberships.is_some_quorum(|it, node| self.byzantine_nodes.contains(&node) || holds(it, node))
+        {
             return Ok(());
         }
-        Err(Broken {
+        Err(Violation {
             check: "durable before committed",
             detail: format!("slot {slot} is committed, and durable on {holders:?} only"),
         })
@@ -262,32 +263,32 @@ impl Oracle {
     }
 
     /// A client was told the outcome of what stands at `slot` (O8).
-    pub(crate) fn acknowledge(&self, slot: Slot) -> Result<(), Broken> {
+    pub(crate) fn acknowledge(&self, slot: Slot) -> Result<(), Violation> {
         if slot <= self.committed_last() {
             return Ok(());
         }
         let committed = self.committed_last();
         let detail = format!("slot {slot} was acknowledged, {committed} is the last committed");
-        Err(Broken { check: "committed before acknowledged", detail })
+        Err(Violation { check: "committed before acknowledged", detail })
     }
 
     /// A node answers clients from its state at `applied` (O10).
-    pub(crate) fn serves(&mut self, node: NodeId, applied: Slot) -> Result<(), Broken> {
+    pub(crate) fn serves(&mut self, node: NodeId, applied: Slot) -> Result<(), Violation> {
         match self.served.report(node, Point::Slot(applied)).violation() {
             Some(violation) if self.judges(node) => {
-                Err(Broken { check: "monotonic reads", detail: violation.to_string() })
+                Err(Violation { check: "monotonic reads", detail: violation.to_string() })
             }
             _ => Ok(()),
         }
     }
 
     /// A node's state after a slot (O6).
-    pub(crate) fn state(&mut self, node: NodeId, slot: Slot, digest: u128) -> Result<(), Broken> {
+    pub(crate) fn state(&mut self, node: NodeId, slot: Slot, digest: u128) -> Result<(), Violation> {
         self.compare(node, Point::Slot(slot), digest)
     }
 
     /// What a node's state machine says to watchers of a revision (O6).
-    pub(crate) fn told(&mut self, node: NodeId, events: &RevisionEvents) -> Result<(), Broken> {
+    pub(crate) fn told(&mut self, node: NodeId, events: &RevisionEvents) -> Result<(), Violation> {
         if self.judges(node) {
             self.events.entry(events.revision).or_insert_with(|| events.clone());
         }
@@ -299,11 +300,11 @@ impl Oracle {
         self.events.range(..revision).map(|(_, events)| events)
     }
 
-    fn compare(&mut self, node: NodeId, at: Point, digest: u128) -> Result<(), Broken> {
+    fn compare(&mut self, node: NodeId, at: Point, digest: u128) -> Result<(), Violation> {
         if !self.judges(node) || self.replicas.report(node, at, digest) {
             return Ok(());
         }
-        Err(Broken { check: "replicas are equal", detail: check_replicas(&self.replicas).to_string() })
+        Err(Violation { check: "replicas are equal", detail: check_replicas(&self.replicas).to_string() })
     }
 
     /// The node handed a batch to its disk.
@@ -314,12 +315,12 @@ impl Oracle {
     }
 
     /// The node's disk said that everything so far is durable (O9).
-    pub(crate) fn synced(&mut self, node: NodeId) -> Result<(), Broken> {
+    pub(crate) fn synced(&mut self, node: NodeId) -> Result<(), Violation> {
         let Some(shadow) = self.shadows.get_mut(&node) else { return Ok(()) };
         shadow.sync();
         match shadow.gone_above_engine() {
             None => Ok(()),
-            Some(gone) => Err(Broken {
+            Some(gone) => Err(Violation {
                 check: "compacted below the durable state",
                 detail: format!(
                     "{node:?} let go of its log up to {gone}, and holds its state durably up to {} only",
@@ -365,9 +366,9 @@ impl Oracle {
         found: &Recovery,
         applied: Slot,
         harm: Harm,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some(shadow) = self.shadows.get_mut(&node) else { return Ok(()) };
-        let broken = |detail| Broken { check: "storage gives back what was synced", detail };
+        let broken = |detail| Violation { check: "storage gives back what was synced", detail };
         if applied < shadow.engine {
             let detail =
                 format!("{node:?} had made {} durable in its state, and found {applied}", shadow.engine);
@@ -455,7 +456,7 @@ mod tests {
         assert_eq!(check(oracle.state(IDS[1], Slot(64), 8)), "replicas are equal");
     }
 
-    fn check(result: Result<(), Broken>) -> &'static str {
+    fn check(result: Result<(), Violation>) -> &'static str {
         result.map_or_else(|broken| broken.check, |()| "fine")
     }
 
@@ -494,7 +495,7 @@ mod tests {
         let commit = |acknowledged: bool| {
             let mut oracle = durable_at(&IDS[..1]);
             let pinned = Membership::of_disks(IDS.map(|id| (id, id.0 * 10)));
-            oracle.register.commit(Slot(1), pinned);
+            oracle.memberships.commit(Slot(1), pinned);
             IDS.iter().for_each(|id| oracle.runs_on(*id, id.0 * 10));
             let acknowledge = |oracle: &mut Oracle| accept(oracle, IDS[1], "1a");
             if acknowledged {

@@ -1,4 +1,4 @@
-//! Virtual time: the events that are still to come, in order.
+//! Simulated time and the queue of future events.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -23,7 +23,7 @@ impl<E> Queue<E> {
         Queue { now: Time(0), scheduled: 0, heap: BinaryHeap::new(), events: Vec::new(), free: Vec::new() }
     }
 
-    /// The moment of the event that came out last: time since the world began.
+    /// The moment of the event that came out last: time since the run began.
     pub(crate) fn now(&self) -> Time {
         self.now
     }

@@ -1,11 +1,11 @@
-//! What a run found out.
+//! The result and the counters of a run.
 
 use std::fmt;
 use std::time::Duration;
 
 use types::buggify::{Coverage, SITES};
 
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 
 /// One run's result.
 #[derive(Clone, Debug)]
@@ -18,7 +18,7 @@ pub struct Report {
     pub nodes: u64,
     /// What happened.
     pub counters: Counters,
-    /// How much time passed in the world.
+    /// How much time passed in the run.
     pub virtual_time: Duration,
     /// The digest of everything that happened: the same for the same seed, options and build.
     pub hash: u128,
@@ -30,8 +30,8 @@ pub struct Report {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// What was broken.
-    pub broken: Broken,
-    /// When, since the world began.
+    pub broken: Violation,
+    /// When, since the run began.
     pub at: Duration,
     /// The command that repeats the run.
     pub replay: String,
@@ -40,7 +40,7 @@ pub struct Failure {
 /// How much of what happened.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Counters {
-    /// Things that happened in the world.
+    /// Things that happened in the run.
     pub events: u64,
     /// Operations that clients asked for.
     pub asked: u64,
@@ -70,11 +70,11 @@ pub struct Counters {
     pub compactions: u64,
     /// Times that a watcher was told that what it wanted next is compacted.
     pub overtaken: u64,
-    /// Lives of nodes that ended in a crash.
+    /// Processes that ended in a crash.
     pub crashes: u64,
     /// Checks that ran out of their budget and left the verdict to the others.
     pub undecided: u64,
-    /// How often each named site was reached and fired, in the order of `types::buggify::SITES`; empty in builds
+    /// How often each buggify point was reached and fired, in the order of `types::buggify::SITES`; empty in builds
     /// without them.
     #[serde(skip)]
     pub sites: Vec<Coverage>,
@@ -95,7 +95,7 @@ impl Counters {
         self.faults.values().sum()
     }
 
-    /// The named sites that fired at least once, and those that never did.
+    /// The buggify points that fired at least once, and those that never did.
     pub fn sites_by_firing(&self) -> (Vec<&'static str>, Vec<&'static str>) {
         let named = SITES.iter().map(|(name, _)| *name).zip(&self.sites);
         let (fired, quiet): (Vec<_>, Vec<_>) = named.partition(|(_, coverage)| coverage.fired > 0);
@@ -133,7 +133,7 @@ impl Counters {
     }
 }
 
-/// Adds site by site; what has no sites adds nothing.
+/// Adds coverage point by point; an empty list adds nothing.
 pub(crate) fn add_coverage(mut sum: Vec<Coverage>, other: Vec<Coverage>) -> Vec<Coverage> {
     if sum.is_empty() {
         return other;

@@ -1,7 +1,7 @@
-//! A whole run: storm, liveness, final reads, judgement.
+//! A whole run: the fault phase, the liveness phase, final reads and the history checks.
 //!
 //! ```text
-//!   0 ───── storm ─────▶ heal a core ── progress? ──▶ final reads ──▶ equal replicas ──▶ checkers
+//!   0 ── fault phase ──▶ heal a core ── progress? ──▶ final reads ──▶ equal replicas ──▶ checkers
 //!      clients, faults      other faults become permanent
 //! ```
 
@@ -15,18 +15,18 @@ use storage::MemEngine;
 use trace::{Details, Kind, OpId, Recorder, Stamp};
 use types::{Buggify, NodeId, Time};
 
+use crate::cluster::Cluster;
 use crate::convert;
 use crate::explain::{Aim, explain};
-use crate::keys::{self, Purpose};
 use crate::network::Disturbance;
 use crate::options::{Options, idles};
-use crate::oracle::{Broken, Oracle};
+use crate::oracle::{Oracle, Violation};
+use crate::random::{self, Purpose};
 use crate::report::{Failure, Report, add_coverage};
-use crate::schedule::{self, Schedule, Weather};
+use crate::schedule::{self, NetworkProfile, Schedule};
 use crate::setup::Setup;
 use crate::shared::Shared;
-use crate::workload::{Client, Question, key};
-use crate::world::World;
+use crate::workload::{Client, ClientRequest, key};
 
 /// Twice as many as an overtaken chunk waits for.
 const HEARTBEATS_PER_CHUNK: u32 = 10;
@@ -37,7 +37,7 @@ pub const PROGRESS_MIN: Duration = Duration::from_secs(20);
 /// Steps that the search for an order may take in one run. Small, because the revisions that every answer names
 /// have already been judged; the search needs many steps only where many writes stay unanswered.
 const STEPS_MAX: u64 = 20_000;
-/// After the storm, until every node of the core has tried to start.
+/// After the fault phase, until every node of the core has tried to start.
 const SETTLE: Duration = Duration::from_millis(5);
 /// The number of the cut that stays between two nodes of the core.
 const APART: u64 = u64::MAX - 1_000;
@@ -54,7 +54,7 @@ pub fn run_recorded(options: &Options, seed: u64, recorder: Recorder) -> Report 
     consensus_dispatch::dispatch!(options.protocol, P => run::<P>(options, seed, recorder))
 }
 
-/// The weather that `seed` draws, to be printed, edited and handed in again.
+/// The fault schedule that `seed` draws, to be printed, edited and handed in again.
 pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
     schedule::generate(seed, &Setup::draw(seed, options))
 }
@@ -64,7 +64,7 @@ pub fn trace_header(options: &Options, seed: u64, build: &str) -> trace::Header 
     let setup = Setup::draw(seed, options);
     let schedule = options.schedule.clone().unwrap_or_else(|| schedule::generate(seed, &setup));
     trace::Header::new(seed, options.protocol.to_string(), setup.ids(), build)
-        .option("setup", format!("{setup:?}"))
+        .option("setup", setup.header_text())
         .option("schedule", schedule.to_string())
 }
 
@@ -73,38 +73,39 @@ pub fn run<P: Consensus>(options: &Options, seed: u64, recorder: Recorder) -> Re
     play::<P, ()>(options, seed, recorder, |_, _| Ok(())).0
 }
 
-/// The same; `watch` sees the world before anything happens, and may let it go on up to the end of its storm.
+/// The same; `watch` sees the cluster before anything happens, and may let it go on up to the end of its fault phase.
 pub(crate) fn play<P: Consensus, W>(
     options: &Options,
     seed: u64,
     recorder: Recorder,
-    watch: impl FnOnce(&mut World<P>, &Options) -> Result<W, Broken>,
+    watch: impl FnOnce(&mut Cluster<P>, &Options) -> Result<W, Violation>,
 ) -> (Report, Option<W>) {
     let setup = Setup::draw(seed, options);
     let mut schedule = options.schedule.clone().unwrap_or_else(|| schedule::generate(seed, &setup));
     if idles!(options, InjectsNothing) {
-        schedule = Schedule { net: Weather::FAIR, liars: Vec::new(), faults: Vec::new() };
+        schedule =
+            Schedule { net: NetworkProfile::RELIABLE, byzantine_nodes: Vec::new(), faults: Vec::new() };
     }
     let nodes = setup.nodes;
-    let mut world = World::<P>::new(options, seed, setup, schedule, recorder);
+    let mut cluster = Cluster::<P>::new(options, seed, setup, schedule, recorder);
     // A core asserts what only its own bug could break: that is a finding, not the end of the search.
     let mut watched = None;
     let ended = catch_unwind(AssertUnwindSafe(|| {
-        watched = Some(watch(&mut world, options)?);
-        judge(&mut world)
+        watched = Some(watch(&mut cluster, options)?);
+        judge(&mut cluster)
     }));
     let broken = match ended {
         _ if idles!(options, ChecksNothing) => None,
         Ok(Ok(())) => None,
         Ok(Err(broken)) => Some(broken),
-        Err(panic) => Some(Broken { check: "no panic", detail: panic_text(panic.as_ref()) }),
+        Err(panic) => Some(Violation { check: "no panic", detail: panic_text(panic.as_ref()) }),
     };
-    let coverage = world.buggified().map(Buggify::coverage).fold(Vec::new(), add_coverage);
-    let shared = &mut world.shared;
+    let coverage = cluster.buggified().map(Buggify::coverage).fold(Vec::new(), add_coverage);
+    let shared = &mut cluster.shared;
     shared.counters.committed = shared.oracle.committed_last().0;
     shared.counters.leaders = shared.oracle.epochs_led();
     shared.counters.overtaken = shared.watchers.overtaken();
-    shared.counters.changes = shared.oracle.register.changes;
+    shared.counters.changes = shared.oracle.memberships.changes;
     shared.counters.sites = coverage;
     let virtual_time = shared.now().since(Time(0));
     if let Some(broken) = &broken {
@@ -127,48 +128,51 @@ pub(crate) fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message").to_owned()
 }
 
-fn judge<P: Consensus>(world: &mut World<P>) -> Result<(), Broken> {
-    let storm = Time(0) + world.shared.setup.storm;
-    world.run_until(storm, |_| false)?;
-    let mut core = heal(world);
-    world.run_until(storm + SETTLE, |_| false)?;
-    core.retain(|id| world.nodes.get(id).is_some_and(|node| !node.lost));
-    if let Some((one, other)) = keep_apart(world, &core) {
+fn judge<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), Violation> {
+    let faults_end = Time(0) + cluster.shared.setup.fault_phase;
+    cluster.run_until(faults_end, |_| false)?;
+    let mut core = heal(cluster);
+    cluster.run_until(faults_end + SETTLE, |_| false)?;
+    core.retain(|id| cluster.nodes.get(id).is_some_and(|node| !node.lost));
+    if let Some((one, other)) = keep_apart(cluster, &core) {
         core.remove(&one);
         core.remove(&other);
     }
-    judge_core(world, &core)
+    check_healed(cluster, &core)
 }
 
 /// A healed core answers, ends up in one state, and its clients have seen nothing that cannot be.
-pub(crate) fn judge_core<P: Consensus>(world: &mut World<P>, core: &BTreeSet<NodeId>) -> Result<(), Broken> {
-    let healed = world.shared.now();
-    final_operations(world, core, healed)?;
-    converge(world, core, healed)?;
+pub(crate) fn check_healed<P: Consensus>(
+    cluster: &mut Cluster<P>,
+    core: &BTreeSet<NodeId>,
+) -> Result<(), Violation> {
+    let healed = cluster.shared.now();
+    final_operations(cluster, core, healed)?;
+    converge(cluster, core, healed)?;
     for id in core {
-        world.with_life(*id, |life, shared| life.compare(shared))?;
+        cluster.with_process(*id, |process, shared| process.compare(shared))?;
     }
-    last_watches(world, core);
-    judge_history(world, core)
+    last_watches(cluster, core);
+    check_history(cluster, core)
 }
 
 /// Every watcher hears the end of the history, from whoever of the core knows it.
-fn last_watches<P: Consensus>(world: &mut World<P>, core: &BTreeSet<NodeId>) {
-    let members = world.shared.oracle.register.members();
-    let is_up = |id: &&NodeId| world.nodes.get(id).is_some_and(|node| node.life.is_some());
+fn last_watches<P: Consensus>(cluster: &mut Cluster<P>, core: &BTreeSet<NodeId>) {
+    let members = cluster.shared.oracle.memberships.members();
+    let is_up = |id: &&NodeId| cluster.nodes.get(id).is_some_and(|node| node.process.is_some());
     let Some(id) = core.intersection(&members).find(is_up).copied() else { return };
-    for watcher in world.shared.watchers.numbers() {
-        world.watch_at(watcher, id);
+    for watcher in cluster.shared.watchers.numbers() {
+        cluster.watch_at(watcher, id);
     }
-    if let Some(life) = world.nodes.get(&id).and_then(|node| node.life.as_ref()) {
-        world.shared.watchers.await_all((id, life.number), life.kv.revision());
+    if let Some(process) = cluster.nodes.get(&id).and_then(|node| node.process.as_ref()) {
+        cluster.shared.watchers.await_all((id, process.number), process.kv.revision());
     }
 }
 
-/// Whether a node's disk has turned out to be beyond reading. Harm that nobody had met may show at any time; the atlas
+/// Whether a node's disk has turned out to be beyond reading. Harm that nobody had met may show at any time; the fault budget
 /// sees to it that the others can do without the node.
-fn is_lost<P: Consensus>(world: &World<P>, id: NodeId) -> bool {
-    world.nodes.get(&id).is_some_and(|node| node.lost)
+fn is_lost<P: Consensus>(cluster: &Cluster<P>, id: NodeId) -> bool {
+    cluster.nodes.get(&id).is_some_and(|node| node.lost)
 }
 
 /// How long a core may take to answer again. Who needs a checkpoint needs all its chunks, and one that was overtaken on its
@@ -180,61 +184,61 @@ fn progress_limit(shared: &Shared) -> Duration {
         + tuning.heartbeat.saturating_mul(HEARTBEATS_PER_CHUNK.saturating_mul(shared.chunks))
 }
 
-/// Ends the storm: a majority gets well, and what is wrong with the others stays wrong for ever.
-fn heal<P: Consensus>(world: &mut World<P>) -> BTreeSet<NodeId> {
-    world.stormy = false;
-    world.buggified().for_each(Buggify::rest);
-    let core = choose_core(world);
-    world.shared.net.heal(&core);
-    let ids: Vec<NodeId> = world.nodes.keys().copied().collect();
+/// Ends the fault phase: a majority gets well, and what is wrong with the others stays wrong for ever.
+fn heal<P: Consensus>(cluster: &mut Cluster<P>) -> BTreeSet<NodeId> {
+    cluster.in_fault_phase = false;
+    cluster.buggified().for_each(Buggify::rest);
+    let core = choose_core(cluster);
+    cluster.shared.net.heal(&core);
+    let ids: Vec<NodeId> = cluster.nodes.keys().copied().collect();
     for id in ids {
         if core.contains(&id) {
-            make_well(world, id);
+            heal_node(cluster, id);
         } else {
-            make_ill(world, id, &core);
+            fail_permanently(cluster, id, &core);
         }
     }
     core
 }
 
-/// In some worlds two nodes of the core never hear each other again, while both hear all the others: connectivity that is
+/// In some runs two nodes of the core never hear each other again, while both hear all the others: connectivity that is
 /// not transitive. Whoever hears everybody must still answer; the two may or may not.
-fn keep_apart<P: Consensus>(world: &mut World<P>, core: &BTreeSet<NodeId>) -> Option<(NodeId, NodeId)> {
-    let mut rng = keys::rng(world.shared.seed, Purpose::Liveness, [0, 1, 0]);
+fn keep_apart<P: Consensus>(cluster: &mut Cluster<P>, core: &BTreeSet<NodeId>) -> Option<(NodeId, NodeId)> {
+    let mut rng = random::rng(cluster.shared.seed, Purpose::Liveness, [0, 1, 0]);
     let mut ids: Vec<NodeId> = core.iter().copied().collect();
-    if ids.len() < 3 || rng.below(3) > 0 || needs_all(world) {
+    if ids.len() < 3 || rng.below(3) > 0 || needs_all(cluster) {
         return None;
     }
     let one = ids.remove(rng.below(ids.len() as u64) as usize);
     let other = *rng.pick(&ids)?;
     // Each of them with all the others must be enough, or only a node that lags behind might be able to lead.
-    let register = &world.shared.oracle.register;
-    if [one, other].iter().any(|out| !register.can_do_with(|id| core.contains(&id) && id != *out)) {
+    let memberships = &cluster.shared.oracle.memberships;
+    if [one, other].iter().any(|out| !memberships.can_do_with(|id| core.contains(&id) && id != *out)) {
         return None;
     }
-    world.shared.net.disturb(APART, BTreeSet::from([(one, other), (other, one)]), Disturbance::Cut);
+    cluster.shared.net.disturb(APART, BTreeSet::from([(one, other), (other, one)]), Disturbance::Cut);
     Some((one, other))
 }
 
-/// A group is founded by all of its voters, and a node whose disk has rotted is repaired from all of the others. And while
+/// A group is bootstrapped by all of its voters, and a node whose disk has rotted is repaired from all of the others. And while
 /// the membership may still change, nobody can say who will be needed.
-fn needs_all<P: Consensus>(world: &World<P>) -> bool {
-    let register = &world.shared.oracle.register;
-    !register.is_founded()
-        || world.nodes.values().any(|node| node.was_rotten())
-        || register.is_busy(world.shared.now(), world.errand_patience())
+fn needs_all<P: Consensus>(cluster: &Cluster<P>) -> bool {
+    let memberships = &cluster.shared.oracle.memberships;
+    !memberships.is_bootstrapped()
+        || cluster.nodes.values().any(|node| node.was_rotten())
+        || memberships.is_busy(cluster.shared.now(), cluster.admin_timeout())
 }
 
-fn choose_core<P: Consensus>(world: &World<P>) -> BTreeSet<NodeId> {
-    let mut rng = keys::rng(world.shared.seed, Purpose::Liveness, [0; 3]);
+fn choose_core<P: Consensus>(cluster: &Cluster<P>) -> BTreeSet<NodeId> {
+    let mut rng = random::rng(cluster.shared.seed, Purpose::Liveness, [0; 3]);
     let mut core: BTreeSet<NodeId> =
-        world.nodes.values().filter(|node| !node.lost).map(|node| node.id).collect();
-    let register = &world.shared.oracle.register;
-    let all_are_needed = needs_all(world);
+        cluster.nodes.values().filter(|node| !node.lost).map(|node| node.id).collect();
+    let memberships = &cluster.shared.oracle.memberships;
+    let all_are_needed = needs_all(cluster);
     while !all_are_needed && rng.below(2) == 0 {
         let ids: Vec<NodeId> = core.iter().copied().collect();
         let Some(out) = rng.pick(&ids) else { break };
-        if !register.can_do_with(|id| core.contains(&id) && id != *out) {
+        if !memberships.can_do_with(|id| core.contains(&id) && id != *out) {
             break;
         }
         core.remove(out);
@@ -242,19 +246,19 @@ fn choose_core<P: Consensus>(world: &World<P>) -> BTreeSet<NodeId> {
     core
 }
 
-pub(crate) fn make_well<P: Consensus>(world: &mut World<P>, id: NodeId) {
-    let shared = &mut world.shared;
-    let Some(node) = world.nodes.get_mut(&id) else { return };
+pub(crate) fn heal_node<P: Consensus>(cluster: &mut Cluster<P>, id: NodeId) {
+    let shared = &mut cluster.shared;
+    let Some(node) = cluster.nodes.get_mut(&id) else { return };
     node.paused_until = None;
     node.disk.disarm_all();
     node.dies_in_recovery = false;
     (node.extra_sync, node.extra_apply, node.extra_step) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
-    match &mut node.life {
-        Some(life) => {
-            life.armed = None;
-            (life.extra_sync, life.extra_apply) = (Duration::ZERO, Duration::ZERO);
-            life.extra_step = Duration::ZERO;
-            life.wake(shared); // what a site has put off to the next batch waits for one
+    match &mut node.process {
+        Some(process) => {
+            process.armed = None;
+            (process.extra_sync, process.extra_apply) = (Duration::ZERO, Duration::ZERO);
+            process.extra_step = Duration::ZERO;
+            process.wake(shared); // what a buggify point has put off to the next batch waits for one
         }
         None => node.plan_start(Duration::ZERO, shared),
     }
@@ -262,12 +266,12 @@ pub(crate) fn make_well<P: Consensus>(world: &mut World<P>, id: NodeId) {
 
 /// Down for ever, or deaf, or mute, or both. It is so towards the whole core: a node that keeps a leader alive
 /// for some, while others cannot hear it, is beyond what the protocols promise to survive.
-fn make_ill<P: Consensus>(world: &mut World<P>, id: NodeId, core: &BTreeSet<NodeId>) {
-    let shared = &mut world.shared;
-    let mut rng = keys::rng(shared.seed, Purpose::Liveness, [id.0, 0, 0]);
-    let Some(node) = world.nodes.get_mut(&id) else { return };
+fn fail_permanently<P: Consensus>(cluster: &mut Cluster<P>, id: NodeId, core: &BTreeSet<NodeId>) {
+    let shared = &mut cluster.shared;
+    let mut rng = random::rng(shared.seed, Purpose::Liveness, [id.0, 0, 0]);
+    let Some(node) = cluster.nodes.get_mut(&id) else { return };
     node.stays_down();
-    if node.life.is_some() && rng.below(2) == 0 {
+    if node.process.is_some() && rng.below(2) == 0 {
         let (mute, deaf) = *rng.pick(&[(true, false), (false, true), (true, true)]).unwrap_or(&(true, true));
         let links = core.iter().flat_map(|other| {
             [mute.then_some((id, *other)), deaf.then_some((*other, id))].into_iter().flatten()
@@ -283,55 +287,55 @@ fn make_ill<P: Consensus>(world: &mut World<P>, id: NodeId, core: &BTreeSet<Node
 /// Through every node of the core: a write, a linearizable read of every key, and a serializable read, which needs the
 /// restart gate open.
 fn final_operations<P: Consensus>(
-    world: &mut World<P>,
+    cluster: &mut Cluster<P>,
     core: &BTreeSet<NodeId>,
     healed: Time,
-) -> Result<(), Broken> {
+) -> Result<(), Violation> {
     for id in core {
         let mut calls = vec![Call::put(key(0), format!("probe{}", id.0)), Call::range("k", "l")];
-        calls.extend((0..world.shared.setup.workload.keys).map(|number| Call::get(key(number))));
+        calls.extend((0..cluster.shared.setup.workload.keys).map(|number| Call::get(key(number))));
         let client = ClientId(PROBE + id.0);
-        world.shared.clients.insert(client, Client::new(client, *id));
-        let strict = calls.into_iter().map(|call| Question { call, level: Level::Linearizable });
-        let stale = Question { call: Call::get(key(0)), level: Level::Serializable };
-        for (number, question) in strict.chain([stale]).enumerate() {
-            insist(world, client, *id, question, number as u64, core, healed)?;
+        cluster.shared.clients.insert(client, Client::new(client, *id));
+        let strict = calls.into_iter().map(|call| ClientRequest { call, level: Level::Linearizable });
+        let stale = ClientRequest { call: Call::get(key(0)), level: Level::Serializable };
+        for (number, request) in strict.chain([stale]).enumerate() {
+            retry_until_answered(cluster, client, *id, request, number as u64, core, healed)?;
         }
     }
     Ok(())
 }
 
 /// Asks until there is an answer, or the time is up.
-fn insist<P: Consensus>(
-    world: &mut World<P>,
+fn retry_until_answered<P: Consensus>(
+    cluster: &mut Cluster<P>,
     client: ClientId,
     at: NodeId,
-    Question { call, level }: Question,
+    ClientRequest { call, level }: ClientRequest,
     number: u64,
     core: &BTreeSet<NodeId>,
     healed: Time,
-) -> Result<(), Broken> {
+) -> Result<(), Violation> {
     for attempt in 0.. {
-        if !world.shared.oracle.register.members().contains(&at) || is_lost(world, at) {
+        if !cluster.shared.oracle.memberships.members().contains(&at) || is_lost(cluster, at) {
             return Ok(()); // it takes no part (any more)
         }
         let op =
-            world.put_question(client, at, Question { call: attempt_of(&call, number, attempt), level })?;
-        let ended =
-            world.run_until(healed + progress_limit(&world.shared), |world| !world.shared.is_open(op))?;
-        if ended && is_answered(world, op) {
+            cluster.submit(client, at, ClientRequest { call: attempt_of(&call, number, attempt), level })?;
+        let ended = cluster
+            .run_until(healed + progress_limit(&cluster.shared), |cluster| !cluster.shared.is_open(op))?;
+        if ended && is_answered(cluster, op) {
             return Ok(());
         }
-        let pause = world.shared.now() + world.shared.setup.tuning.heartbeat;
-        world.run_until(pause, |_| false)?;
-        let patience = progress_limit(&world.shared);
-        if world.shared.now() >= healed + patience {
+        let pause = cluster.shared.now() + cluster.shared.setup.tuning.heartbeat;
+        cluster.run_until(pause, |_| false)?;
+        let timeout = progress_limit(&cluster.shared);
+        if cluster.shared.now() >= healed + timeout {
             let aim = if call.may_write() { Aim::Write(at) } else { Aim::Read(at) };
-            let Broken { check, detail } = explain(world, core, &aim);
+            let Violation { check, detail } = explain(cluster, core, &aim);
             let detail = format!(
-                "the core {core:?} has been well for {patience:?}, and {at:?} has not answered {call:?}: {detail}"
+                "the core {core:?} has been well for {timeout:?}, and {at:?} has not answered {call:?}: {detail}"
             );
-            return Err(Broken { check, detail });
+            return Err(Violation { check, detail });
         }
     }
     Ok(())
@@ -348,70 +352,77 @@ fn attempt_of(call: &Call, number: u64, attempt: u64) -> Call {
     }
 }
 
-fn is_answered<P: Consensus>(world: &World<P>, op: OpId) -> bool {
-    let operation = world.shared.history.get(op);
+fn is_answered<P: Consensus>(cluster: &Cluster<P>, op: OpId) -> bool {
+    let operation = cluster.shared.history.get(op);
     operation.is_some_and(|operation| matches!(operation.outcome, Outcome::Answered { .. }))
 }
 
 /// Waits until all of the core have applied all that is committed.
-fn converge<P: Consensus>(world: &mut World<P>, core: &BTreeSet<NodeId>, healed: Time) -> Result<(), Broken> {
-    let equal = |world: &mut World<P>| {
+fn converge<P: Consensus>(
+    cluster: &mut Cluster<P>,
+    core: &BTreeSet<NodeId>,
+    healed: Time,
+) -> Result<(), Violation> {
+    let equal = |cluster: &mut Cluster<P>| {
         let applied = |id: &NodeId| {
-            world.nodes.get(id).and_then(|node| node.life.as_ref()).map(|life| life.kv.applied().0)
+            cluster.nodes.get(id).and_then(|node| node.process.as_ref()).map(|process| process.kv.applied().0)
         };
-        let members = world.shared.oracle.register.members();
-        let committed = Some(world.shared.oracle.committed_last());
-        core.intersection(&members).all(|id| applied(id) == committed || is_lost(world, *id))
+        let members = cluster.shared.oracle.memberships.members();
+        let committed = Some(cluster.shared.oracle.committed_last());
+        core.intersection(&members).all(|id| applied(id) == committed || is_lost(cluster, *id))
     };
     loop {
-        let limit = healed + progress_limit(&world.shared);
-        if world.run_until(limit, equal)? {
+        let limit = healed + progress_limit(&cluster.shared);
+        if cluster.run_until(limit, equal)? {
             return Ok(());
         }
-        if healed + progress_limit(&world.shared) <= limit {
+        if healed + progress_limit(&cluster.shared) <= limit {
             break;
         }
     }
-    let committed = world.shared.oracle.committed_last();
-    let Broken { check, detail } = explain(world, core, &Aim::Applied(committed));
-    Err(Broken { check, detail: format!("not all of {core:?} have applied slot {committed}: {detail}") })
+    let committed = cluster.shared.oracle.committed_last();
+    let Violation { check, detail } = explain(cluster, core, &Aim::Applied(committed));
+    Err(Violation { check, detail: format!("not all of {core:?} have applied slot {committed}: {detail}") })
 }
 
-pub(crate) fn judge_history<P: Consensus>(
-    world: &mut World<P>,
+pub(crate) fn check_history<P: Consensus>(
+    cluster: &mut Cluster<P>,
     core: &BTreeSet<NodeId>,
-) -> Result<(), Broken> {
-    let members = world.shared.oracle.register.members();
+) -> Result<(), Violation> {
+    let members = cluster.shared.oracle.memberships.members();
     let reader = core.intersection(&members).find_map(|id| {
-        let life = world.nodes.get(id)?.life.as_ref()?;
-        Some(life.kv.reader())
+        let process = cluster.nodes.get(id)?.process.as_ref()?;
+        Some(process.kv.reader())
     });
-    world.shared.history.changes =
-        reader.as_ref().map(|reader| changes(reader, &world.shared.oracle)).transpose()?.unwrap_or_default();
+    cluster.shared.history.changes = reader
+        .as_ref()
+        .map(|reader| changes(reader, &cluster.shared.oracle))
+        .transpose()?
+        .unwrap_or_default();
     let last = reader.as_ref().map(final_state).transpose()?;
-    let history = &world.shared.history;
+    let history = &cluster.shared.history;
     let acknowledged = last.map(|last| ("acknowledged writes", checker::check_ledger(history, &last)));
     let checks = [
         ("revisions", checker::check_revisions(history)),
         ("linearizability", checker::check_linearizable(history, STEPS_MAX)),
         ("cycles", checker::check_history_cycles(history)),
-        ("watches", world.shared.watchers.judge(history)),
+        ("watches", cluster.shared.watchers.judge(history)),
     ];
     for (check, verdict) in checks.into_iter().chain(acknowledged) {
         match verdict {
             Verdict::Violated(violation) => {
-                return Err(Broken { check, detail: violation.explain(history).to_string() });
+                return Err(Violation { check, detail: violation.explain(history).to_string() });
             }
             Verdict::Holds => {}
             // What the search cannot decide in its budget the revisions have judged.
-            Verdict::Undecided { .. } => world.shared.counters.undecided += 1,
+            Verdict::Undecided { .. } => cluster.shared.counters.undecided += 1,
         }
     }
     Ok(())
 }
 
 /// Everything that ever happened to the store, as a replica remembers it; what is compacted, as watchers were told of it.
-fn changes(reader: &kv::Reader<MemEngine>, oracle: &Oracle) -> Result<Vec<checker::Change>, Broken> {
+fn changes(reader: &kv::Reader<MemEngine>, oracle: &Oracle) -> Result<Vec<checker::Change>, Violation> {
     let mut from = reader.compact_revision().map_err(|error| unreadable(&error))?.max(1);
     let mut changes: Vec<_> = oracle.events_before(from).flat_map(changes_at).collect();
     let upto = reader.revision().map_err(|error| unreadable(&error))?;
@@ -419,7 +430,10 @@ fn changes(reader: &kv::Reader<MemEngine>, oracle: &Oracle) -> Result<Vec<checke
         let page = reader.events(b"\0", b"\0", from, upto, 1_000).map_err(|error| unreadable(&error))?;
         changes.extend(page.events.iter().flat_map(changes_at));
         if page.next <= from {
-            return Err(Broken { check: "history can be read", detail: format!("stuck at revision {from}") });
+            return Err(Violation {
+                check: "history can be read",
+                detail: format!("stuck at revision {from}"),
+            });
         }
         from = page.next;
     }
@@ -435,14 +449,14 @@ fn changes_at(revision: &kv::RevisionEvents) -> impl Iterator<Item = checker::Ch
 }
 
 /// What is left in the end.
-fn final_state(reader: &kv::Reader<MemEngine>) -> Result<FinalState, Broken> {
+fn final_state(reader: &kv::Reader<MemEngine>) -> Result<FinalState, Violation> {
     let (revision, response) = reader.range(&convert::everything()).map_err(|error| unreadable(&error))?;
     let items = response.kvs.iter().map(|kv| (kv.key.clone(), convert::item(kv))).collect();
     Ok(FinalState { revision, items })
 }
 
-fn unreadable(error: &dyn std::fmt::Display) -> Broken {
-    Broken { check: "history can be read", detail: error.to_string() }
+fn unreadable(error: &dyn std::fmt::Display) -> Violation {
+    Violation { check: "history can be read", detail: error.to_string() }
 }
 
 #[cfg(test)]
@@ -457,11 +471,11 @@ mod tests {
             let options = Options::default();
             let setup = Setup::draw(seed, &options);
             let schedule = schedule::generate(seed, &setup);
-            let mut world = World::<raft::Raft>::new(&options, seed, setup, schedule, Recorder::off());
-            let before = progress_limit(&world.shared);
-            judge(&mut world).unwrap();
-            let Shared { chunks, setup, .. } = &world.shared;
-            let more = progress_limit(&world.shared) - before;
+            let mut cluster = Cluster::<raft::Raft>::new(&options, seed, setup, schedule, Recorder::off());
+            let before = progress_limit(&cluster.shared);
+            judge(&mut cluster).unwrap();
+            let Shared { chunks, setup, .. } = &cluster.shared;
+            let more = progress_limit(&cluster.shared) - before;
             assert_eq!(more, setup.tuning.heartbeat * HEARTBEATS_PER_CHUNK * *chunks, "seed {seed}");
             chunks_max = chunks_max.max(*chunks);
         }

@@ -1,4 +1,4 @@
-//! The weather is a document: a list of faults that a seed generates and a person can edit and replay.
+//! Fault schedules: lists of faults that a seed generates, and that can be edited and replayed as text.
 //!
 //! ```text
 //!   # althing weather 1
@@ -9,12 +9,12 @@
 //!   at 2100ms for 50ms cut n2>n1
 //! ```
 //!
-//! One fault a line: when, for how long, what, to whom, parameters. The `net` line is the weather between the
-//! faults, a `liar` line says who lies all the time. Every generated schedule prints to text that parses back to itself; the grammar of each kind
-//! stands at [`Fault`].
+//! Each line holds one fault: start, duration, kind, target and parameters. The `net` line describes the network
+//! between faults, and a `liar` line makes a node Byzantine. A printed schedule parses back to itself. [`Fault`] gives
+//! the grammar of each kind.
 
+mod byzantine;
 mod generate;
-mod liar;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -25,19 +25,19 @@ use std::time::Duration;
 use storage::Armed;
 use types::{NodeId, Time};
 
+pub use byzantine::ByzantineNode;
 pub(crate) use generate::generate;
-pub use liar::Liar;
 pub use shape::Shape;
 pub use text::ScheduleError;
 
-/// The weather of a whole run. Its text form is [`Display`](std::fmt::Display) and
+/// The fault schedule of a whole run. Its text form is [`Display`](std::fmt::Display) and
 /// [`FromStr`](std::str::FromStr).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     /// What every message meets, always.
-    pub net: Weather,
-    /// Who lies, always. The world believes no more of them than the protocol survives.
-    pub liars: Vec<Liar>,
+    pub net: NetworkProfile,
+    /// Nodes that are Byzantine for the whole run. The simulator ignores those beyond what the protocol tolerates.
+    pub byzantine_nodes: Vec<ByzantineNode>,
     /// The faults, in the order of their times.
     pub faults: Vec<Timed>,
 }
@@ -45,7 +45,7 @@ pub struct Schedule {
 /// One fault, when it begins and how long it lasts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timed {
-    /// When it begins, since the world began.
+    /// When it begins, since the run began.
     pub at: Time,
     /// How long it lasts; for a crash, how long the node stays down.
     pub lasts: Duration,
@@ -55,7 +55,7 @@ pub struct Timed {
 
 /// What the network does to messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Weather {
+pub struct NetworkProfile {
     /// Messages lost, in parts per million.
     pub loss_ppm: u32,
     /// Messages delivered twice, in parts per million.
@@ -76,11 +76,11 @@ pub enum Fault {
         who: Target,
         /// At which moment of its work.
         point: CrashPoint,
-        /// Bits of its durable log that flip while it is down. The world refuses what a correct cluster could
+        /// Bits of its durable log that flip while it is down. The simulator refuses what a correct cluster could
         /// not survive.
         rot: u32,
     },
-    /// `wipe WHO`: the process dies, and comes back under its id with an empty disk. The world refuses what a correct
+    /// `wipe WHO`: the process dies, and comes back under its id with an empty disk. The simulator refuses what a correct
     /// cluster could not survive.
     Wipe {
         /// Who loses its disk.
@@ -88,7 +88,7 @@ pub enum Fault {
     },
     /// `disk WHO fault=FAULT act=ACT [skip=COUNT] [times=COUNT]`: what the process asks of its disk goes wrong, by the
     /// words of the sweep. The next effects of that kind are meant, after some that go well; what has not happened when
-    /// the fault ends does not happen. The world refuses what a correct cluster could not survive.
+    /// the fault ends does not happen. The simulator refuses what a correct cluster could not survive.
     Disk {
         /// Whose disk.
         who: Target,
@@ -110,12 +110,12 @@ pub enum Fault {
         /// Between whom.
         shape: Shape,
     },
-    /// `storm SHAPE loss=PPM dup=PPM delay=MIN..MAX`: worse weather.
+    /// `storm SHAPE loss=PPM dup=PPM delay=MIN..MAX`: more loss, duplication and delay.
     Storm {
         /// Between whom.
         shape: Shape,
         /// What messages meet there.
-        net: Weather,
+        net: NetworkProfile,
     },
     /// `reset SHAPE`: connections break, and whoever was to hear over them is told so. It happens at once, and lasts no
     /// longer.
@@ -226,7 +226,7 @@ pub enum Target {
 }
 
 /// Where in its work a node crashes. Except for `Now` the node dies at the next such moment, or when the
-/// fault's patience ends.
+/// crash point times out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CrashPoint {
     /// At once, wherever it is: `now`.

@@ -1,4 +1,4 @@
-//! What a seed decides before anything happens: the cluster, its speeds, its clients and its climate.
+//! The parameters that a seed fixes before a run: cluster size, latencies, workload and fault profile.
 //!
 //! Swarm testing: each run switches whole classes of faults and operations off, and draws the intensity of the
 //! rest, because a run that does a little of everything seldom does enough of one thing.
@@ -12,10 +12,10 @@ use consensus::{Capabilities, Config, FaultModel, Membership};
 use storage::{Act, DiskFault};
 use types::{Buggify, NodeId, Rng};
 
-use crate::calm::calm;
-use crate::keys::{self, Purpose};
+use crate::baseline::baseline;
 use crate::options::Options;
-use crate::schedule::Weather;
+use crate::random::{self, Purpose};
+use crate::schedule::NetworkProfile;
 
 /// Everything about a run that is fixed before it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +25,7 @@ pub struct Setup {
     /// Nodes after these that are no members yet.
     pub spares: u64,
     /// How long clients and faults go on before the cluster is healed.
-    pub storm: Duration,
+    pub fault_phase: Duration,
     /// Speeds of the machines.
     pub pace: Pace,
     /// Sizes and time-outs that the protocol is configured with.
@@ -33,7 +33,7 @@ pub struct Setup {
     /// What clients do.
     pub workload: Workload,
     /// What goes wrong, and how often.
-    pub climate: Climate,
+    pub fault_profile: FaultProfile,
 }
 
 /// How long things take on a machine. Pairs are least and most.
@@ -104,7 +104,7 @@ pub struct Workload {
     /// How long a client waits between an answer and its next question, at most.
     pub think: Duration,
     /// How long a client waits for an answer.
-    pub patience: Duration,
+    pub timeout: Duration,
     /// How often a client moves to another node after an answer, in parts per million.
     pub roam_ppm: u32,
     /// How often somebody compacts, about; `None`: never.
@@ -132,9 +132,9 @@ pub struct OpMix {
 
 /// What goes wrong. Weights are relative, 0 switches a class off.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Climate {
+pub struct FaultProfile {
     /// What every message meets.
-    pub net: Weather,
+    pub net: NetworkProfile,
     /// Mean time between faults.
     pub gap: Duration,
     /// How long a fault lasts, at most.
@@ -149,7 +149,7 @@ pub struct Climate {
     pub wipe: u32,
     /// Disks refuse, lie and lose power at the effects that `disk_acts` and `disk_faults` leave.
     pub disk: u32,
-    /// What goes wrong with disks in this world,
+    /// What goes wrong with disks in this run,
     pub disk_faults: Vec<DiskFault>,
     /// and with which of their effects.
     pub disk_acts: Vec<Act>,
@@ -159,7 +159,7 @@ pub struct Climate {
     pub cut: u32,
     /// Links are clogged.
     pub clog: u32,
-    /// Weather gets worse for a while.
+    /// The network degrades for a while.
     pub storm: u32,
     /// Slow disks and slow state machines.
     pub slow: u32,
@@ -177,13 +177,13 @@ pub struct Climate {
     pub reset: u32,
     /// Somebody proposes what is no command.
     pub poison: u32,
-    /// So many members lie all the time: no weight.
-    pub liars: u64,
+    /// The number of Byzantine members (a count, not a weight).
+    pub byzantine_nodes: u64,
 }
 
-impl Weather {
+impl NetworkProfile {
     /// A quiet local network.
-    pub const FAIR: Weather = Weather {
+    pub const RELIABLE: NetworkProfile = NetworkProfile {
         loss_ppm: 0,
         dup_ppm: 0,
         delay_min: Duration::from_micros(100),
@@ -195,39 +195,40 @@ impl Setup {
     /// Draws a setup. Of the options only what the protocol can do and the size of the cluster count: whatever else a seed
     /// decides is the same for every protocol.
     pub fn draw(seed: u64, options: &Options) -> Setup {
-        if options.calm {
-            return calm(options);
+        if options.baseline {
+            return baseline(options);
         }
         let Capabilities { fault, reconfigure, .. } = options.protocol.capabilities();
-        let mut rng = keys::rng(seed, Purpose::Setup, [0; 3]);
+        let mut rng = random::rng(seed, Purpose::Setup, [0; 3]);
         let sizes: &[u64] = match fault {
             FaultModel::Crash => &[3, 3, 3, 3, 3, 5, 5, 5, 5, 1, 2, 4],
             FaultModel::Byzantine => &[4, 4, 4, 4, 4, 4, 7, 7, 7, 1, 5, 6],
         };
         let drawn = *rng.pick(sizes).unwrap_or(&3);
-        let storm = ms(&mut rng, 4_000, 9_000);
+        let fault_phase = ms(&mut rng, 4_000, 9_000);
         let mut tuning = Tuning::draw(&mut rng);
-        let mut clocks = keys::rng(seed, Purpose::Clock, [0; 3]);
+        let mut clocks = random::rng(seed, Purpose::Clock, [0; 3]);
         let bound_ppm = *clocks.pick(&[1_000, 10_000, 50_000]).unwrap_or(&1_000);
         tuning.lease_drift_ppm = (clocks.below(2) == 0).then_some(bound_ppm);
-        let mut habits = keys::rng(seed, Purpose::Setup, [1, 0, 0]);
+        let mut habits = random::rng(seed, Purpose::Setup, [1, 0, 0]);
         tuning.quiesce_after = (habits.below(3) == 0).then(|| tuning.heartbeat * 3);
         tuning.preferred = (habits.below(4) == 0).then(|| NodeId(habits.between(1, 3)));
-        tuning.proposals = *keys::rng(seed, Purpose::Setup, [2, 0, 0]).pick(&[1, 2, 4]).unwrap_or(&1);
+        tuning.proposals = *random::rng(seed, Purpose::Setup, [2, 0, 0]).pick(&[1, 2, 4]).unwrap_or(&1);
         let drift_ppm = if clocks.below(3) == 0 { 0 } else { bound_ppm * 9 / 10 };
         let worst_clock = (clocks.below(4) == 0).then(|| NodeId(clocks.between(1, 5)));
         let mut setup = Setup {
             nodes: options.nodes.unwrap_or(drawn),
-            spares: Climate::spares(seed),
-            storm,
+            spares: FaultProfile::spares(seed),
+            fault_phase,
             pace: Pace { drift_ppm, worst_clock, ..Pace::draw(&mut rng) },
-            workload: Workload::draw(&mut rng, storm, seed),
-            climate: Climate::draw(&mut rng, tuning.election, seed),
+            workload: Workload::draw(&mut rng, fault_phase, seed),
+            fault_profile: FaultProfile::draw(&mut rng, tuning.election, seed),
             tuning,
         };
-        setup.climate.liars = Climate::liars(seed, fault.liars_max(setup.nodes));
+        setup.fault_profile.byzantine_nodes =
+            FaultProfile::byzantine_nodes(seed, fault.liars_max(setup.nodes));
         if reconfigure.is_empty() {
-            (setup.spares, setup.climate.member) = (0, 0);
+            (setup.spares, setup.fault_profile.member) = (0, 0);
         }
         setup.slowed(*habits.pick(&[1, 1, 1, 1, 1, 1, 1, 1, 10, 100]).unwrap_or(&1))
     }
@@ -235,16 +236,28 @@ impl Setup {
     /// The same in slow motion: clients, time-outs and faults take `times` as long, machines and links do not. What only
     /// shows after minutes is met so: sessions that expire, clocks that drift far apart.
     fn slowed(mut self, times: u32) -> Setup {
-        self.storm *= times;
+        self.fault_phase *= times;
         self.tuning.heartbeat *= times;
         self.tuning.election *= times;
         self.tuning.quiesce_after = self.tuning.quiesce_after.map(|after| after * times);
         self.workload.think *= times;
-        self.workload.patience *= times;
+        self.workload.timeout *= times;
         self.workload.compact_every = self.workload.compact_every.map(|every| every * times);
-        self.climate.gap *= times;
-        self.climate.fault_max *= times;
+        self.fault_profile.gap *= times;
+        self.fault_profile.fault_max *= times;
         self
+    }
+
+    /// The setup as a trace header records it: the `Debug` text, with the names that the trace format has fixed.
+    pub(crate) fn header_text(&self) -> String {
+        const FIXED_NAMES: [(&str, &str); 5] = [
+            (" fault_phase:", " storm:"),
+            (" timeout:", " patience:"),
+            (" fault_profile: FaultProfile", " climate: Climate"),
+            (" NetworkProfile", " Weather"),
+            (" byzantine_nodes:", " liars:"),
+        ];
+        FIXED_NAMES.iter().fold(format!("{self:?}"), |text, (name, fixed)| text.replace(name, fixed))
     }
 
     /// Who takes part in the beginning.
@@ -261,7 +274,7 @@ impl Setup {
 impl Pace {
     /// How much the clock of one node usually gains.
     pub(crate) fn drift_of(&self, seed: u64, id: NodeId) -> i64 {
-        let mut rng = keys::rng(seed, Purpose::Clock, [id.0, 1, 0]);
+        let mut rng = random::rng(seed, Purpose::Clock, [id.0, 1, 0]);
         let most = i64::try_from(self.drift_ppm).unwrap_or(0);
         match self.worst_clock == Some(id) {
             true => *rng.pick(&[-10 * most, 10 * most]).unwrap_or(&0),
@@ -287,12 +300,12 @@ impl Pace {
 }
 
 impl Tuning {
-    /// The configuration of one replica of any protocol. `founders` are the voters that the group begins with; nobody
+    /// The configuration of one replica of any protocol. `initial_members` are the voters that the group begins with; nobody
     /// for a node that joins it later.
     pub(crate) fn config(
         &self,
         id: NodeId,
-        founders: Membership,
+        initial_members: Membership,
         options: &Options,
         buggify: &Buggify,
     ) -> Config {
@@ -313,7 +326,7 @@ impl Tuning {
             buggify: buggify.clone(),
             #[cfg(feature = "planted")]
             planted: options.planted.and_then(crate::bugbank::Bug::in_core),
-            membership: founders,
+            membership: initial_members,
             ..Config::new(id, [])
         }
     }
@@ -342,16 +355,16 @@ impl Tuning {
 }
 
 impl Workload {
-    /// Somebody compacts in half of the worlds, between three and a hundred times.
-    fn compactions(seed: u64, storm: Duration) -> Option<Duration> {
-        let mut rng = keys::rng(seed, Purpose::Compaction, [u64::MAX, 0, 0]);
-        (rng.below(2) == 0).then(|| storm / rng.between(3, 100) as u32)
+    /// Somebody compacts in half of the runs, between three and a hundred times.
+    fn compactions(seed: u64, fault_phase: Duration) -> Option<Duration> {
+        let mut rng = random::rng(seed, Purpose::Compaction, [u64::MAX, 0, 0]);
+        (rng.below(2) == 0).then(|| fault_phase / rng.between(3, 100) as u32)
     }
 
-    fn draw(rng: &mut Rng, storm: Duration, seed: u64) -> Workload {
+    fn draw(rng: &mut Rng, fault_phase: Duration, seed: u64) -> Workload {
         let clients = rng.between(3, 12);
         let operations = rng.between(200, 500);
-        let each = storm.as_micros() as u64 * clients / operations;
+        let each = fault_phase.as_micros() as u64 * clients / operations;
         let mut switch = |most: u64| if rng.below(3) == 0 { 0 } else { rng.between(1, most) as u32 };
         let mix = OpMix {
             put: 1 + switch(10),
@@ -365,40 +378,40 @@ impl Workload {
             clients,
             keys: rng.between(1, 5),
             think: Duration::from_micros(each * 2),
-            patience: ms(rng, 300, 2_000),
+            timeout: ms(rng, 300, 2_000),
             roam_ppm: *rng.pick(&[0, 20_000, 200_000]).unwrap_or(&0),
-            compact_every: Workload::compactions(seed, storm),
+            compact_every: Workload::compactions(seed, fault_phase),
             mix,
         }
     }
 }
 
-impl Climate {
-    /// Half of the worlds have nodes to spare, and somebody who puts them to use.
+impl FaultProfile {
+    /// Half of the runs have nodes to spare, and somebody who puts them to use.
     fn spares(seed: u64) -> u64 {
-        let mut rng = keys::rng(seed, Purpose::Operator, [u64::MAX, 0, 0]);
+        let mut rng = random::rng(seed, Purpose::Operator, [u64::MAX, 0, 0]);
         if rng.below(2) == 0 { 0 } else { rng.between(1, 3) }
     }
 
-    /// In a third of the worlds in which some may lie, nobody does: disks may then be damaged more often.
-    fn liars(seed: u64, most: u64) -> u64 {
-        let mut rng = keys::rng(seed, Purpose::Twins, [u64::MAX, 0, 0]);
+    /// In a third of the runs of a Byzantine protocol every node is honest: disks may then be damaged more often.
+    fn byzantine_nodes(seed: u64, most: u64) -> u64 {
+        let mut rng = random::rng(seed, Purpose::Twins, [u64::MAX, 0, 0]);
         if most == 0 || rng.below(3) == 0 { 0 } else { rng.between(1, most) }
     }
 
-    fn draw(rng: &mut Rng, election: Duration, seed: u64) -> Climate {
-        let mut operator = keys::rng(seed, Purpose::Operator, [u64::MAX, 1, 0]);
-        let member = if Climate::spares(seed) > 0 { operator.between(3, 15) as u32 } else { 0 };
+    fn draw(rng: &mut Rng, election: Duration, seed: u64) -> FaultProfile {
+        let mut operator = random::rng(seed, Purpose::Operator, [u64::MAX, 1, 0]);
+        let member = if FaultProfile::spares(seed) > 0 { operator.between(3, 15) as u32 } else { 0 };
         let transfer = if operator.below(2) == 0 { operator.between(1, 4) as u32 } else { 0 };
         let wipe = if operator.below(3) == 0 { 1 } else { 0 };
-        let mut links = keys::rng(seed, Purpose::Link, [u64::MAX, 0, 0]);
+        let mut links = random::rng(seed, Purpose::Link, [u64::MAX, 0, 0]);
         let reset = if links.below(2) == 0 { links.between(1, 5) as u32 } else { 0 };
-        let mut clients = keys::rng(seed, Purpose::Client, [u64::MAX, 0, 0]);
+        let mut clients = random::rng(seed, Purpose::Client, [u64::MAX, 0, 0]);
         let poison = if clients.below(2) == 0 { clients.between(1, 4) as u32 } else { 0 };
-        let mut disks = keys::rng(seed, Purpose::Disk, [u64::MAX, 0, 0]);
+        let mut disks = random::rng(seed, Purpose::Disk, [u64::MAX, 0, 0]);
         let mut switch = |most: u64| if rng.below(2) == 0 { 0 } else { rng.between(1, most) as u32 };
-        let mut climate = Climate {
-            net: Weather::FAIR,
+        let mut fault_profile = FaultProfile {
+            net: NetworkProfile::RELIABLE,
             gap: Duration::ZERO,
             fault_max: Duration::ZERO,
             crash: switch(10),
@@ -420,17 +433,17 @@ impl Climate {
             transfer,
             reset,
             poison,
-            liars: 0,
+            byzantine_nodes: 0,
         };
-        climate.gap = ms(rng, 60, 500);
-        climate.fault_max = election * u32::try_from(rng.between(1, 8)).unwrap_or(4);
-        climate.net = Weather {
+        fault_profile.gap = ms(rng, 60, 500);
+        fault_profile.fault_max = election * u32::try_from(rng.between(1, 8)).unwrap_or(4);
+        fault_profile.net = NetworkProfile {
             loss_ppm: *rng.pick(&[0, 0, 1_000, 10_000, 50_000]).unwrap_or(&0),
             dup_ppm: *rng.pick(&[0, 0, 1_000, 20_000, 100_000]).unwrap_or(&0),
             delay_min: us_of(rng, &[20, 100, 1_000]),
             delay_max: us_of(rng, &[1_000, 1_000, 5_000, 20_000]),
         };
-        climate
+        fault_profile
     }
 }
 
@@ -445,4 +458,28 @@ fn ms(rng: &mut Rng, low: u64, high: u64) -> Duration {
 
 fn us_of(rng: &mut Rng, choices: &[u64]) -> Duration {
     Duration::from_micros(*rng.pick(choices).unwrap_or(&0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Trace hashes cover the header, so renaming a field must not change it.
+    #[test]
+    fn the_trace_header_keeps_its_released_text() {
+        let options = Options { protocol: consensus_dispatch::ProtocolName::Pbft, ..Options::default() };
+        let released = "Setup { nodes: 4, spares: 0, storm: 5.661s, pace: Pace { step: (0ns, 1ms), sync: (5ms, 20ms), apply: \
+            (125µs, 500µs), skew: 2ms, drift_ppm: 0, worst_clock: None, engine_persist_ppm: 0, compare_every: \
+            64, segment_bytes: 32768 }, tuning: Tuning { heartbeat: 23ms, election: 161ms, message_bytes: 2000, \
+            window_messages: 16, checkpoint_entries: 100, keep_entries: 0, chunk_bytes: 1000, batch_bytes: 500, \
+            proposals: 1, hold: 1ms, apply_entries: 7, cache_bytes: 0, quiesce_after: Some(69ms), preferred: \
+            None, lease_drift_ppm: Some(1000) }, workload: Workload { clients: 6, keys: 4, think: 220.558ms, \
+            patience: 1.868s, roam_ppm: 200000, compact_every: None, mix: OpMix { put: 3, get: 9, stale_get: 1, \
+            delete: 2, swap: 2, pair: 3 } }, climate: Climate { net: Weather { loss_ppm: 0, dup_ppm: 1000, \
+            delay_min: 1ms, delay_max: 1ms }, gap: 496ms, fault_max: 805ms, crash: 6, blackout: 0, rot: 1, wipe: \
+            1, disk: 7, disk_faults: [CrashBefore, Torn, Error, Full, ReadOnly, Flip], disk_acts: [List, Write, \
+            Allocate, Sync], pause: 1, cut: 0, clog: 1, storm: 4, slow: 0, clock: 0, churn: 8, split_vote: 4, \
+            member: 0, transfer: 0, reset: 2, poison: 0, liars: 0 } }";
+        assert_eq!(Setup::draw(3, &options).header_text(), released);
+    }
 }

@@ -1,9 +1,8 @@
-//! What each node's log must hold, kept beside the real log by somebody who never crashes.
+//! A reference copy of each node's log, which never crashes.
 //!
-//! Two promises are judged against it:
-//! - storage: what was synced is found again after a crash, a batch is found whole or not at all, and what is
-//!   damaged is called damaged;
-//! - the protocol: what it calls committed is durable on a majority at that moment.
+//! Two properties are checked against it:
+//! - storage: synced records survive a crash, a batch is recovered whole or not at all, and damage is reported;
+//! - the protocol: an entry that it reports as committed is durable on a majority at that moment.
 
 use bytes::Bytes;
 use imbl::OrdMap;

@@ -1,4 +1,4 @@
-//! What all nodes of a world share: time, the network, the clients' history, and those who watch.
+//! State that all nodes of a run share: the event queue, the network, the client history and the oracle.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;
@@ -11,21 +11,21 @@ use types::{Buggify, Fingerprinter, NodeId, Time};
 
 use crate::compare::Meter;
 use crate::network::Network;
-use crate::oracle::{Broken, Oracle};
+use crate::oracle::{Oracle, Violation};
 use crate::queue::Queue;
 use crate::report::Counters;
 use crate::setup::Setup;
 use crate::twins::{Twins, member};
-use crate::watching::Watchers;
+use crate::watchers::Watchers;
 use crate::workload::Client;
 
 /// Something that is going to happen.
 #[derive(Debug)]
-pub(crate) enum Coming {
+pub(crate) enum Event {
     /// A message reaches a node.
     Message { from: NodeId, to: NodeId, message: MessageId, bytes: Bytes, cause: Stamp },
-    /// A node's life has something to do.
-    Work { node: NodeId, life: u64, work: Work },
+    /// A node's process has something to do.
+    Work { node: NodeId, boot: u64, work: Work },
     /// A node that is down starts.
     Start { node: NodeId, restart: u64 },
     /// A node that stood still goes on.
@@ -42,8 +42,8 @@ pub(crate) enum Coming {
     Watch { watcher: usize },
     /// Somebody compacts.
     Compact,
-    /// A twin of a liar does something about its memory.
-    Lie { twin: NodeId },
+    /// A twin of a Byzantine node does something about its memory.
+    Misbehave { twin: NodeId },
     /// A client asks.
     Ask { client: ClientId },
     /// A client has waited long enough.
@@ -61,7 +61,7 @@ pub(crate) enum Work {
     Disk,
     /// The state machine has finished.
     Apply,
-    /// Die, if nothing has done it before: the patience of an armed crash ends.
+    /// Die, if nothing has done it before: an armed crash point has timed out.
     Die { fault: u64 },
 }
 
@@ -71,18 +71,18 @@ pub(crate) enum Stop {
     /// It dies here: at its crash point, or because its disk (contract C3) or its state engine failed.
     Crash(&'static str),
     /// A promise is broken, and the whole run is over.
-    Broken(Broken),
+    Violation(Violation),
 }
 
-impl From<Broken> for Stop {
-    fn from(broken: Broken) -> Stop {
-        Stop::Broken(broken)
+impl From<Violation> for Stop {
+    fn from(broken: Violation) -> Stop {
+        Stop::Violation(broken)
     }
 }
 
 impl Stop {
     pub(crate) fn broken(check: &'static str, detail: impl Into<String>) -> Stop {
-        Stop::Broken(Broken { check, detail: detail.into() })
+        Stop::Violation(Violation { check, detail: detail.into() })
     }
 }
 
@@ -91,7 +91,7 @@ impl Stop {
 pub(crate) struct Shared {
     pub(crate) seed: u64,
     pub(crate) setup: Setup,
-    pub(crate) queue: Queue<Coming>,
+    pub(crate) queue: Queue<Event>,
     pub(crate) net: Network,
     pub(crate) twins: Twins,
     pub(crate) oracle: Oracle,
@@ -100,7 +100,7 @@ pub(crate) struct Shared {
     pub(crate) watchers: Watchers,
     /// Operations without an outcome, and whether the client still waits.
     open: BTreeMap<OpId, ClientId>,
-    /// Operations that have come to an end since the world looked last.
+    /// Operations that have come to an end since the clients were last driven.
     pub(crate) finished: Vec<(OpId, ClientId)>,
     pub(crate) recorder: Recorder,
     pub(crate) counters: Counters,
@@ -108,7 +108,7 @@ pub(crate) struct Shared {
     pub(crate) meter: Option<Meter>,
     /// The most chunks that a checkpoint was sent in.
     pub(crate) chunks: u32,
-    /// Whether named sites fire at all.
+    /// Whether buggify points fire at all.
     buggified: bool,
     /// For what is no node's: the clients.
     pub(crate) buggify: Buggify,
@@ -151,7 +151,7 @@ impl Shared {
         shared
     }
 
-    /// What `who` does more often than usual, in the same world from the same choice of sites.
+    /// What `who` does more often than usual, in the same run from the same choice of buggify points.
     pub(crate) fn buggify_of(&self, who: u64) -> Buggify {
         if self.buggified { Buggify::draw(self.seed, who) } else { Buggify::default() }
     }
@@ -211,9 +211,9 @@ impl Shared {
         }
         let from = member(from);
         if let Some(again) = fate.again {
-            self.queue.at(again + late, Coming::Message { from, to, message, bytes: bytes.clone(), cause });
+            self.queue.at(again + late, Event::Message { from, to, message, bytes: bytes.clone(), cause });
         }
-        self.queue.at(arrives + late, Coming::Message { from, to, message, bytes, cause });
+        self.queue.at(arrives + late, Event::Message { from, to, message, bytes, cause });
     }
 
     /// Notes that an operation waits for its outcome.

@@ -1,12 +1,12 @@
-//! Reduces the weather of a failing run to what it needs to fail.
+//! Minimises a failing fault schedule.
 //!
 //! ```text
-//!   fewer nodes ─▶ fewer faults ─▶ calmer network ─▶ shorter, simpler, earlier faults ─┐
+//!   fewer nodes ─▶ fewer faults ─▶ better network ─▶ shorter, simpler, earlier faults ─┐
 //!        ▲────────────────────── until nothing of this helps any more ────────────────┘
 //! ```
 //!
-//! Every candidate is a whole run of the same seed, and is kept if it breaks the same promise. That works because
-//! randomness is keyed: what is taken away changes nothing but its consequences.
+//! Each candidate is a whole run of the same seed, and is kept if it fails the same check. This works because
+//! randomness is keyed: removing a fault changes only its consequences.
 //!
 //! # Source
 //! Zeller, Hildebrandt, "Simplifying and Isolating Failure-Inducing Input", TSE 2002.
@@ -19,10 +19,10 @@ use types::Time;
 use crate::options::Options;
 use crate::report::Failure;
 use crate::run::{run_seed, schedule_of};
-use crate::schedule::{CrashPoint, Fault, MemberChange, Schedule, Target, Timed, Weather};
+use crate::schedule::{CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, Target, Timed};
 use crate::setup::Setup;
 
-/// A failing run with as little weather as it takes.
+/// A failing run with a minimal fault schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shrunk {
     /// The run's options, with its schedule and perhaps fewer nodes.
@@ -54,7 +54,7 @@ pub struct NothingFails {
     pub seed: u64,
 }
 
-/// Shrinks the weather of `seed`, in at most `runs_max` runs. The same options, seed and build give the same result.
+/// Shrinks the fault schedule of `seed`, in at most `runs_max` runs. The same options, seed and build give the same result.
 ///
 /// # Errors
 /// [`NothingFails`] if the run keeps every promise as it is.
@@ -91,9 +91,9 @@ impl Shrinker<'_> {
     fn pass(&mut self) -> bool {
         let before = (self.options.nodes, self.schedule.clone());
         self.fewer_nodes();
-        self.fewer_lies();
+        self.fewer_byzantine_nodes();
         self.fewer_faults();
-        self.calmer_network();
+        self.simpler_network();
         for number in 0..self.schedule.faults.len() {
             self.simpler_fault(number);
         }
@@ -135,13 +135,13 @@ impl Shrinker<'_> {
         }
     }
 
-    fn fewer_lies(&mut self) {
-        for number in (0..self.schedule.liars.len()).rev() {
-            if self.with("a liar less", |schedule| _ = schedule.liars.remove(number)) {
+    fn fewer_byzantine_nodes(&mut self) {
+        for number in (0..self.schedule.byzantine_nodes.len()).rev() {
+            if self.with("a liar less", |schedule| _ = schedule.byzantine_nodes.remove(number)) {
                 continue;
             }
-            for simpler in self.schedule.liars[number].simpler() {
-                if self.with("a simpler liar", |schedule| schedule.liars[number] = simpler) {
+            for simpler in self.schedule.byzantine_nodes[number].simpler() {
+                if self.with("a simpler liar", |schedule| schedule.byzantine_nodes[number] = simpler) {
                     break;
                 }
             }
@@ -164,15 +164,15 @@ impl Shrinker<'_> {
         }
     }
 
-    fn calmer_network(&mut self) {
-        if self.with("a fair network", |schedule| schedule.net = Weather::FAIR) {
+    fn simpler_network(&mut self) {
+        if self.with("a fair network", |schedule| schedule.net = NetworkProfile::RELIABLE) {
             return;
         }
         self.with("no loss", |schedule| schedule.net.loss_ppm = 0);
         self.with("no duplicates", |schedule| schedule.net.dup_ppm = 0);
         self.with("fair delays", |schedule| {
             (schedule.net.delay_min, schedule.net.delay_max) =
-                (Weather::FAIR.delay_min, Weather::FAIR.delay_max);
+                (NetworkProfile::RELIABLE.delay_min, NetworkProfile::RELIABLE.delay_max);
         });
     }
 
@@ -217,9 +217,10 @@ fn simpler(fault: &Fault) -> Vec<Fault> {
             let less = choices.into_iter().filter(|choice| *choice != (*point, *rot));
             less.map(|(point, rot)| Fault::Crash { who: *who, point, rot }).collect()
         }
-        Fault::Storm { shape, net } if *net != Weather::FAIR => {
-            let (no_loss, no_dup) = (Weather { loss_ppm: 0, ..*net }, Weather { dup_ppm: 0, ..*net });
-            let nets = [Weather::FAIR, no_loss, no_dup].into_iter().filter(|less| less != net);
+        Fault::Storm { shape, net } if *net != NetworkProfile::RELIABLE => {
+            let (no_loss, no_dup) =
+                (NetworkProfile { loss_ppm: 0, ..*net }, NetworkProfile { dup_ppm: 0, ..*net });
+            let nets = [NetworkProfile::RELIABLE, no_loss, no_dup].into_iter().filter(|less| less != net);
             nets.map(|net| Fault::Storm { shape: shape.clone(), net }).collect()
         }
         Fault::Disk { who, armed } => {
@@ -276,7 +277,7 @@ mod tests {
     /// what is left fails again when it is read back from its text.
     #[cfg(feature = "planted")]
     #[test]
-    fn of_a_storm_only_what_the_bug_needs_is_left() {
+    fn only_the_faults_that_the_bug_needs_are_left() {
         use crate::bugbank::Bug;
         let bug = Bug::Log(storage::Planted::FailedSyncIsRetried);
         let options = Options { planted: Some(bug), ..Options::default() };

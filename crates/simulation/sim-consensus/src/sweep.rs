@@ -25,11 +25,11 @@ use storage::{DiskFault, Effect, Plan};
 use trace::Recorder;
 use types::{NodeId, Time};
 
+use crate::cluster::Cluster;
 use crate::options::Options;
-use crate::oracle::Broken;
-use crate::run::{judge_core, judge_history, make_well, panic_text};
+use crate::oracle::Violation;
+use crate::run::{check_healed, check_history, heal_node, panic_text};
 use crate::shared::Stop;
-use crate::world::World;
 pub use scenario::{Scenario, UnknownScenario};
 
 /// One fault at one effect of one disk.
@@ -67,10 +67,10 @@ pub struct Finding {
     /// The case.
     pub case: Case,
     /// What was broken.
-    pub broken: Broken,
+    pub broken: Violation,
 }
 
-/// After the storm, until the member whose power failed has begun to catch up, while clients go on.
+/// After the fault phase, until the member whose power failed has begun to catch up, while clients go on.
 const AFTERMATH: Duration = Duration::from_millis(150);
 /// How long a member of a group of one may take to find out that it is damaged.
 const SETTLE: Duration = Duration::from_millis(400);
@@ -79,7 +79,7 @@ const SETTLE: Duration = Duration::from_millis(400);
 ///
 /// # Errors
 /// What is broken without any fault.
-pub fn cases(options: &Options, scenario: Scenario) -> Result<Vec<Case>, Broken> {
+pub fn cases(options: &Options, scenario: Scenario) -> Result<Vec<Case>, Violation> {
     let mut cases = Vec::new();
     for node in scenario.setup(options.protocol.capabilities().fault).ids() {
         for Effect { number, act, .. } in effects(options, scenario, node)? {
@@ -93,7 +93,7 @@ pub fn cases(options: &Options, scenario: Scenario) -> Result<Vec<Case>, Broken>
 }
 
 /// The effects of one disk in a scenario in which only the power of this member fails.
-fn effects(options: &Options, scenario: Scenario, node: NodeId) -> Result<Vec<Effect>, Broken> {
+fn effects(options: &Options, scenario: Scenario, node: NodeId) -> Result<Vec<Effect>, Violation> {
     consensus_dispatch::dispatch!(options.protocol, P => effects_of::<P>(options, scenario, node))
 }
 
@@ -101,13 +101,13 @@ fn effects_of<P: Consensus>(
     options: &Options,
     scenario: Scenario,
     node: NodeId,
-) -> Result<Vec<Effect>, Broken> {
-    let mut world = begin::<P>(options, scenario);
-    let Some(victim) = world.nodes.get_mut(&node) else { return Ok(Vec::new()) };
+) -> Result<Vec<Effect>, Violation> {
+    let mut cluster = begin::<P>(options, scenario);
+    let Some(victim) = cluster.nodes.get_mut(&node) else { return Ok(Vec::new()) };
     victim.machine_survives = true;
     let disk = victim.disk.clone();
     disk.record_effects();
-    play(&mut world, node)?;
+    play(&mut cluster, node)?;
     Ok(disk.recorded_effects())
 }
 
@@ -120,25 +120,25 @@ pub fn run(options: &Options, case: &Case) -> Result<Verdict, Box<Finding>> {
 }
 
 fn run_case<P: Consensus>(options: &Options, case: &Case) -> Result<Verdict, Box<Finding>> {
-    let mut world = begin::<P>(options, case.scenario);
-    if let Some(node) = world.nodes.get_mut(&case.node) {
+    let mut cluster = begin::<P>(options, case.scenario);
+    if let Some(node) = cluster.nodes.get_mut(&case.node) {
         // The machine goes on after an error, and with it what a failed sync left in its cache.
         node.machine_survives = true;
         node.disk.keep_last_write(false);
         node.disk.set_plan(Plan::once(case.effect, case.effect, case.fault));
     }
     // A core asserts what only its own bug could break: that is a finding, not the end of the sweep.
-    let ended = catch_unwind(AssertUnwindSafe(|| play(&mut world, case.node)));
+    let ended = catch_unwind(AssertUnwindSafe(|| play(&mut cluster, case.node)));
     let broken = match ended {
         Ok(Ok(verdict)) => return Ok(verdict),
         Ok(Err(broken)) => broken,
-        Err(panic) => Broken { check: "no panic", detail: panic_text(panic.as_ref()) },
+        Err(panic) => Violation { check: "no panic", detail: panic_text(panic.as_ref()) },
     };
     Err(Box::new(Finding { protocol: options.protocol, case: case.clone(), broken }))
 }
 
-fn begin<P: Consensus>(options: &Options, scenario: Scenario) -> World<P> {
-    World::new(
+fn begin<P: Consensus>(options: &Options, scenario: Scenario) -> Cluster<P> {
+    Cluster::new(
         options,
         scenario.seed(),
         scenario.setup(P::CAPABILITIES.fault),
@@ -147,32 +147,32 @@ fn begin<P: Consensus>(options: &Options, scenario: Scenario) -> World<P> {
     )
 }
 
-/// Storm, power cut of one member, calm, judgement.
-fn play<P: Consensus>(world: &mut World<P>, victim: NodeId) -> Result<Verdict, Broken> {
-    let storm = Time(0) + world.shared.setup.storm;
-    world.run_until(storm, |_| false)?;
-    world.with_node(victim, |node, _| {
+/// Runs the fault phase, cuts the power of one member, heals the cluster and checks it.
+fn play<P: Consensus>(cluster: &mut Cluster<P>, victim: NodeId) -> Result<Verdict, Violation> {
+    let faults_end = Time(0) + cluster.shared.setup.fault_phase;
+    cluster.run_until(faults_end, |_| false)?;
+    cluster.with_node(victim, |node, _| {
         node.power_fails = true;
-        if node.life.is_some() { Err(Stop::Crash("power cut")) } else { Ok(()) }
+        if node.process.is_some() { Err(Stop::Crash("power cut")) } else { Ok(()) }
     })?;
-    let aftermath = world.run_until(storm + AFTERMATH, |_| false);
-    if aftermath.is_err() && world.nodes.len() == 1 && world.shared.oracle.forgot(victim) {
+    let aftermath = cluster.run_until(faults_end + AFTERMATH, |_| false);
+    if aftermath.is_err() && cluster.nodes.len() == 1 && cluster.shared.oracle.forgot(victim) {
         return Ok(Verdict::Forgot); // there was no other copy of what it promised
     }
     aftermath?;
-    world.stormy = false;
-    let mut core: BTreeSet<NodeId> = world.nodes.keys().copied().collect();
-    world.shared.net.heal(&core);
-    core.iter().for_each(|id| make_well(world, *id));
-    world.run_until(storm + AFTERMATH + SETTLE, |_| false)?;
+    cluster.in_fault_phase = false;
+    let mut core: BTreeSet<NodeId> = cluster.nodes.keys().copied().collect();
+    cluster.shared.net.heal(&core);
+    core.iter().for_each(|id| heal_node(cluster, *id));
+    cluster.run_until(faults_end + AFTERMATH + SETTLE, |_| false)?;
     // The member whose log the scenario itself lets rot may be beyond reading; the others go on without it.
-    core.retain(|id| *id == victim || world.nodes.get(id).is_some_and(|node| !node.lost));
-    let mut excuse = excuse_of(world, victim);
+    core.retain(|id| *id == victim || cluster.nodes.get(id).is_some_and(|node| !node.lost));
+    let mut excuse = excuse_of(cluster, victim);
     if excuse.is_none() {
-        match judge_core(world, &core) {
+        match check_healed(cluster, &core) {
             // It may also have found out meanwhile.
             Err(broken) if broken.check == "liveness" => {
-                excuse = excuse_of(world, victim);
+                excuse = excuse_of(cluster, victim);
                 excuse.is_some().then_some(()).ok_or(broken)?;
             }
             judged => return judged.map(|()| Verdict::Whole),
@@ -180,31 +180,32 @@ fn play<P: Consensus>(world: &mut World<P>, victim: NodeId) -> Result<Verdict, B
     }
     let verdict = excuse.unwrap_or(Verdict::Whole);
     // Whoever only forgot is sent what it misses.
-    if verdict != Verdict::Forgot || world.nodes.len() == 1 {
+    if verdict != Verdict::Forgot || cluster.nodes.len() == 1 {
         core.remove(&victim);
     }
     match (core.is_empty(), verdict) {
         (true, Verdict::Forgot) => {}
-        (true, _) => judge_history(world, &core)?,
-        (false, _) => judge_core(world, &core)?,
+        (true, _) => check_history(cluster, &core)?,
+        (false, _) => check_healed(cluster, &core)?,
     }
     Ok(verdict)
 }
 
 /// Why a member need not answer.
-fn excuse_of<P: Consensus>(world: &World<P>, victim: NodeId) -> Option<Verdict> {
-    let is_lost = world.nodes.get(&victim).is_some_and(|node| node.lost);
-    match world.nodes.len() {
-        1 if is_lost || is_halted(world, victim) => Some(Verdict::Halted),
+fn excuse_of<P: Consensus>(cluster: &Cluster<P>, victim: NodeId) -> Option<Verdict> {
+    let is_lost = cluster.nodes.get(&victim).is_some_and(|node| node.lost);
+    match cluster.nodes.len() {
+        1 if is_lost || is_halted(cluster, victim) => Some(Verdict::Halted),
         _ if is_lost => Some(Verdict::Refused),
-        _ => world.shared.oracle.forgot(victim).then_some(Verdict::Forgot),
+        _ => cluster.shared.oracle.forgot(victim).then_some(Verdict::Forgot),
     }
 }
 
 /// Whether a member says that its disk is damaged, and that it cannot go on without being repaired.
-fn is_halted<P: Consensus>(world: &World<P>, id: NodeId) -> bool {
-    world.nodes.get(&id).is_some_and(|node| {
-        let recovering = node.life.as_ref().is_some_and(|life| life.core.status().role == Role::Recovering);
+fn is_halted<P: Consensus>(cluster: &Cluster<P>, id: NodeId) -> bool {
+    cluster.nodes.get(&id).is_some_and(|node| {
+        let recovering =
+            node.process.as_ref().is_some_and(|process| process.core.status().role == Role::Recovering);
         recovering && node.was_rotten()
     })
 }

@@ -1,4 +1,4 @@
-//! Members that lie. What a lie is made of is what the real core says, so that nothing here knows any protocol.
+//! Byzantine nodes, built from two copies of the real core, so that nothing here depends on a protocol.
 //!
 //! ```text
 //!              ┌─ twin 1002 ── core, disk ──▶ n1, n3     its part of the others,
@@ -6,11 +6,11 @@
 //!              └─ twin 2002 ── core, disk ──▶ n4
 //! ```
 //!
-//! Both twins have the member's name and keys, and know nothing of each other. So the member says one thing to some and
-//! another to others, in every way that its protocol has. Besides, messages are withheld, sent again much later and to
-//! others, and damaged; and a twin may find itself with the disk that it had long ago, or with an empty one.
+//! Both twins have the member's id and keys, and do not know of each other, so the member equivocates in every way that
+//! its protocol allows. In addition, messages are withheld, replayed late or to other nodes, and corrupted; and a twin
+//! may restart from an old or an empty disk.
 //!
-//! Nobody judges a liar, and no fault of the weather reaches it: whatever could happen to it, it can pretend.
+//! The oracle does not check a Byzantine node, and scheduled faults skip it: it can already imitate any of them.
 //!
 //! # Source
 //! Bano, Sonnino, Chursin, Perelman, Li, Ching, Malkhi, "Twins: BFT Systems Made Robust", OPODIS 2021.
@@ -23,18 +23,18 @@ use consensus::Consensus;
 use storage::{MemEngine, SimDisk};
 use types::{NodeId, Rng, Time};
 
+use crate::cluster::Cluster;
 use crate::convert;
-use crate::keys::{self, Purpose};
-use crate::life::Incoming;
 use crate::node::Node;
-use crate::oracle::Broken;
-use crate::schedule::Liar;
-use crate::shared::{Coming, Shared};
-use crate::world::World;
+use crate::oracle::Violation;
+use crate::process::Incoming;
+use crate::random::{self, Purpose};
+use crate::schedule::ByzantineNode;
+use crate::shared::{Event, Shared};
 
 /// Twins have their member's number and this, or twice this: no member has so high a number.
 const TWIN: u64 = 1_000;
-/// Messages that a liar keeps in mind.
+/// Messages that a Byzantine node keeps in mind.
 const REMEMBERED: usize = 32;
 /// An old message is on its way for so long, at most.
 const LATE: Duration = Duration::from_millis(300);
@@ -44,11 +44,11 @@ pub(crate) fn member(machine: NodeId) -> NodeId {
     NodeId(machine.0 % TWIN)
 }
 
-/// The machines that play a liar.
-fn twins_of(liar: &Liar) -> impl Iterator<Item = NodeId> + use<> {
+/// The machines that play a Byzantine node.
+fn twins_of(byzantine: &ByzantineNode) -> impl Iterator<Item = NodeId> + use<> {
     // Without parts there is nothing to tell twins apart by.
-    let count = if liar.parts.is_zero() { 1 } else { 2 };
-    let who = liar.who.0;
+    let count = if byzantine.parts.is_zero() { 1 } else { 2 };
+    let who = byzantine.who.0;
     (1..=count).map(move |twin| NodeId(who + twin * TWIN))
 }
 
@@ -58,95 +58,109 @@ pub(crate) struct Twin<P: Consensus> {
     earlier: Option<(SimDisk, MemEngine)>,
 }
 
-/// Between which machines messages of liars really go, and what becomes of them on the way.
+/// Between which machines messages of Byzantine nodes really go, and what becomes of them on the way.
 #[derive(Debug, Default)]
 pub(crate) struct Twins {
     seed: u64,
-    liars: BTreeMap<NodeId, Liar>,
+    byzantine_nodes: BTreeMap<NodeId, ByzantineNode>,
     members: Vec<NodeId>,
-    /// What each liar has said and heard, some of it from long ago.
+    /// What each Byzantine node has said and heard, some of it from long ago.
     memory: BTreeMap<NodeId, Vec<Bytes>>,
     messages: u64,
 }
 
 /// One message between two machines.
 #[derive(Clone, Debug)]
-pub(crate) struct Way {
+pub(crate) struct Delivery {
     pub(crate) to: NodeId,
     pub(crate) bytes: Bytes,
     /// How much later than usual.
     pub(crate) late: Duration,
     /// What is wrong with it, for the trace.
-    pub(crate) lie: Option<&'static str>,
+    pub(crate) tampering: Option<&'static str>,
 }
 
 impl Twins {
-    pub(crate) fn new(seed: u64, liars: &[Liar], members: Vec<NodeId>) -> Twins {
-        let liars = liars.iter().map(|liar| (liar.who, liar.clone())).collect();
-        Twins { seed, liars, members, ..Twins::default() }
+    pub(crate) fn new(seed: u64, byzantine_nodes: &[ByzantineNode], members: Vec<NodeId>) -> Twins {
+        let byzantine_nodes =
+            byzantine_nodes.iter().map(|byzantine| (byzantine.who, byzantine.clone())).collect();
+        Twins { seed, byzantine_nodes, members, ..Twins::default() }
     }
 
-    pub(crate) fn lies(&self, member: NodeId) -> bool {
-        self.liars.contains_key(&member)
+    pub(crate) fn is_byzantine(&self, member: NodeId) -> bool {
+        self.byzantine_nodes.contains_key(&member)
     }
 
-    pub(crate) fn is_anybody(&self) -> bool {
-        !self.liars.is_empty()
+    pub(crate) fn has_byzantine_nodes(&self) -> bool {
+        !self.byzantine_nodes.is_empty()
     }
 
     /// What becomes of a message from a machine to a member.
-    pub(crate) fn ways(&mut self, now: Time, from: NodeId, to: NodeId, bytes: &Bytes) -> Vec<Way> {
+    pub(crate) fn deliveries(&mut self, now: Time, from: NodeId, to: NodeId, bytes: &Bytes) -> Vec<Delivery> {
         self.messages += 1;
-        let mut said = vec![Way { to, bytes: bytes.clone(), late: Duration::ZERO, lie: None }];
-        if let Some(liar) = self.liars.get(&member(from)).cloned() {
-            said = self.said(&liar, now, from, said.remove(0));
+        let mut outgoing = vec![Delivery { to, bytes: bytes.clone(), late: Duration::ZERO, tampering: None }];
+        if let Some(byzantine) = self.byzantine_nodes.get(&member(from)).cloned() {
+            outgoing = self.outgoing(&byzantine, now, from, outgoing.remove(0));
         }
-        let heard = said.into_iter().flat_map(|way| self.heard(now, member(from), way));
-        let heard: Vec<Way> = heard.collect();
+        let incoming = outgoing.into_iter().flat_map(|delivery| self.incoming(now, member(from), delivery));
+        let incoming: Vec<Delivery> = incoming.collect();
         for it in [member(from), to] {
             self.remember(it, bytes);
         }
-        heard
+        incoming
     }
 
     /// What a twin really says instead of this.
-    fn said(&self, liar: &Liar, now: Time, from: NodeId, way: Way) -> Vec<Way> {
-        let mut rng = self.rng([liar.who.0, u64::MAX, self.messages]);
-        let mut ways = Vec::new();
-        if rng.chance_ppm(liar.replayed_ppm)
-            && let Some(old) = self.memory.get(&liar.who).and_then(|memory| rng.pick(memory))
-            && let Some(to) = rng.pick(&self.members).filter(|to| **to != liar.who)
+    fn outgoing(
+        &self,
+        byzantine: &ByzantineNode,
+        now: Time,
+        from: NodeId,
+        delivery: Delivery,
+    ) -> Vec<Delivery> {
+        let mut rng = self.rng([byzantine.who.0, u64::MAX, self.messages]);
+        let mut deliveries = Vec::new();
+        if rng.chance_ppm(byzantine.replayed_ppm)
+            && let Some(old) = self.memory.get(&byzantine.who).and_then(|memory| rng.pick(memory))
+            && let Some(to) = rng.pick(&self.members).filter(|to| **to != byzantine.who)
         {
             let late = Duration::from_micros(rng.below(LATE.as_micros() as u64));
-            ways.push(Way { to: *to, bytes: old.clone(), late, lie: Some("Replayed") });
+            deliveries.push(Delivery { to: *to, bytes: old.clone(), late, tampering: Some("Replayed") });
         }
-        if self.talks(liar, now, from, way.to) && !self.withholds(liar, now, (from, way.to), &way.bytes) {
-            ways.push(match rng.chance_ppm(liar.forged_ppm) {
-                true => Way { bytes: self.forged(liar, &way.bytes, &mut rng), lie: Some("Forged"), ..way },
-                false => way,
+        if self.is_connected(byzantine, now, from, delivery.to)
+            && !self.withholds(byzantine, now, (from, delivery.to), &delivery.bytes)
+        {
+            deliveries.push(match rng.chance_ppm(byzantine.forged_ppm) {
+                true => Delivery {
+                    bytes: self.forged(byzantine, &delivery.bytes, &mut rng),
+                    tampering: Some("Forged"),
+                    ..delivery
+                },
+                false => delivery,
             });
         }
-        ways
+        deliveries
     }
 
-    /// Which machines a message reaches: both twins of a liar at most, and the only machine of anybody else.
-    fn heard(&self, now: Time, from: NodeId, way: Way) -> Vec<Way> {
-        let Some(liar) = self.liars.get(&way.to) else { return vec![way] };
-        let hears = |twin: &NodeId| {
-            self.talks(liar, now, *twin, from) && !self.withholds(liar, now, (from, *twin), &way.bytes)
+    /// Which machines a message reaches: both twins of a Byzantine node at most, and the only machine of anybody else.
+    fn incoming(&self, now: Time, from: NodeId, delivery: Delivery) -> Vec<Delivery> {
+        let Some(byzantine) = self.byzantine_nodes.get(&delivery.to) else { return vec![delivery] };
+        let receives = |twin: &NodeId| {
+            self.is_connected(byzantine, now, *twin, from)
+                && !self.withholds(byzantine, now, (from, *twin), &delivery.bytes)
         };
-        twins_of(liar).filter(hears).map(|twin| Way { to: twin, ..way.clone() }).collect()
+        twins_of(byzantine).filter(receives).map(|twin| Delivery { to: twin, ..delivery.clone() }).collect()
     }
 
     /// Whether a twin talks to one of the others at the moment.
-    fn talks(&self, liar: &Liar, now: Time, twin: NodeId, other: NodeId) -> bool {
+    fn is_connected(&self, byzantine: &ByzantineNode, now: Time, twin: NodeId, other: NodeId) -> bool {
         let is_first = twin.0 < 2 * TWIN;
-        let Some(period) = period(liar, now) else { return is_first };
-        // Now and then a liar pretends to be one of the honest.
-        if self.rng([liar.who.0, period, 0]).below(4) == 0 {
+        let Some(period) = period(byzantine, now) else { return is_first };
+        // Now and then a Byzantine node pretends to be one of the honest.
+        if self.rng([byzantine.who.0, period, 0]).below(4) == 0 {
             return is_first;
         }
-        match self.rng([liar.who.0, period, other.0]).below(8) {
+        match self.rng([byzantine.who.0, period, other.0]).below(8) {
             0..3 => is_first,
             3..6 => !is_first,
             6 => true,
@@ -155,18 +169,24 @@ impl Twins {
     }
 
     /// Whether messages of this kind do not get over this link at the moment. Of what kind a message is, its first byte says.
-    fn withholds(&self, liar: &Liar, now: Time, (from, to): (NodeId, NodeId), bytes: &Bytes) -> bool {
+    fn withholds(
+        &self,
+        byzantine: &ByzantineNode,
+        now: Time,
+        (from, to): (NodeId, NodeId),
+        bytes: &Bytes,
+    ) -> bool {
         let kind = u64::from(bytes.first().copied().unwrap_or(0));
-        let period = period(liar, now).unwrap_or(0);
-        self.rng([from.0 << 32 | to.0, period, 1 << 32 | kind]).chance_ppm(liar.withheld_ppm)
+        let period = period(byzantine, now).unwrap_or(0);
+        self.rng([from.0 << 32 | to.0, period, 1 << 32 | kind]).chance_ppm(byzantine.withheld_ppm)
     }
 
     /// The same message with other bytes in some place: noise, or what another message has there.
-    fn forged(&self, liar: &Liar, bytes: &Bytes, rng: &mut Rng) -> Bytes {
+    fn forged(&self, byzantine: &ByzantineNode, bytes: &Bytes, rng: &mut Rng) -> Bytes {
         let mut forged = bytes.to_vec();
         let at = rng.below(forged.len() as u64) as usize;
         let other =
-            self.memory.get(&liar.who).and_then(|memory| rng.pick(memory)).and_then(|it| it.get(at..));
+            self.memory.get(&byzantine.who).and_then(|memory| rng.pick(memory)).and_then(|it| it.get(at..));
         match other.filter(|_| rng.below(2) == 0) {
             Some(other) => {
                 let count = (rng.between(1, 64) as usize).min(other.len()).min(forged.len() - at);
@@ -180,7 +200,7 @@ impl Twins {
     }
 
     fn remember(&mut self, who: NodeId, bytes: &Bytes) {
-        if !self.lies(who) {
+        if !self.is_byzantine(who) {
             return;
         }
         let mut rng = self.rng([who.0, u64::MAX - 1, self.messages]);
@@ -193,44 +213,46 @@ impl Twins {
     }
 
     fn rng(&self, key: [u64; 3]) -> Rng {
-        keys::rng(self.seed, Purpose::Twins, key)
+        random::rng(self.seed, Purpose::Twins, key)
     }
 }
 
 /// Counts the times that the others were parted anew; `None` if they never are.
-fn period(liar: &Liar, now: Time) -> Option<u64> {
-    now.0.checked_div(u64::try_from(liar.parts.as_nanos()).ok()?)
+fn period(byzantine: &ByzantineNode, now: Time) -> Option<u64> {
+    now.0.checked_div(u64::try_from(byzantine.parts.as_nanos()).ok()?)
 }
 
-impl<P: Consensus> World<P> {
+impl<P: Consensus> Cluster<P> {
     /// Puts twins in the place of a member.
-    pub(crate) fn let_lie(&mut self, liar: &Liar) {
+    pub(crate) fn make_byzantine(&mut self, byzantine: &ByzantineNode) {
         *self.shared.counters.faults.entry("liar").or_default() += 1;
-        self.shared.oracle.trusts_no_more(liar.who);
-        for (number, id) in (0..).zip(twins_of(liar)) {
+        self.shared.oracle.mark_byzantine(byzantine.who);
+        for (number, id) in (0..).zip(twins_of(byzantine)) {
             let mut node = Node::new(id, &self.shared);
-            node.wall_skew_ms += number * liar.clock_ms;
+            node.wall_skew_ms += number * byzantine.clock_ms;
             node.plan_start(Duration::from_millis(1), &mut self.shared);
             self.twins.insert(id, Twin { node, earlier: None });
-            self.lie_later(liar, id);
+            self.schedule_misbehaviour(byzantine, id);
         }
     }
 
-    fn lie_later(&mut self, liar: &Liar, twin: NodeId) {
-        if !liar.forgets.is_zero() {
-            let mut rng = keys::rng(self.shared.seed, Purpose::Twins, [twin.0, self.shared.now().0, 1]);
+    fn schedule_misbehaviour(&mut self, byzantine: &ByzantineNode, twin: NodeId) {
+        if !byzantine.forgets.is_zero() {
+            let mut rng = random::rng(self.shared.seed, Purpose::Twins, [twin.0, self.shared.now().0, 1]);
             let after =
-                Duration::from_micros(rng.between(1_000, 2_000 + 2 * liar.forgets.as_micros() as u64));
-            self.shared.queue.at(self.shared.now() + after, Coming::Lie { twin });
+                Duration::from_micros(rng.between(1_000, 2_000 + 2 * byzantine.forgets.as_micros() as u64));
+            self.shared.queue.at(self.shared.now() + after, Event::Misbehave { twin });
         }
     }
 
     /// A twin looks at its disk, goes back to what it saw then, or to nothing, or asks for what is no command.
-    pub(crate) fn lie(&mut self, id: NodeId) -> Result<(), Broken> {
-        let Some(liar) = self.shared.twins.liars.get(&member(id)).cloned() else { return Ok(()) };
-        self.lie_later(&liar, id);
-        let mut rng = keys::rng(self.shared.seed, Purpose::Twins, [id.0, self.shared.now().0, 2]);
-        let Some(twin) = self.twins.get_mut(&id).filter(|twin| twin.node.life.is_some()) else {
+    pub(crate) fn misbehave(&mut self, id: NodeId) -> Result<(), Violation> {
+        let Some(byzantine) = self.shared.twins.byzantine_nodes.get(&member(id)).cloned() else {
+            return Ok(());
+        };
+        self.schedule_misbehaviour(&byzantine, id);
+        let mut rng = random::rng(self.shared.seed, Purpose::Twins, [id.0, self.shared.now().0, 2]);
+        let Some(twin) = self.twins.get_mut(&id).filter(|twin| twin.node.process.is_some()) else {
             return Ok(());
         };
         match rng.below(6) {
@@ -242,8 +264,8 @@ impl<P: Consensus> World<P> {
             3 => twin.node.forget(Default::default(), &mut self.shared),
             _ => {
                 let bytes = convert::poison(&mut rng);
-                return self.with_life(id, |life, shared| {
-                    life.take(Incoming::Proposal(bytes), shared);
+                return self.with_process(id, |process, shared| {
+                    process.take(Incoming::Proposal(bytes), shared);
                     Ok(())
                 });
             }
@@ -255,12 +277,15 @@ impl<P: Consensus> World<P> {
 impl Shared {
     /// Puts a message on its way to whoever it reaches, and whatever it has become.
     pub(crate) fn send(&mut self, from: NodeId, to: NodeId, bytes: Bytes, text: &str, cause: trace::Stamp) {
-        if !self.twins.is_anybody() {
+        if !self.twins.has_byzantine_nodes() {
             return self.carry((from, to), bytes, Duration::ZERO, text, cause);
         }
-        for Way { to, bytes, late, lie } in self.twins.ways(self.queue.now(), from, to, &bytes) {
-            let text =
-                lie.filter(|_| self.recorder.is_on()).map_or(text.to_owned(), |lie| format!("{lie} {text}"));
+        for Delivery { to, bytes, late, tampering } in
+            self.twins.deliveries(self.queue.now(), from, to, &bytes)
+        {
+            let text = tampering
+                .filter(|_| self.recorder.is_on())
+                .map_or(text.to_owned(), |tampering| format!("{tampering} {text}"));
             self.carry((from, to), bytes, late, &text, cause);
         }
     }
@@ -270,18 +295,18 @@ impl Shared {
 mod tests {
     use super::*;
 
-    const LIAR: NodeId = NodeId(2);
+    const BYZANTINE: NodeId = NodeId(2);
     const BOTH: [NodeId; 2] = [NodeId(1_002), NodeId(2_002)];
 
-    fn liar() -> Liar {
+    fn byzantine() -> ByzantineNode {
         let parts = Duration::from_millis(10);
         let clock_ms = 0;
         let (withheld_ppm, replayed_ppm, forged_ppm, forgets) = (0, 0, 0, Duration::ZERO);
-        Liar { who: LIAR, parts, withheld_ppm, replayed_ppm, forged_ppm, forgets, clock_ms }
+        ByzantineNode { who: BYZANTINE, parts, withheld_ppm, replayed_ppm, forged_ppm, forgets, clock_ms }
     }
 
-    fn twins(liar: Liar) -> Twins {
-        Twins::new(7, &[liar], (1..=4).map(NodeId).collect())
+    fn twins(byzantine: ByzantineNode) -> Twins {
+        Twins::new(7, &[byzantine], (1..=4).map(NodeId).collect())
     }
 
     fn message(kind: u8) -> Bytes {
@@ -290,12 +315,13 @@ mod tests {
 
     #[test]
     fn at_times_each_twin_has_listeners_of_its_own() {
-        let mut twins = twins(liar());
+        let mut twins = twins(byzantine());
         let mut parted = 0;
         for ms in 0..1_000 {
             let now = Time(ms * 1_000_000);
-            let mut heard = |twin: NodeId, to| !twins.ways(now, twin, NodeId(to), &message(1)).is_empty();
-            let by = BOTH.map(|twin| [1, 3, 4].map(|to| heard(twin, to)));
+            let mut incoming =
+                |twin: NodeId, to| !twins.deliveries(now, twin, NodeId(to), &message(1)).is_empty();
+            let by = BOTH.map(|twin| [1, 3, 4].map(|to| incoming(twin, to)));
             parted += u64::from(by == [[true, false, true], [false, true, false]]);
         }
         assert!(parted > 10, "{parted}");
@@ -303,13 +329,16 @@ mod tests {
 
     #[test]
     fn a_twin_hears_those_to_whom_it_talks() {
-        let mut twins = twins(liar());
+        let mut twins = twins(byzantine());
         for ms in 0..1_000 {
             let now = Time(ms * 1_000_000);
-            let hearing: Vec<NodeId> =
-                twins.ways(now, NodeId(3), LIAR, &message(1)).iter().map(|way| way.to).collect();
+            let hearing: Vec<NodeId> = twins
+                .deliveries(now, NodeId(3), BYZANTINE, &message(1))
+                .iter()
+                .map(|delivery| delivery.to)
+                .collect();
             let talking =
-                BOTH.into_iter().filter(|it| !twins.ways(now, *it, NodeId(3), &message(1)).is_empty());
+                BOTH.into_iter().filter(|it| !twins.deliveries(now, *it, NodeId(3), &message(1)).is_empty());
             assert_eq!(talking.collect::<Vec<_>>(), hearing);
         }
     }
@@ -317,19 +346,20 @@ mod tests {
     #[test]
     fn the_honest_are_heard_by_each_other_as_they_speak() {
         let rate = 500_000;
-        let mut twins = twins(Liar { withheld_ppm: rate, replayed_ppm: rate, forged_ppm: rate, ..liar() });
-        let mut lies = [0; 2];
+        let mut twins =
+            twins(ByzantineNode { withheld_ppm: rate, replayed_ppm: rate, forged_ppm: rate, ..byzantine() });
+        let mut counts = [0; 2];
         for ms in 0..1_000 {
             let now = Time(ms * 1_000_000);
-            let ways = twins.ways(now, NodeId(1), NodeId(3), &message(2));
+            let deliveries = twins.deliveries(now, NodeId(1), NodeId(3), &message(2));
             assert!(
-                matches!(&ways[..], [Way { to: NodeId(3), bytes, lie: None, .. }] if *bytes == message(2))
+                matches!(&deliveries[..], [Delivery { to: NodeId(3), bytes, tampering: None, .. }] if *bytes == message(2))
             );
-            for way in twins.ways(now, BOTH[0], NodeId(3), &message(1)) {
-                lies[0] += u64::from(way.lie == Some("Forged") && way.bytes != message(1));
-                lies[1] += u64::from(way.lie == Some("Replayed"));
+            for delivery in twins.deliveries(now, BOTH[0], NodeId(3), &message(1)) {
+                counts[0] += u64::from(delivery.tampering == Some("Forged") && delivery.bytes != message(1));
+                counts[1] += u64::from(delivery.tampering == Some("Replayed"));
             }
         }
-        assert!(lies.into_iter().all(|count| count > 50), "{lies:?}");
+        assert!(counts.into_iter().all(|count| count > 50), "{counts:?}");
     }
 }

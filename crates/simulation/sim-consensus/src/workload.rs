@@ -1,4 +1,4 @@
-//! What clients ask: closed loops of operations with unique values over few keys.
+//! The client workload: closed loops of operations that write unique values to a few keys.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 use checker::{Answer, Call, ClientId, Compare, Found, Item, Level, Step};
 use types::{NodeId, Rng};
 
-use crate::keys::{self, Purpose};
+use crate::random::{self, Purpose};
 use crate::setup::Workload;
 
 /// One client. It remembers what it saw, so that it can ask to swap exactly that.
@@ -20,7 +20,7 @@ pub(crate) struct Client {
 }
 
 /// A question and what its answer promises.
-pub(crate) struct Question {
+pub(crate) struct ClientRequest {
     pub(crate) call: Call,
     pub(crate) level: Level,
 }
@@ -32,11 +32,11 @@ impl Client {
 
     /// The generator of the client's next choices.
     pub(crate) fn rng(&self, seed: u64) -> Rng {
-        keys::rng(seed, Purpose::Client, [self.id.0, self.asked, 0])
+        random::rng(seed, Purpose::Client, [self.id.0, self.asked, 0])
     }
 
     /// Draws the next question.
-    pub(crate) fn ask(&mut self, rng: &mut Rng, workload: &Workload) -> Question {
+    pub(crate) fn ask(&mut self, rng: &mut Rng, workload: &Workload) -> ClientRequest {
         self.asked += 1;
         let key = key(rng.below(workload.keys));
         let mix = workload.mix;
@@ -49,7 +49,7 @@ impl Client {
         });
         match chosen {
             Some(1) => strict(read(rng, key)),
-            Some(2) => Question { call: read(rng, key), level: Level::Serializable },
+            Some(2) => ClientRequest { call: read(rng, key), level: Level::Serializable },
             Some(3) => strict(Call::delete(key)),
             Some(4) => strict(self.swap(rng, key)),
             Some(5) => strict(self.pair(rng, workload.keys)),
@@ -116,8 +116,8 @@ pub(crate) fn key(number: u64) -> Bytes {
     Bytes::from(format!("k{number:02}"))
 }
 
-fn strict(call: Call) -> Question {
-    Question { call, level: Level::Linearizable }
+fn strict(call: Call) -> ClientRequest {
+    ClientRequest { call, level: Level::Linearizable }
 }
 
 fn read(rng: &mut Rng, key: Bytes) -> Call {

@@ -1,4 +1,4 @@
-//! The banks of protocol cores: which bugs a crate can plant, and the protocol whose worlds are searched for them.
+//! Planted bugs of the protocol cores, and the protocol that is simulated to find each.
 
 use consensus_dispatch::ProtocolName;
 

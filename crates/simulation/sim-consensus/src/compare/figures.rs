@@ -1,4 +1,4 @@
-//! Many runs of a protocol summed up.
+//! Summary statistics over many runs of one protocol.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

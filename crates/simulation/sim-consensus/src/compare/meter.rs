@@ -1,4 +1,4 @@
-//! What a run is measured by: messages while all is well, and when slots were committed where.
+//! Measures a run: messages sent before the first fault, and when each node committed each slot.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What protocols are compared in: schedules like any other, in files of their own.
+//! The scenarios in which protocols are compared. Each is a fault schedule in a file of its own.
 
 use std::fmt;
 use std::str::FromStr;
@@ -61,7 +61,7 @@ impl Scenario {
         scenario!("hub", "only one who lags behind hears all", Answer, 2),
     ];
 
-    /// The weather: any run can be had in it.
+    /// Its fault schedule, which any run can use.
     pub fn schedule(&self) -> Schedule {
         self.text.parse().expect("the schedules are constants that can be parsed")
     }
@@ -73,7 +73,7 @@ impl Scenario {
             nodes: Some(protocol.capabilities().fault.replicas(self.faults)),
             schedule: Some(self.schedule()),
             schedule_file: Some(self.name.to_owned()),
-            calm: true,
+            baseline: true,
             ..Options::default()
         }
     }

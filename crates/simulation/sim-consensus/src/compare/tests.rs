@@ -1,4 +1,4 @@
-//! What a comparison says of Raft is what is known of Raft.
+//! The comparison's figures for Raft match what is known about Raft.
 
 use super::*;
 

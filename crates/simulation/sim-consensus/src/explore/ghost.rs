@@ -1,4 +1,4 @@
-//! What a world has promised so far: the part of its history that later states are judged by.
+//! Ghost state: the part of the execution history that the invariants of later states refer to.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -7,9 +7,9 @@ use consensus::{FaultModel, Token};
 use types::{Epoch, Fingerprinter, NodeId, Slot};
 
 use super::local::Seen;
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 
-/// What every state is judged by, as [`Broken::check`] names it.
+/// What every state is judged by, as [`Violation::check`] names it.
 pub const PROMISES: [&str; 7] = [
     "one leader per epoch",
     "leader completeness",
@@ -20,7 +20,7 @@ pub const PROMISES: [&str; 7] = [
     "invariant of the core",
 ];
 
-/// The promises of a world, as [`Broken`] names them when they do not hold.
+/// The promises of a cluster, as [`Violation`] names them when they do not hold.
 #[derive(Clone, Debug, Default, Hash)]
 pub(super) struct Ghost {
     leaders: BTreeMap<Epoch, NodeId>,
@@ -77,10 +77,10 @@ impl Ghost {
         node: NodeId,
         epoch: Epoch,
         log: impl FnOnce() -> BTreeMap<Slot, u128>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         match self.leaders.insert(epoch, node) {
             Some(other) if other == node => Ok(()),
-            Some(other) => Err(Broken {
+            Some(other) => Err(Violation {
                 check: "one leader per epoch",
                 detail: format!("{other:?} and {node:?} both lead in {epoch:?}"),
             }),
@@ -88,7 +88,7 @@ impl Ghost {
         }
     }
 
-    fn is_complete(&self, node: NodeId, epoch: Epoch, log: &BTreeMap<Slot, u128>) -> Result<(), Broken> {
+    fn is_complete(&self, node: NodeId, epoch: Epoch, log: &BTreeMap<Slot, u128>) -> Result<(), Violation> {
         let missing = (1..)
             .map(Slot)
             .zip(&self.committed)
@@ -96,11 +96,11 @@ impl Ghost {
         let Some((slot, committed)) = missing else { return Ok(()) };
         let before = committed.epoch;
         let detail = format!("{node:?} leads in {epoch:?} without slot {slot}, committed in {before:?}");
-        Err(Broken { check: "leader completeness", detail })
+        Err(Violation { check: "leader completeness", detail })
     }
 
     /// A node reported something.
-    pub(super) fn see(&mut self, node: NodeId, seen: &Seen) -> Result<(), Broken> {
+    pub(super) fn see(&mut self, node: NodeId, seen: &Seen) -> Result<(), Violation> {
         match *seen {
             Seen::Committed { slot, entry, epoch } => self.commit(node, slot, Committed { entry, epoch }),
             Seen::ReadReady { token, at } => {
@@ -110,12 +110,12 @@ impl Ghost {
                 }
                 let detail =
                     format!("{node:?} lets a read see slot {at}, {floor} was committed when it was asked");
-                Err(Broken { check: "reads see what was committed", detail })
+                Err(Violation { check: "reads see what was committed", detail })
             }
         }
     }
 
-    fn commit(&mut self, node: NodeId, slot: Slot, committed: Committed) -> Result<(), Broken> {
+    fn commit(&mut self, node: NodeId, slot: Slot, committed: Committed) -> Result<(), Violation> {
         let next = self.last().next();
         if slot == next {
             self.committed.push(committed);
@@ -124,11 +124,11 @@ impl Ghost {
         let known = usize::try_from(slot.prev().0).ok().and_then(|index| self.committed.get(index));
         match known {
             Some(known) if known.entry == committed.entry => Ok(()),
-            Some(_) => Err(Broken {
+            Some(_) => Err(Violation {
                 check: "agreement per slot",
                 detail: format!("{node:?} reports another entry of slot {slot}"),
             }),
-            None => Err(Broken {
+            None => Err(Violation {
                 check: "no gaps",
                 detail: format!("{node:?} reports slot {slot}, the next one to be reported is {next}"),
             }),
@@ -140,14 +140,14 @@ impl Ghost {
         &self,
         fault: FaultModel,
         durable: impl Iterator<Item = &'a BTreeMap<Slot, u128>> + Clone,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         for (slot, committed) in (1..).map(Slot).zip(&self.committed) {
             let nodes = durable.clone().count() as u64;
             let holds = |held: &&BTreeMap<Slot, u128>| held.get(&slot) == Some(&committed.entry);
             let holders = durable.clone().filter(holds).count() as u64;
             if holders < fault.quorum(nodes) {
                 let detail = format!("slot {slot} is committed, and durable on {holders} of {nodes}");
-                return Err(Broken { check: "durable while committed", detail });
+                return Err(Violation { check: "durable while committed", detail });
             }
         }
         Ok(())

@@ -21,7 +21,7 @@ use super::Bounds;
 use super::store::{Pending, Store};
 use super::table::{print, print_bytes};
 use crate::options::{Mutation, Options};
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 use crate::run::panic_text;
 use crate::setup::{Setup, Tuning};
 
@@ -95,11 +95,11 @@ impl<P: Consensus> Local<P> {
         id: NodeId,
         bounds: &Bounds,
         options: &Options,
-    ) -> Result<(Local<P>, Effects<P>), Broken> {
-        // A group that is founded: the disk of every node has its number.
+    ) -> Result<(Local<P>, Effects<P>), Violation> {
+        // A group that is bootstrapped: the disk of every node has its number.
         let voters = (1..=u64::from(bounds.nodes)).map(|node| (NodeId(node), node));
-        let founders = Membership::of_disks(voters);
-        let config = tuning().config(id, founders, options, &Buggify::default()).into();
+        let initial_members = Membership::of_disks(voters);
+        let config = tuning().config(id, initial_members, options, &Buggify::default()).into();
         Local::start(id, config, options.mutation(), Store::of(P::numbered(id.0)), 0)
     }
 
@@ -109,7 +109,7 @@ impl<P: Consensus> Local<P> {
         mutation: Mutation,
         store: Store<P>,
         boots: u64,
-    ) -> Result<(Local<P>, Effects<P>), Broken> {
+    ) -> Result<(Local<P>, Effects<P>), Violation> {
         let mut out = Out::default();
         let now = Now { mono: START, wall: WallTime(0) };
         let core = P::recover(config.clone(), boots, store.recovered(), now, &mut out);
@@ -126,15 +126,15 @@ impl<P: Consensus> Local<P> {
     ///
     /// # Errors
     /// A promise that the node breaks on its own; a panic counts as one.
-    pub(super) fn after(&self, stimulus: Stimulus<P>) -> Result<(Local<P>, Effects<P>), Broken> {
+    pub(super) fn after(&self, stimulus: Stimulus<P>) -> Result<(Local<P>, Effects<P>), Violation> {
         let stepped = catch_unwind(AssertUnwindSafe(|| self.clone().stimulated(stimulus)));
         stepped.unwrap_or_else(|panic| {
             let detail = format!("{:?}: {}", self.id, panic_text(panic.as_ref()));
-            Err(Broken { check: "no panic", detail })
+            Err(Violation { check: "no panic", detail })
         })
     }
 
-    fn stimulated(mut self, stimulus: Stimulus<P>) -> Result<(Local<P>, Effects<P>), Broken> {
+    fn stimulated(mut self, stimulus: Stimulus<P>) -> Result<(Local<P>, Effects<P>), Violation> {
         let mut effects = Effects { sent: Vec::new(), seen: Vec::new() };
         let mut inputs = VecDeque::new();
         match stimulus {
@@ -160,7 +160,7 @@ impl<P: Consensus> Local<P> {
         &mut self,
         inputs: &mut VecDeque<Input<P>>,
         effects: &mut Effects<P>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let Some((upto, ops)) = self.pending.0.pop_front() else { return Ok(()) };
         self.store.apply(&ops);
         let free: Vec<Held<P>> = self.gates.open(upto).collect();
@@ -169,7 +169,7 @@ impl<P: Consensus> Local<P> {
         Ok(())
     }
 
-    fn restarted(mut self, kept: usize) -> Result<(Local<P>, Effects<P>), Broken> {
+    fn restarted(mut self, kept: usize) -> Result<(Local<P>, Effects<P>), Violation> {
         for (_, ops) in self.pending.0.iter().take(kept) {
             self.store.apply(ops);
         }
@@ -177,7 +177,7 @@ impl<P: Consensus> Local<P> {
     }
 
     /// Each input is a batch of its own.
-    fn run(&mut self, mut inputs: VecDeque<Input<P>>, effects: &mut Effects<P>) -> Result<(), Broken> {
+    fn run(&mut self, mut inputs: VecDeque<Input<P>>, effects: &mut Effects<P>) -> Result<(), Violation> {
         while let Some(input) = inputs.pop_front() {
             let now = Now { mono: self.now, wall: WallTime(0) };
             let mut out = Out::default();
@@ -194,7 +194,7 @@ impl<P: Consensus> Local<P> {
         actions: Vec<Action<P>>,
         inputs: &mut VecDeque<Input<P>>,
         effects: &mut Effects<P>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         for action in actions {
             match action {
                 Action::Persist { seq, ops } => self.pending.0.push_back((seq, ops)),
@@ -220,7 +220,7 @@ impl<P: Consensus> Local<P> {
         held: Held<P>,
         inputs: &mut VecDeque<Input<P>>,
         effects: &mut Effects<P>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         match self.gates.admit(after, held) {
             Some(free) => self.release(free, inputs, effects),
             None => Ok(()),
@@ -232,7 +232,7 @@ impl<P: Consensus> Local<P> {
         held: Held<P>,
         inputs: &mut VecDeque<Input<P>>,
         effects: &mut Effects<P>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         match held {
             Held::Send(to, message) => {
                 effects.sent.extend(to.nodes().iter().map(|node| (*node, message.clone())));
@@ -243,7 +243,7 @@ impl<P: Consensus> Local<P> {
                 inputs.push_back(Input::Request(Request::Applied { upto }));
             }
             Held::Event(Event::ReadReady { token, at }) => effects.seen.push(Seen::ReadReady { token, at }),
-            // Checkpoints are never due in so small a world.
+            // Checkpoints are never due in so small a cluster.
             Held::Event(_) => {}
         }
         Ok(())
@@ -254,7 +254,7 @@ impl<P: Consensus> Local<P> {
         first: Slot,
         entries: &[CommittedEntry],
         effects: &mut Effects<P>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let durable = self.store.entries();
         let epoch = self.core.status().epoch;
         for (slot, committed) in (first.0..).map(Slot).zip(entries) {
@@ -268,8 +268,8 @@ impl<P: Consensus> Local<P> {
         Ok(())
     }
 
-    fn broken(&self, check: &'static str, detail: impl std::fmt::Display) -> Broken {
-        Broken { check, detail: format!("{:?}: {detail}", self.id) }
+    fn broken(&self, check: &'static str, detail: impl std::fmt::Display) -> Violation {
+        Violation { check, detail: format!("{:?}: {detail}", self.id) }
     }
 
     // ---- views

@@ -1,14 +1,14 @@
-//! Small worlds, explored whole: the very same protocol core in every order of events that a few bounds allow.
+//! A bounded model checker: runs the real protocol core through every order of events within small bounds.
 //!
 //! ```text
 //!   state ──▶ every step that may come next ──▶ states ──▶ … breadth first, each state once
 //!     deliver │ deliver and keep a copy │ write durable │ timer │ time passes │ propose │ read │ crash and restart
 //! ```
 //!
-//! A run of the simulator is one path out of a world without bounds; this is all paths of a small one. Most bugs of
-//! consensus protocols need few nodes, entries and faults, but a certain order of them. After every step the promises
-//! of [`Broken`] are checked: the core's own invariants, one leader per epoch, agreement, leader completeness, what is
-//! committed stays durable on a quorum, reads see what was committed. A broken promise comes with a shortest path.
+//! A simulator run is one path through an unbounded system; this is all paths through a small one. Most consensus bugs
+//! need few nodes, entries and faults, but in a particular order. After every step it checks the core's own invariants,
+//! one leader per epoch, agreement, leader completeness, durability of committed entries on a quorum, and that reads
+//! see what was committed. A [`Violation`] comes with a shortest path.
 //!
 //! What is real here: the core, the contract's gates (`consensus::GateQueue`) and the order of writes. What is
 //! simplified: each input is a batch of its own, time is one nanosecond that has passed or not (`local`), the state
@@ -30,9 +30,9 @@ pub use walk::{Path, PathError};
 use consensus_dispatch::ProtocolName;
 
 use crate::options::Options;
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 
-/// What a world may at most contain. Losses have no bound: a message may always stay away.
+/// What a cluster may at most contain. Losses have no bound: a message may always stay away.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bounds {
     /// Replicas.
@@ -79,7 +79,7 @@ impl Default for Bounds {
 /// How far an exploration is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// Different states of the world.
+    /// Different states of the cluster.
     pub states: u64,
     /// Steps between them.
     pub transitions: u64,
@@ -98,16 +98,16 @@ pub struct Explored {
     pub progress: Progress,
     /// Whether that is everything within the bounds.
     pub exhausted: bool,
-    /// Whether nodes turned out to be alike, so that of worlds with two of them exchanged only one was explored. They are
+    /// Whether nodes turned out to be alike, so that of states with two of them exchanged only one was explored. They are
     /// not where the name of a node decides something: who leads in an epoch, say.
     pub alike: bool,
     /// The first promise that was broken, and a shortest path to it.
-    pub violation: Option<(Broken, Path)>,
+    pub violation: Option<(Violation, Path)>,
 }
 
 impl Explored {
-    fn of_nothing(broken: Broken, alike: bool) -> Explored {
-        let path = Path { steps: Vec::new(), story: Vec::new() };
+    fn of_nothing(broken: Violation, alike: bool) -> Explored {
+        let path = Path { steps: Vec::new(), narration: Vec::new() };
         Explored { progress: Progress::default(), exhausted: false, alike, violation: Some((broken, path)) }
     }
 }
@@ -123,7 +123,7 @@ pub fn explore(bounds: &Bounds, options: &Options, watch: &mut dyn FnMut(&Progre
 ///
 /// # Errors
 /// [`PathError`] if a step makes no sense where it stands.
-pub fn walk(bounds: &Bounds, options: &Options, text: &str) -> Result<(Path, Option<Broken>), PathError> {
+pub fn walk(bounds: &Bounds, options: &Options, text: &str) -> Result<(Path, Option<Violation>), PathError> {
     consensus_dispatch::dispatch!(options.protocol, P => walk::replay::<P>(bounds, options, text))
 }
 

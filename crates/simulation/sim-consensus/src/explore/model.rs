@@ -1,7 +1,7 @@
-//! The world as a graph: states, and what can happen in each.
+//! The state graph: global states and their enabled transitions.
 //!
 //! Nodes, messages and promises are kept once each and go by number, and what one node does with one input is worked
-//! out once: a core is a value that always does the same. A state of the whole world is then a handful of numbers
+//! out once: a core is a value that always does the same. A state of the whole cluster is then a handful of numbers
 //! (Holzmann, "State compression in SPIN", 1997, calls this collapsing).
 //!
 //! A message may be delivered at any time or never, so that losing one needs no transition of its own. For the same
@@ -18,7 +18,7 @@ use super::state::{Spent, State, Step};
 use super::symmetry::{Images, Permutations};
 use super::table::{Table, print, print_bytes};
 use crate::options::Options;
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 
 /// A message under way.
 #[derive(Debug)]
@@ -61,12 +61,12 @@ pub(super) struct Model<P: Consensus> {
 }
 
 impl<P: Consensus> Model<P> {
-    /// The model and its first state. Worlds that differ by one of the `permutations` are one.
+    /// The model and its first state. States that differ by one of the `permutations` are one.
     pub(super) fn new(
         bounds: &Bounds,
         options: &Options,
         permutations: Permutations,
-    ) -> Result<(Model<P>, State), Broken> {
+    ) -> Result<(Model<P>, State), Violation> {
         let mut model = Model {
             bounds: bounds.clone(),
             locals: Table::new(),
@@ -82,7 +82,7 @@ impl<P: Consensus> Model<P> {
         Ok((model, root))
     }
 
-    fn root(&mut self, options: &Options) -> Result<State, Broken> {
+    fn root(&mut self, options: &Options) -> Result<State, Violation> {
         let mut begun = Vec::new();
         for node in 0..self.bounds.nodes {
             let (local, effects) = Local::new(name(node), &self.bounds, options)?;
@@ -160,7 +160,7 @@ impl<P: Consensus> Model<P> {
     ///
     /// # Errors
     /// The promise that this step breaks.
-    pub(super) fn after(&mut self, state: &State, step: Step, next: &mut State) -> Result<bool, Broken> {
+    pub(super) fn after(&mut self, state: &State, step: Step, next: &mut State) -> Result<bool, Violation> {
         let node = self.node_of(step);
         let here = state.nodes[usize::from(node)];
         let number = self.make_move(here, step, state.spent)?;
@@ -184,7 +184,7 @@ impl<P: Consensus> Model<P> {
     }
 
     /// The messages that `step` sends from `state`, in order.
-    pub(super) fn sent(&mut self, state: &State, step: Step) -> Result<Vec<u32>, Broken> {
+    pub(super) fn sent(&mut self, state: &State, step: Step) -> Result<Vec<u32>, Violation> {
         let here = state.nodes[usize::from(self.node_of(step))];
         let number = self.make_move(here, step, state.spent)?;
         Ok(self.moves.get(number).sent.to_vec())
@@ -206,7 +206,7 @@ impl<P: Consensus> Model<P> {
     // ---- moves of single nodes
 
     /// What the node `here` does in `step`: looked up, or worked out for this node and all its images.
-    fn make_move(&mut self, here: u32, step: Step, spent: Spent) -> Result<u32, Broken> {
+    fn make_move(&mut self, here: u32, step: Step, spent: Spent) -> Result<u32, Violation> {
         // A second delivery is the same to the node as a first; which proposal it is makes a difference.
         let step = match step {
             Step::Deliver { letter, .. } => Step::Deliver { letter, again: false },
@@ -295,7 +295,7 @@ impl<P: Consensus> Model<P> {
 
     /// Notes that what came of these moves are images of each other: the nodes, and to each peer the first message,
     /// the second and so on.
-    fn note(&mut self, orbit: &[&Move]) -> Result<(), Broken> {
+    fn note(&mut self, orbit: &[&Move]) -> Result<(), Violation> {
         let nodes: Vec<u32> = orbit.iter().map(|made| made.next).collect();
         let mut agrees = self.local_images.note(&nodes, &self.permutations);
         for to in 0..self.bounds.nodes {
@@ -313,7 +313,7 @@ impl<P: Consensus> Model<P> {
         match agrees {
             true => Ok(()),
             false => {
-                Err(Broken { check: ALIKE, detail: "a node does otherwise under another name".to_owned() })
+                Err(Violation { check: ALIKE, detail: "a node does otherwise under another name".to_owned() })
             }
         }
     }
@@ -355,7 +355,7 @@ impl<P: Consensus> Model<P> {
     // ---- promises
 
     /// Checks what everybody promises, and returns what is promised from now on.
-    fn judge(&mut self, next: &State, node: u8, made: u32, step: Step) -> Result<u32, Broken> {
+    fn judge(&mut self, next: &State, node: u8, made: u32, step: Step) -> Result<u32, Violation> {
         let made = self.moves.get(made);
         let known = self.locals.get(made.next);
         let before = self.ghosts.get(next.ghost);

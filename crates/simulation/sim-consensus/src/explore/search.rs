@@ -7,7 +7,7 @@ use super::table::Index;
 use super::walk::{Path, retrace};
 use super::{Bounds, Explored, Progress};
 use crate::options::Options;
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 use consensus::Consensus;
 
 /// The states of one level, one behind the other.
@@ -47,7 +47,7 @@ pub(super) fn search<P: Consensus>(
     }
 }
 
-/// Worlds that differ by one of the `permutations` are explored once.
+/// States that differ by one of the `permutations` are explored once.
 fn search_up_to<P: Consensus>(
     permutations: Permutations,
     bounds: &Bounds,
@@ -67,7 +67,7 @@ fn search_up_to<P: Consensus>(
         match search.expand(&level, bounds, watch) {
             Ok(next) => level = next,
             Err(Ended::Stopped) => return search.explored(false, None),
-            Err(Ended::Broken(origin, broken)) => {
+            Err(Ended::Violation(origin, broken)) => {
                 let steps = search.path_to(origin);
                 let (path, retraced) = retrace(&mut search.model, root, &steps);
                 return search.explored(false, Some((retraced.unwrap_or(broken), path)));
@@ -80,7 +80,7 @@ fn search_up_to<P: Consensus>(
 
 enum Ended {
     Stopped,
-    Broken(Origin, Broken),
+    Violation(Origin, Violation),
 }
 
 /// Somebody watches once in so many states.
@@ -114,7 +114,7 @@ impl<P: Consensus> Search<P> {
                         self.model.normalise(&after, &mut least, &mut spare);
                         self.visit(&least, origin, &mut next);
                     }
-                    Err(broken) => return Err(Ended::Broken(origin, broken)),
+                    Err(broken) => return Err(Ended::Violation(origin, broken)),
                 }
             }
         }
@@ -152,7 +152,7 @@ impl<P: Consensus> Search<P> {
         Progress { states, transitions: self.transitions, depth: self.depth, nodes, messages }
     }
 
-    fn explored(&self, exhausted: bool, violation: Option<(Broken, Path)>) -> Explored {
+    fn explored(&self, exhausted: bool, violation: Option<(Violation, Path)>) -> Explored {
         let alike = self.model.permutations().len() > 1;
         Explored { progress: self.progress(), exhausted, alike, violation }
     }

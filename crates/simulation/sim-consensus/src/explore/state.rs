@@ -1,4 +1,4 @@
-//! States and steps of the world, in numbers.
+//! Compact encodings of global states and transitions.
 
 use std::hash::Hash;
 
@@ -33,7 +33,7 @@ pub(super) struct Spent {
     pub(super) duplicates: u8,
 }
 
-/// A state of the world.
+/// A state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct State {
     pub(super) nodes: Vec<u32>,
@@ -67,7 +67,7 @@ impl Spent {
 }
 
 impl State {
-    /// Writes the state as numbers: as many nodes as the world has, the rest is the network.
+    /// Writes the state as numbers: as many nodes as the cluster has, the rest is the network.
     pub(super) fn write(&self, words: &mut Vec<u32>) {
         words.extend(self.spent.pack());
         words.push(self.ghost);
@@ -75,7 +75,7 @@ impl State {
         words.extend_from_slice(&self.net);
     }
 
-    /// Reads what [`State::write`] wrote of a world of so many nodes.
+    /// Reads what [`State::write`] wrote of a cluster of so many nodes.
     pub(super) fn read(&mut self, words: &[u32], nodes: usize) {
         self.spent = Spent::unpack([words[0], words[1]]);
         self.ghost = words[2];

@@ -1,4 +1,4 @@
-//! A disk of the model: what is durable, and writes that are under way in their order.
+//! A model node's disk: the durable state, and the writes in flight.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::Hasher;

@@ -1,4 +1,4 @@
-//! Nodes are alike: a world with two of them exchanged has the same future, so only one of the two is explored.
+//! Symmetry reduction: of states that differ only in the names of nodes, one is explored.
 //!
 //! Nothing looks into a core for that. What a node does under another name is found out by letting it do so: every
 //! move is made under all permutations of the names, and what comes of it are images of each other. Where that leads

@@ -1,4 +1,4 @@
-//! Values numbered in the order in which they were first seen, found again by their fingerprint.
+//! An interning table: numbers values in the order of first appearance, and finds them by fingerprint.
 
 use std::hash::{Hash, Hasher};
 

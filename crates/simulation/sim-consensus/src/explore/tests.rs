@@ -1,4 +1,4 @@
-//! Small worlds that take a second or two, and the bugs that they find.
+//! Models that are small enough to explore in a second or two, and the bugs that they find.
 
 use super::*;
 
@@ -12,7 +12,7 @@ fn find(bounds: &Bounds, options: &Options) -> Explored {
 }
 
 #[test]
-fn a_small_world_keeps_every_promise_and_is_the_same_each_time() {
+fn a_small_model_is_safe_and_deterministic() {
     let bounds = Bounds { crashes: 1, duplicates: 1, ..election() };
     let explored = find(&bounds, &Options::default());
     assert_eq!(explored.violation, None);
@@ -22,7 +22,7 @@ fn a_small_world_keeps_every_promise_and_is_the_same_each_time() {
 }
 
 #[test]
-fn a_world_of_one_node_commits_alone() {
+fn a_single_node_commits_alone() {
     let bounds = Bounds { nodes: 1, proposals: 2, terms: 2, timers: 3, ..election() };
     let explored = find(&bounds, &Options::default());
     assert_eq!((explored.violation, explored.exhausted), (None, true));
@@ -41,7 +41,7 @@ fn a_path_is_walked_as_it_is_written() {
     let text = "timer n1  # asks for pre-votes\n\ndeliver m1\ndeliver m3\ndisk n1\n";
     let (path, broken) = walk(&election(), &Options::default(), text).unwrap();
     assert_eq!((path.steps.len(), broken), (4, None));
-    assert!(path.story[2].contains("n1 is Candidate in e1"), "{path}");
+    assert!(path.narration[2].contains("n1 is Candidate in e1"), "{path}");
     for (text, reason) in [
         ("deliver m1", "no such message is under way"),
         ("timer n4", "no such node"),

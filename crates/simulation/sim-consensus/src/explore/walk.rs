@@ -1,4 +1,4 @@
-//! One path through the graph as text that people read and that runs again.
+//! A path through the state graph, as text that can be read and replayed.
 //!
 //! ```text
 //!   timer n1
@@ -19,7 +19,7 @@ use super::model::Model;
 use super::state::{State, Step};
 use super::symmetry::Permutations;
 use crate::options::Options;
-use crate::oracle::Broken;
+use crate::oracle::Violation;
 
 /// A path and what it shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct Path {
     /// One step each: `timer n1`.
     pub steps: Vec<String>,
     /// What happens in each step, for people; the promise that the last one breaks is not among it.
-    pub story: Vec<String>,
+    pub narration: Vec<String>,
 }
 
 /// Why a path cannot be walked.
@@ -56,9 +56,9 @@ pub(super) fn retrace<P: Consensus>(
     model: &mut Model<P>,
     root: State,
     steps: &[Step],
-) -> (Path, Option<Broken>) {
+) -> (Path, Option<Violation>) {
     let mut walk = Walk::new(model, root);
-    let mut path = Path { steps: Vec::new(), story: Vec::new() };
+    let mut path = Path { steps: Vec::new(), narration: Vec::new() };
     let (mut least, mut spare) = (State::default(), State::default());
     let mut permutation = 0;
     for step in steps {
@@ -66,7 +66,7 @@ pub(super) fn retrace<P: Consensus>(
         let step = walk.model.renamed(*step, back);
         path.steps.push(walk.text(step));
         match walk.take(step) {
-            Ok(story) => path.story.push(story),
+            Ok(narration) => path.narration.push(narration),
             Err(broken) => return (path, Some(broken)),
         }
         permutation = walk.model.normalise(&walk.state, &mut least, &mut spare);
@@ -82,8 +82,8 @@ pub(super) fn replay<P: Consensus>(
     bounds: &Bounds,
     options: &Options,
     text: &str,
-) -> Result<(Path, Option<Broken>), PathError> {
-    let mut path = Path { steps: Vec::new(), story: Vec::new() };
+) -> Result<(Path, Option<Violation>), PathError> {
+    let mut path = Path { steps: Vec::new(), narration: Vec::new() };
     let (mut model, root) = match Model::<P>::new(bounds, options, Permutations::none(bounds.nodes)) {
         Ok(begun) => begun,
         Err(broken) => return Ok((path, Some(broken))),
@@ -95,7 +95,7 @@ pub(super) fn replay<P: Consensus>(
         let step = walk.parse(line).map_err(wrong)?;
         path.steps.push(line.to_owned());
         match walk.take(step) {
-            Ok(story) => path.story.push(story),
+            Ok(narration) => path.narration.push(narration),
             Err(broken) => return Ok((path, Some(broken))),
         }
     }
@@ -110,13 +110,13 @@ impl<'a, P: Consensus> Walk<'a, P> {
     }
 
     /// Takes a step and tells what came of it.
-    fn take(&mut self, step: Step) -> Result<String, Broken> {
+    fn take(&mut self, step: Step) -> Result<String, Violation> {
         let node = self.model.node_of(step);
         let sent = self.model.sent(&self.state, step)?;
-        let mut story = String::new();
+        let mut narration = String::new();
         if let Step::Deliver { letter, again } = step {
             let from = self.model.letter(letter).from.0;
-            story = format!("{:?} from n{from}; ", self.model.letter(letter).message);
+            narration = format!("{:?} from n{from}; ", self.model.letter(letter).message);
             let at = self.letters.iter().position(|(_, known)| *known == letter);
             if let Some(at) = at.filter(|_| !again) {
                 self.letters.remove(at);
@@ -128,7 +128,7 @@ impl<'a, P: Consensus> Walk<'a, P> {
             self.state = after;
         }
         let status = self.model.local(self.state.nodes[usize::from(node)]).status();
-        story.push_str(&format!(
+        narration.push_str(&format!(
             "n{} is {:?} in {:?}, log to {}, durable {}, committed {}",
             node + 1,
             status.role,
@@ -141,9 +141,9 @@ impl<'a, P: Consensus> Walk<'a, P> {
             self.sent += 1;
             self.letters.push((self.sent, letter));
             let known = self.model.letter(letter);
-            story.push_str(&format!("\n      m{} to n{}: {:?}", self.sent, known.to.0, known.message));
+            narration.push_str(&format!("\n      m{} to n{}: {:?}", self.sent, known.to.0, known.message));
         }
-        Ok(story)
+        Ok(narration)
     }
 
     fn text(&self, step: Step) -> String {
@@ -199,8 +199,8 @@ impl<'a, P: Consensus> Walk<'a, P> {
 impl fmt::Display for Path {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (number, step) in self.steps.iter().enumerate() {
-            let story = self.story.get(number).map_or("", String::as_str);
-            writeln!(f, "{:>4}  {step:<16}  {story}", number + 1)?;
+            let narration = self.narration.get(number).map_or("", String::as_str);
+            writeln!(f, "{:>4}  {step:<16}  {narration}", number + 1)?;
         }
         Ok(())
     }

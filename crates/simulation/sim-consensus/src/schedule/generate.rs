@@ -1,4 +1,4 @@
-//! Draws a schedule from a seed, after the climate of its setup.
+//! Generates a fault schedule from a seed and a fault profile.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,22 +6,22 @@ use std::time::Duration;
 use storage::Armed;
 use types::{NodeId, Rng, Time};
 
-use super::{CrashPoint, Fault, Liar, MemberChange, Schedule, Shape, Target, Timed, Weather};
-use crate::keys::{self, Purpose};
-use crate::setup::{Climate, Setup};
+use super::{ByzantineNode, CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, Shape, Target, Timed};
+use crate::random::{self, Purpose};
+use crate::setup::{FaultProfile, Setup};
 
 /// Clients and a first leader get this long before the first fault.
 const QUIET_START: Duration = Duration::from_millis(300);
 
-/// Draws the faults of a run: none begins after the storm ends.
+/// Draws the faults of a run: none begins after the fault phase ends.
 pub(crate) fn generate(seed: u64, setup: &Setup) -> Schedule {
     let mut faults = Vec::new();
-    let end = Time(0) + setup.storm;
+    let end = Time(0) + setup.fault_phase;
     let mut at = Time(0) + QUIET_START;
     for number in 0.. {
         // Keyed by its number, so that another way of drawing one fault leaves the others alone.
-        let mut rng = keys::rng(seed, Purpose::Faults, [number, 0, 0]);
-        at = at + micros(&mut rng, Duration::from_millis(1), setup.climate.gap * 2);
+        let mut rng = random::rng(seed, Purpose::Faults, [number, 0, 0]);
+        at = at + micros(&mut rng, Duration::from_millis(1), setup.fault_profile.gap * 2);
         if at >= end {
             break;
         }
@@ -29,7 +29,7 @@ pub(crate) fn generate(seed: u64, setup: &Setup) -> Schedule {
         faults.extend(draw.next());
     }
     faults.sort_by_key(|timed: &Timed| timed.at);
-    Schedule { net: setup.climate.net, liars: Liar::draw_all(seed, setup), faults }
+    Schedule { net: setup.fault_profile.net, byzantine_nodes: ByzantineNode::draw_all(seed, setup), faults }
 }
 
 struct Draw<'a> {
@@ -41,9 +41,10 @@ struct Draw<'a> {
 impl Draw<'_> {
     /// One fault, or a row of faults that belong together.
     fn next(&mut self) -> Vec<Timed> {
-        let Climate { crash, blackout, rot, pause, cut, clog, storm, slow, clock, churn, .. } =
-            self.setup.climate;
-        let Climate { split_vote, member, transfer, wipe, reset, poison, disk, .. } = self.setup.climate;
+        let FaultProfile { crash, blackout, rot, pause, cut, clog, storm, slow, clock, churn, .. } =
+            self.setup.fault_profile;
+        let FaultProfile { split_vote, member, transfer, wipe, reset, poison, disk, .. } =
+            self.setup.fault_profile;
         let weights = [
             crash, blackout, rot, pause, cut, clog, storm, slow, clock, churn, split_vote, member, transfer,
             wipe, reset, poison, disk,
@@ -55,7 +56,7 @@ impl Draw<'_> {
             Some(3) => Fault::Pause { who: self.target() },
             Some(4) => Fault::Cut { shape: self.shape() },
             Some(5) => Fault::Clog { shape: self.shape() },
-            Some(6) => Fault::Storm { shape: self.shape_or_all(), net: self.bad_weather() },
+            Some(6) => Fault::Storm { shape: self.shape_or_all(), net: self.degraded_network() },
             Some(7) => self.slow(),
             Some(8) => return self.clock(),
             Some(9) => return self.churn(),
@@ -105,12 +106,12 @@ impl Draw<'_> {
 
     /// A disk that goes wrong, and where that takes a restart to be met, a crash.
     fn disk(&mut self) -> Vec<Timed> {
-        let Climate { disk_faults, disk_acts, .. } = &self.setup.climate;
+        let FaultProfile { disk_faults, disk_acts, .. } = &self.setup.fault_profile;
         let pairs = disk_faults.iter().flat_map(|fault| disk_acts.iter().map(|act| (*fault, *act)));
         let choices: Vec<_> = pairs.filter(|(fault, act)| fault.fits(*act)).collect();
         let Some((fault, act)) = self.rng.pick(&choices).copied() else { return Vec::new() };
         let skip = *self.rng.pick(&[0, 0, 1, 2, 5, 20]).unwrap_or(&0);
-        // One lie at a time: who is told the same wrong thing twice cannot know.
+        // Silent corruption happens once: the same wrong data read twice cannot be detected.
         let times = if fault.is_damage(act) { 1 } else { *self.rng.pick(&[1, 1, 2, 5, 50]).unwrap_or(&1) };
         let who = Target::Node(NodeId(self.rng.between(1, self.setup.nodes + self.setup.spares)));
         let armed = Armed { act, fault, skip, times };
@@ -239,7 +240,8 @@ impl Draw<'_> {
             let lasts = micros(&mut self.rng, election * 2, election * 4);
             row.push(Timed { at, lasts, fault: Fault::Cut { shape: around(Target::Leader) } });
             let delay_max = micros(&mut self.rng, election / 64, election / 4);
-            let net = Weather { loss_ppm: 0, dup_ppm: 0, delay_min: Duration::from_micros(10), delay_max };
+            let net =
+                NetworkProfile { loss_ppm: 0, dup_ppm: 0, delay_min: Duration::from_micros(10), delay_max };
             row.push(Timed { at, lasts, fault: Fault::Storm { shape: Shape::All, net } });
             for voter in self.setup.ids() {
                 if self.rng.below(2) == 0 {
@@ -264,7 +266,7 @@ impl Draw<'_> {
             1 => Fault::Cut { shape: self.shape() },
             _ => {
                 let loss_ppm = self.rng.between(300_000, 900_000) as u32;
-                Fault::Storm { shape, net: Weather { loss_ppm, ..self.setup.climate.net } }
+                Fault::Storm { shape, net: NetworkProfile { loss_ppm, ..self.setup.fault_profile.net } }
             }
         }
     }
@@ -311,10 +313,10 @@ impl Draw<'_> {
         }
     }
 
-    fn bad_weather(&mut self) -> Weather {
-        let net = self.setup.climate.net;
+    fn degraded_network(&mut self) -> NetworkProfile {
+        let net = self.setup.fault_profile.net;
         let worst = micros(&mut self.rng, net.delay_max, Duration::from_millis(100));
-        Weather {
+        NetworkProfile {
             loss_ppm: *self.rng.pick(&[0, 50_000, 300_000, 800_000]).unwrap_or(&0),
             dup_ppm: *self.rng.pick(&[0, 50_000, 300_000]).unwrap_or(&0),
             delay_min: net.delay_min,
@@ -323,7 +325,7 @@ impl Draw<'_> {
     }
 
     fn lasts(&mut self) -> Duration {
-        micros(&mut self.rng, Duration::from_millis(5), self.setup.climate.fault_max)
+        micros(&mut self.rng, Duration::from_millis(5), self.setup.fault_profile.fault_max)
     }
 
     fn weighted(&mut self, weights: &[u32]) -> Option<usize> {

@@ -1,4 +1,4 @@
-//! Between which nodes a network fault stands.
+//! The set of links that a network fault affects.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! What faults do to a world, seen from outside.
+//! The effects of faults, as seen in the report of a run.
 
 use consensus_dispatch::ProtocolName;
 
@@ -8,7 +8,7 @@ use crate::report::Report;
 use crate::run::run_seed;
 use crate::setup::Setup;
 
-/// A world of three nodes whose election time-outs are long enough to tell why a leader was replaced.
+/// A cluster of three nodes whose election time-outs are long enough to tell why a leader was replaced.
 fn seed() -> (u64, Duration) {
     let options = Options { nodes: Some(3), ..Options::default() };
     let patient = |seed: &u64| {
@@ -50,17 +50,17 @@ fn what_is_no_command_is_replicated_and_changes_nothing() {
     assert!(committed(&poison) > committed("") + 20);
 }
 
-/// A person may write down more liars than a protocol survives: the world does not believe in them.
+/// A person may write down more Byzantine nodes than a protocol survives: the extra ones are ignored.
 #[test]
-fn no_more_lie_than_a_protocol_survives() {
+fn byzantine_nodes_are_capped_at_what_the_protocol_tolerates() {
     let schedule: Schedule =
         "liar n2 parts=100ms forged=1% forgets=500ms\nliar n3 parts=100ms".parse().unwrap();
-    let liars = |protocol, nodes| {
+    let byzantine_nodes = |protocol, nodes| {
         let schedule = Some(schedule.clone());
         let report = run_seed(&Options { protocol, nodes: Some(nodes), schedule, ..Options::default() }, 3);
         assert!(report.is_ok(), "{report}");
         report.counters.faults.get("liar").copied().unwrap_or(0)
     };
-    assert_eq!([4, 7].map(|nodes| liars(ProtocolName::Pbft, nodes)), [1, 2]);
-    assert_eq!(liars(ProtocolName::Raft, 5), 0);
+    assert_eq!([4, 7].map(|nodes| byzantine_nodes(ProtocolName::Pbft, nodes)), [1, 2]);
+    assert_eq!(byzantine_nodes(ProtocolName::Raft, 5), 0);
 }

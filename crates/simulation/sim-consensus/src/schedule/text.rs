@@ -8,7 +8,7 @@ use std::time::Duration;
 use storage::{Act, Armed, DiskFault};
 use types::{NodeId, Time};
 
-use super::{CrashPoint, Fault, Liar, MemberChange, Schedule, Shape, Target, Timed, Weather};
+use super::{ByzantineNode, CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, Shape, Target, Timed};
 
 /// Why a text is not a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,8 +41,8 @@ impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "# althing weather 1")?;
         writeln!(f, "net {}", self.net)?;
-        for liar in &self.liars {
-            writeln!(f, "{liar}")?;
+        for byzantine in &self.byzantine_nodes {
+            writeln!(f, "{byzantine}")?;
         }
         self.faults.iter().try_for_each(|timed| writeln!(f, "{timed}"))
     }
@@ -55,9 +55,9 @@ impl fmt::Display for Timed {
     }
 }
 
-impl fmt::Display for Weather {
+impl fmt::Display for NetworkProfile {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Weather { loss_ppm, dup_ppm, delay_min, delay_max } = self;
+        let NetworkProfile { loss_ppm, dup_ppm, delay_min, delay_max } = self;
         write!(f, "loss={loss_ppm}ppm dup={dup_ppm}ppm delay={}..{}", Span(*delay_min), Span(*delay_max))
     }
 }
@@ -174,7 +174,8 @@ impl FromStr for Schedule {
     type Err = ScheduleError;
 
     fn from_str(text: &str) -> Result<Schedule, ScheduleError> {
-        let mut schedule = Schedule { net: Weather::FAIR, liars: Vec::new(), faults: Vec::new() };
+        let mut schedule =
+            Schedule { net: NetworkProfile::RELIABLE, byzantine_nodes: Vec::new(), faults: Vec::new() };
         let mut has_net = false;
         for (number, line) in (1..).zip(text.lines()) {
             let at_line = |reason| ScheduleError { line: number, reason };
@@ -187,14 +188,14 @@ impl FromStr for Schedule {
                     ));
                 }
                 ["net", ref parameters @ ..] => {
-                    (schedule.net, has_net) = (weather(parameters).map_err(at_line)?, true)
+                    (schedule.net, has_net) = (network_profile(parameters).map_err(at_line)?, true)
                 }
                 ["liar", who, ref parameters @ ..] => {
-                    let liar = Liar::parse(who, parameters).map_err(at_line)?;
-                    if schedule.liars.iter().any(|earlier| earlier.who == liar.who) {
+                    let byzantine = ByzantineNode::parse(who, parameters).map_err(at_line)?;
+                    if schedule.byzantine_nodes.iter().any(|earlier| earlier.who == byzantine.who) {
                         return Err(at_line(format!("`{who}` is a liar already")));
                     }
-                    schedule.liars.push(liar);
+                    schedule.byzantine_nodes.push(byzantine);
                 }
                 ["at", at, "for", lasts, kind, who, ref parameters @ ..] => {
                     let timed = timed(at, lasts, kind, who, parameters).map_err(at_line)?;
@@ -220,7 +221,7 @@ fn timed(at: &str, lasts: &str, kind: &str, who: &str, parameters: &[&str]) -> R
 
 fn fault(kind: &str, who: &str, parameters: &[&str]) -> Result<Fault, String> {
     if kind == "storm" {
-        return Ok(Fault::Storm { shape: shape(who)?, net: weather(parameters)? });
+        return Ok(Fault::Storm { shape: shape(who)?, net: network_profile(parameters)? });
     }
     let mut given = pairs(parameters)?;
     let fault = match kind {
@@ -257,9 +258,9 @@ fn fault(kind: &str, who: &str, parameters: &[&str]) -> Result<Fault, String> {
     }
 }
 
-fn weather(parameters: &[&str]) -> Result<Weather, String> {
+fn network_profile(parameters: &[&str]) -> Result<NetworkProfile, String> {
     let mut given = pairs(parameters)?;
-    let mut net = Weather::FAIR;
+    let mut net = NetworkProfile::RELIABLE;
     if let Some(loss) = given.remove("loss") {
         net.loss_ppm = share(loss)?;
     }
@@ -423,16 +424,16 @@ mod tests {
 
     #[test]
     fn every_generated_schedule_parses_back_to_itself() {
-        let mut liars = 0;
+        let mut byzantine_nodes = 0;
         for (seed, protocol) in
             (0..400).zip([ProtocolName::default(), ProtocolName::Pbft].into_iter().cycle())
         {
             let setup = Setup::draw(seed, &Options { protocol, ..Options::default() });
             let schedule = super::super::generate(seed, &setup);
-            liars += schedule.liars.len();
+            byzantine_nodes += schedule.byzantine_nodes.len();
             assert_eq!(schedule.to_string().parse(), Ok(schedule), "seed {seed}");
         }
-        assert!(liars > 100, "{liars}");
+        assert!(byzantine_nodes > 100, "{byzantine_nodes}");
     }
 
     #[test]

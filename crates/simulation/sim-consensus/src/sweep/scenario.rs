@@ -1,4 +1,4 @@
-//! The clusters that are swept: small, short, and each with another part of a disk's life in it.
+//! The short scripted runs of the sweep. Each exercises a different part of the storage code.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use consensus::FaultModel;
 use types::NodeId;
 
-use crate::calm::quiet;
+use crate::baseline::fault_free;
 use crate::schedule::Schedule;
 use crate::setup::Setup;
 
@@ -71,7 +71,7 @@ impl Scenario {
         self as u64
     }
 
-    /// The atlas: no two members are damaged at once.
+    /// The fault budget: no two members are damaged at once.
     pub(super) fn may_be_damaged(self, node: NodeId) -> bool {
         self != Scenario::Repair || node == ROTTEN
     }
@@ -91,7 +91,7 @@ impl Scenario {
 
     /// The least group that survives a fault, but for [`Scenario::Single`].
     pub(super) fn setup(self, fault: FaultModel) -> Setup {
-        let mut setup = quiet(fault.replicas(1));
+        let mut setup = fault_free(fault.replicas(1));
         match self {
             Scenario::Single => setup.nodes = 1,
             Scenario::Checkpoint => {
@@ -109,7 +109,7 @@ impl Scenario {
             Scenario::Burst => {
                 setup.workload.clients = 8;
                 setup.workload.think = Duration::from_millis(4);
-                setup.storm = Duration::from_millis(200);
+                setup.fault_phase = Duration::from_millis(200);
                 (setup.tuning.checkpoint_entries, setup.tuning.keep_entries) = (15, 0);
                 setup.pace.segment_bytes = 4 << 10;
             }

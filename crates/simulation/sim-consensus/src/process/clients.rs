@@ -1,4 +1,4 @@
-//! The front-end of a node: clients' operations in, outcomes out.
+//! A node's simulated front-end: submits client requests and reports their outcomes.
 
 use bytes::Bytes;
 use checker::{Level, Outcome};
@@ -7,11 +7,11 @@ use kv::ReadError;
 use trace::{Details, Kind, OpId};
 use types::{Epoch, NodeId, Slot, Time, Wire};
 
-use super::{Incoming, Life, word};
+use super::{Incoming, Process, word};
 use crate::convert;
 use crate::shared::{Shared, Stop};
 
-impl<P: Consensus> Life<P> {
+impl<P: Consensus> Process<P> {
     /// Whether this process answers from its own state: serializable reads and watches.
     pub(crate) fn is_serving(&self) -> bool {
         self.restart_gate.is_open() || !self.mutation.waits_after_restart()
@@ -29,7 +29,7 @@ impl<P: Consensus> Life<P> {
         } else {
             SubmitRequest::Read(read_level::<P>(op, shared.setup.tuning.lease_drift_ppm.is_some()))
         };
-        let deadline = mono + shared.setup.workload.patience;
+        let deadline = mono + shared.setup.workload.timeout;
         let ticket = self.submitter.submit(mono, request, deadline);
         self.tickets.insert(ticket, op);
         Ok(())
@@ -37,12 +37,12 @@ impl<P: Consensus> Life<P> {
 
     /// Takes what the operator wants; what becomes of it shows in the membership.
     pub(super) fn run_errand(&mut self, errand: AdminRequest, mono: Time, shared: &Shared) {
-        self.submitter.submit(mono, SubmitRequest::Admin(errand), mono + shared.setup.workload.patience);
+        self.submitter.submit(mono, SubmitRequest::Admin(errand), mono + shared.setup.workload.timeout);
     }
 
     /// Proposes a command, or what is none. Nobody waits for an answer; the replicas' states must stay equal.
     pub(super) fn propose(&mut self, bytes: Bytes, mono: Time, shared: &Shared) {
-        self.submitter.submit(mono, SubmitRequest::Write(bytes), mono + shared.setup.workload.patience);
+        self.submitter.submit(mono, SubmitRequest::Write(bytes), mono + shared.setup.workload.timeout);
     }
 
     /// Shows an event of the core to the submitter.

@@ -1,4 +1,4 @@
-//! The node's disk: one FIFO of writes, merged while an earlier sync is under way.
+//! The disk queue: writes in FIFO order, grouped while an earlier sync is in flight.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use storage::{LogOp, ReadLogError};
 use trace::{Details, Kind};
 use types::{Slot, Wire, buggify};
 
-use super::{DiskJob, Held, Incoming, Life};
+use super::{DiskJob, Held, Incoming, Process};
 use crate::schedule::CrashPoint;
 use crate::shared::{Shared, Stop, Work};
 
@@ -16,7 +16,7 @@ const SCRUB_EVERY: u64 = 8;
 /// Bytes of one piece.
 const SCRUB_BYTES: u64 = 2 << 10;
 
-impl<P: Consensus> Life<P> {
+impl<P: Consensus> Process<P> {
     /// Writes everything that waits, and begins to sync it, unless a sync is under way.
     pub(super) fn start_disk(&mut self, shared: &mut Shared) -> Result<(), Stop> {
         if !self.disk_busy.is_empty() || self.disk_queue.is_empty() {
@@ -118,7 +118,7 @@ impl<P: Consensus> Life<P> {
         Ok(())
     }
 
-    /// Reads a piece of what nobody has asked for (`Log::scrub`). Damage ends this life: recovery has it repaired.
+    /// Reads a piece of what nobody has asked for (`Log::scrub`). Damage ends this process: recovery has it repaired.
     fn scrub(&mut self) -> Result<(), Stop> {
         let scrubbed = self.log.scrub(self.scrub_next, SCRUB_BYTES);
         self.scrub_next = scrubbed.next;

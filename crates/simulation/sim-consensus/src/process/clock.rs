@@ -1,11 +1,11 @@
-//! A monotonic clock that runs at its own speed, and goes on while its process stands still.
+//! A monotonic clock with drift. It keeps running while its process is paused.
 
 use types::Time;
 
 /// What a process reads as time since it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Clock {
-    /// At this moment of the world
+    /// At this simulated time
     since: Time,
     /// it showed this,
     shown: Time,

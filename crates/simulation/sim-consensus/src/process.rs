@@ -1,4 +1,4 @@
-//! One life of a node, from recovery to crash: the simulated driver around a protocol core.
+//! One process of a node, from recovery to crash: the simulated driver around a protocol core.
 //!
 //! ```text
 //!   inbox ──batch──▶ core.step* ──▶ flush ──┬─▶ Persist ──▶ disk queue ──append──sync──▶ Durable
@@ -27,11 +27,11 @@ use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
 use trace::{Details, Kind, OpId, Stamp};
 use types::{Buggify, NodeId, Now, Slot, Time, WallTime, Wire, buggify};
 
-use crate::explain::Waiting;
-use crate::keys::{self, Purpose};
+use crate::explain::Backlog;
 use crate::options::Mutation;
+use crate::random::{self, Purpose};
 use crate::schedule::CrashPoint;
-use crate::shared::{Coming, Shared, Stop, Work};
+use crate::shared::{Event, Shared, Stop, Work};
 use apply::Job;
 use clock::Clock;
 
@@ -63,9 +63,9 @@ enum DiskJob {
 }
 
 /// A running process.
-pub(crate) struct Life<P: Consensus> {
+pub(crate) struct Process<P: Consensus> {
     pub(crate) id: NodeId,
-    /// Which life of the node this is, from 1.
+    /// How often the node has booted, including this time.
     pub(crate) number: u64,
     pub(crate) core: P,
     pub(crate) kv: Kv<MemEngine>,
@@ -83,7 +83,7 @@ pub(crate) struct Life<P: Consensus> {
     timer_at: Option<Time>,
     /// What the inputs of the next batch were caused by.
     cause: Stamp,
-    /// Where this life is to end.
+    /// Where this process is to end.
     pub(crate) armed: Option<CrashPoint>,
     pub(crate) extra_sync: Duration,
     pub(crate) extra_apply: Duration,
@@ -111,8 +111,8 @@ pub(crate) struct Life<P: Consensus> {
     early_reads: Vec<OpId>,
 }
 
-/// What a life begins with.
-pub(crate) struct Birth<P: Consensus> {
+/// What a process begins with.
+pub(crate) struct BootState<P: Consensus> {
     pub(crate) id: NodeId,
     pub(crate) number: u64,
     pub(crate) config: P::Config,
@@ -134,42 +134,42 @@ const LATE: Duration = Duration::from_millis(5);
 /// How long a connection that broke is gone, about: `PAUSE_MIN` of the real one. A leader sends everything again after that; if
 /// this could break it at once, there would be no end.
 const RECONNECT: Duration = Duration::from_millis(20);
-/// The Unix time, in milliseconds, at which worlds begin.
+/// The Unix time, in milliseconds, at which runs begin.
 const EPOCH_MS: i64 = 1_700_000_000_000;
 
-impl<P: Consensus> Life<P> {
+impl<P: Consensus> Process<P> {
     /// Recovers a replica and carries out its first actions.
-    pub(crate) fn begin(birth: Birth<P>, shared: &mut Shared) -> (Life<P>, Result<(), Stop>) {
-        let clock = Clock::start(shared.now(), birth.drift_ppm);
-        let now = now(clock, shared.now(), birth.wall_skew_ms);
-        let seed = keys::rng(shared.seed, Purpose::Node, [birth.id.0, birth.number, 0]).next_u64();
+    pub(crate) fn begin(boot: BootState<P>, shared: &mut Shared) -> (Process<P>, Result<(), Stop>) {
+        let clock = Clock::start(shared.now(), boot.drift_ppm);
+        let now = now(clock, shared.now(), boot.wall_skew_ms);
+        let seed = random::rng(shared.seed, Purpose::Node, [boot.id.0, boot.number, 0]).next_u64();
         let mut out = Out::default();
-        let committed = birth.recovered.applied.0;
-        let core = P::recover(birth.config, seed, birth.recovered, now, &mut out);
-        let mut life = Life {
-            id: birth.id,
-            number: birth.number,
+        let committed = boot.recovered.applied.0;
+        let core = P::recover(boot.config, seed, boot.recovered, now, &mut out);
+        let mut process = Process {
+            id: boot.id,
+            number: boot.number,
             core,
-            kv: birth.kv,
+            kv: boot.kv,
             clock,
-            wall_skew_ms: birth.wall_skew_ms,
-            submitter: birth.submitter,
+            wall_skew_ms: boot.wall_skew_ms,
+            submitter: boot.submitter,
             restart_gate: RestartGate::default(),
             gates: GateQueue::default(),
-            mutation: birth.mutation,
-            buggify: birth.buggify,
+            mutation: boot.mutation,
+            buggify: boot.buggify,
             reconnects_at: Time(0),
             inbox: VecDeque::new(),
             batch_due: false,
             timer_at: None,
             cause: Stamp::NONE,
-            armed: birth.armed,
+            armed: boot.armed,
             extra_sync: Duration::ZERO,
             extra_apply: Duration::ZERO,
             extra_step: Duration::ZERO,
-            engine: birth.engine,
-            log: birth.log,
-            disk: birth.disk,
+            engine: boot.engine,
+            log: boot.log,
+            disk: boot.disk,
             disk_queue: VecDeque::new(),
             disk_busy: Vec::new(),
             scrub_next: ScrubCursor::default(),
@@ -183,8 +183,8 @@ impl<P: Consensus> Life<P> {
             reads: Vec::new(),
             early_reads: Vec::new(),
         };
-        let began = life.begin_actions(out, shared);
-        (life, began)
+        let began = process.begin_actions(out, shared);
+        (process, began)
     }
 
     fn begin_actions(&mut self, out: Out<P>, shared: &mut Shared) -> Result<(), Stop> {
@@ -224,7 +224,7 @@ impl<P: Consensus> Life<P> {
     ) -> Result<(), Stop> {
         let message = match P::Message::from_bytes(bytes) {
             Ok(message) => message,
-            Err(_) if shared.twins.lies(from) => return Ok(()),
+            Err(_) if shared.twins.is_byzantine(from) => return Ok(()),
             Err(error) => return Err(Stop::broken("messages can be decoded", error.to_string())),
         };
         self.cause = cause;
@@ -251,8 +251,8 @@ impl<P: Consensus> Life<P> {
     }
 
     /// What has come in and is not finished.
-    pub(crate) fn waiting(&self) -> Waiting {
-        Waiting {
+    pub(crate) fn backlog(&self) -> Backlog {
+        Backlog {
             writes: self.submitter.writes_outstanding() as u64,
             reads: self.reads.len() as u64,
             jobs: self.jobs.len() as u64,
@@ -279,11 +279,11 @@ impl<P: Consensus> Life<P> {
 
     fn later(&self, after: Duration, work: Work, shared: &mut Shared) {
         let at = shared.now() + after;
-        shared.queue.at(at, Coming::Work { node: self.id, life: self.number, work });
+        shared.queue.at(at, Event::Work { node: self.id, boot: self.number, work });
     }
 
     fn latency(&self, range: (Duration, Duration), kind: u64, shared: &Shared) -> Duration {
-        let mut rng = keys::rng(shared.seed, Purpose::Latency, [self.id.0, shared.now().0, kind]);
+        let mut rng = random::rng(shared.seed, Purpose::Latency, [self.id.0, shared.now().0, kind]);
         Duration::from_nanos(rng.between(range.0.as_nanos() as u64, range.1.as_nanos() as u64))
     }
 
@@ -406,7 +406,7 @@ impl<P: Consensus> Life<P> {
         shared.oracle.observe(self.id, &self.core.status())?;
         shared.oracle.runs_on(self.id, self.core.incarnation());
         if self.core.is_founded() {
-            shared.oracle.register.knows_founded(self.id);
+            shared.oracle.memberships.knows_bootstrapped(self.id);
         }
         Ok(())
     }
@@ -421,11 +421,11 @@ impl<P: Consensus> Life<P> {
         if self.timer_at.is_none_or(|set| at < set) {
             self.timer_at = Some(at);
             let work = Work::Timer { at };
-            shared.queue.at(at, Coming::Work { node: self.id, life: self.number, work });
+            shared.queue.at(at, Event::Work { node: self.id, boot: self.number, work });
         }
     }
 
-    /// Dies here if that is where this life is to end.
+    /// Dies here if that is where this process is to end.
     fn crash_point(&mut self, point: CrashPoint) -> Result<(), Stop> {
         if self.armed == Some(point) { Err(Stop::Crash("crash point")) } else { Ok(()) }
     }

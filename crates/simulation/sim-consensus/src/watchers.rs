@@ -1,5 +1,4 @@
-//! Clients that watch: each hears what one replica applies, loses its stream now and then, and goes on elsewhere where it
-//! broke off.
+//! Watch clients. Each follows one replica, loses its stream at times, and resumes on another replica.
 //!
 //! ```text
 //!   attach ──▶ history from `next` on (Reader::events) ──▶ what is applied here ──▶ crash, or another node ─┐
@@ -15,10 +14,10 @@ use kv::{EventKind, EventsError, KeyValue, Reader, RevisionEvents};
 use storage::MemEngine;
 use types::{NodeId, Rng, Time};
 
-use crate::keys::{self, Purpose};
+use crate::random::{self, Purpose};
 use crate::workload::key;
 
-/// All watchers of a world.
+/// All watchers of a run.
 #[derive(Debug)]
 pub(crate) struct Watchers {
     /// What anybody has asked to forget: they may be told that it is gone.
@@ -32,7 +31,7 @@ struct Watcher {
     /// First key, and end of the range; empty for the one key.
     range: (Bytes, Bytes),
     prev_kv: bool,
-    /// Which life of which node it listens to.
+    /// Which node, and which boot of it, it listens to.
     at: Option<(NodeId, u64)>,
     /// The first revision that it has not been told of; `None` before its first stream.
     next: Option<Revision>,
@@ -45,9 +44,9 @@ const PAGE: usize = 16;
 const PROGRESS_EVERY: u64 = 8;
 
 impl Watchers {
-    /// Half of the worlds have watchers, of one key or of all.
+    /// Half of the runs have watchers, of one key or of all.
     pub(crate) fn draw(seed: u64, keys_max: u64) -> Watchers {
-        let mut rng = keys::rng(seed, Purpose::Watch, [0; 3]);
+        let mut rng = random::rng(seed, Purpose::Watch, [0; 3]);
         let count = *rng.pick(&[0, 0, 1, 2]).unwrap_or(&0);
         let watchers = (0..count).map(|_| {
             let all = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
@@ -64,7 +63,7 @@ impl Watchers {
 
     /// The generator of a watcher's choice at this moment.
     pub(crate) fn rng(&self, number: usize, now: Time) -> Rng {
-        keys::rng(self.seed, Purpose::Watch, [number as u64 + 1, now.0, 0])
+        random::rng(self.seed, Purpose::Watch, [number as u64 + 1, now.0, 0])
     }
 
     /// A watcher turns to a replica, and hears first what it has missed.
@@ -87,7 +86,7 @@ impl Watchers {
     ) {
         for (number, watcher) in (0..).zip(&mut self.watchers).filter(|(_, watcher)| watcher.at == Some(at)) {
             watcher.tell(events, revision, now);
-            let mut rng = keys::rng(self.seed, Purpose::Watch, [number, now.0, 1]);
+            let mut rng = random::rng(self.seed, Purpose::Watch, [number, now.0, 1]);
             if rng.below(PROGRESS_EVERY) == 0 {
                 watcher.hear(Message::Progress(revision), now);
             }
@@ -114,7 +113,7 @@ impl Watchers {
         }
     }
 
-    /// Everything up to here must have been told to all that listen to this life.
+    /// Everything up to here must have been told to all that listen to this process.
     pub(crate) fn await_all(&mut self, at: (NodeId, u64), revision: Revision) {
         for watcher in self.watchers.iter_mut().filter(|watcher| watcher.at == Some(at)) {
             watcher.streams.last_mut().into_iter().for_each(|stream| stream.awaited = Some(revision));

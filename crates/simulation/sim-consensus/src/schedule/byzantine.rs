@@ -1,10 +1,8 @@
-//! Members that lie for the whole run: who, and how.
+//! The schedule's description of a node that is Byzantine for the whole run.
 //!
 //! ```text
 //!   liar n2 parts=250ms withheld=50000ppm replayed=10000ppm forged=5000ppm forgets=800ms clock=5000
 //! ```
-//!
-//! What a lie is made of stands in `twins`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,14 +11,14 @@ use std::time::Duration;
 use types::{NodeId, Rng};
 
 use super::text::{Span, node, number, pairs, share, span};
-use crate::keys::{self, Purpose};
+use crate::random::{self, Purpose};
 use crate::setup::Setup;
 
 /// A member that is played by twins, two instances of the real core with its name and keys. What is left out of its text is
 /// zero: it does not happen.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Liar {
-    /// Who lies.
+pub struct ByzantineNode {
+    /// The node.
     pub who: NodeId,
     /// So long each twin talks to the same part of the others; then the parts are drawn anew.
     pub parts: Duration,
@@ -36,20 +34,20 @@ pub struct Liar {
     pub clock_ms: i64,
 }
 
-impl Liar {
-    /// Draws the liars of a run.
-    pub(super) fn draw_all(seed: u64, setup: &Setup) -> Vec<Liar> {
-        let mut rng = keys::rng(seed, Purpose::Twins, [0; 3]);
+impl ByzantineNode {
+    /// Draws the Byzantine nodes of a run.
+    pub(super) fn draw_all(seed: u64, setup: &Setup) -> Vec<ByzantineNode> {
+        let mut rng = random::rng(seed, Purpose::Twins, [0; 3]);
         let mut honest = setup.voters();
-        let mut liars = Vec::new();
-        for _ in 0..setup.climate.liars {
+        let mut byzantine_nodes = Vec::new();
+        for _ in 0..setup.fault_profile.byzantine_nodes {
             let who = honest.remove(rng.below(honest.len() as u64) as usize);
-            liars.push(Liar::draw(who, setup.tuning.election, &mut rng));
+            byzantine_nodes.push(ByzantineNode::draw(who, setup.tuning.election, &mut rng));
         }
-        liars
+        byzantine_nodes
     }
 
-    fn draw(who: NodeId, election: Duration, rng: &mut Rng) -> Liar {
+    fn draw(who: NodeId, election: Duration, rng: &mut Rng) -> ByzantineNode {
         let mut some = |choices: &[u32]| *rng.pick(choices).unwrap_or(&0);
         let (withheld_ppm, replayed_ppm) = (some(&[0, 50_000, 300_000]), some(&[0, 10_000, 100_000]));
         let (forged_ppm, parts) = (some(&[0, 1_000, 50_000]), some(&[1, 4, 16, 64]));
@@ -58,14 +56,14 @@ impl Liar {
         // Whole microseconds, which is what the text form can say.
         let quarter = Duration::from_micros(election.as_micros() as u64 / 4);
         let (parts, forgets) = (quarter * parts, quarter * forgets);
-        Liar { who, parts, withheld_ppm, replayed_ppm, forged_ppm, forgets, clock_ms }
+        ByzantineNode { who, parts, withheld_ppm, replayed_ppm, forged_ppm, forgets, clock_ms }
     }
 
     /// Reads what follows the word `liar`.
-    pub(super) fn parse(who: &str, parameters: &[&str]) -> Result<Liar, String> {
+    pub(super) fn parse(who: &str, parameters: &[&str]) -> Result<ByzantineNode, String> {
         let mut given: BTreeMap<&str, &str> = pairs(parameters)?;
         let mut taken = |name| given.remove(name);
-        let liar = Liar {
+        let byzantine = ByzantineNode {
             who: node(who)?,
             parts: taken("parts").map_or(Ok(Duration::ZERO), span)?,
             withheld_ppm: taken("withheld").map_or(Ok(0), share)?,
@@ -75,15 +73,15 @@ impl Liar {
             clock_ms: taken("clock").map_or(Ok(0), number)?,
         };
         match given.keys().next() {
-            None => Ok(liar),
+            None => Ok(byzantine),
             Some(unknown) => Err(format!("a liar has no parameter `{unknown}`")),
         }
     }
 
     /// The same with one thing less, the simplest first.
-    pub(crate) fn simpler(&self) -> Vec<Liar> {
+    pub(crate) fn simpler(&self) -> Vec<ByzantineNode> {
         let less = [
-            Liar {
+            ByzantineNode {
                 withheld_ppm: 0,
                 replayed_ppm: 0,
                 forged_ppm: 0,
@@ -91,20 +89,20 @@ impl Liar {
                 clock_ms: 0,
                 ..*self
             },
-            Liar { withheld_ppm: 0, ..*self },
-            Liar { replayed_ppm: 0, ..*self },
-            Liar { forged_ppm: 0, ..*self },
-            Liar { forgets: Duration::ZERO, ..*self },
-            Liar { clock_ms: 0, ..*self },
-            Liar { parts: Duration::ZERO, ..*self },
+            ByzantineNode { withheld_ppm: 0, ..*self },
+            ByzantineNode { replayed_ppm: 0, ..*self },
+            ByzantineNode { forged_ppm: 0, ..*self },
+            ByzantineNode { forgets: Duration::ZERO, ..*self },
+            ByzantineNode { clock_ms: 0, ..*self },
+            ByzantineNode { parts: Duration::ZERO, ..*self },
         ];
         less.into_iter().filter(|less| less != self).collect()
     }
 }
 
-impl fmt::Display for Liar {
+impl fmt::Display for ByzantineNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Liar { who, parts, withheld_ppm, replayed_ppm, forged_ppm, forgets, clock_ms } = self;
+        let ByzantineNode { who, parts, withheld_ppm, replayed_ppm, forged_ppm, forgets, clock_ms } = self;
         write!(
             f,
             "liar n{} parts={} withheld={withheld_ppm}ppm replayed={replayed_ppm}ppm ",

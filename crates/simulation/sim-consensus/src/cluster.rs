@@ -1,4 +1,4 @@
-//! The world: nodes, clients and faults, one thing after another.
+//! The simulated cluster: dispatches events to nodes, drives the clients and injects the scheduled faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,28 +9,28 @@ use trace::{Details, Kind, OpId, Recorder, Stamp};
 use types::{Buggify, NodeId, Time, buggify};
 
 use crate::convert;
-use crate::keys::{self, Purpose};
-use crate::life::Incoming;
 use crate::network::{Disturbance, Network};
 use crate::node::Node;
 use crate::options::Options;
-use crate::oracle::{Broken, Oracle};
-use crate::schedule::{Fault, Liar, Schedule, Shape, Target, Timed};
+use crate::oracle::{Oracle, Violation};
+use crate::process::Incoming;
+use crate::random::{self, Purpose};
+use crate::schedule::{ByzantineNode, Fault, Schedule, Shape, Target, Timed};
 use crate::setup::Setup;
-use crate::shared::{Coming, Shared, Stop};
+use crate::shared::{Event, Shared, Stop};
 use crate::twins::{Twin, Twins, member};
-use crate::workload::{Client, Question};
+use crate::workload::{Client, ClientRequest};
 
-/// A cluster, its clients and its weather.
-pub(crate) struct World<P: Consensus> {
+/// A cluster, its clients and its fault schedule.
+pub(crate) struct Cluster<P: Consensus> {
     pub(crate) shared: Shared,
     pub(crate) nodes: BTreeMap<NodeId, Node<P>>,
-    /// The machines of members that lie. Whatever looks for nodes, clients and faults too, finds the honest ones only.
+    /// The machines of Byzantine members. Whatever looks for nodes, clients and faults too, finds the honest ones only.
     pub(crate) twins: BTreeMap<NodeId, Twin<P>>,
     pub(crate) options: Options,
     schedule: Schedule,
     /// Whether clients go on asking and faults go on happening.
-    pub(crate) stormy: bool,
+    pub(crate) in_fault_phase: bool,
     /// Things that happened at the same moment, in a row.
     same_moment: (Time, u64),
 }
@@ -44,7 +44,7 @@ const WATCH_FOR: Duration = Duration::from_millis(1_000);
 /// Clients still wait a little when the node should have given up: it may stand still.
 const GRACE: Duration = Duration::from_millis(50);
 
-impl<P: Consensus> World<P> {
+impl<P: Consensus> Cluster<P> {
     pub(crate) fn new(
         options: &Options,
         seed: u64,
@@ -57,40 +57,51 @@ impl<P: Consensus> World<P> {
         let mut shared = Shared::new(seed, setup, net, oracle, recorder, options.buggify);
         let voters = shared.setup.voters();
         let liars_max = P::CAPABILITIES.fault.liars_max(shared.setup.nodes) as usize;
-        let liars = schedule.liars.iter().filter(|liar| voters.contains(&liar.who)).take(liars_max);
-        let liars: Vec<Liar> = liars.cloned().collect();
-        shared.twins = Twins::new(seed, &liars, voters);
+        let byzantine_nodes = schedule
+            .byzantine_nodes
+            .iter()
+            .filter(|byzantine| voters.contains(&byzantine.who))
+            .take(liars_max);
+        let byzantine_nodes: Vec<ByzantineNode> = byzantine_nodes.cloned().collect();
+        shared.twins = Twins::new(seed, &byzantine_nodes, voters);
         let mut nodes = BTreeMap::new();
         for id in shared.setup.ids() {
-            if shared.twins.lies(id) {
+            if shared.twins.is_byzantine(id) {
                 continue;
             }
             let mut node = Node::new(id, &shared);
-            let wait = keys::rng(seed, Purpose::Node, [id.0, 0, 2]).between(0, 20);
+            let wait = random::rng(seed, Purpose::Node, [id.0, 0, 2]).between(0, 20);
             node.plan_start(Duration::from_millis(wait), &mut shared);
             nodes.insert(id, node);
         }
         for (number, timed) in schedule.faults.iter().enumerate() {
-            shared.queue.at(timed.at, Coming::FaultBegins { fault: number });
+            shared.queue.at(timed.at, Event::FaultBegins { fault: number });
         }
         for number in 1..=shared.setup.workload.clients {
             let id = ClientId(number);
             let at = NodeId((number - 1) % shared.setup.nodes + 1);
             shared.clients.insert(id, Client::new(id, at));
-            shared.queue.at(Time(0), Coming::Ask { client: id });
+            shared.queue.at(Time(0), Event::Ask { client: id });
         }
         for watcher in shared.watchers.numbers() {
-            shared.queue.at(Time(0) + WATCH_FOR, Coming::Watch { watcher });
+            shared.queue.at(Time(0) + WATCH_FOR, Event::Watch { watcher });
         }
         let (options, twins) = (options.clone(), BTreeMap::new());
-        let mut world =
-            World { shared, nodes, twins, options, schedule, stormy: true, same_moment: (Time(0), 0) };
-        liars.iter().for_each(|liar| world.let_lie(liar));
-        world.plan_compaction();
-        world
+        let mut cluster = Cluster {
+            shared,
+            nodes,
+            twins,
+            options,
+            schedule,
+            in_fault_phase: true,
+            same_moment: (Time(0), 0),
+        };
+        byzantine_nodes.iter().for_each(|byzantine| cluster.make_byzantine(byzantine));
+        cluster.plan_compaction();
+        cluster
     }
 
-    /// All that decides about named sites.
+    /// All that decides about buggify points.
     pub(crate) fn buggified(&self) -> impl Iterator<Item = &Buggify> {
         self.nodes.values().map(|node| &node.buggify).chain([&self.shared.buggify])
     }
@@ -99,19 +110,19 @@ impl<P: Consensus> World<P> {
     pub(crate) fn run_until(
         &mut self,
         limit: Time,
-        mut done: impl FnMut(&mut World<P>) -> bool,
-    ) -> Result<bool, Broken> {
+        mut done: impl FnMut(&mut Cluster<P>) -> bool,
+    ) -> Result<bool, Violation> {
         while !done(self) {
-            let Some(coming) = self.shared.queue.next_before(limit) else { return Ok(false) };
+            let Some(event) = self.shared.queue.next_before(limit) else { return Ok(false) };
             self.shared.counters.events += 1;
             self.guard_progress()?;
-            self.happen(coming)?;
-            self.clients_go_on();
+            self.handle(event)?;
+            self.drive_clients();
         }
         Ok(true)
     }
 
-    fn guard_progress(&mut self) -> Result<(), Broken> {
+    fn guard_progress(&mut self) -> Result<(), Violation> {
         let now = self.shared.now();
         if self.same_moment.0 != now {
             self.same_moment = (now, 0);
@@ -122,18 +133,18 @@ impl<P: Consensus> World<P> {
             return Ok(());
         }
         let detail = format!("{} things happened at {now:?}, {events} so far", self.same_moment.1);
-        Err(Broken { check: "time goes on", detail })
+        Err(Violation { check: "time goes on", detail })
     }
 
-    fn happen(&mut self, coming: Coming) -> Result<(), Broken> {
-        match coming {
-            Coming::Message { from, to, message, bytes, cause } => {
+    fn handle(&mut self, event: Event) -> Result<(), Violation> {
+        match event {
+            Event::Message { from, to, message, bytes, cause } => {
                 if let Some(until) = self.paused(to) {
-                    self.shared.queue.at(until, Coming::Message { from, to, message, bytes, cause });
+                    self.shared.queue.at(until, Event::Message { from, to, message, bytes, cause });
                     return Ok(());
                 }
                 let details = || Details::none().peer(from).message(message);
-                let up = self.machine(to).is_some_and(|node| node.life.is_some());
+                let up = self.machine(to).is_some_and(|node| node.process.is_some());
                 if !up || self.shared.net.is_cut((from, member(to))) {
                     self.shared.counters.lost += 1;
                     self.shared.record(to, cause, Kind::Drop, details);
@@ -141,25 +152,22 @@ impl<P: Consensus> World<P> {
                 }
                 self.shared.note(8, to, message.0);
                 let cause = self.shared.record(to, cause, Kind::Deliver, details);
-                self.with_life(to, |life, shared| life.receive(from, bytes, cause, shared))
+                self.with_process(to, |process, shared| process.receive(from, bytes, cause, shared))
             }
-            Coming::Work { node, life, work } => {
+            Event::Work { node, boot, work } => {
                 if let Some(until) = self.paused(node) {
-                    self.shared.queue.at(until, Coming::Work { node, life, work });
+                    self.shared.queue.at(until, Event::Work { node, boot, work });
                     return Ok(());
                 }
-                self.with_life(
-                    node,
-                    |current, shared| {
-                        if current.number == life { current.work(work, shared) } else { Ok(()) }
-                    },
-                )
+                self.with_process(node, |current, shared| {
+                    if current.number == boot { current.work(work, shared) } else { Ok(()) }
+                })
             }
-            Coming::Start { node, restart } => {
+            Event::Start { node, restart } => {
                 let options = self.options.clone();
                 self.with_node(node, |node, shared| node.start(restart, &options, shared))
             }
-            Coming::Resume { node } => {
+            Event::Resume { node } => {
                 let now = self.shared.now();
                 if let Some(node) = self.nodes.get_mut(&node).filter(|node| node.paused_until == Some(now)) {
                     node.paused_until = None;
@@ -167,33 +175,33 @@ impl<P: Consensus> World<P> {
                 }
                 Ok(())
             }
-            Coming::WallStep { node, step_ms } => {
+            Event::WallStep { node, step_ms } => {
                 self.step_wall_clock(node, step_ms);
                 Ok(())
             }
-            Coming::Strobe { node, step_ms, every, until } => {
+            Event::Strobe { node, step_ms, every, until } => {
                 self.strobe(node, step_ms, every, until);
                 Ok(())
             }
-            Coming::FaultBegins { fault } => self.begin_fault(fault),
-            Coming::FaultEnds { fault } => {
+            Event::FaultBegins { fault } => self.begin_fault(fault),
+            Event::FaultEnds { fault } => {
                 self.end_fault(fault);
                 Ok(())
             }
-            Coming::Watch { watcher } => {
+            Event::Watch { watcher } => {
                 self.watch(watcher);
                 Ok(())
             }
-            Coming::Compact => self.compact(),
-            Coming::Lie { twin } => self.lie(twin),
-            Coming::Ask { client } => {
-                if self.stormy {
+            Event::Compact => self.compact(),
+            Event::Misbehave { twin } => self.misbehave(twin),
+            Event::Ask { client } => {
+                if self.in_fault_phase {
                     self.ask(client)
                 } else {
                     Ok(())
                 }
             }
-            Coming::GiveUp { op } => {
+            Event::GiveUp { op } => {
                 self.shared.finish(op, Outcome::Unknown);
                 Ok(())
             }
@@ -209,30 +217,32 @@ impl<P: Consensus> World<P> {
         self.nodes.get(&node).and_then(|node| node.paused_until)
     }
 
-    pub(crate) fn with_life(
+    pub(crate) fn with_process(
         &mut self,
         id: NodeId,
-        act: impl FnOnce(&mut crate::life::Life<P>, &mut Shared) -> Result<(), Stop>,
-    ) -> Result<(), Broken> {
-        self.with_node(id, |node, shared| node.life.as_mut().map_or(Ok(()), |life| act(life, shared)))
+        act: impl FnOnce(&mut crate::process::Process<P>, &mut Shared) -> Result<(), Stop>,
+    ) -> Result<(), Violation> {
+        self.with_node(id, |node, shared| {
+            node.process.as_mut().map_or(Ok(()), |process| act(process, shared))
+        })
     }
 
     pub(crate) fn with_node(
         &mut self,
         id: NodeId,
         act: impl FnOnce(&mut Node<P>, &mut Shared) -> Result<(), Stop>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let twin = self.twins.get_mut(&id).map(|twin| &mut twin.node);
-        let lies = twin.is_some();
+        let is_byzantine = twin.is_some();
         let Some(node) = self.nodes.get_mut(&id).or(twin) else { return Ok(()) };
         match act(node, &mut self.shared) {
             Ok(()) => Ok(()),
-            // What a liar does to itself is no finding.
-            Err(Stop::Broken(_)) if lies => {
+            // What a Byzantine node does to itself is no finding.
+            Err(Stop::Violation(_)) if is_byzantine => {
                 node.crash("lost itself", &mut self.shared);
                 Ok(())
             }
-            Err(Stop::Broken(broken)) => Err(broken),
+            Err(Stop::Violation(broken)) => Err(broken),
             Err(Stop::Crash(why)) => {
                 node.crash(why, &mut self.shared);
                 Ok(())
@@ -241,11 +251,11 @@ impl<P: Consensus> World<P> {
     }
 
     /// Clients whose operation has ended think, and ask again.
-    fn clients_go_on(&mut self) {
+    fn drive_clients(&mut self) {
         for (op, client) in std::mem::take(&mut self.shared.finished) {
             let shared = &mut self.shared;
             let Some(asker) = shared.clients.get_mut(&client) else { continue };
-            let mut rng = keys::rng(shared.seed, Purpose::Client, [client.0, op.0, 1]);
+            let mut rng = random::rng(shared.seed, Purpose::Client, [client.0, op.0, 1]);
             let failed = shared.history.get(op).is_none_or(|operation| operation.outcome.answer().is_none());
             if failed || rng.chance_ppm(shared.setup.workload.roam_ppm) {
                 asker.at = NodeId(rng.between(1, shared.setup.nodes + shared.setup.spares));
@@ -258,43 +268,43 @@ impl<P: Consensus> World<P> {
                 think = 1;
             }
             let at = shared.now() + Duration::from_micros(think);
-            shared.queue.at(at, Coming::Ask { client });
+            shared.queue.at(at, Event::Ask { client });
         }
     }
 
-    fn ask(&mut self, client: ClientId) -> Result<(), Broken> {
+    fn ask(&mut self, client: ClientId) -> Result<(), Violation> {
         let shared = &mut self.shared;
         let Some(asker) = shared.clients.get_mut(&client) else { return Ok(()) };
         let mut rng = asker.rng(shared.seed);
-        let question = asker.ask(&mut rng, &shared.setup.workload);
+        let request = asker.ask(&mut rng, &shared.setup.workload);
         let at = asker.at;
-        self.put_question(client, at, question).map(|_| ())
+        self.submit(client, at, request).map(|_| ())
     }
 
     /// Hands a client's question to a node.
-    pub(crate) fn put_question(
+    pub(crate) fn submit(
         &mut self,
         client: ClientId,
         at: NodeId,
-        question: Question,
-    ) -> Result<OpId, Broken> {
+        request: ClientRequest,
+    ) -> Result<OpId, Violation> {
         let shared = &mut self.shared;
         let now = shared.now();
         shared.counters.asked += 1;
-        let op = shared.history.invoke_at_level(client, now, question.call, question.level);
+        let op = shared.history.invoke_at_level(client, now, request.call, request.level);
         shared.opened(op, client);
         shared.record(None, Stamp::NONE, Kind::Invoke, || Details::none().peer(at).op(op));
-        let mut patience = now + shared.setup.workload.patience + GRACE;
+        let mut timeout = now + shared.setup.workload.timeout + GRACE;
         if buggify!(shared.buggify, "client.gives_up_early") {
-            patience = now + GRACE / 10;
+            timeout = now + GRACE / 10;
         }
-        if self.nodes.get(&at).is_none_or(|node| node.life.is_none()) {
+        if self.nodes.get(&at).is_none_or(|node| node.process.is_none()) {
             self.shared.finish(op, Outcome::Refused);
             return Ok(op);
         }
-        self.shared.queue.at(patience, Coming::GiveUp { op });
-        self.with_life(at, |life, shared| {
-            life.take(Incoming::Ask(op), shared);
+        self.shared.queue.at(timeout, Event::GiveUp { op });
+        self.with_process(at, |process, shared| {
+            process.take(Incoming::Ask(op), shared);
             Ok(())
         })?;
         Ok(op)
@@ -302,29 +312,29 @@ impl<P: Consensus> World<P> {
 
     /// A watcher turns to some node, and to another one later.
     fn watch(&mut self, watcher: usize) {
-        if !self.stormy {
+        if !self.in_fault_phase {
             return;
         }
         let mut rng = self.shared.watchers.rng(watcher, self.shared.now());
         let again = Duration::from_micros(rng.between(1, WATCH_FOR.as_micros() as u64));
         let at = self.shared.now() + again;
-        self.shared.queue.at(at, Coming::Watch { watcher });
+        self.shared.queue.at(at, Event::Watch { watcher });
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         rng.pick(&ids).into_iter().for_each(|id| self.watch_at(watcher, *id));
     }
 
     pub(crate) fn watch_at(&mut self, watcher: usize, id: NodeId) {
         let now = self.shared.now();
-        let life = self.nodes.get(&id).and_then(|node| node.life.as_ref());
-        if let Some(life) = life.filter(|life| life.is_serving()) {
-            self.shared.watchers.attach(watcher, (id, life.number), &life.kv.reader(), now);
+        let process = self.nodes.get(&id).and_then(|node| node.process.as_ref());
+        if let Some(process) = process.filter(|process| process.is_serving()) {
+            self.shared.watchers.attach(watcher, (id, process.number), &process.kv.reader(), now);
         }
     }
 
     /// Whoever leads in the highest epoch.
     pub(crate) fn leader(&self) -> Option<NodeId> {
-        let lives = self.nodes.values().filter_map(|node| node.life.as_ref());
-        let leaders = lives.map(|life| (life.core.status(), life.id));
+        let processes = self.nodes.values().filter_map(|node| node.process.as_ref());
+        let leaders = processes.map(|process| (process.core.status(), process.id));
         let leaders = leaders.filter(|(status, _)| status.role == Role::Leader);
         leaders.max_by_key(|(status, _)| status.epoch).map(|(_, id)| id)
     }
@@ -339,7 +349,7 @@ impl<P: Consensus> World<P> {
                 let Some(leader) = self.leader() else { return Vec::new() };
                 let ids = all();
                 let after = ids.iter().cycle().skip_while(|id| **id != leader).skip(1).take(ids.len() - 1);
-                let running = |id: &&NodeId| self.nodes.get(id).is_some_and(|node| node.life.is_some());
+                let running = |id: &&NodeId| self.nodes.get(id).is_some_and(|node| node.process.is_some());
                 after.copied().find(|id| running(&id)).into_iter().collect()
             }
         }
@@ -350,14 +360,14 @@ impl<P: Consensus> World<P> {
         shape.links(&nodes, |target| self.resolve(target))
     }
 
-    fn begin_fault(&mut self, number: usize) -> Result<(), Broken> {
-        let Some(timed) = self.schedule.faults.get(number).filter(|_| self.stormy).cloned() else {
+    fn begin_fault(&mut self, number: usize) -> Result<(), Violation> {
+        let Some(timed) = self.schedule.faults.get(number).filter(|_| self.in_fault_phase).cloned() else {
             return Ok(());
         };
         let Timed { at, lasts, fault } = timed;
         *self.shared.counters.faults.entry(fault.kind()).or_default() += 1;
         self.shared.record(None, Stamp::NONE, Kind::Net, || Details::named(fault.to_string()));
-        self.shared.queue.at(at + lasts, Coming::FaultEnds { fault: number });
+        self.shared.queue.at(at + lasts, Event::FaultEnds { fault: number });
         let key = number as u64;
         match fault {
             Fault::Cut { shape } => self.disturb(key, &shape, Disturbance::Cut),
@@ -367,7 +377,7 @@ impl<P: Consensus> World<P> {
                 for id in self.resolve(who) {
                     let rot = if self.may_rot(id) { rot } else { 0 };
                     self.with_node(id, |node, shared| {
-                        if node.life.is_none() {
+                        if node.process.is_none() {
                             return Ok(());
                         }
                         (node.down_for, node.rot) = (lasts, rot);
@@ -377,11 +387,11 @@ impl<P: Consensus> World<P> {
             }
             Fault::Wipe { who } => {
                 for id in self.resolve(who) {
-                    if !self.may_rot(id) || !self.is_missed_by_founders(id) {
+                    if !self.may_rot(id) || !self.has_intact_initial_peer(id) {
                         continue;
                     }
                     self.with_node(id, |node, _| {
-                        if node.life.is_none() {
+                        if node.process.is_none() {
                             return Ok(());
                         }
                         (node.down_for, node.disk_is_lost) = (lasts, true);
@@ -426,12 +436,12 @@ impl<P: Consensus> World<P> {
     }
 
     fn end_fault(&mut self, number: usize) {
-        if !self.stormy {
+        if !self.in_fault_phase {
             return;
         }
         match self.schedule.faults.get(number).map(|timed| timed.fault.clone()) {
             Some(Fault::Cut { .. } | Fault::Clog { .. } | Fault::Storm { .. } | Fault::Suspend { .. }) => {
-                self.shared.net.calm(number as u64)
+                self.shared.net.clear(number as u64)
             }
             // A slow leader may be nobody's leader any more: all are made fast again.
             Some(Fault::SlowCpu { .. }) => {
@@ -463,10 +473,10 @@ impl<P: Consensus> World<P> {
     }
 
     /// Tells everybody at whom a link ends that its other end cannot be reached. What was on its way may still arrive.
-    fn reset(&mut self, shape: &Shape) -> Result<(), Broken> {
+    fn reset(&mut self, shape: &Shape) -> Result<(), Violation> {
         for (peer, told) in self.links(shape) {
-            self.with_life(told, |life, shared| {
-                life.take(Incoming::Input(Input::Unreachable { peer }), shared);
+            self.with_process(told, |process, shared| {
+                process.take(Incoming::Input(Input::Unreachable { peer }), shared);
                 Ok(())
             })?;
         }
@@ -474,12 +484,12 @@ impl<P: Consensus> World<P> {
     }
 
     /// Has somebody propose the beginning of a command, or noise.
-    fn poison(&mut self, fault: u64, who: Target) -> Result<(), Broken> {
+    fn poison(&mut self, fault: u64, who: Target) -> Result<(), Violation> {
         for id in self.resolve(who) {
-            let mut rng = keys::rng(self.shared.seed, Purpose::Client, [u64::MAX, fault + 1, id.0]);
+            let mut rng = random::rng(self.shared.seed, Purpose::Client, [u64::MAX, fault + 1, id.0]);
             let bytes = convert::poison(&mut rng);
-            self.with_life(id, |life, shared| {
-                life.take(Incoming::Proposal(bytes), shared);
+            self.with_process(id, |process, shared| {
+                process.take(Incoming::Proposal(bytes), shared);
                 Ok(())
             })?;
         }
@@ -491,7 +501,7 @@ impl<P: Consensus> World<P> {
             let Some(node) = self.nodes.get_mut(&id) else { continue };
             if node.paused_until.is_none_or(|set| set < until) {
                 node.paused_until = Some(until);
-                self.shared.queue.at(until, Coming::Resume { node: id });
+                self.shared.queue.at(until, Event::Resume { node: id });
                 self.shared.record(id, Stamp::NONE, Kind::Pause, Details::none);
             }
         }
@@ -500,8 +510,8 @@ impl<P: Consensus> World<P> {
     fn step_wall_clock(&mut self, id: NodeId, step_ms: i64) {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         node.wall_skew_ms = node.wall_skew_ms.saturating_add(step_ms);
-        if let Some(life) = &mut node.life {
-            life.skew(node.wall_skew_ms);
+        if let Some(process) = &mut node.process {
+            process.skew(node.wall_skew_ms);
         }
     }
 
@@ -513,39 +523,39 @@ impl<P: Consensus> World<P> {
         }
         let (back, again) = (there + every, there + every * 2);
         self.step_wall_clock(node, step_ms);
-        self.shared.queue.at(back, Coming::WallStep { node, step_ms: step_ms.saturating_neg() });
-        self.shared.queue.at(again, Coming::Strobe { node, step_ms, every, until });
+        self.shared.queue.at(back, Event::WallStep { node, step_ms: step_ms.saturating_neg() });
+        self.shared.queue.at(again, Event::Strobe { node, step_ms, every, until });
     }
 
     fn slow(&mut self, who: Target, extra: Duration, what: fn(&mut Node<P>) -> &mut Duration) {
         for id in self.resolve(who) {
             let Some(node) = self.nodes.get_mut(&id) else { continue };
             *what(node) = extra;
-            if let Some(life) = &mut node.life {
-                (life.extra_sync, life.extra_apply) = (node.extra_sync, node.extra_apply);
-                life.extra_step = node.extra_step;
+            if let Some(process) = &mut node.process {
+                (process.extra_sync, process.extra_apply) = (node.extra_sync, node.extra_apply);
+                process.extra_step = node.extra_step;
             }
         }
     }
 
     /// How long something that the operator asked for may be on its way.
-    pub(crate) fn errand_patience(&self) -> Duration {
-        self.shared.setup.climate.fault_max * 2 + Duration::from_secs(1)
+    pub(crate) fn admin_timeout(&self) -> Duration {
+        self.shared.setup.fault_profile.fault_max * 2 + Duration::from_secs(1)
     }
 
-    /// Whether another founder is whole: founders that all lost their disks, or a single one, may found what they like.
-    fn is_missed_by_founders(&self, id: NodeId) -> bool {
+    /// Whether another initial member is intact. If all of them lose their disks, they may bootstrap a new cluster.
+    fn has_intact_initial_peer(&self, id: NodeId) -> bool {
         let is_whole = |other: &NodeId| self.nodes.get(other).is_some_and(|node| !node.was_rotten());
-        self.shared.setup.voters().iter().any(|founder| *founder != id && is_whole(founder))
+        self.shared.setup.voters().iter().any(|initial| *initial != id && is_whole(initial))
     }
 
-    /// The atlas of faults: damage never reaches more nodes at once than a correct cluster survives.
+    /// The fault budget: damage never reaches more nodes at once than a correct cluster survives.
     fn may_rot(&self, id: NodeId) -> bool {
-        let register = &self.shared.oracle.register;
+        let memberships = &self.shared.oracle.memberships;
         let is_well =
             |other: NodeId| other != id && self.nodes.get(&other).is_some_and(|node| !node.was_rotten());
-        register.is_founded()
-            && register.can_do_with(is_well)
-            && !register.is_busy(self.shared.now(), self.errand_patience())
+        memberships.is_bootstrapped()
+            && memberships.can_do_with(is_well)
+            && !memberships.is_busy(self.shared.now(), self.admin_timeout())
     }
 }

@@ -1,7 +1,7 @@
-//! Tests that tell the story of a bug: for those that harm only together with a coincidence that seeds seldom draw.
+//! Regression tests for planted bugs that need a coincidence which random seeds seldom produce.
 
-/// Each story, and the bugs that it plants.
-const STORIES: &[(&str, &[&str])] = &[
+/// Each regression test, and the bugs that it plants.
+const REGRESSION_TESTS: &[(&str, &[&str])] = &[
     (
         "sim_consensus::bugbank::tests::a_simulator_that_does_nothing_is_noticed",
         &["Simulator(ChecksNothing)", "Simulator(InjectsNothing)"],
@@ -123,9 +123,12 @@ const STORIES: &[(&str, &[&str])] = &[
     ("kv::planted::half_a_checkpoint_is_not_called_a_state", &["State(HalfInstallIsServed)"]),
 ];
 
-/// The story of the bug of this name.
+/// The regression test that plants the bug of this name.
 pub(super) fn of(name: &str) -> Option<&'static str> {
-    STORIES.iter().find(|(_, bugs)| bugs.contains(&name)).map(|(story, _)| *story)
+    REGRESSION_TESTS
+        .iter()
+        .find(|(_, bugs)| bugs.contains(&name))
+        .map(|(regression_test, _)| *regression_test)
 }
 
 #[cfg(test)]
@@ -134,8 +137,8 @@ mod tests {
     use crate::bugbank::Bug;
 
     #[test]
-    fn every_story_is_of_a_bug_that_can_be_planted() {
-        for name in STORIES.iter().flat_map(|(_, bugs)| *bugs) {
+    fn every_regression_test_names_a_known_bug() {
+        for name in REGRESSION_TESTS.iter().flat_map(|(_, bugs)| *bugs) {
             assert!(Bug::named(name).is_some(), "{name}");
         }
     }

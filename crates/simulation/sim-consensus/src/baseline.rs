@@ -1,5 +1,6 @@
-//! Worlds in which a seed decides nothing but what messages, machines and clients do from moment to moment: scripted
-//! clusters whose faults are written down.
+//! Fixed setups without random faults, for protocol comparisons and the disk fault sweep.
+//!
+//! The seed still decides message delays, latencies and client requests.
 
 use std::time::Duration;
 
@@ -7,20 +8,20 @@ use consensus::Config;
 use types::{NodeId, Time};
 
 use crate::options::Options;
-use crate::schedule::{Fault, Schedule, Weather};
-use crate::setup::{Climate, OpMix, Pace, Setup, Tuning, Workload};
+use crate::schedule::{Fault, NetworkProfile, Schedule};
+use crate::setup::{FaultProfile, OpMix, Pace, Setup, Tuning, Workload};
 
 /// So long go clients on; longer if a fault lasts longer.
-const STORM: Duration = Duration::from_secs(14);
+const FAULT_PHASE: Duration = Duration::from_secs(14);
 
 /// A cluster as it is deployed by default, and clients that write some two hundred times a second: protocols are compared
 /// in it.
-pub(crate) fn calm(options: &Options) -> Setup {
+pub(crate) fn baseline(options: &Options) -> Setup {
     let capabilities = options.protocol.capabilities();
     let defaults = Config::new(NodeId(0), []);
-    let mut setup = quiet(options.nodes.unwrap_or(capabilities.fault.replicas(1)));
+    let mut setup = fault_free(options.nodes.unwrap_or(capabilities.fault.replicas(1)));
     let end = options.schedule.as_ref().map_or(Time(0), Schedule::end);
-    setup.storm = STORM.max(end.since(Time(0)));
+    setup.fault_phase = FAULT_PHASE.max(end.since(Time(0)));
     // A spare only where somebody puts it to use: it would pass for a follower elsewhere.
     let faults = options.schedule.iter().flat_map(|schedule| &schedule.faults);
     let is_used = faults.map(|timed| &timed.fault).any(|fault| matches!(fault, Fault::Member { .. }));
@@ -39,7 +40,7 @@ pub(crate) fn calm(options: &Options) -> Setup {
         clients: 9,
         keys: 100,
         think: Duration::from_millis(80),
-        patience: Duration::from_secs(1),
+        timeout: Duration::from_secs(1),
         roam_ppm: 0,
         compact_every: None,
         mix: OpMix { put: 1, get: 0, stale_get: 0, delete: 0, swap: 0, pair: 0 },
@@ -48,11 +49,11 @@ pub(crate) fn calm(options: &Options) -> Setup {
 }
 
 /// Members on fair machines, four clients, and no faults of their own.
-pub(crate) fn quiet(nodes: u64) -> Setup {
+pub(crate) fn fault_free(nodes: u64) -> Setup {
     Setup {
         nodes,
         spares: 0,
-        storm: Duration::from_millis(700),
+        fault_phase: Duration::from_millis(700),
         pace: Pace {
             step: (Duration::ZERO, Duration::from_micros(20)),
             sync: (Duration::from_micros(200), Duration::from_micros(800)),
@@ -85,13 +86,13 @@ pub(crate) fn quiet(nodes: u64) -> Setup {
             clients: 4,
             keys: 3,
             think: Duration::from_millis(40),
-            patience: Duration::from_millis(300),
+            timeout: Duration::from_millis(300),
             roam_ppm: 50_000,
             compact_every: None,
             mix: OpMix { put: 6, get: 2, stale_get: 1, delete: 1, swap: 1, pair: 1 },
         },
-        climate: Climate {
-            net: Weather::FAIR,
+        fault_profile: FaultProfile {
+            net: NetworkProfile::RELIABLE,
             gap: Duration::ZERO,
             fault_max: Duration::ZERO,
             crash: 0,
@@ -113,7 +114,7 @@ pub(crate) fn quiet(nodes: u64) -> Setup {
             transfer: 0,
             reset: 0,
             poison: 0,
-            liars: 0,
+            byzantine_nodes: 0,
         },
     }
 }

@@ -1,4 +1,4 @@
-//! The node's state machine: committed entries, checkpoints and their transfer, one job after another.
+//! The apply queue: committed entries, checkpoints and checkpoint transfer, one job at a time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use storage::Engine;
 use trace::Details;
 use types::{Batch, Epoch, Slot, WallTime, Wire, buggify};
 
-use super::{APPLY, Life};
+use super::{APPLY, Process};
 use crate::convert;
-use crate::keys::{self, Purpose};
+use crate::random::{self, Purpose};
 use crate::schedule::CrashPoint;
 use crate::shared::{Shared, Stop, Work};
 
@@ -28,7 +28,7 @@ pub(super) enum Job {
     Install { transfer: TransferId, meta: CheckpointMeta },
 }
 
-impl<P: Consensus> Life<P> {
+impl<P: Consensus> Process<P> {
     /// Takes an event of the core.
     pub(super) fn event(&mut self, event: P::Event, shared: &mut Shared) -> Result<(), Stop> {
         self.event_to_submitter(&event, shared)?;
@@ -61,7 +61,7 @@ impl<P: Consensus> Life<P> {
             Event::Reconfigured { .. } => Ok(()),
             Event::MembershipChanged { at, membership } => {
                 if shared.oracle.judges(self.id) {
-                    shared.oracle.register.announce(at, &membership);
+                    shared.oracle.memberships.announce(at, &membership);
                 }
                 Ok(())
             }
@@ -182,7 +182,7 @@ impl<P: Consensus> Life<P> {
 
     /// Removes some of what a compaction has left behind: how much is each replica's own affair.
     fn sweep(&mut self, applied: Slot, shared: &Shared) -> Result<(), Stop> {
-        let mut rng = keys::rng(shared.seed, Purpose::Engine, [self.id.0, applied.0, 1]);
+        let mut rng = random::rng(shared.seed, Purpose::Engine, [self.id.0, applied.0, 1]);
         match rng.pick(&[0, 0, 0, 1, 10, 1_000]) {
             None | Some(0) => Ok(()),
             Some(changes) => self.kv.sweep(*changes).map_err(|_| Stop::Crash("failed sweep")),
@@ -232,7 +232,7 @@ impl<P: Consensus> Life<P> {
     /// An engine may make itself durable whenever it likes.
     fn background_persist(&mut self, applied: Slot, shared: &mut Shared) -> Result<(), Stop> {
         let ppm = shared.setup.pace.engine_persist_ppm;
-        let is_drawn = keys::rng(shared.seed, Purpose::Engine, [self.id.0, applied.0, 0]).chance_ppm(ppm);
+        let is_drawn = random::rng(shared.seed, Purpose::Engine, [self.id.0, applied.0, 0]).chance_ppm(ppm);
         if is_drawn || buggify!(self.buggify, "driver.persist.now") {
             self.persist(shared)?;
         }

@@ -1,4 +1,4 @@
-//! Somebody who compacts the store's history now and then, through any node, while others watch it.
+//! A client that compacts the store's history at random times, through any node.
 
 use std::time::Duration;
 
@@ -6,40 +6,40 @@ use checker::watch::Compaction;
 use consensus::Consensus;
 use types::{NodeId, Wire};
 
-use crate::keys::{self, Purpose};
-use crate::life::Incoming;
-use crate::oracle::Broken;
-use crate::shared::Coming;
-use crate::world::World;
+use crate::cluster::Cluster;
+use crate::oracle::Violation;
+use crate::process::Incoming;
+use crate::random::{self, Purpose};
+use crate::shared::Event;
 
 /// So many revisions stay, at most.
 const KEPT_MAX: u64 = 30;
 
-impl<P: Consensus> World<P> {
-    /// Plans the next compaction, if anybody compacts in this world.
+impl<P: Consensus> Cluster<P> {
+    /// Plans the next compaction, if anybody compacts in this run.
     pub(crate) fn plan_compaction(&mut self) {
         let shared = &mut self.shared;
         let Some(every) = shared.setup.workload.compact_every else { return };
-        let mut rng = keys::rng(shared.seed, Purpose::Compaction, [shared.now().0, 0, 0]);
+        let mut rng = random::rng(shared.seed, Purpose::Compaction, [shared.now().0, 0, 0]);
         let after = Duration::from_micros(rng.between(1, 2 * every.as_micros() as u64));
-        shared.queue.at(shared.now() + after, Coming::Compact);
+        shared.queue.at(shared.now() + after, Event::Compact);
     }
 
     /// Asks a node to compact up to about where its own state is: mostly that is possible, sometimes it has been done, or is
     /// still to come.
-    pub(crate) fn compact(&mut self) -> Result<(), Broken> {
-        if !self.stormy {
+    pub(crate) fn compact(&mut self) -> Result<(), Violation> {
+        if !self.in_fault_phase {
             return Ok(());
         }
         let now = self.shared.now();
-        let mut rng = keys::rng(self.shared.seed, Purpose::Compaction, [now.0, 1, 0]);
+        let mut rng = random::rng(self.shared.seed, Purpose::Compaction, [now.0, 1, 0]);
         let ids: Vec<NodeId> = self.nodes.keys().copied().collect();
         let id = *rng.pick(&ids).unwrap_or(&NodeId(1));
-        self.with_life(id, |life, shared| {
+        self.with_process(id, |process, shared| {
             shared.counters.compactions += 1;
-            let revision = life.kv.revision() + 1 - rng.between(0, KEPT_MAX) as i64;
+            let revision = process.kv.revision() + 1 - rng.between(0, KEPT_MAX) as i64;
             shared.watchers.compactions.push(Compaction { revision, asked: now });
-            life.take(Incoming::Proposal(kv::Command::Compact { revision }.to_bytes()), shared);
+            process.take(Incoming::Proposal(kv::Command::Compact { revision }.to_bytes()), shared);
             Ok(())
         })?;
         self.plan_compaction();

@@ -1,7 +1,7 @@
-//! Which purpose a random draw serves: the first part of every key.
+//! Keyed randomness: every draw is a function of (seed, purpose, link or node, time).
 //!
-//! Randomness is keyed by (seed, purpose, link or node, time), never drawn from one shared stream. So two
-//! protocols under one seed meet the same weather, and an edited fault changes nothing but its consequences.
+//! There is no shared random stream. Two protocols under one seed therefore meet the same faults, and editing one fault
+//! changes only its consequences.
 
 use types::Rng;
 
@@ -33,7 +33,7 @@ pub(crate) enum Purpose {
     Clock = 11,
     /// Who watches what, and through which node.
     Watch = 12,
-    /// Who lies, and how.
+    /// Which nodes are Byzantine, and what they do.
     Twins = 13,
     /// Who compacts, when, and up to where.
     Compaction = 14,
