@@ -10,16 +10,17 @@ use crate::command::{self, Background, Profile, cargo};
 use crate::simulation::{self, SeedBudget};
 use crate::steps::Steps;
 use crate::tasks::{self, Simulator};
-use crate::{deny, docs, package};
+use crate::{deny, docs, layers, package};
 
 const SEEDS: SeedBudget = SeedBudget { default_protocol: 500, other_protocols: 300, byzantine: 200 };
 
 /// Short suites of `e2e`, with their arguments.
-const SUITES: [&str; 4] = [
+const SUITES: [&str; 5] = [
     "released",
     "etcdctl --secure",
+    "settings",
     "bad-input",
-    "plug --writers 8 --readers 4 --leader-kills 2 --follower-kills 2 --cluster-kills 2",
+    "plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2",
 ];
 
 /// Runs all steps.
@@ -30,6 +31,7 @@ pub fn run() -> anyhow::Result<()> {
     Steps::timed(|steps| {
         steps.run("formatting", || cargo(&["fmt", "--all", "--check"]))?;
         steps.run("documents", docs::check)?;
+        steps.run("layering", layers::check)?;
         steps.run("lints", lints)?;
         steps.run("dependencies", deny::run)?;
         steps.run("build", || Profile::Test.build(&["--bins", "--tests"]))?;

@@ -29,8 +29,8 @@ pub enum Part {
     Etcdctl,
     /// Generated requests to etcd and Althing
     Differential,
-    /// etcd and Althing started with the same settings
-    Settings,
+    /// etcd and Althing accept and refuse the same certificates
+    Certificates,
     /// Import from etcd, and backups restored into etcd
     Import,
     /// The client libraries of Go, Python, Node and Rust
@@ -87,7 +87,7 @@ impl Part {
             }
             Part::Clients => install_client_tools().and_then(|()| suite(&["clients"])),
             Part::Differential
-            | Part::Settings
+            | Part::Certificates
             | Part::Import
             | Part::Kubernetes
             | Part::Patroni

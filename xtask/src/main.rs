@@ -8,6 +8,7 @@ mod dist;
 mod docs;
 mod full;
 mod fuzz;
+mod layers;
 mod ledger;
 mod package;
 mod parts;
@@ -37,6 +38,8 @@ enum Task {
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
+    /// Check that imports between crates point one way
+    Layers,
     /// Licences, sources, duplicates and known vulnerabilities of what we depend on
     Deny,
     /// Build target/dist/althing with profile-guided optimisation
@@ -115,6 +118,7 @@ fn main() -> anyhow::Result<()> {
         Task::Ci => ci::run(),
         Task::Full { parts } => full::run(&parts),
         Task::Package { binary } => package::run(binary).map(drop),
+        Task::Layers => layers::check(),
         Task::Deny => deny::run(),
         Task::Dist => dist::dist(),
         Task::Sim { arguments } => tasks::sim(&arguments),

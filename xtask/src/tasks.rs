@@ -8,11 +8,12 @@ use anyhow::Context;
 use crate::command::{Profile, root, run};
 
 /// The suites of `e2e` that need no arguments, in the order in which `cargo xtask e2e` runs them.
-const E2E_SUITES: [&str; 12] = [
+const E2E_SUITES: [&str; 13] = [
     "released",
     "etcdctl",
     "differential",
     "settings",
+    "certificates",
     "import",
     "clients",
     "kubernetes",

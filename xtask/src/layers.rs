@@ -1,0 +1,116 @@
+//! `cargo xtask layers`: every crate imports only from the folders that its own folder may import.
+//!
+//! Development dependencies are not checked: they are in no shipped build.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use serde_json::Value;
+
+use crate::command::{cargo_program, output, root};
+
+/// For each folder below `crates/`, the folders that its crates may import. `ARCHITECTURE.md` shows this table.
+const MAY_IMPORT: [(&str, &[&str]); 7] = [
+    ("base", &["base"]),
+    ("consensus", &["base", "consensus"]),
+    ("machines", &["base", "machines"]),
+    ("runtime", &["base", "consensus", "runtime"]),
+    ("frontends", &["base", "consensus", "machines", "runtime"]),
+    ("simulation", &["base", "consensus", "machines", "simulation"]),
+    ("cli", &["base", "consensus", "machines", "runtime", "frontends", "simulation", "cli"]),
+];
+
+/// `node` drives the `kv` machine directly, as long as there is no trait for state machines.
+const EXCEPTION: (&str, &str) = ("runtime/node", "machines/kv");
+
+/// Folders whose crates touch no clock, file or socket. Each has a `clippy.toml` that bans the types.
+const PURE: [&str; 4] = ["base", "consensus", "machines", "simulation"];
+
+/// Checks the workspace.
+///
+/// # Errors
+/// Lists every forbidden import.
+pub fn check() -> anyhow::Result<()> {
+    let metadata =
+        output(Command::new(cargo_program()).args(["metadata", "--no-deps", "--format-version=1"]))?;
+    let imports = imports(&serde_json::from_str(&metadata)?)?;
+    let mut faults = Vec::new();
+    for (importer, imported) in &imports {
+        let forbidden = imported.iter().filter(|imported| !may_import(importer, imported));
+        faults.extend(forbidden.map(|imported| format!("{importer} may not import {imported}")));
+        if PURE.contains(&folder(importer))
+            && !root().join("crates").join(importer).join("clippy.toml").is_file()
+        {
+            faults.push(format!("{importer} is pure, and needs a clippy.toml like its neighbours'"));
+        }
+    }
+    ensure!(faults.is_empty(), "{}\nsee ARCHITECTURE.md", faults.join("\n"));
+    println!("{} crates import only what their folders allow", imports.len());
+    Ok(())
+}
+
+/// For each crate below `crates/`, the crates of the workspace that it depends on. All are named by path, as `runtime/node`.
+fn imports(metadata: &Value) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
+    let crates = Path::new(metadata["workspace_root"].as_str().context("no workspace root")?).join("crates");
+    let relative = |path: &Path| path.strip_prefix(&crates).ok().map(|path| path.display().to_string());
+    let mut imports = BTreeMap::new();
+    for package in metadata["packages"].as_array().context("no packages")? {
+        let manifest = Path::new(package["manifest_path"].as_str().context("no manifest")?);
+        let Some(importer) = manifest.parent().and_then(relative) else { continue };
+        let dependencies = package["dependencies"].as_array().into_iter().flatten();
+        let paths = dependencies.filter(|it| it["kind"] != "dev").filter_map(|it| it["path"].as_str());
+        imports.insert(
+            importer,
+            paths.map(|path| relative(Path::new(path)).unwrap_or(path.to_owned())).collect(),
+        );
+    }
+    Ok(imports)
+}
+
+fn may_import(importer: &str, imported: &str) -> bool {
+    let allowed = MAY_IMPORT.iter().find(|(name, _)| *name == folder(importer));
+    (importer, imported) == EXCEPTION
+        || allowed.is_some_and(|(_, folders)| folders.contains(&folder(imported)))
+}
+
+fn folder(path: &str) -> &str {
+    path.split('/').next().unwrap_or(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn imports_point_one_way() {
+        assert!(may_import("frontends/etcd", "runtime/node"));
+        assert!(may_import("runtime/node", "machines/kv"));
+        for (importer, imported) in [
+            ("runtime/serving", "machines/kv"),
+            ("machines/kv", "consensus/raft"),
+            ("frontends/resp", "frontends/etcd"),
+            ("simulation/checker", "runtime/node"),
+            ("unknown/thing", "base/types"),
+            ("cli/althing", "/repo/e2e"),
+        ] {
+            assert!(!may_import(importer, imported), "{importer} imports {imported}");
+        }
+    }
+
+    #[test]
+    fn only_shipped_dependencies_of_our_crates_count() {
+        let metadata = serde_json::json!({ "workspace_root": "/repo", "packages": [
+            { "manifest_path": "/repo/xtask/Cargo.toml", "dependencies": [] },
+            { "manifest_path": "/repo/crates/base/storage/Cargo.toml", "dependencies": [
+                { "kind": null, "path": "/repo/crates/base/types" },
+                { "kind": "build", "path": "/repo/e2e" },
+                { "kind": "dev", "path": "/repo/crates/cli/report" },
+                { "kind": null },
+            ] },
+        ] });
+        let expected = [("base/storage".to_owned(), vec!["base/types".to_owned(), "/repo/e2e".to_owned()])];
+        assert_eq!(imports(&metadata).unwrap(), BTreeMap::from(expected));
+    }
+}
