@@ -25,9 +25,8 @@ use types::{Batch, Epoch, NodeId, SessionId, Slot, Time, Wire};
 
 use crate::checkpoints::Checkpoints;
 use crate::combining_lock::Worker;
-use crate::config::NodeError;
-use crate::disk_thread::with_sources;
-use crate::handle::Applied;
+use crate::driven::Driven;
+use crate::errors::{NodeError, with_sources};
 use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
     AppliedReport, ApplyInput, ClientInput, CommandOutcome, CoreInput, LeaseAsk, Mailboxes, OwnOutcome,
@@ -35,11 +34,11 @@ use crate::inputs::{
 };
 use crate::leases::{LeaseAnswer, LeaseQuestion};
 use crate::mailbox::BlockingBudget;
+use crate::member;
 use crate::metrics::SLOW_APPLY;
-use crate::node::Driven;
 use crate::peers::Peers;
+use crate::replies::Applied;
 use crate::shared::{AppliedEvents, Published, Shared};
-use crate::stores;
 use crate::sweeps::Sweeps;
 use crate::waiters::answer_lease;
 use crate::{StateEngine, StateView};
@@ -297,7 +296,7 @@ impl<P: Driven> ApplyThread<P> {
     /// Before anyone is told that the change is applied. Returns whether this node was removed.
     fn tell_members(&self) -> Result<bool, NodeError> {
         let (membership, published) =
-            stores::members(&self.kv).map_err(|error| self.failed(with_sources(&error)))?;
+            member::members(&self.kv).map_err(|error| self.failed(with_sources(&error)))?;
         Ok(self.peers.apply(&membership, published.iter().map(|member| NodeId(member.id)).collect()))
     }
 

@@ -15,9 +15,9 @@
 //!
 //! An audit is skipped if the previous one is still running.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -26,23 +26,21 @@ use tokio::sync::oneshot::error::TryRecvError as NoAnswer;
 use types::{NodeId, Slot, Wire};
 
 use crate::StateView;
-use crate::config::NodeError;
+use crate::digests::found_by;
+use crate::driven::Driven;
 use crate::engine::hurried;
+use crate::errors::NodeError;
 use crate::inputs::{ClientInput, CoreInput, WriteReply};
 use crate::mailbox::Mailbox;
-use crate::node::Driven;
-use crate::peer_rpc::PeerRpc;
-use crate::peers::{Peers, question_frame};
+use crate::peers::{PeerRpc, Peers, question_frame};
 use crate::shared::Shared;
 
-/// The question for [`Digests`]; no question about a lease begins with this.
+/// The question for [`Digests`](crate::digests::Digests); no question about a lease begins with this.
 pub(crate) const QUESTION: &[u8] = &[0xd1];
 
 /// The same question, from a member that ends because its state has diverged (A3).
 pub(crate) const LAST_QUESTION: &[u8] = &[0xd3];
 
-/// So many of the latest digests are kept.
-const KEPT: usize = 16;
 /// How long a peer may take to answer.
 const ANSWER: Duration = Duration::from_secs(1);
 /// From one comparison to the next, as long as something is left to compare.
@@ -56,44 +54,6 @@ const PIECE_BYTES: u64 = 256 << 10;
 
 /// The disk has to keep what merges replace until a digest is done. So it goes at twice the speed for every so many tables that wait.
 const TABLES_PER_DOUBLING: usize = 256;
-
-/// What this node has found, oldest first: what its state was at some slots.
-#[derive(Debug, Default)]
-pub(crate) struct Digests(Mutex<VecDeque<(Slot, u128)>>);
-
-impl Digests {
-    fn add(&self, slot: Slot, digest: u128) {
-        let mut found = self.lock();
-        found.push_back((slot, digest));
-        if found.len() > KEPT {
-            found.pop_front();
-        }
-    }
-
-    /// The answer to [`QUESTION`].
-    pub(crate) fn answer(&self) -> Bytes {
-        let mut out = Vec::new();
-        for (slot, digest) in self.lock().iter() {
-            slot.encode(&mut out);
-            digest.encode(&mut out);
-        }
-        out.into()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<(Slot, u128)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Reads an answer; an answer of another version says nothing.
-fn found_by(answer: Bytes) -> BTreeMap<Slot, u128> {
-    let mut input = types::Reader::new(answer);
-    let mut found = BTreeMap::new();
-    while let (Ok(slot), Ok(digest)) = (Slot::decode(&mut input), u128::decode(&mut input)) {
-        found.insert(slot, digest);
-    }
-    found
-}
 
 /// Has a member's `CORRUPT` alarm raised by its core.
 pub(crate) fn alarm<P: Driven>(member: NodeId, core: Arc<Mailbox<CoreInput<P>>>) -> Box<dyn Fn() + Send> {
@@ -304,17 +264,5 @@ mod tests {
         let pauses = [0, 255, 256, 1300, 100_000].map(|replaced| pause(PIECE_BYTES, 4 << 20, replaced));
         let full = Duration::from_micros(62_500);
         assert_eq!(pauses, [full, full, full / 2, full / 32, full / 65536]);
-    }
-
-    #[test]
-    fn answers_survive_the_trip_and_others_say_nothing() {
-        let digests = Digests::default();
-        for number in 0..20u64 {
-            digests.add(Slot(number), u128::from(number) << 70);
-        }
-        let found = found_by(digests.answer());
-        assert_eq!(found.len(), KEPT);
-        assert_eq!(found[&Slot(19)], 19 << 70);
-        assert!(found_by(Bytes::from_static(b"another version")).is_empty());
     }
 }

@@ -18,14 +18,15 @@ use std::time::{Duration, Instant};
 use consensus::{Keys, Membership};
 use types::{NodeId, Wire};
 
-use crate::config::{Config, StartError};
+use crate::config::Config;
+use crate::errors::StartError;
 use crate::identify::Identified;
 use crate::join;
-use crate::member::{MemberContext, key_of};
 use crate::member_file::MemberIdentity;
 use crate::member_key;
 use crate::peers::{
-    HELLO_LEN, Hello, JoinResponse, Listening, PeerStream, PeerTls, Purpose, Verdict, answer_frame,
+    HELLO_LEN, Hello, JoinResponse, Listening, MemberContext, PeerStream, PeerTls, Purpose, Verdict,
+    answer_frame, key_of,
 };
 
 /// How long all initial members together may take to turn up.

@@ -9,31 +9,26 @@
 //! The helper thread does what takes long, so that entries go on being applied beside it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Instant;
 
-use bytes::Bytes;
 use consensus::{Event, Request, TransferId};
-use kv::{CheckpointWriter, InstallError, Kv, StagedChunks};
+use kv::{CheckpointWriter, InstallError, Kv};
 use storage::{Engine, EngineError};
 use types::{NodeId, Slot};
 
-use crate::config::NodeError;
+use crate::driven::Driven;
 use crate::engine::is_damage;
+use crate::errors::NodeError;
 use crate::inputs::{CoreInput, Mailboxes};
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
-use crate::node::Driven;
 use crate::shared::Shared;
+use crate::staging::{StageError, Staged};
 use crate::{StateEngine, StateView};
-
-/// Staged chunks that the disk reads while an earlier one is worked on.
-const CHUNKS_AHEAD: u64 = 4;
 
 /// The apply thread's side.
 pub(crate) struct Checkpoints<P: Driven> {
@@ -62,23 +57,11 @@ enum Job {
     Close { transfer: TransferId },
 }
 
-/// Where chunks from a peer are kept until all are there.
-pub(crate) enum Staged {
-    /// In files of this directory, named by index.
-    Files(PathBuf),
-    /// In memory.
-    Memory(BTreeMap<u64, Bytes>),
-}
-
 /// Why a checkpoint could not be handled.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckpointFailure {
-    #[error("cannot stage a checkpoint in {path}")]
-    Stage {
-        path: String,
-        #[source]
-        source: io::Error,
-    },
+    #[error(transparent)]
+    Stage(#[from] StageError),
     #[error("cannot install a checkpoint")]
     Install(#[from] InstallError),
     #[error("cannot read the state for a checkpoint")]
@@ -200,81 +183,13 @@ impl<P: Driven> Checkpoints<P> {
     /// What was being staged, if anything, has come to its end.
     fn received(&mut self, installed: bool) {
         let Some((from, since)) = self.receiving.take() else { return };
-        let peer = self.metrics.peer(from);
+        let peer = self.metrics.peers.of(from);
         if installed { peer.checkpoint.record(since.elapsed()) } else { peer.checkpoints_failed.add(1) }
     }
 
     fn answer(&self, request: Request) {
         self.mailboxes.core.post(CoreInput::Reply(request));
     }
-}
-
-impl Staged {
-    fn put(&mut self, index: u64, chunk: Bytes) -> Result<(), CheckpointFailure> {
-        if index == 0 {
-            self.clear()?;
-        }
-        match self {
-            Staged::Memory(chunks) => {
-                chunks.insert(index, chunk);
-                Ok(())
-            }
-            Staged::Files(directory) => fs::create_dir_all(&directory)
-                .and_then(|()| stage(&directory.join(index.to_string()), &chunk))
-                .map_err(|source| stage_failure(directory, source)),
-        }
-    }
-
-    /// Throws everything away that is staged; also what an earlier run left behind.
-    pub(crate) fn clear(&mut self) -> Result<(), CheckpointFailure> {
-        match self {
-            Staged::Memory(chunks) => chunks.clear(),
-            Staged::Files(directory) => match fs::remove_dir_all(&directory) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(stage_failure(directory, error));
-                }
-                _ => {}
-            },
-        }
-        Ok(())
-    }
-}
-
-impl StagedChunks for &mut Staged {
-    fn read(&mut self, index: u64) -> Option<Bytes> {
-        match self {
-            Staged::Memory(chunks) => chunks.get(&index).cloned(),
-            Staged::Files(directory) => {
-                // The system reads ahead within a file, and not from one to the next.
-                if let Ok(later) = fs::File::open(directory.join((index + CHUNKS_AHEAD).to_string())) {
-                    os::read_ahead(&later);
-                }
-                fs::read(directory.join(index.to_string())).ok().map(Bytes::from)
-            }
-        }
-    }
-
-    fn take(&mut self, index: u64) -> Option<Bytes> {
-        let chunk = self.read(index);
-        match self {
-            Staged::Memory(chunks) => drop(chunks.remove(&index)),
-            // What cannot be removed now goes with the directory.
-            Staged::Files(directory) => drop(fs::remove_file(directory.join(index.to_string()))),
-        }
-        chunk
-    }
-}
-
-/// Writes a chunk, and sends it on its way to the disk. Else hundreds of megabytes would gather and go at once, before any sync.
-fn stage(path: &Path, chunk: &[u8]) -> io::Result<()> {
-    let mut file = fs::File::create(path)?;
-    file.write_all(chunk)?;
-    os::evict(&file, 0, chunk.len() as u64);
-    Ok(())
-}
-
-fn stage_failure(directory: &Path, source: io::Error) -> CheckpointFailure {
-    CheckpointFailure::Stage { path: directory.display().to_string(), source }
 }
 
 /// The helper thread's state.
@@ -329,7 +244,7 @@ impl<P: Driven> Helper<P> {
             return Ok(Request::ChunkLost { transfer });
         };
         let (at, epoch) = writer.at();
-        let membership = crate::stores::membership(writer.membership()?);
+        let membership = crate::member::membership(writer.membership()?);
         Ok(match writer.chunk(index)? {
             Some((chunk, last)) => Request::ChunkRead { transfer, at, epoch, membership, index, chunk, last },
             None => Request::ChunkLost { transfer },

@@ -10,7 +10,7 @@ use consensus::{Member, Membership, Standing};
 use sha1::{Digest, Sha1};
 use types::{NodeId, Wire};
 
-use crate::member::MemberContext;
+use crate::peers::MemberContext;
 
 /// One member of the initial cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,12 +1,14 @@
-//! A node's configuration, and the errors that stop it from starting or running.
+//! A node's configuration.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use consensus_dispatch::{ProtocolName, ProtocolNumber};
+use consensus_dispatch::ProtocolName;
 use types::NodeId;
 
-use crate::{Cluster, PeerTls};
+use crate::cluster::Cluster;
+use crate::errors::StartError;
+use crate::peers::{Address, PeerTls};
 
 /// How to run one node. [`Config::new`] fills in the defaults.
 #[derive(Clone, Debug)]
@@ -60,265 +62,6 @@ pub enum Storage {
     /// In memory: gone when the process ends. A member that comes back without its memory could vote twice,
     /// so this is for trying things out.
     Ephemeral,
-}
-
-/// Why a node did not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The member was removed from its cluster.
-    #[error("{MEMBER_REMOVED}; its data in {path} is of no more use")]
-    Removed {
-        /// The data directory.
-        path: String,
-    },
-    /// It could not be learned who this member is.
-    #[error(transparent)]
-    Join(#[from] crate::JoinError),
-    /// The file that says who the data belongs to cannot be used.
-    #[error(
-        "cannot use {path}: {reason}; if it is damaged, move it away: the log says whose it is, and other members who"
-    )]
-    Identity {
-        /// The file.
-        path: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The data, or the cluster, is run by another protocol. What one has promised means something else to another.
-    #[error("{whose} runs {found}, not {asked}; start this member with --consensus {found}")]
-    OtherProtocol {
-        /// Who says so.
-        whose: String,
-        /// What it runs.
-        found: ProtocolNumber,
-        /// What this member would run.
-        asked: ProtocolNumber,
-    },
-    /// The data, or the cluster, is run by a protocol that this program does not have.
-    #[error("{whose} runs {found} of althing; start this member with that version")]
-    UnknownProtocol {
-        /// Who says so.
-        whose: String,
-        /// What it runs.
-        found: ProtocolNumber,
-    },
-    /// The secret that this member signs with cannot be had.
-    #[error(
-        "cannot use {path}, by which the other members know this one: {reason}; bring it back from a copy: another key \
-         would be another member's"
-    )]
-    Key {
-        /// The file.
-        path: String,
-        /// What is wrong with it.
-        reason: String,
-    },
-    /// The secret is not the one that the cluster was bootstrapped with.
-    #[error(
-        "the other members know {member} by another key than the one in member/key; bring back the right one"
-    )]
-    OtherKey {
-        /// This member.
-        member: NodeId,
-    },
-    /// Another initial member has a key that is none.
-    #[error(transparent)]
-    PeerKey(#[from] consensus::KeyError),
-    /// The initial members do not know each other yet.
-    #[error(
-        "no agreement on keys with {missing}: a cluster whose members may lie is founded by all of them together; start \
-         the missing ones, then this one again"
-    )]
-    KeyExchange {
-        /// Their names.
-        missing: String,
-    },
-    /// The cluster's description is wrong.
-    #[error(transparent)]
-    Cluster(#[from] crate::ClusterError),
-    /// An address or URL cannot be used.
-    #[error("{url:?} cannot be used as a peer URL: {reason}")]
-    PeerUrl {
-        /// What was given.
-        url: String,
-        /// What is wrong with it.
-        reason: &'static str,
-    },
-    /// Times that contradict each other.
-    #[error(
-        "--election-timeout is {election_timeout_ms} ms; it must be at least 5 times --heartbeat-interval, \
-         which is {heartbeat_interval_ms} ms"
-    )]
-    Times {
-        /// As given.
-        election_timeout_ms: u128,
-        /// As given.
-        heartbeat_interval_ms: u128,
-    },
-    /// Nobody can listen there.
-    #[error("cannot listen for peers on {address}; is another process using it?")]
-    Listen {
-        /// The address.
-        address: String,
-        /// What the system said.
-        #[source]
-        source: std::io::Error,
-    },
-    /// The directory cannot be used.
-    #[error(transparent)]
-    Directory(#[from] crate::OpenDiskError),
-    /// The log cannot be opened.
-    #[error("cannot open the log in {path}")]
-    Log {
-        /// The directory.
-        path: String,
-        /// Why.
-        #[source]
-        source: storage::OpenLogError,
-    },
-    /// The state cannot be opened.
-    #[error("cannot open the state in {path}")]
-    State {
-        /// The directory.
-        path: String,
-        /// Why.
-        #[source]
-        source: kv::OpenKvError,
-    },
-    /// The state is damaged, and cannot be rebuilt.
-    #[error("the state in {path} is damaged ({reason}); {advice}")]
-    StateDamaged {
-        /// The directory.
-        path: String,
-        /// What is damaged.
-        reason: String,
-        /// Why it is not rebuilt, and what to do.
-        advice: String,
-    },
-    /// The state does not say who takes part.
-    #[error("cannot read who takes part from the state in {path}")]
-    Members {
-        /// The directory.
-        path: String,
-        /// Why.
-        #[source]
-        source: kv::ReadError,
-    },
-    /// A record of the log is whole but not one of ours.
-    #[error("the log in {path} holds a record that this program cannot read: {source}")]
-    Record {
-        /// The directory.
-        path: String,
-        /// What is wrong with it.
-        #[source]
-        source: types::WireError,
-    },
-    /// The system refused a thread or a descriptor.
-    #[error("the system refuses {what}")]
-    System {
-        /// What was asked for.
-        what: &'static str,
-        /// What it said.
-        #[source]
-        source: std::io::Error,
-    },
-}
-
-impl StartError {
-    /// `whose` data or cluster is run by `found`, and this member would run `asked`.
-    pub(crate) fn other_protocol(whose: String, found: ProtocolNumber, asked: ProtocolNumber) -> StartError {
-        match found.name() {
-            Some(_) => StartError::OtherProtocol { whose, found, asked },
-            None => StartError::UnknownProtocol { whose, found },
-        }
-    }
-}
-
-/// What a removed member says, in etcd's words.
-const MEMBER_REMOVED: &str = "the member has been permanently removed from the cluster";
-
-/// Why a running node ended by itself.
-#[derive(Clone, Debug, thiserror::Error)]
-pub enum NodeError {
-    /// It was removed from its cluster.
-    #[error("{MEMBER_REMOVED}")]
-    Removed,
-    /// The log could not be written or synced, so nothing more may be promised.
-    #[error(
-        "the log in {path} cannot be written: {reason}; free space there or replace the disk, then restart"
-    )]
-    Log {
-        /// The directory.
-        path: String,
-        /// What the disk said.
-        reason: String,
-    },
-    /// A record of the log is damaged. It may have been acknowledged, and only recovery can have it repaired.
-    #[error(
-        "the log in {path} is damaged: {reason}; restart: what is damaged is then repaired from the other members. If \
-         it happens again, replace the disk"
-    )]
-    Damaged {
-        /// The directory.
-        path: String,
-        /// What and where.
-        reason: String,
-    },
-    /// The disk is full.
-    #[error(
-        "the disk that holds {path} is full: {reason}; free space there, then restart: nothing acknowledged is lost"
-    )]
-    DiskFull {
-        /// The directory.
-        path: String,
-        /// What the disk said.
-        reason: String,
-    },
-    /// The state is not what a majority of the members have.
-    #[error(
-        "the state in {path} at slot {slot} is not what a majority of the members have there: this member ends, and must \
-         be replaced: remove it, empty its data directory, and add it again"
-    )]
-    Diverged {
-        /// The directory.
-        path: String,
-        /// The slot that was compared.
-        slot: types::Slot,
-    },
-    /// The state could not be written.
-    #[error(
-        "the state in {path} cannot be written: {reason}; free space there or replace the disk, then restart"
-    )]
-    State {
-        /// The directory.
-        path: String,
-        /// What the engine said.
-        reason: String,
-    },
-    /// The state is damaged. The next start rebuilds it, so whoever runs the node should start it again at once.
-    #[error("the state in {path} is damaged ({reason}); it is rebuilt at the next start")]
-    Rebuild {
-        /// The directory.
-        path: String,
-        /// What is damaged.
-        reason: String,
-    },
-    /// The state is too damaged to apply entries to, and cannot be rebuilt.
-    #[error("the state in {path} is damaged ({reason}); {advice}")]
-    StateDamaged {
-        /// The directory.
-        path: String,
-        /// What is damaged.
-        reason: String,
-        /// Why it is not rebuilt, and what to do.
-        advice: String,
-    },
-    /// A thread of the node ended by a bug.
-    #[error("the {thread} thread panicked; this is a bug, please report it with the lines above")]
-    Panic {
-        /// Which thread.
-        thread: &'static str,
-    },
 }
 
 /// Some minutes of a busy cluster, some hours of an idle one.
@@ -389,56 +132,12 @@ impl Config {
 /// # Errors
 /// [`StartError::PeerUrl`] for the first that cannot be used.
 pub fn check_peer_urls(urls: &[String]) -> Result<(), StartError> {
-    urls.iter().try_for_each(|url| Address::of(url).map(drop))
-}
-
-/// Where a member can be reached.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
-    /// Whether it is spoken to over TLS.
-    pub(crate) is_secure: bool,
-    /// `host:port`.
-    pub(crate) authority: String,
-}
-
-impl Address {
-    /// Reads `http://host:port` or `https://host:port`.
-    pub(crate) fn of(url: &str) -> Result<Address, StartError> {
-        let refused = |reason| StartError::PeerUrl { url: url.to_owned(), reason };
-        let (is_secure, rest) = match url.split_once("://") {
-            Some(("http", rest)) => (false, rest),
-            Some(("https", rest)) => (true, rest),
-            _ => return Err(refused("it must begin with http:// or https://")),
-        };
-        let authority = rest.strip_suffix('/').unwrap_or(rest);
-        if authority.contains('/') {
-            return Err(refused("it must not have a path"));
-        }
-        match authority.rsplit_once(':').map(|(host, port)| (host.is_empty(), port.parse::<u16>().is_ok())) {
-            Some((false, true)) => Ok(Address { is_secure, authority: authority.to_owned() }),
-            _ => Err(refused("it must name a host and a port, as in http://10.0.0.1:2380")),
-        }
-    }
-
-    /// Without brackets around an IPv6 address.
-    pub(crate) fn host(&self) -> &str {
-        let host = self.authority.rsplit_once(':').map_or(&*self.authority, |(host, _)| host);
-        host.trim_start_matches('[').trim_end_matches(']')
-    }
+    Ok(urls.iter().try_for_each(|url| Address::of(url).map(drop))?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn peer_urls_are_checked_before_anything_starts() {
-        let address = Address::of("https://[::1]:2380/").unwrap();
-        assert_eq!((address.authority.as_str(), address.host()), ("[::1]:2380", "::1"));
-        for bad in ["h:1", "ftp://h:1", "http://h", "http://:1", "http://h:99999", "http://h:1/path"] {
-            assert!(Address::of(bad).is_err(), "{bad}");
-        }
-    }
 
     #[test]
     fn an_election_needs_several_missed_heartbeats() {

@@ -38,7 +38,7 @@ use types::{Epoch, Now, Slot, Time};
 
 use self::waiting_log::WaitingLog;
 use crate::combining_lock::{CombiningLock, Worker};
-use crate::handle::{AdminError, ProposeError, ReadError};
+use crate::driven::Driven;
 use crate::inline_apply::can_apply_inline;
 use crate::inputs::{
     AdminReply, AppliedReport, ApplyInput, ClientInput, CommandOutcome, CoreInput, DiskInput, HeldFrame,
@@ -46,8 +46,8 @@ use crate::inputs::{
 };
 use crate::leases::LeaseAnswer;
 use crate::mailbox::BlockingBudget;
-use crate::node::Driven;
 use crate::peers::{Outbox, Peers, protocol_frame};
+use crate::replies::{AdminError, ProposeError, ReadError};
 use crate::shared::Shared;
 use crate::waiters::{AdminWaiter, Ended, ReadReply, ReadWaiter, Waiters, answer_lease, refuse_read};
 use crate::write_batcher::WriteBatcher;

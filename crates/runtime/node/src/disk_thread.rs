@@ -20,10 +20,10 @@ use storage::{Disk, Log, LogOp, ReadLogError, WriteLogError};
 use types::{Slot, Wire};
 
 use crate::combining_lock::Worker;
-use crate::config::NodeError;
+use crate::driven::Driven;
+use crate::errors::{NodeError, with_sources};
 use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
 use crate::mailbox::BlockingBudget;
-use crate::node::Driven;
 use crate::peers::Outbox;
 use crate::scrub::Scrubber;
 use crate::shared::Shared;
@@ -158,18 +158,6 @@ impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
     }
 
     fn end(self) {}
-}
-
-/// An error and its causes in one line.
-pub(crate) fn with_sources(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }
 
 fn push(outbox: &mut Outbox, HeldFrame { to, lane, bytes }: &HeldFrame) {

@@ -8,12 +8,11 @@ use consensus::Lane;
 use types::{NodeId, Wire};
 
 use crate::audit;
+use crate::driven::Driven;
 use crate::inputs::{CoreInput, LeaseAsk, LeaseReply, Mailboxes};
 use crate::mailbox::BlockingBudget;
-use crate::node::Driven;
-use crate::peer_rpc::PeerRpc;
-use crate::peers::{Deliver, Frame, FrameError, Peers, answer_frame};
-use crate::rtt::{self, PROBE};
+use crate::peers::rtt::{self, PROBE};
+use crate::peers::{Deliver, Frame, FrameError, PeerRpc, Peers, answer_frame};
 use crate::shared::Shared;
 
 /// Takes frames on the threads of the connections they came by.
@@ -81,7 +80,7 @@ impl<P: Driven> Deliver for FrameRouter<P> {
                     self.peers.send_control(from, answer_frame(id, &body));
                 }
                 Frame::Answer { id, body } if body == PROBE => {
-                    rtt::answered(&self.shared.metrics.peer(from), id, self.shared.clock.mono());
+                    rtt::answered(&self.shared.metrics.peers.of(from), id, self.shared.clock.mono());
                 }
                 Frame::Question { id, body } => inputs.push(Self::question(from, id, body)?),
                 Frame::Answer { id, body } => self.peer_rpc.answered(id, body),

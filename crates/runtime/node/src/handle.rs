@@ -15,16 +15,16 @@ use consensus_dispatch::ProtocolNumber;
 use kv::LeaseId;
 use storage::Engine;
 use tokio::sync::{broadcast, oneshot};
-use types::{NodeId, Slot, Wire};
+use types::{NodeId, Wire};
 
 use crate::inputs::{ClientInput, ClientPort, LeaseAsk, LeaseReply, WriteReply};
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
 use crate::mailbox::Rejected;
 use crate::metrics::Metrics;
-use crate::peer_rpc::PeerRpc;
-use crate::peers::{Peers, question_frame};
+use crate::peers::{PeerRpc, Peers, question_frame};
+use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 use crate::shared::{AppliedEvents, Published, Shared};
-use crate::{MemberInfo, StateEngine, StateFault, member, stores};
+use crate::{MemberInfo, StateEngine, StateFault, member};
 
 pub use defragment::DefragmentError;
 
@@ -37,17 +37,6 @@ pub struct Handle {
     peer_rpc: Arc<PeerRpc>,
 }
 
-/// A command's own outcome (etcd's answer or refusal) and the store revision after it.
-#[derive(Clone, Debug)]
-pub struct Applied {
-    /// What the state machine answered.
-    pub result: Result<kv::Response, kv::KvError>,
-    /// The store revision after the command.
-    pub revision: kv::Revision,
-    /// Where in the log it stands.
-    pub slot: Slot,
-}
-
 /// Where a node stands, for `Status`, metrics and health checks.
 #[derive(Clone, Debug)]
 pub struct NodeStatus {
@@ -57,51 +46,6 @@ pub struct NodeStatus {
     pub size_bytes: u64,
     /// Bytes that the state takes on its medium, including what is yet to be merged away.
     pub disk_bytes: u64,
-}
-
-/// Why a command has no outcome.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ProposeError {
-    /// It was never proposed, because no leader was known in time.
-    #[error("no leader")]
-    NoLeader,
-    /// It was never proposed, because too much is under way.
-    #[error("too many requests")]
-    Busy,
-    /// The time is up; it may or may not be executed.
-    #[error("request timed out")]
-    Unknown,
-    /// The node is shutting down; it may or may not be executed.
-    #[error("server stopped")]
-    Stopped,
-}
-
-/// Why a linearizable read could not be served.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ReadError {
-    /// No leader was known in time.
-    #[error("no leader")]
-    NoLeader,
-    /// The time is up.
-    #[error("request timed out")]
-    TimedOut,
-    /// The node is shutting down.
-    #[error("server stopped")]
-    Stopped,
-}
-
-/// Why a change of membership, or of who leads, did not happen or is not known to have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum AdminError {
-    /// Nothing happened, and nothing will.
-    #[error("{0}")]
-    Refused(Refusal),
-    /// The time is up; it may or may not happen.
-    #[error("request timed out")]
-    Unknown,
-    /// The node is shutting down; it may or may not happen.
-    #[error("server stopped")]
-    Stopped,
 }
 
 /// What a subscriber gets next.
@@ -305,7 +249,7 @@ impl Handle {
 
     /// The members as this node has applied them, ascending by id.
     pub fn members(&self) -> Vec<MemberInfo> {
-        let applied = self.shared.reader.membership().map(stores::membership).unwrap_or_default();
+        let applied = self.shared.reader.membership().map(member::membership).unwrap_or_default();
         // Until the first leader has written down who takes part, or while a checkpoint is awaited, what is in force
         // is all that is known.
         let is_known = !applied.members.is_empty();
@@ -318,7 +262,7 @@ impl Handle {
     /// # Errors
     /// The state cannot be read, for instance while a checkpoint replaces it.
     pub fn applied_members(&self) -> Result<Vec<MemberInfo>, kv::ReadError> {
-        let membership = stores::membership(self.shared.reader.membership()?);
+        let membership = member::membership(self.shared.reader.membership()?);
         Ok(member::infos(&membership, &self.shared.reader.members()?))
     }
 

@@ -10,10 +10,11 @@ use std::path::Path;
 use consensus_dispatch::ProtocolName;
 use storage::OpenLogError;
 
-use crate::config::{Config, StartError, Storage};
+use crate::config::{Config, Storage};
+use crate::errors::{JoinError, StartError};
+use crate::join;
 use crate::member_file::MemberIdentity;
 use crate::peers::JoinResponse;
-use crate::{JoinError, join};
 
 /// Who this member is.
 pub(crate) struct Identified {

@@ -21,10 +21,10 @@ use consensus::{AdminRequest, CommittedEntry, Consensus, Dest, Event, Lane, Requ
 use tokio::sync::oneshot;
 use types::{Epoch, NodeId, SessionId, Slot};
 
-use crate::handle::{AdminError, Applied, ProposeError, ReadError};
+use crate::driven::Driven;
 use crate::leases::LeaseQuestion;
 use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
-use crate::node::Driven;
+use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 
 /// What happens to the core thread.
 pub(crate) enum CoreInput<P: Consensus> {

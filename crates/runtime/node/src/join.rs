@@ -15,49 +15,13 @@ use bytes::BytesMut;
 use consensus_dispatch::ProtocolNumber;
 use types::{NodeId, Wire};
 
-use crate::config::{Address, Config};
-use crate::member::peer_urls;
+use crate::config::Config;
+use crate::errors::JoinError;
 use crate::member_file::MemberIdentity;
 use crate::peers::{
-    Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
+    Address, Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
+    peer_urls,
 };
-
-/// Why a member could not join.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum JoinError {
-    /// Nobody else is named.
-    #[error("this member is to join a cluster, and --initial-cluster names none of its members")]
-    NobodyToAsk,
-    /// Nobody answered.
-    #[error(
-        "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs \
-         ({tried}); --initial-cluster must name a member that runs and can be reached"
-    )]
-    NobodyAnswers {
-        /// Whom it asked, and what came of it.
-        tried: String,
-    },
-    /// Nobody has added it.
-    #[error(
-        "error validating peerURLs: cluster {cluster:x} has no member with the peer URLs {urls}; \
-         add it first: althing members add NAME --peer-urls {urls}"
-    )]
-    NotAdded {
-        /// The cluster that answered.
-        cluster: u64,
-        /// This member's peer URLs.
-        urls: String,
-    },
-    /// It ran before, and its data is gone.
-    #[error(
-        "member {id} has already been bootstrapped, and its data is not here; \
-         remove it and add it again: althing members remove {id}"
-    )]
-    StartedBefore {
-        /// The member.
-        id: NodeId,
-    },
-}
 
 /// How long the others may take altogether.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use consensus::Membership;
 use consensus_dispatch::ProtocolNumber;
 use types::{NodeId, Reader, Wire, WireError};
 
-use crate::config::StartError;
+use crate::errors::StartError;
 
 /// Who a member is, and how it came to be.
 #[derive(Clone, Debug, PartialEq, Eq)]

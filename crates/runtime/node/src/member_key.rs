@@ -7,7 +7,8 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use crate::config::{Config, StartError, Storage};
+use crate::config::{Config, Storage};
+use crate::errors::StartError;
 use crate::identify::holds_log;
 use crate::member_file::replace;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use consensus::{Consensus, FaultModel, Keys, Lane, Membership, Out, Role, Submitter, SubmitterConfig};
+use consensus::{FaultModel, Keys, Lane, Membership, Out, Role, Submitter, SubmitterConfig};
 use consensus_dispatch::dispatch;
 use storage::{Disk, Engine, Log};
 use tokio::sync::oneshot;
@@ -20,34 +20,26 @@ use crate::audit::{self, Auditor};
 use crate::bootstrap;
 use crate::checkpoints::Checkpoints;
 use crate::combining_lock::CombiningLock;
-use crate::config::{Address, Config, NodeError, StartError};
+use crate::config::Config;
 use crate::core_thread::{CoreStart, CoreThread};
 use crate::disk_thread::DiskThread;
+use crate::driven::Driven;
+use crate::errors::{NodeError, StartError};
 use crate::frame_router::FrameRouter;
 use crate::handle::Handle;
 use crate::identify::{Identified, identify};
 use crate::inputs::{ClientInput, ClientPort, CoreInput, Mailboxes};
 use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::member::members;
 use crate::member_file::MemberIdentity;
 use crate::net::{BindError, bind_tcp};
-use crate::peer_rpc::PeerRpc;
 use crate::peers::{
-    Acceptor, Hello, LinkEvents, Listening, Outbox, Peers, Purpose, Roster, UNSIGNED, introduction_frame,
+    Acceptor, Address, Hello, LinkEvents, Listening, Outbox, PeerRpc, Peers, PeersConfig, Purpose, Roster,
+    UNSIGNED, introduction_frame,
 };
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::shared::{Clock, PanicGuard, Shared};
-use crate::stores::{AnyLog, Stores, members, recovered};
-
-/// A protocol that the threads of a node can drive.
-pub(crate) trait Driven:
-    Consensus<Config: Send + Sync, Message: Send, Meta: Send, Record: Send> + Send + 'static
-{
-}
-
-impl<P> Driven for P where
-    P: Consensus<Config: Send + Sync, Message: Send, Meta: Send, Record: Send> + Send + 'static
-{
-}
+use crate::stores::{AnyLog, Stores, recovered};
 
 /// A running node. Dropping it ends it as a crash would; [`stop`](Node::stop) ends it in good order.
 pub struct Node {
@@ -318,7 +310,6 @@ fn connect<P: Driven>(
     mailboxes: &Mailboxes<P>,
 ) -> Result<Connections<P>, StartError> {
     let id = shared.id;
-    let audited = shared.clone();
     let me = Hello {
         purpose: Purpose::Talk(Lane::Control),
         protocol: shared.protocol(),
@@ -330,17 +321,19 @@ fn connect<P: Driven>(
     };
     let introduction = introduction_frame(&config.peer_urls());
     let events = Arc::new(LinkObserver { core: mailboxes.core.clone(), shared: shared.clone() });
-    let metrics = shared.metrics.clone();
-    let peers = Arc::new(Peers::new(
-        (me, keys),
-        (introduction, config.peer_tls.clone()),
-        Roster::new(id, contacts),
-        shared,
-        events,
-    ));
+    let clock = shared.clock;
+    let peers_config = PeersConfig {
+        me,
+        keys,
+        introduction,
+        tls: config.peer_tls.clone(),
+        metrics: shared.metrics.peers.clone(),
+        clock: Box::new(move || clock.mono()),
+    };
+    let peers = Arc::new(Peers::new(peers_config, Roster::new(id, contacts), events));
     let peer_rpc = Arc::new(PeerRpc::default());
-    let frame_router = FrameRouter::new(mailboxes.clone(), peers.clone(), peer_rpc.clone(), audited, core);
-    let acceptor = Acceptor::new(me, frame_router, peers.clone(), metrics)
+    let frame_router = FrameRouter::new(mailboxes.clone(), peers.clone(), peer_rpc.clone(), shared, core);
+    let acceptor = Acceptor::new(me, frame_router, peers.clone())
         .map_err(|source| StartError::System { what: "a descriptor", source })?;
     Ok(Connections { peers, acceptor: Arc::new(acceptor), peer_rpc })
 }
@@ -400,6 +393,10 @@ impl<P: Driven> LinkEvents for LinkObserver<P> {
         if P::CAPABILITIES.fault == FaultModel::Crash {
             self.shared.removed();
         }
+    }
+
+    fn panicked(&self) {
+        self.shared.fail(NodeError::Panic { thread: "peer-link" });
     }
 }
 

@@ -23,12 +23,10 @@ use leader_log::Record;
 use storage::{Log, LogOp, LogOptions, Recovery};
 use types::{Epoch, NodeId, Slot, SlotState, Wire};
 
-use crate::config::StartError;
-use crate::disk_thread::with_sources;
-use crate::member::{MemberInfo, infos};
+use crate::errors::{StartError, with_sources};
+use crate::member::{MemberInfo, infos, members};
 use crate::member_file::MemberIdentity;
 use crate::repair::rules::{Beginning, Rules};
-use crate::stores;
 use crate::{RealDisk, StateEngine};
 
 /// What a stopped member's data holds.
@@ -155,7 +153,7 @@ impl OfflineMember {
             return Err(RepairError::NoState);
         }
         let (applied, epoch) = kv.applied();
-        let (in_state, published) = stores::members(kv).map_err(|error| failed(&error))?;
+        let (in_state, published) = members(kv).map_err(|error| failed(&error))?;
         let meta = recovery.meta.clone();
         let kept = keep(rules.is_ordered, recovery, (applied, epoch))?;
         let known = Some(in_state).filter(|membership| !membership.members.is_empty());

@@ -13,7 +13,7 @@ use sha2::{Digest, Sha256};
 use tokio::sync::watch;
 use types::Batch;
 
-use crate::handle::Applied;
+use crate::replies::Applied;
 
 /// So many outcomes are remembered at most.
 const OUTCOMES_MAX: usize = 16_384;

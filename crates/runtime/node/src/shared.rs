@@ -12,8 +12,8 @@ use tokio::sync::{broadcast, watch};
 use types::{NodeId, Now, Slot, Time, WallTime};
 
 use crate::StateEngine;
-use crate::audit::Digests;
-use crate::config::NodeError;
+use crate::digests::Digests;
+use crate::errors::NodeError;
 use crate::member_file::MemberIdentity;
 use crate::metrics::Metrics;
 use crate::reply_cache::ReplyCache;

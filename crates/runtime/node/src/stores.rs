@@ -8,12 +8,13 @@ use kv::Kv;
 use storage::{Disk, Identity, Log, LogOptions, OpenLogError, Recovery};
 use types::{Epoch, Slot, SlotState, Wire};
 
-use crate::checkpoints::Staged;
-use crate::config::{Config, StartError, Storage};
+use crate::config::{Config, Storage};
+use crate::errors::StartError;
 use crate::identify::Identified;
 use crate::mem_disk::MemDisk;
 use crate::member_file::MemberIdentity;
 use crate::rebuild::{self, Rebuilder};
+use crate::staging::Staged;
 use crate::{RealDisk, StateEngine};
 
 /// The log of a node, wherever it is.
@@ -165,21 +166,6 @@ pub(crate) fn recovered<P: Consensus>(
         applied,
         membership,
     })
-}
-
-/// What the state keeps about who takes part; nobody if no entry ever said it.
-pub(crate) fn membership(stored: Option<bytes::Bytes>) -> Membership {
-    stored.and_then(|bytes| Membership::from_bytes(bytes).ok()).unwrap_or_default()
-}
-
-/// Who takes part as far as it is applied, and what members have published about themselves. Nobody while the state
-/// waits for a checkpoint.
-pub(crate) fn members(kv: &Kv<StateEngine>) -> Result<(Membership, Vec<kv::Member>), kv::ReadError> {
-    if kv.is_incomplete() {
-        return Ok(Default::default());
-    }
-    let reader = kv.reader();
-    Ok((membership(reader.membership()?), reader.members()?))
 }
 
 fn decode<T: Wire>(state: SlotState<bytes::Bytes>) -> Result<SlotState<T>, types::WireError> {

@@ -11,7 +11,7 @@ use crate::StateEngine;
 use crate::inline_apply::tests::{committed, put};
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
-use crate::peers::{Hello, LinkEvents, Purpose, Roster, UNSIGNED};
+use crate::peers::{Hello, LinkEvents, PeersConfig, Purpose, Roster, UNSIGNED};
 use crate::shared::Clock;
 
 /// A core that leads and follows as its messages say: an odd epoch is its own.
@@ -117,6 +117,7 @@ struct NoEvents;
 impl LinkEvents for NoEvents {
     fn lost(&self, _: NodeId) {}
     fn removed(&self) {}
+    fn panicked(&self) {}
 }
 
 const REVOKE: &[u8] = b"revoke";
@@ -150,8 +151,16 @@ fn thread() -> CoreThread<Told> {
         signature: UNSIGNED,
     };
     let roster = Roster::new(NodeId(1), &Membership::default());
-    let peers =
-        Arc::new(Peers::new((me, None), (Bytes::new(), None), roster, shared.clone(), Arc::new(NoEvents)));
+    let clock = shared.clock;
+    let config = PeersConfig {
+        me,
+        keys: None,
+        introduction: Bytes::new(),
+        tls: None,
+        metrics: Arc::default(),
+        clock: Box::new(move || clock.mono()),
+    };
+    let peers = Arc::new(Peers::new(config, roster, Arc::new(NoEvents)));
     let mut thread = CoreThread::new(CoreStart {
         core,
         out: Out::default(),

@@ -19,6 +19,7 @@ use super::layer::Layer;
 use super::lsm::Lsm;
 use super::pace::{LOADS_FREE, LOADS_MAX, hold_up};
 use super::row_cache::RowCache;
+use super::thread::spawn;
 
 /// Memory that the fresh layer takes before it is sealed. There are two layers at most.
 const LAYER_BYTES: u64 = 12 << 20;
@@ -92,7 +93,7 @@ impl Buffered {
         let mut threads = Threads { shared: shared.clone(), running: Vec::new() };
         for &(name, job) in jobs {
             let shared = shared.clone();
-            threads.running.push(super::spawn(name, move || {
+            threads.running.push(spawn(name, move || {
                 let _ended = Ended(&shared);
                 if let Err(error) = job(&shared) {
                     shared.lock().failed.get_or_insert(error);

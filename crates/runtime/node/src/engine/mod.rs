@@ -13,11 +13,11 @@ mod prefetch;
 mod row_cache;
 mod row_key;
 mod row_memory;
+mod thread;
 mod verify;
 mod write_back;
 
 use std::path::Path;
-use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use storage::{Engine, EngineError, MemEngine, MemView, Scan, Space, View, WriteBatch};
@@ -197,11 +197,6 @@ impl View for StateView {
             StateView::Memory(memory) => memory.scan(scan),
         }
     }
-}
-
-fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, EngineError> {
-    let thread = std::thread::Builder::new().name(name.into()).spawn(work);
-    thread.map_err(|error| EngineError { operation: "start a thread", reason: error.to_string() })
 }
 
 #[cfg(test)]

@@ -18,6 +18,7 @@ use lsm_tree::Table;
 use storage::EngineError;
 
 use super::pace::hurried;
+use super::thread::spawn;
 
 /// The pause after a table has been removed, in which the disk can do something else: so many times as long as that took.
 const PAUSE_TIMES: u32 = 4;
@@ -45,7 +46,7 @@ impl OldTables {
         let (unwanted, tables) = mpsc::channel();
         let held = Arc::<AtomicUsize>::default();
         let count = held.clone();
-        let thread = super::spawn("old-tables", move || remove_all(&tables, &count))?;
+        let thread = spawn("old-tables", move || remove_all(&tables, &count))?;
         Ok(OldTables { unwanted, held, thread: Some(thread) })
     }
 

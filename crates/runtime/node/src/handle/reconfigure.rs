@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use consensus::{AdminRequest, Change, ChangeRefusal, Refusal, Standing};
 use types::{NodeId, Wire};
 
-use super::{ASK_AGAIN_AFTER, AdminError, Handle, ReadError};
+use super::{ASK_AGAIN_AFTER, Handle};
+use crate::replies::{AdminError, ReadError};
 use crate::{MemberContext, MemberInfo, NodeError};
 
 /// How long one attempt waits for its answer while the leader stays the same.

@@ -24,10 +24,10 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tls::rustls::Connection;
 use types::NodeId;
 
+use super::address::Address;
 use super::frame::{FrameError, Hello, VERDICT_LEN, Verdict};
-use super::{PeerStream, PeerTls};
-use crate::config::Address;
-use crate::metrics::PeerMetrics;
+use super::peer_metrics::PeerMetrics;
+use super::stream::{PeerStream, PeerTls};
 
 /// One lane to one peer.
 pub(crate) struct Link {
@@ -46,13 +46,16 @@ pub(crate) struct Link {
 /// A connection, and its encryption.
 type Dialed = (TcpStream, Option<Box<Connection>>);
 
-/// What a link has to tell.
+/// What a link reports to its node.
 pub(crate) trait LinkEvents: Send + Sync {
     /// A connection to the peer was lost.
     fn lost(&self, peer: NodeId);
 
     /// The peer says that this node was removed.
     fn removed(&self);
+
+    /// The link's thread panicked.
+    fn panicked(&self);
 }
 
 #[derive(Default)]

@@ -25,8 +25,8 @@ use types::{NodeId, Wire};
 
 use super::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
 use super::link::shut;
-use super::{PeerStream, Peers};
-use crate::metrics::Metrics;
+use super::peer_set::Peers;
+use super::stream::PeerStream;
 
 /// Takes what peers send. Called on the connection's own thread, which may be blocked to slow the peer down.
 pub(crate) trait Deliver: Send + Sync + 'static {
@@ -60,7 +60,6 @@ pub(crate) struct Acceptor<D> {
     me: Hello,
     deliver: D,
     peers: Arc<Peers>,
-    metrics: Arc<Metrics>,
     connections: Mutex<Connections>,
     greetings: AtomicUsize,
     stop: Wakeup,
@@ -113,17 +112,11 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 
 impl<D: Deliver> Acceptor<D> {
     /// Prepares an acceptor; [`run`](Acceptor::run) accepts.
-    pub(crate) fn new(
-        me: Hello,
-        deliver: D,
-        peers: Arc<Peers>,
-        metrics: Arc<Metrics>,
-    ) -> io::Result<Acceptor<D>> {
+    pub(crate) fn new(me: Hello, deliver: D, peers: Arc<Peers>) -> io::Result<Acceptor<D>> {
         Ok(Acceptor {
             me,
             deliver,
             peers,
-            metrics,
             connections: Mutex::default(),
             greetings: AtomicUsize::new(0),
             stop: Wakeup::new()?,
@@ -216,7 +209,7 @@ impl<D: Deliver> Acceptor<D> {
                 tracing::info!(peer = %from, ?lane, "peer disconnected: {reason}");
             }
             Err(reason) => {
-                self.metrics.peer(from).received_failures.add(1);
+                self.peers.metrics().of(from).received_failures.add(1);
                 tracing::error!(peer = %from, %address, "peer disconnected: {reason}");
             }
         }
@@ -276,7 +269,7 @@ impl<D: Deliver> Acceptor<D> {
 
     /// Reads until the connection ends.
     fn read(&self, stream: &mut PeerStream<'_>, from: NodeId, lane: Lane) -> Result<(), Ended> {
-        let counters = self.metrics.peer(from);
+        let counters = self.peers.metrics().of(from);
         let mut buffer = BytesMut::new();
         let mut chunk = vec![0; READ_BYTES];
         let mut frames = Vec::new();

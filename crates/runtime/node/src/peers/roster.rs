@@ -14,8 +14,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus::Membership;
 use types::NodeId;
 
-use crate::config::Address;
-use crate::member::peer_urls;
+use super::address::Address;
+use super::member_context::peer_urls;
 
 /// See the module's description.
 #[derive(Debug)]
@@ -106,7 +106,7 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::member::MemberContext;
+    use crate::peers::member_context::MemberContext;
     use consensus::{Member, Standing};
     use types::Wire;
 

@@ -11,7 +11,7 @@ use tls::Tls;
 use tls::rustls::pki_types::ServerName;
 use tls::rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use crate::config::Address;
+use super::address::Address;
 
 /// The certificates that members know each other by.
 #[derive(Clone, Debug)]

@@ -28,10 +28,10 @@ use storage::{Engine, Recovery};
 use types::{Slot, SlotState};
 
 use crate::StateEngine;
-use crate::config::{NodeError, StartError};
 use crate::engine::is_damage;
+use crate::errors::{NodeError, StartError};
+use crate::member::members;
 use crate::shared::Shared;
-use crate::stores::members;
 use directory::Directory;
 pub(crate) use monitor::Monitor;
 

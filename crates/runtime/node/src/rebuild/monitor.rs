@@ -10,10 +10,11 @@ use tokio::sync::oneshot;
 use types::NodeId;
 
 use super::{Obstacle, Rebuilder, Source};
-use crate::config::{Config, NodeError};
+use crate::config::Config;
+use crate::errors::NodeError;
 use crate::inputs::{ClientInput, ClientPort};
 use crate::join;
-use crate::member::peer_urls;
+use crate::peers::peer_urls;
 use crate::shared::Shared;
 
 /// How often it looks for damage that other threads met.
@@ -219,7 +220,7 @@ impl Monitor {
     /// The other voters that this member is connected to.
     fn connected_voters(&self) -> Vec<NodeId> {
         let is_connected = |voter: &NodeId| {
-            *voter != self.shared.id && self.shared.metrics.peer(*voter).lanes_connected.get() > 0
+            *voter != self.shared.id && self.shared.metrics.peers.of(*voter).lanes_connected.get() > 0
         };
         self.voters().into_iter().filter(is_connected).collect()
     }

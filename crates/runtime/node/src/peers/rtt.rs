@@ -12,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use types::Time;
 
-use crate::metrics::PeerMetrics;
-use crate::peers::question_frame;
+use super::frame::question_frame;
+use super::peer_metrics::PeerMetrics;
 
 /// The question, and its answer. No other question or answer has these bytes.
 pub(crate) const PROBE: &[u8] = &[0xd2];

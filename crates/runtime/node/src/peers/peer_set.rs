@@ -1,0 +1,248 @@
+//! The outgoing connections to all peers, kept in step with the roster.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::io;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::thread::JoinHandle;
+
+use bytes::Bytes;
+use consensus::{Keys, Lane, Membership};
+use types::{NodeId, Time};
+
+use super::address::Address;
+use super::frame::{Hello, JoinResponse, Purpose};
+use super::link::{Link, LinkEvents};
+use super::peer_metrics::PeerRegistry;
+use super::roster::Roster;
+use super::stream::PeerTls;
+
+/// What [`Peers`] needs from its node.
+pub(crate) struct PeersConfig {
+    /// The greeting, whose `from` and `to` are both this member.
+    pub(crate) me: Hello,
+    /// The members' signing keys, under BFT.
+    pub(crate) keys: Option<Keys>,
+    /// The first frame of every connection: this member's peer URLs.
+    pub(crate) introduction: Bytes,
+    /// The certificates for `https://` peers.
+    pub(crate) tls: Option<PeerTls>,
+    /// Where traffic is counted.
+    pub(crate) metrics: Arc<PeerRegistry>,
+    /// The monotonic clock that times round trips.
+    pub(crate) clock: Box<dyn Fn() -> Time + Send + Sync>,
+}
+
+/// The outgoing side: a link a lane and peer.
+pub(crate) struct Peers {
+    config: PeersConfig,
+    events: Arc<dyn LinkEvents>,
+    roster: Mutex<Roster>,
+    links: RwLock<Arc<Vec<PeerLinks>>>,
+    threads: Mutex<Threads>,
+}
+
+#[derive(Clone)]
+pub(super) struct PeerLinks {
+    pub(super) peer: NodeId,
+    addresses: Vec<Address>,
+    pub(super) control: Arc<Link>,
+    pub(super) bulk: Arc<Link>,
+}
+
+#[derive(Default)]
+struct Threads {
+    running: Vec<JoinHandle<()>>,
+    stopping: bool,
+}
+
+impl Peers {
+    /// Dials the peers that `roster` names.
+    pub(crate) fn new(config: PeersConfig, roster: Roster, events: Arc<dyn LinkEvents>) -> Peers {
+        let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), Mutex::default());
+        let peers = Peers { config, events, roster, links, threads };
+        peers.follow(&peers.roster());
+        peers
+    }
+
+    /// Another configuration is in force here.
+    pub(crate) fn put_in_force(&self, membership: &Membership) {
+        let mut roster = self.roster();
+        roster.put_in_force(membership);
+        self.follow(&roster);
+    }
+
+    /// This much about the members is applied here. Returns whether this node was removed.
+    #[must_use]
+    pub(crate) fn apply(&self, membership: &Membership, started: BTreeSet<NodeId>) -> bool {
+        let mut roster = self.roster();
+        roster.apply(membership, started);
+        self.follow(&roster);
+        roster.is_removed(self.config.me.from)
+    }
+
+    /// A peer that connected says where it lives.
+    pub(crate) fn introduce(&self, peer: NodeId, urls: Vec<String>) {
+        let mut roster = self.roster();
+        roster.introduce(peer, urls);
+        self.follow(&roster);
+    }
+
+    /// Whether a member was removed.
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
+        self.roster().is_removed(node)
+    }
+
+    /// What those show who connect to an encrypted port.
+    pub(crate) fn tls(&self) -> Option<&PeerTls> {
+        self.config.tls.as_ref()
+    }
+
+    /// Whether a greeting comes from who it says, as far as that matters here.
+    pub(crate) fn is_genuine(&self, hello: &Hello) -> bool {
+        self.config.keys.as_ref().is_none_or(|keys| hello.is_signed(keys))
+    }
+
+    /// What a node is told that was added and does not know who it is.
+    pub(crate) fn join_response(&self) -> JoinResponse {
+        let roster = self.roster();
+        let (membership, started) = roster.applied();
+        let started = started.iter().copied().collect();
+        JoinResponse {
+            cluster: self.config.me.cluster,
+            protocol: self.config.me.protocol,
+            membership: membership.clone(),
+            started,
+        }
+    }
+
+    /// Sends one control frame now.
+    pub(crate) fn send_control(&self, to: NodeId, frame: Bytes) {
+        if let Some(links) = self.current().iter().find(|links| links.peer == to) {
+            links.control.send(&mut VecDeque::from([frame]));
+        }
+    }
+
+    /// `peer` was heard from: links to it that wait to dial again do so now.
+    pub(crate) fn peer_is_back(&self, peer: NodeId) {
+        if let Some(links) = self.current().iter().find(|links| links.peer == peer) {
+            links.control.peer_is_back();
+            links.bulk.peer_is_back();
+        }
+    }
+
+    /// Ends every link, and waits for their threads.
+    pub(crate) fn stop(&self) {
+        self.threads().stopping = true;
+        self.current().iter().for_each(PeerLinks::stop);
+        let running = std::mem::take(&mut self.threads().running);
+        // A panic has been reported by the thread's guard.
+        running.into_iter().for_each(|thread| drop(thread.join()));
+    }
+
+    /// Makes the links those that the roster asks for.
+    fn follow(&self, roster: &Roster) {
+        let wanted = roster.peers();
+        let current = self.current();
+        let is_as_wanted = |links: &PeerLinks| wanted.get(&links.peer) == Some(&links.addresses);
+        if current.len() == wanted.len() && current.iter().all(is_as_wanted) {
+            return;
+        }
+        let mut next: Vec<PeerLinks> = current.iter().filter(|links| is_as_wanted(links)).cloned().collect();
+        for links in current.iter().filter(|links| !is_as_wanted(links)) {
+            links.stop();
+            if !wanted.contains_key(&links.peer) {
+                self.config.metrics.remove(links.peer);
+            }
+        }
+        let new: BTreeMap<_, _> =
+            wanted.into_iter().filter(|(peer, _)| next.iter().all(|links| links.peer != *peer)).collect();
+        for (peer, addresses) in new {
+            match self.connect(peer, addresses) {
+                Ok(links) => next.push(links),
+                Err(error) => {
+                    tracing::error!(%peer, "the system refuses what a peer's connections need: {error}")
+                }
+            }
+        }
+        next.sort_by_key(|links| links.peer);
+        *self.links.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+    }
+
+    fn connect(&self, peer: NodeId, addresses: Vec<Address>) -> io::Result<PeerLinks> {
+        let start = |lane| -> io::Result<Arc<Link>> {
+            let hello = Hello { to: peer, purpose: Purpose::Talk(lane), ..self.config.me };
+            let hello = self.config.keys.as_ref().map_or(hello, |keys| hello.signed(keys));
+            let counters = self.config.metrics.of(peer);
+            let link = Link::new(
+                hello,
+                (addresses.clone(), self.config.tls.clone()),
+                self.config.introduction.clone(),
+                counters,
+            )?;
+            let link = Arc::new(link);
+            self.run(link.clone())?;
+            Ok(link)
+        };
+        let control = start(Lane::Control)?;
+        let bulk = start(Lane::Bulk).inspect_err(|_| control.stop())?;
+        Ok(PeerLinks { peer, addresses, control, bulk })
+    }
+
+    fn run(&self, link: Arc<Link>) -> io::Result<()> {
+        let mut threads = self.threads();
+        if threads.stopping {
+            return Ok(()); // nobody will send anything any more
+        }
+        threads.running.retain(|thread| !thread.is_finished());
+        let events = self.events.clone();
+        threads.running.push(std::thread::Builder::new().name("peer-link".into()).spawn(move || {
+            let _guard = PanicGuard(events.clone());
+            link.run(&*events);
+        })?);
+        Ok(())
+    }
+
+    pub(super) fn now(&self) -> Time {
+        (self.config.clock)()
+    }
+
+    pub(super) fn metrics(&self) -> &PeerRegistry {
+        &self.config.metrics
+    }
+
+    pub(super) fn current(&self) -> Arc<Vec<PeerLinks>> {
+        self.links.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    fn roster(&self) -> MutexGuard<'_, Roster> {
+        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn threads(&self) -> MutexGuard<'_, Threads> {
+        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Peers {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}
+
+impl PeerLinks {
+    fn stop(&self) {
+        self.control.stop();
+        self.bulk.stop();
+    }
+}
+
+/// Reports a panic of a link's thread.
+struct PanicGuard(Arc<dyn LinkEvents>);
+
+impl Drop for PanicGuard {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.0.panicked();
+        }
+    }
+}

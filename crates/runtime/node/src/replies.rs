@@ -1,0 +1,60 @@
+//! What a node answers to the requests of a front-end.
+
+use consensus::Refusal;
+use types::Slot;
+
+/// A command's own outcome (etcd's answer or refusal) and the store revision after it.
+#[derive(Clone, Debug)]
+pub struct Applied {
+    /// What the state machine answered.
+    pub result: Result<kv::Response, kv::KvError>,
+    /// The store revision after the command.
+    pub revision: kv::Revision,
+    /// Where in the log it stands.
+    pub slot: Slot,
+}
+
+/// Why a command has no outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ProposeError {
+    /// It was never proposed, because no leader was known in time.
+    #[error("no leader")]
+    NoLeader,
+    /// It was never proposed, because too much is under way.
+    #[error("too many requests")]
+    Busy,
+    /// The time is up; it may or may not be executed.
+    #[error("request timed out")]
+    Unknown,
+    /// The node is shutting down; it may or may not be executed.
+    #[error("server stopped")]
+    Stopped,
+}
+
+/// Why a linearizable read could not be served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ReadError {
+    /// No leader was known in time.
+    #[error("no leader")]
+    NoLeader,
+    /// The time is up.
+    #[error("request timed out")]
+    TimedOut,
+    /// The node is shutting down.
+    #[error("server stopped")]
+    Stopped,
+}
+
+/// Why a change of membership, or of who leads, did not happen or is not known to have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum AdminError {
+    /// Nothing happened, and nothing will.
+    #[error("{0}")]
+    Refused(Refusal),
+    /// The time is up; it may or may not happen.
+    #[error("request timed out")]
+    Unknown,
+    /// The node is shutting down; it may or may not happen.
+    #[error("server stopped")]
+    Stopped,
+}

@@ -1,0 +1,96 @@
+//! Stores the chunks of a checkpoint from a peer until all have arrived.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use kv::StagedChunks;
+
+/// Staged chunks that the disk reads while an earlier one is worked on.
+const CHUNKS_AHEAD: u64 = 4;
+
+/// Where chunks from a peer are kept until all are there.
+pub(crate) enum Staged {
+    /// In files of this directory, named by index.
+    Files(PathBuf),
+    /// In memory.
+    Memory(BTreeMap<u64, Bytes>),
+}
+
+/// The staging directory cannot be written.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot stage a checkpoint in {path}")]
+pub(crate) struct StageError {
+    path: String,
+    source: io::Error,
+}
+
+impl Staged {
+    pub(crate) fn put(&mut self, index: u64, chunk: Bytes) -> Result<(), StageError> {
+        if index == 0 {
+            self.clear()?;
+        }
+        match self {
+            Staged::Memory(chunks) => {
+                chunks.insert(index, chunk);
+                Ok(())
+            }
+            Staged::Files(directory) => fs::create_dir_all(&directory)
+                .and_then(|()| stage(&directory.join(index.to_string()), &chunk))
+                .map_err(|source| stage_failure(directory, source)),
+        }
+    }
+
+    /// Throws everything away that is staged; also what an earlier run left behind.
+    pub(crate) fn clear(&mut self) -> Result<(), StageError> {
+        match self {
+            Staged::Memory(chunks) => chunks.clear(),
+            Staged::Files(directory) => match fs::remove_dir_all(&directory) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(stage_failure(directory, error));
+                }
+                _ => {}
+            },
+        }
+        Ok(())
+    }
+}
+
+impl StagedChunks for &mut Staged {
+    fn read(&mut self, index: u64) -> Option<Bytes> {
+        match self {
+            Staged::Memory(chunks) => chunks.get(&index).cloned(),
+            Staged::Files(directory) => {
+                // The system reads ahead within a file, and not from one to the next.
+                if let Ok(later) = fs::File::open(directory.join((index + CHUNKS_AHEAD).to_string())) {
+                    os::read_ahead(&later);
+                }
+                fs::read(directory.join(index.to_string())).ok().map(Bytes::from)
+            }
+        }
+    }
+
+    fn take(&mut self, index: u64) -> Option<Bytes> {
+        let chunk = self.read(index);
+        match self {
+            Staged::Memory(chunks) => drop(chunks.remove(&index)),
+            // What cannot be removed now goes with the directory.
+            Staged::Files(directory) => drop(fs::remove_file(directory.join(index.to_string()))),
+        }
+        chunk
+    }
+}
+
+/// Writes a chunk, and sends it on its way to the disk. Else hundreds of megabytes would gather and go at once, before any sync.
+fn stage(path: &Path, chunk: &[u8]) -> io::Result<()> {
+    let mut file = fs::File::create(path)?;
+    file.write_all(chunk)?;
+    os::evict(&file, 0, chunk.len() as u64);
+    Ok(())
+}
+
+fn stage_failure(directory: &Path, source: io::Error) -> StageError {
+    StageError { path: directory.display().to_string(), source }
+}
