@@ -8,7 +8,6 @@
 //! fixed (`baseline`), and every run passes the usual checks, so a protocol cannot gain speed by losing data.
 
 mod figures;
-mod meter;
 mod scenario;
 
 use std::time::Duration;
@@ -19,14 +18,14 @@ use trace::Recorder;
 use types::{Slot, Time};
 
 use crate::cluster::Cluster;
+use crate::meter::Meter;
 use crate::options::Options;
-use crate::oracle::Violation;
 use crate::report::Report;
 use crate::run::play;
+use crate::violation::Violation;
 
+pub use crate::meter::Measured;
 pub use figures::{Figures, Latencies, Recovery};
-pub use meter::Measured;
-pub(crate) use meter::Meter;
 pub use scenario::{Aim, Scenario};
 
 /// By then a group has been bootstrapped and has a leader, and clients have found it.

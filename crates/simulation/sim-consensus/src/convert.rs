@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use checker::{Answer, Call, Compare, Found, Item, Step, Txn};
+use consensus::Membership;
 use kv::{
     CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
     Response, ResponseOp, TxnRequest,
@@ -147,4 +148,9 @@ fn put(key: &Bytes, value: &Bytes) -> PutRequest {
 
 fn delete(key: &Bytes) -> DeleteRangeRequest {
     DeleteRangeRequest { key: key.clone(), ..DeleteRangeRequest::default() }
+}
+
+/// What a state machine keeps about who takes part; nobody if no entry ever said it.
+pub(crate) fn membership(stored: Option<Bytes>) -> Membership {
+    stored.and_then(|bytes| Membership::from_bytes(bytes).ok()).unwrap_or_default()
 }

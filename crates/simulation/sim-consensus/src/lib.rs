@@ -17,20 +17,20 @@
 //!
 //! [`PROMISES`] and `docs/simulation.md` list the checks.
 
-mod baseline;
 #[cfg(feature = "planted")]
 pub mod bugbank;
 mod cluster;
-mod compaction;
 pub mod compare;
 mod convert;
-mod explain;
 pub mod explore;
+mod membership;
+mod meter;
 mod network;
 mod node;
-mod operator;
 mod options;
 mod oracle;
+#[cfg(feature = "planted")]
+mod planted;
 mod process;
 mod queue;
 mod random;
@@ -43,18 +43,22 @@ mod shared;
 mod shrink;
 pub mod sweep;
 mod twins;
+mod violation;
 mod watchers;
 mod workload;
 
+pub use cluster::PROGRESS_MIN;
 pub use consensus_dispatch::ProtocolName;
+pub use network::NetworkProfile;
 pub use options::Options;
-pub use oracle::{PROMISES, Violation};
+pub use oracle::PROMISES;
 pub use report::{Counters, Failure, Report};
-pub use run::{PROGRESS_MIN, run, run_recorded, run_seed, schedule_of, trace_header};
+pub use run::{run, run_recorded, run_seed, schedule_of, trace_header};
 pub use schedule::{
-    ByzantineNode, CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, ScheduleError, Shape, Target,
+    ByzantineNode, CrashPoint, Fault, FaultProfile, MemberChange, Schedule, ScheduleError, Shape, Target,
     Timed,
 };
-pub use setup::{FaultProfile, OpMix, Pace, Setup, Tuning, Workload};
+pub use setup::{OpMix, Pace, Setup, Tuning, Workload};
 pub use shrink::{NothingFails, Shrunk, Tried, shrink};
 pub use storage::DiskFault;
+pub use violation::Violation;

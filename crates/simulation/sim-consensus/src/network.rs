@@ -9,10 +9,22 @@ use std::time::Duration;
 use types::{NodeId, Rng, Time};
 
 use crate::random::{self, Purpose};
-use crate::schedule::NetworkProfile;
 
 /// From one node to another.
 pub(crate) type Link = (NodeId, NodeId);
+
+/// Loss, duplication and delay of messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct NetworkProfile {
+    /// Messages lost, in parts per million.
+    pub loss_ppm: u32,
+    /// Messages delivered twice, in parts per million.
+    pub dup_ppm: u32,
+    /// The shortest delay.
+    pub delay_min: Duration,
+    /// The longest delay. If it differs from the shortest, messages of one link can be reordered.
+    pub delay_max: Duration,
+}
 
 /// All links, and the faults that stand on them.
 #[derive(Debug)]
@@ -116,6 +128,14 @@ impl Network {
 }
 
 impl NetworkProfile {
+    /// A local network without loss or duplication.
+    pub const RELIABLE: NetworkProfile = NetworkProfile {
+        loss_ppm: 0,
+        dup_ppm: 0,
+        delay_min: Duration::from_micros(100),
+        delay_max: Duration::from_micros(500),
+    };
+
     /// Most messages take little longer than the shortest way; some take up to the longest.
     fn delay(&self, rng: &mut Rng) -> Duration {
         let spread = self.delay_max.saturating_sub(self.delay_min).as_micros() as u64;

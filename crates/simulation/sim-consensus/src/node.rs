@@ -8,6 +8,7 @@ use storage::{Engine, Identity, Log, LogOptions, MemEngine, OpenLogError, Plan, 
 use trace::{Details, Kind, Stamp};
 use types::{Buggify, NodeId, Rng, SessionId, Slot, SlotState, Time, Wire, buggify};
 
+use crate::convert;
 use crate::options::Options;
 use crate::process::{BootState, Process};
 use crate::random::{self, Purpose};
@@ -215,7 +216,7 @@ impl<P: Consensus> Node<P> {
             batch_bytes_max: shared.setup.tuning.batch_bytes,
             buggify: self.buggify.clone(),
             #[cfg(feature = "planted")]
-            planted: options.planted.and_then(crate::bugbank::Bug::in_submitter),
+            planted: options.planted.and_then(crate::planted::Bug::in_submitter),
         };
         Submitter::new(session, config)
     }
@@ -316,7 +317,7 @@ impl<P: Consensus> Node<P> {
         LogOptions {
             buggify: self.buggify.clone(),
             #[cfg(feature = "planted")]
-            planted: options.planted.and_then(crate::bugbank::Bug::in_log),
+            planted: options.planted.and_then(crate::planted::Bug::in_log),
             ..LogOptions::with_segment_bytes(shared.setup.pace.segment_bytes)
         }
     }
@@ -339,7 +340,7 @@ impl<P: Consensus> Node<P> {
 
 fn open_state(engine: MemEngine, options: &Options) -> Result<Kv<MemEngine>, OpenKvError> {
     #[cfg(feature = "planted")]
-    return Kv::open_planted(engine, options.planted.and_then(crate::bugbank::Bug::in_state));
+    return Kv::open_planted(engine, options.planted.and_then(crate::planted::Bug::in_state));
     #[cfg(not(feature = "planted"))]
     {
         let _ = options;
@@ -380,12 +381,7 @@ fn recovered<P: Consensus>(
 
 fn state_membership(kv: &Kv<MemEngine>) -> Result<Membership, Stop> {
     let stored = kv.membership().map_err(|error| Stop::broken("the state opens", error.to_string()))?;
-    Ok(membership(stored))
-}
-
-/// What a state machine keeps about who takes part; nobody if no entry ever said it.
-pub(crate) fn membership(stored: Option<bytes::Bytes>) -> Membership {
-    stored.and_then(|bytes| Membership::from_bytes(bytes).ok()).unwrap_or_default()
+    Ok(convert::membership(stored))
 }
 
 fn decoded<T: Wire>(state: SlotState<bytes::Bytes>) -> SlotState<T> {

@@ -23,10 +23,10 @@ pub struct Options {
     pub buggify: bool,
     /// The bug to plant.
     #[cfg(feature = "planted")]
-    pub planted: Option<crate::bugbank::Bug>,
+    pub planted: Option<crate::planted::Bug>,
     /// What the simulator itself fails to do.
     #[cfg(feature = "planted")]
-    pub idle: Option<crate::bugbank::SimulatorBug>,
+    pub idle: Option<crate::planted::SimulatorBug>,
 }
 
 impl Options {
@@ -51,7 +51,7 @@ impl Options {
     /// How the driver shall break its own rules.
     pub(crate) fn mutation(&self) -> Mutation {
         #[cfg(feature = "planted")]
-        return self.planted.map(crate::bugbank::Bug::in_driver).unwrap_or_default();
+        return Mutation(self.planted.and_then(crate::planted::Bug::in_driver));
         #[cfg(not(feature = "planted"))]
         Mutation {}
     }
@@ -59,13 +59,13 @@ impl Options {
 
 /// How this driver breaks its own rules, when it is told to; nothing unless the feature `planted` is on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Mutation(#[cfg(feature = "planted")] pub(crate) Option<crate::bugbank::DriverBug>);
+pub(crate) struct Mutation(#[cfg(feature = "planted")] pub(crate) Option<crate::planted::DriverBug>);
 
 /// Whether the simulator fails to do something that it is there for: the constant `false` unless the feature is on.
 macro_rules! idles {
     ($options:expr, $bug:ident) => {{
         #[cfg(feature = "planted")]
-        let idles = $options.idle == Some(crate::bugbank::SimulatorBug::$bug);
+        let idles = $options.idle == Some(crate::planted::SimulatorBug::$bug);
         #[cfg(not(feature = "planted"))]
         let idles = {
             let _ = $options;
@@ -80,7 +80,7 @@ pub(crate) use idles;
 macro_rules! breaks {
     ($mutation:expr, $bug:ident) => {{
         #[cfg(feature = "planted")]
-        let breaks = $mutation.0 == Some(crate::bugbank::DriverBug::$bug);
+        let breaks = $mutation.0 == Some(crate::planted::DriverBug::$bug);
         #[cfg(not(feature = "planted"))]
         let breaks = false;
         breaks

@@ -16,7 +16,6 @@
 //! quorum is follows from the faults that the protocol survives.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::hash::Hasher;
 
 use bytes::Bytes;
@@ -26,8 +25,9 @@ use kv::{KeyValue, Revision, RevisionEvents};
 use storage::{LogOp, Recovery};
 use types::{Epoch, Fingerprinter, NodeId, Slot, Wire};
 
-use crate::operator::MembershipTracker;
+use crate::membership::MembershipTracker;
 use crate::shadow::{Harm, Shadow};
+use crate::violation::Violation;
 
 /// What every run is judged by, as [`Violation::check`] names it; what a cluster cannot even begin with (a log that does not
 /// open, say) has other names.
@@ -48,21 +48,6 @@ pub const PROMISES: [&str; 15] = [
     "cycles",
     "acknowledged writes",
 ];
-
-/// A promise that did not hold.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// Which check noticed, in a few words.
-    pub check: &'static str,
-    /// The numbers that show it.
-    pub detail: String,
-}
-
-impl fmt::Display for Violation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.check, self.detail)
-    }
-}
 
 /// Reads a protocol's record as [`Consensus::entry`] does; nothing if it cannot be read.
 type EntryOf = fn(&Bytes) -> Option<Entry>;

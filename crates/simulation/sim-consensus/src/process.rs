@@ -27,7 +27,6 @@ use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
 use trace::{Details, Kind, OpId, Stamp};
 use types::{Buggify, NodeId, Now, Slot, Time, WallTime, Wire, buggify};
 
-use crate::explain::Backlog;
 use crate::options::Mutation;
 use crate::random::{self, Purpose};
 use crate::schedule::CrashPoint;
@@ -46,6 +45,19 @@ pub(crate) enum Incoming<P: Consensus> {
     AdminRequest(AdminRequest),
     /// To be proposed; nobody waits for what comes of it.
     Proposal(Bytes),
+}
+
+/// What a node has taken and not finished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    /// Commands of its clients without an outcome.
+    pub(crate) writes: u64,
+    /// Reads that have a point and wait for the state machine to reach it.
+    pub(crate) reads: u64,
+    /// Jobs of the state machine.
+    pub(crate) jobs: u64,
+    /// Writes and reads of the disk.
+    pub(crate) disk: u64,
 }
 
 /// What waits behind a gate.

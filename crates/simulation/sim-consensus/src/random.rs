@@ -3,6 +3,8 @@
 //! There is no shared random stream. Two protocols under one seed therefore meet the same faults, and editing one fault
 //! changes only its consequences.
 
+use std::time::Duration;
+
 use types::Rng;
 
 /// What a draw decides.
@@ -42,4 +44,14 @@ pub(crate) enum Purpose {
 /// The generator of one keyed draw.
 pub(crate) fn rng(seed: u64, purpose: Purpose, key: [u64; 3]) -> Rng {
     Rng::keyed(seed, &[purpose as u64, key[0], key[1], key[2]])
+}
+
+/// A whole number of milliseconds from `low` to `high`.
+pub(crate) fn millis_between(rng: &mut Rng, low: u64, high: u64) -> Duration {
+    Duration::from_millis(rng.between(low, high))
+}
+
+/// One of `choices`, as microseconds.
+pub(crate) fn pick_micros(rng: &mut Rng, choices: &[u64]) -> Duration {
+    Duration::from_micros(*rng.pick(choices).unwrap_or(&0))
 }

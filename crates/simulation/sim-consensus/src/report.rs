@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use types::buggify::{Coverage, SITES};
 
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// One run's result.
 #[derive(Clone, Debug)]

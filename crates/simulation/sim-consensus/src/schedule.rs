@@ -15,6 +15,7 @@
 
 mod byzantine;
 mod generate;
+mod profile;
 mod shape;
 #[cfg(test)]
 mod tests;
@@ -25,8 +26,10 @@ use std::time::Duration;
 use storage::Armed;
 use types::{NodeId, Time};
 
+use crate::network::NetworkProfile;
 pub use byzantine::ByzantineNode;
 pub(crate) use generate::generate;
+pub use profile::{FaultProfile, ScheduleParameters};
 pub use shape::Shape;
 pub use text::ScheduleError;
 
@@ -51,20 +54,6 @@ pub struct Timed {
     pub lasts: Duration,
     /// What it is.
     pub fault: Fault,
-}
-
-/// What the network does to messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct NetworkProfile {
-    /// Messages lost, in parts per million.
-    pub loss_ppm: u32,
-    /// Messages delivered twice, in parts per million.
-    pub dup_ppm: u32,
-    /// The shortest way of a message.
-    pub delay_min: Duration,
-    /// The longest way of a message. Messages of one link overtake each other where this differs from the
-    /// shortest.
-    pub delay_max: Duration,
 }
 
 /// What can go wrong.

@@ -6,16 +6,18 @@
 //! # Source
 //! Groce, Zhang, Eide, Chen, Regehr, "Swarm Testing", ISSTA 2012.
 
+mod baseline;
+
 use std::time::Duration;
 
 use consensus::{Capabilities, Config, FaultModel, Membership};
-use storage::{Act, DiskFault};
 use types::{Buggify, NodeId, Rng};
 
-use crate::baseline::baseline;
 use crate::options::Options;
-use crate::random::{self, Purpose};
-use crate::schedule::NetworkProfile;
+use crate::random::{self, Purpose, millis_between, pick_micros};
+use crate::schedule::{FaultProfile, ScheduleParameters};
+use baseline::baseline;
+pub(crate) use baseline::fault_free;
 
 /// Everything about a run that is fixed before it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -130,67 +132,6 @@ pub struct OpMix {
     pub pair: u32,
 }
 
-/// What goes wrong. Weights are relative, 0 switches a class off.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FaultProfile {
-    /// What every message meets.
-    pub net: NetworkProfile,
-    /// Mean time between faults.
-    pub gap: Duration,
-    /// How long a fault lasts, at most.
-    pub fault_max: Duration,
-    /// One node crashes.
-    pub crash: u32,
-    /// All nodes crash at once.
-    pub blackout: u32,
-    /// A node crashes, and bits of its disk flip.
-    pub rot: u32,
-    /// A node loses its disk.
-    pub wipe: u32,
-    /// Disks refuse, lie and lose power at the effects that `disk_acts` and `disk_faults` leave.
-    pub disk: u32,
-    /// What goes wrong with disks in this run,
-    pub disk_faults: Vec<DiskFault>,
-    /// and with which of their effects.
-    pub disk_acts: Vec<Act>,
-    /// A node stands still.
-    pub pause: u32,
-    /// Links are cut.
-    pub cut: u32,
-    /// Links are clogged.
-    pub clog: u32,
-    /// The network degrades for a while.
-    pub storm: u32,
-    /// Slow disks and slow state machines.
-    pub slow: u32,
-    /// Wall clocks jump, and monotonic ones change their speed.
-    pub clock: u32,
-    /// A row of short-lived leaders, each reaching only a few others: what unfinished replication needs.
-    pub churn: u32,
-    /// A row of elections whose voters die as soon as they have voted.
-    pub split_vote: u32,
-    /// The operator changes the membership.
-    pub member: u32,
-    /// The operator moves leadership.
-    pub transfer: u32,
-    /// Connections break.
-    pub reset: u32,
-    /// Somebody proposes what is no command.
-    pub poison: u32,
-    /// The number of Byzantine members (a count, not a weight).
-    pub byzantine_nodes: u64,
-}
-
-impl NetworkProfile {
-    /// A quiet local network.
-    pub const RELIABLE: NetworkProfile = NetworkProfile {
-        loss_ppm: 0,
-        dup_ppm: 0,
-        delay_min: Duration::from_micros(100),
-        delay_max: Duration::from_micros(500),
-    };
-}
-
 impl Setup {
     /// Draws a setup. Of the options only what the protocol can do and the size of the cluster count: whatever else a seed
     /// decides is the same for every protocol.
@@ -205,7 +146,7 @@ impl Setup {
             FaultModel::Byzantine => &[4, 4, 4, 4, 4, 4, 7, 7, 7, 1, 5, 6],
         };
         let drawn = *rng.pick(sizes).unwrap_or(&3);
-        let fault_phase = ms(&mut rng, 4_000, 9_000);
+        let fault_phase = millis_between(&mut rng, 4_000, 9_000);
         let mut tuning = Tuning::draw(&mut rng);
         let mut clocks = random::rng(seed, Purpose::Clock, [0; 3]);
         let bound_ppm = *clocks.pick(&[1_000, 10_000, 50_000]).unwrap_or(&1_000);
@@ -248,6 +189,19 @@ impl Setup {
         self
     }
 
+    /// What the generator of fault schedules needs to know.
+    pub(crate) fn schedule_parameters(&self) -> ScheduleParameters {
+        ScheduleParameters {
+            profile: self.fault_profile.clone(),
+            nodes: self.nodes,
+            spares: self.spares,
+            fault_phase: self.fault_phase,
+            election: self.tuning.election,
+            heartbeat: self.tuning.heartbeat,
+            drift_ppm: self.pace.drift_ppm,
+        }
+    }
+
     /// The setup as a trace header records it: the `Debug` text, with the names that the trace format has fixed.
     pub(crate) fn header_text(&self) -> String {
         const FIXED_NAMES: [(&str, &str); 5] = [
@@ -283,13 +237,13 @@ impl Pace {
     }
 
     fn draw(rng: &mut Rng) -> Pace {
-        let sync_most = us_of(rng, &[200, 1_000, 5_000, 20_000]);
-        let apply_most = us_of(rng, &[50, 500, 5_000, 20_000]);
+        let sync_most = pick_micros(rng, &[200, 1_000, 5_000, 20_000]);
+        let apply_most = pick_micros(rng, &[50, 500, 5_000, 20_000]);
         Pace {
-            step: (Duration::ZERO, us_of(rng, &[0, 20, 100, 1_000])),
+            step: (Duration::ZERO, pick_micros(rng, &[0, 20, 100, 1_000])),
             sync: (sync_most / 4, sync_most),
             apply: (apply_most / 4, apply_most),
-            skew: ms(rng, 0, 500),
+            skew: millis_between(rng, 0, 500),
             drift_ppm: 0,
             worst_clock: None,
             engine_persist_ppm: *rng.pick(&[0, 10_000, 200_000]).unwrap_or(&0),
@@ -325,14 +279,14 @@ impl Tuning {
             lease_drift_ppm: self.lease_drift_ppm,
             buggify: buggify.clone(),
             #[cfg(feature = "planted")]
-            planted: options.planted.and_then(crate::bugbank::Bug::in_core),
+            planted: options.planted.and_then(crate::planted::Bug::in_core),
             membership: initial_members,
             ..Config::new(id, [])
         }
     }
 
     fn draw(rng: &mut Rng) -> Tuning {
-        let heartbeat = ms(rng, 20, 60);
+        let heartbeat = millis_between(rng, 20, 60);
         let checkpoint_entries = *rng.pick(&[8, 30, 100, 100_000]).unwrap_or(&100);
         Tuning {
             heartbeat,
@@ -344,7 +298,7 @@ impl Tuning {
             chunk_bytes: *rng.pick(&[200, 1_000, 16 << 10]).unwrap_or(&1_000),
             batch_bytes: *rng.pick(&[1, 500, 1 << 20]).unwrap_or(&500),
             proposals: 1,
-            hold: us_of(rng, &[0, 1_000, 5_000]),
+            hold: pick_micros(rng, &[0, 1_000, 5_000]),
             apply_entries: *rng.pick(&[1, 7, 64]).unwrap_or(&7),
             quiesce_after: None,
             preferred: None,
@@ -378,86 +332,12 @@ impl Workload {
             clients,
             keys: rng.between(1, 5),
             think: Duration::from_micros(each * 2),
-            timeout: ms(rng, 300, 2_000),
+            timeout: millis_between(rng, 300, 2_000),
             roam_ppm: *rng.pick(&[0, 20_000, 200_000]).unwrap_or(&0),
             compact_every: Workload::compactions(seed, fault_phase),
             mix,
         }
     }
-}
-
-impl FaultProfile {
-    /// Half of the runs have nodes to spare, and somebody who puts them to use.
-    fn spares(seed: u64) -> u64 {
-        let mut rng = random::rng(seed, Purpose::Operator, [u64::MAX, 0, 0]);
-        if rng.below(2) == 0 { 0 } else { rng.between(1, 3) }
-    }
-
-    /// In a third of the runs of a Byzantine protocol every node is honest: disks may then be damaged more often.
-    fn byzantine_nodes(seed: u64, most: u64) -> u64 {
-        let mut rng = random::rng(seed, Purpose::Twins, [u64::MAX, 0, 0]);
-        if most == 0 || rng.below(3) == 0 { 0 } else { rng.between(1, most) }
-    }
-
-    fn draw(rng: &mut Rng, election: Duration, seed: u64) -> FaultProfile {
-        let mut operator = random::rng(seed, Purpose::Operator, [u64::MAX, 1, 0]);
-        let member = if FaultProfile::spares(seed) > 0 { operator.between(3, 15) as u32 } else { 0 };
-        let transfer = if operator.below(2) == 0 { operator.between(1, 4) as u32 } else { 0 };
-        let wipe = if operator.below(3) == 0 { 1 } else { 0 };
-        let mut links = random::rng(seed, Purpose::Link, [u64::MAX, 0, 0]);
-        let reset = if links.below(2) == 0 { links.between(1, 5) as u32 } else { 0 };
-        let mut clients = random::rng(seed, Purpose::Client, [u64::MAX, 0, 0]);
-        let poison = if clients.below(2) == 0 { clients.between(1, 4) as u32 } else { 0 };
-        let mut disks = random::rng(seed, Purpose::Disk, [u64::MAX, 0, 0]);
-        let mut switch = |most: u64| if rng.below(2) == 0 { 0 } else { rng.between(1, most) as u32 };
-        let mut fault_profile = FaultProfile {
-            net: NetworkProfile::RELIABLE,
-            gap: Duration::ZERO,
-            fault_max: Duration::ZERO,
-            crash: switch(10),
-            blackout: switch(4),
-            rot: switch(3),
-            wipe,
-            disk: if disks.below(2) == 0 { 0 } else { disks.between(1, 10) as u32 },
-            disk_faults: some_of(&DiskFault::ALL, &mut disks),
-            disk_acts: some_of(&Act::ALL, &mut disks),
-            pause: switch(5),
-            cut: switch(10),
-            clog: switch(5),
-            storm: switch(6),
-            slow: switch(4),
-            clock: switch(2),
-            churn: switch(8),
-            split_vote: switch(4),
-            member,
-            transfer,
-            reset,
-            poison,
-            byzantine_nodes: 0,
-        };
-        fault_profile.gap = ms(rng, 60, 500);
-        fault_profile.fault_max = election * u32::try_from(rng.between(1, 8)).unwrap_or(4);
-        fault_profile.net = NetworkProfile {
-            loss_ppm: *rng.pick(&[0, 0, 1_000, 10_000, 50_000]).unwrap_or(&0),
-            dup_ppm: *rng.pick(&[0, 0, 1_000, 20_000, 100_000]).unwrap_or(&0),
-            delay_min: us_of(rng, &[20, 100, 1_000]),
-            delay_max: us_of(rng, &[1_000, 1_000, 5_000, 20_000]),
-        };
-        fault_profile
-    }
-}
-
-/// Each with an even chance.
-fn some_of<T: Copy>(all: &[T], rng: &mut Rng) -> Vec<T> {
-    all.iter().copied().filter(|_| rng.below(2) == 0).collect()
-}
-
-fn ms(rng: &mut Rng, low: u64, high: u64) -> Duration {
-    Duration::from_millis(rng.between(low, high))
-}
-
-fn us_of(rng: &mut Rng, choices: &[u64]) -> Duration {
-    Duration::from_micros(*rng.pick(choices).unwrap_or(&0))
 }
 
 #[cfg(test)]

@@ -9,13 +9,14 @@ use checker::{ClientId, History, Outcome};
 use trace::{Details, Kind, MessageId, OpId, Recorder, Stamp};
 use types::{Buggify, Fingerprinter, NodeId, Time};
 
-use crate::compare::Meter;
+use crate::meter::Meter;
 use crate::network::Network;
-use crate::oracle::{Oracle, Violation};
+use crate::oracle::Oracle;
 use crate::queue::Queue;
 use crate::report::Counters;
 use crate::setup::Setup;
-use crate::twins::{Twins, member};
+use crate::twins::{Delivery, Twins, member};
+use crate::violation::Violation;
 use crate::watchers::Watchers;
 use crate::workload::Client;
 
@@ -182,8 +183,23 @@ impl Shared {
         self.recorder.record(self.queue.now(), node, cause, kind, details)
     }
 
+    /// Puts a message on its way to whoever it reaches, and whatever it has become.
+    pub(crate) fn send(&mut self, from: NodeId, to: NodeId, bytes: Bytes, text: &str, cause: Stamp) {
+        if !self.twins.has_byzantine_nodes() {
+            return self.carry((from, to), bytes, Duration::ZERO, text, cause);
+        }
+        for Delivery { to, bytes, late, tampering } in
+            self.twins.deliveries(self.queue.now(), from, to, &bytes)
+        {
+            let text = tampering
+                .filter(|_| self.recorder.is_on())
+                .map_or(text.to_owned(), |tampering| format!("{tampering} {text}"));
+            self.carry((from, to), bytes, late, &text, cause);
+        }
+    }
+
     /// Puts an encoded message on its way, `late` besides what the network takes.
-    pub(crate) fn carry(
+    fn carry(
         &mut self,
         (from, to): (NodeId, NodeId),
         bytes: Bytes,

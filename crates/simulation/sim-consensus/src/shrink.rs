@@ -16,10 +16,11 @@ use std::time::Duration;
 use storage::Armed;
 use types::Time;
 
+use crate::network::NetworkProfile;
 use crate::options::Options;
 use crate::report::Failure;
 use crate::run::{run_seed, schedule_of};
-use crate::schedule::{CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, Target, Timed};
+use crate::schedule::{CrashPoint, Fault, MemberChange, Schedule, Target, Timed};
 use crate::setup::Setup;
 
 /// A failing run with a minimal fault schedule.

@@ -16,7 +16,6 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use consensus::{Consensus, Role};
@@ -25,11 +24,10 @@ use storage::{DiskFault, Effect, Plan};
 use trace::Recorder;
 use types::{NodeId, Time};
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, check_healed, check_history, heal_node};
 use crate::options::Options;
-use crate::oracle::Violation;
-use crate::run::{check_healed, check_history, heal_node, panic_text};
 use crate::shared::Stop;
+use crate::violation::{Violation, catch_panic};
 pub use scenario::{Scenario, UnknownScenario};
 
 /// One fault at one effect of one disk.
@@ -127,14 +125,8 @@ fn run_case<P: Consensus>(options: &Options, case: &Case) -> Result<Verdict, Box
         node.disk.keep_last_write(false);
         node.disk.set_plan(Plan::once(case.effect, case.effect, case.fault));
     }
-    // A core asserts what only its own bug could break: that is a finding, not the end of the sweep.
-    let ended = catch_unwind(AssertUnwindSafe(|| play(&mut cluster, case.node)));
-    let broken = match ended {
-        Ok(Ok(verdict)) => return Ok(verdict),
-        Ok(Err(broken)) => broken,
-        Err(panic) => Violation { check: "no panic", detail: panic_text(panic.as_ref()) },
-    };
-    Err(Box::new(Finding { protocol: options.protocol, case: case.clone(), broken }))
+    catch_panic(|| play(&mut cluster, case.node))
+        .map_err(|broken| Box::new(Finding { protocol: options.protocol, case: case.clone(), broken }))
 }
 
 fn begin<P: Consensus>(options: &Options, scenario: Scenario) -> Cluster<P> {

@@ -19,18 +19,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::Consensus;
-use storage::{MemEngine, SimDisk};
 use types::{NodeId, Rng, Time};
 
-use crate::cluster::Cluster;
-use crate::convert;
-use crate::node::Node;
-use crate::oracle::Violation;
-use crate::process::Incoming;
 use crate::random::{self, Purpose};
 use crate::schedule::ByzantineNode;
-use crate::shared::{Event, Shared};
 
 /// Twins have their member's number and this, or twice this: no member has so high a number.
 const TWIN: u64 = 1_000;
@@ -45,17 +37,11 @@ pub(crate) fn member(machine: NodeId) -> NodeId {
 }
 
 /// The machines that play a Byzantine node.
-fn twins_of(byzantine: &ByzantineNode) -> impl Iterator<Item = NodeId> + use<> {
+pub(crate) fn twins_of(byzantine: &ByzantineNode) -> impl Iterator<Item = NodeId> + use<> {
     // Without parts there is nothing to tell twins apart by.
     let count = if byzantine.parts.is_zero() { 1 } else { 2 };
     let who = byzantine.who.0;
     (1..=count).map(move |twin| NodeId(who + twin * TWIN))
-}
-
-/// A twin's machine, and what its disk and its state once were.
-pub(crate) struct Twin<P: Consensus> {
-    pub(crate) node: Node<P>,
-    earlier: Option<(SimDisk, MemEngine)>,
 }
 
 /// Between which machines messages of Byzantine nodes really go, and what becomes of them on the way.
@@ -85,6 +71,10 @@ impl Twins {
         let byzantine_nodes =
             byzantine_nodes.iter().map(|byzantine| (byzantine.who, byzantine.clone())).collect();
         Twins { seed, byzantine_nodes, members, ..Twins::default() }
+    }
+
+    pub(crate) fn get(&self, member: NodeId) -> Option<&ByzantineNode> {
+        self.byzantine_nodes.get(&member)
     }
 
     pub(crate) fn is_byzantine(&self, member: NodeId) -> bool {
@@ -220,75 +210,6 @@ impl Twins {
 /// Counts the times that the others were parted anew; `None` if they never are.
 fn period(byzantine: &ByzantineNode, now: Time) -> Option<u64> {
     now.0.checked_div(u64::try_from(byzantine.parts.as_nanos()).ok()?)
-}
-
-impl<P: Consensus> Cluster<P> {
-    /// Puts twins in the place of a member.
-    pub(crate) fn make_byzantine(&mut self, byzantine: &ByzantineNode) {
-        *self.shared.counters.faults.entry("liar").or_default() += 1;
-        self.shared.oracle.mark_byzantine(byzantine.who);
-        for (number, id) in (0..).zip(twins_of(byzantine)) {
-            let mut node = Node::new(id, &self.shared);
-            node.wall_skew_ms += number * byzantine.clock_ms;
-            node.plan_start(Duration::from_millis(1), &mut self.shared);
-            self.twins.insert(id, Twin { node, earlier: None });
-            self.schedule_misbehaviour(byzantine, id);
-        }
-    }
-
-    fn schedule_misbehaviour(&mut self, byzantine: &ByzantineNode, twin: NodeId) {
-        if !byzantine.forgets.is_zero() {
-            let mut rng = random::rng(self.shared.seed, Purpose::Twins, [twin.0, self.shared.now().0, 1]);
-            let after =
-                Duration::from_micros(rng.between(1_000, 2_000 + 2 * byzantine.forgets.as_micros() as u64));
-            self.shared.queue.at(self.shared.now() + after, Event::Misbehave { twin });
-        }
-    }
-
-    /// A twin looks at its disk, goes back to what it saw then, or to nothing, or asks for what is no command.
-    pub(crate) fn misbehave(&mut self, id: NodeId) -> Result<(), Violation> {
-        let Some(byzantine) = self.shared.twins.byzantine_nodes.get(&member(id)).cloned() else {
-            return Ok(());
-        };
-        self.schedule_misbehaviour(&byzantine, id);
-        let mut rng = random::rng(self.shared.seed, Purpose::Twins, [id.0, self.shared.now().0, 2]);
-        let Some(twin) = self.twins.get_mut(&id).filter(|twin| twin.node.process.is_some()) else {
-            return Ok(());
-        };
-        match rng.below(6) {
-            0 | 1 => twin.earlier = Some(twin.node.image()),
-            2 => {
-                let earlier = twin.earlier.take().unwrap_or_default();
-                twin.node.forget(earlier, &mut self.shared);
-            }
-            3 => twin.node.forget(Default::default(), &mut self.shared),
-            _ => {
-                let bytes = convert::poison(&mut rng);
-                return self.with_process(id, |process, shared| {
-                    process.take(Incoming::Proposal(bytes), shared);
-                    Ok(())
-                });
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Shared {
-    /// Puts a message on its way to whoever it reaches, and whatever it has become.
-    pub(crate) fn send(&mut self, from: NodeId, to: NodeId, bytes: Bytes, text: &str, cause: trace::Stamp) {
-        if !self.twins.has_byzantine_nodes() {
-            return self.carry((from, to), bytes, Duration::ZERO, text, cause);
-        }
-        for Delivery { to, bytes, late, tampering } in
-            self.twins.deliveries(self.queue.now(), from, to, &bytes)
-        {
-            let text = tampering
-                .filter(|_| self.recorder.is_on())
-                .map_or(text.to_owned(), |tampering| format!("{tampering} {text}"));
-            self.carry((from, to), bytes, late, &text, cause);
-        }
-    }
 }
 
 #[cfg(test)]

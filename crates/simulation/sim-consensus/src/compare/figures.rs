@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use super::{Aim, Measured, Scenario};
+use super::scenario::{Aim, Scenario};
+use crate::meter::Measured;
 
 /// How long a message takes in the scenario that counts ways.
 const WAY: Duration = Duration::from_millis(50);

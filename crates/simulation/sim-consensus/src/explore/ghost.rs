@@ -7,7 +7,7 @@ use consensus::{FaultModel, Token};
 use types::{Epoch, Fingerprinter, NodeId, Slot};
 
 use super::local::Seen;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// What every state is judged by, as [`Violation::check`] names it.
 pub const PROMISES: [&str; 7] = [

@@ -21,9 +21,9 @@ use super::Bounds;
 use super::store::{Pending, Store};
 use super::table::{print, print_bytes};
 use crate::options::{Mutation, Options};
-use crate::oracle::Violation;
-use crate::run::panic_text;
 use crate::setup::{Setup, Tuning};
+use crate::violation::Violation;
+use crate::violation::panic_text;
 
 /// Every time-out.
 const UNIT: Duration = Duration::from_nanos(1);

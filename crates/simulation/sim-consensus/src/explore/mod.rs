@@ -30,7 +30,7 @@ pub use walk::{Path, PathError};
 use consensus_dispatch::ProtocolName;
 
 use crate::options::Options;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// What a cluster may at most contain. Losses have no bound: a message may always stay away.
 #[derive(Clone, Debug, PartialEq, Eq)]

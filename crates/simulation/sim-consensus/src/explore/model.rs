@@ -18,7 +18,7 @@ use super::state::{Spent, State, Step};
 use super::symmetry::{Images, Permutations};
 use super::table::{Table, print, print_bytes};
 use crate::options::Options;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// A message under way.
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use super::table::Index;
 use super::walk::{Path, retrace};
 use super::{Bounds, Explored, Progress};
 use crate::options::Options;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use consensus::Consensus;
 
 /// The states of one level, one behind the other.

@@ -19,7 +19,7 @@ use super::model::Model;
 use super::state::{State, Step};
 use super::symmetry::Permutations;
 use crate::options::Options;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 
 /// A path and what it shows.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -287,7 +287,7 @@ impl<P: Consensus> Process<P> {
             (Some((chunk, last)), Some(writer)) => {
                 let (at, epoch) = writer.at();
                 let membership = writer.membership().map_err(|_| Stop::Crash("failed checkpoint"))?;
-                let membership = crate::node::membership(membership);
+                let membership = convert::membership(membership);
                 Request::ChunkRead { transfer, at, epoch, membership, index, chunk, last }
             }
             _ => Request::ChunkLost { transfer },

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use types::{NodeId, Rng};
 
+use super::profile::ScheduleParameters;
 use super::text::{Span, node, number, pairs, share, span};
 use crate::random::{self, Purpose};
-use crate::setup::Setup;
 
 /// A member that is played by twins, two instances of the real core with its name and keys. What is left out of its text is
 /// zero: it does not happen.
@@ -36,13 +36,13 @@ pub struct ByzantineNode {
 
 impl ByzantineNode {
     /// Draws the Byzantine nodes of a run.
-    pub(super) fn draw_all(seed: u64, setup: &Setup) -> Vec<ByzantineNode> {
+    pub(super) fn draw_all(seed: u64, parameters: &ScheduleParameters) -> Vec<ByzantineNode> {
         let mut rng = random::rng(seed, Purpose::Twins, [0; 3]);
-        let mut honest = setup.voters();
+        let mut honest: Vec<NodeId> = (1..=parameters.nodes).map(NodeId).collect();
         let mut byzantine_nodes = Vec::new();
-        for _ in 0..setup.fault_profile.byzantine_nodes {
+        for _ in 0..parameters.profile.byzantine_nodes {
             let who = honest.remove(rng.below(honest.len() as u64) as usize);
-            byzantine_nodes.push(ByzantineNode::draw(who, setup.tuning.election, &mut rng));
+            byzantine_nodes.push(ByzantineNode::draw(who, parameters.election, &mut rng));
         }
         byzantine_nodes
     }

@@ -6,35 +6,40 @@ use std::time::Duration;
 use storage::Armed;
 use types::{NodeId, Rng, Time};
 
-use super::{ByzantineNode, CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, Shape, Target, Timed};
+use super::profile::{FaultProfile, ScheduleParameters};
+use super::{ByzantineNode, CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed};
+use crate::network::NetworkProfile;
 use crate::random::{self, Purpose};
-use crate::setup::{FaultProfile, Setup};
 
 /// Clients and a first leader get this long before the first fault.
 const QUIET_START: Duration = Duration::from_millis(300);
 
 /// Draws the faults of a run: none begins after the fault phase ends.
-pub(crate) fn generate(seed: u64, setup: &Setup) -> Schedule {
+pub(crate) fn generate(seed: u64, parameters: &ScheduleParameters) -> Schedule {
     let mut faults = Vec::new();
-    let end = Time(0) + setup.fault_phase;
+    let end = Time(0) + parameters.fault_phase;
     let mut at = Time(0) + QUIET_START;
     for number in 0.. {
         // Keyed by its number, so that another way of drawing one fault leaves the others alone.
         let mut rng = random::rng(seed, Purpose::Faults, [number, 0, 0]);
-        at = at + micros(&mut rng, Duration::from_millis(1), setup.fault_profile.gap * 2);
+        at = at + micros(&mut rng, Duration::from_millis(1), parameters.profile.gap * 2);
         if at >= end {
             break;
         }
-        let mut draw = Draw { rng, setup, at };
+        let mut draw = Draw { rng, parameters, at };
         faults.extend(draw.next());
     }
     faults.sort_by_key(|timed: &Timed| timed.at);
-    Schedule { net: setup.fault_profile.net, byzantine_nodes: ByzantineNode::draw_all(seed, setup), faults }
+    Schedule {
+        net: parameters.profile.net,
+        byzantine_nodes: ByzantineNode::draw_all(seed, parameters),
+        faults,
+    }
 }
 
 struct Draw<'a> {
     rng: Rng,
-    setup: &'a Setup,
+    parameters: &'a ScheduleParameters,
     at: Time,
 }
 
@@ -42,9 +47,9 @@ impl Draw<'_> {
     /// One fault, or a row of faults that belong together.
     fn next(&mut self) -> Vec<Timed> {
         let FaultProfile { crash, blackout, rot, pause, cut, clog, storm, slow, clock, churn, .. } =
-            self.setup.fault_profile;
+            self.parameters.profile;
         let FaultProfile { split_vote, member, transfer, wipe, reset, poison, disk, .. } =
-            self.setup.fault_profile;
+            self.parameters.profile;
         let weights = [
             crash, blackout, rot, pause, cut, clog, storm, slow, clock, churn, split_vote, member, transfer,
             wipe, reset, poison, disk,
@@ -106,14 +111,14 @@ impl Draw<'_> {
 
     /// A disk that goes wrong, and where that takes a restart to be met, a crash.
     fn disk(&mut self) -> Vec<Timed> {
-        let FaultProfile { disk_faults, disk_acts, .. } = &self.setup.fault_profile;
+        let FaultProfile { disk_faults, disk_acts, .. } = &self.parameters.profile;
         let pairs = disk_faults.iter().flat_map(|fault| disk_acts.iter().map(|act| (*fault, *act)));
         let choices: Vec<_> = pairs.filter(|(fault, act)| fault.fits(*act)).collect();
         let Some((fault, act)) = self.rng.pick(&choices).copied() else { return Vec::new() };
         let skip = *self.rng.pick(&[0, 0, 1, 2, 5, 20]).unwrap_or(&0);
         // Silent corruption happens once: the same wrong data read twice cannot be detected.
         let times = if fault.is_damage(act) { 1 } else { *self.rng.pick(&[1, 1, 2, 5, 50]).unwrap_or(&1) };
-        let who = Target::Node(NodeId(self.rng.between(1, self.setup.nodes + self.setup.spares)));
+        let who = Target::Node(NodeId(self.rng.between(1, self.parameters.nodes + self.parameters.spares)));
         let armed = Armed { act, fault, skip, times };
         let lasts = self.lasts() * 4;
         let mut row = vec![Timed { at: self.at, lasts, fault: Fault::Disk { who, armed } }];
@@ -136,13 +141,13 @@ impl Draw<'_> {
 
     /// One wish, or a spare node that comes and takes somebody's place.
     fn members(&mut self) -> Vec<Timed> {
-        let Setup { nodes, spares, .. } = *self.setup;
+        let ScheduleParameters { nodes, spares, .. } = *self.parameters;
         let anybody = |rng: &mut Rng| NodeId(rng.between(1, nodes + spares));
         let lasts = Duration::from_millis(1);
         let (spare, other) = (NodeId(self.rng.between(nodes + 1, nodes + spares)), anybody(&mut self.rng));
         let member = |who: NodeId, change| Fault::Member { who: Target::Node(who), change };
         if self.rng.below(3) == 0 {
-            let later = micros(&mut self.rng, self.setup.tuning.election, self.setup.tuning.election * 8);
+            let later = micros(&mut self.rng, self.parameters.election, self.parameters.election * 8);
             let (first, second) = match self.rng.below(2) {
                 0 => (member(spare, MemberChange::Add), member(other, MemberChange::Remove)),
                 _ => (member(spare, MemberChange::AddLearner), member(spare, MemberChange::Replace(other))),
@@ -176,7 +181,7 @@ impl Draw<'_> {
     /// A clock that runs wrong, jumps, or jumps to and fro.
     fn clock(&mut self) -> Vec<Timed> {
         let (lasts, who) = (self.lasts(), self.target());
-        let drift_ppm = self.setup.pace.drift_ppm;
+        let drift_ppm = self.parameters.drift_ppm;
         if drift_ppm > 0 && self.rng.below(2) == 0 {
             let ppm = self.rng.between(0, 2 * drift_ppm) as i64 - drift_ppm as i64;
             return vec![Timed { at: self.at, lasts, fault: Fault::Drift { who, ppm } }];
@@ -199,7 +204,7 @@ impl Draw<'_> {
     /// To and fro, each jump on its own: the clock may end elsewhere than it began.
     fn jumps(&mut self, who: Target, step_ms: i64, lasts: Duration) -> Vec<Timed> {
         let times = self.rng.between(4, 20);
-        let period = micros(&mut self.rng, Duration::from_millis(1), self.setup.tuning.heartbeat * 2);
+        let period = micros(&mut self.rng, Duration::from_millis(1), self.parameters.heartbeat * 2);
         let jump = |number| if number % 2 == 0 { step_ms } else { -step_ms };
         let row = (0..times).map(|number| Timed {
             at: self.at + period * number as u32,
@@ -211,7 +216,7 @@ impl Draw<'_> {
 
     /// Leaders that come and go while each is heard by a few only, so that logs part and meet again.
     fn churn(&mut self) -> Vec<Timed> {
-        let election = self.setup.tuning.election;
+        let election = self.parameters.election;
         let mut row = Vec::new();
         let mut at = self.at;
         for _ in 0..self.rng.between(2, 6) {
@@ -233,7 +238,7 @@ impl Draw<'_> {
     /// Leaders vanish, and while candidates stand against each other, voters die as soon as they have voted and are back
     /// at once: a vote has to outlive its voter.
     fn split_vote(&mut self) -> Vec<Timed> {
-        let election = self.setup.tuning.election;
+        let election = self.parameters.election;
         let mut row = Vec::new();
         let mut at = self.at;
         for _ in 0..self.rng.between(2, 5) {
@@ -243,7 +248,7 @@ impl Draw<'_> {
             let net =
                 NetworkProfile { loss_ppm: 0, dup_ppm: 0, delay_min: Duration::from_micros(10), delay_max };
             row.push(Timed { at, lasts, fault: Fault::Storm { shape: Shape::All, net } });
-            for voter in self.setup.ids() {
+            for voter in self.ids() {
                 if self.rng.below(2) == 0 {
                     let lasts = micros(&mut self.rng, Duration::from_micros(10), election / 64);
                     let who = Target::Node(voter);
@@ -266,7 +271,7 @@ impl Draw<'_> {
             1 => Fault::Cut { shape: self.shape() },
             _ => {
                 let loss_ppm = self.rng.between(300_000, 900_000) as u32;
-                Fault::Storm { shape, net: NetworkProfile { loss_ppm, ..self.setup.fault_profile.net } }
+                Fault::Storm { shape, net: NetworkProfile { loss_ppm, ..self.parameters.profile.net } }
             }
         }
     }
@@ -278,11 +283,15 @@ impl Draw<'_> {
         }
     }
 
+    fn ids(&self) -> Vec<NodeId> {
+        (1..=self.parameters.nodes + self.parameters.spares).map(NodeId).collect()
+    }
+
     fn target(&mut self) -> Target {
         match self.rng.below(10) {
             0..4 => Target::Leader,
             4..6 => Target::Follower,
-            _ => Target::Node(NodeId(self.rng.between(1, self.setup.nodes + self.setup.spares))),
+            _ => Target::Node(NodeId(self.rng.between(1, self.parameters.nodes + self.parameters.spares))),
         }
     }
 
@@ -291,7 +300,7 @@ impl Draw<'_> {
     }
 
     fn shape(&mut self) -> Shape {
-        let mut ids = self.setup.ids();
+        let mut ids = self.ids();
         for last in (1..ids.len()).rev() {
             ids.swap(last, self.rng.below(last as u64 + 1) as usize);
         }
@@ -314,7 +323,7 @@ impl Draw<'_> {
     }
 
     fn degraded_network(&mut self) -> NetworkProfile {
-        let net = self.setup.fault_profile.net;
+        let net = self.parameters.profile.net;
         let worst = micros(&mut self.rng, net.delay_max, Duration::from_millis(100));
         NetworkProfile {
             loss_ppm: *self.rng.pick(&[0, 50_000, 300_000, 800_000]).unwrap_or(&0),
@@ -325,7 +334,7 @@ impl Draw<'_> {
     }
 
     fn lasts(&mut self) -> Duration {
-        micros(&mut self.rng, Duration::from_millis(5), self.setup.fault_profile.fault_max)
+        micros(&mut self.rng, Duration::from_millis(5), self.parameters.profile.fault_max)
     }
 
     fn weighted(&mut self, weights: &[u32]) -> Option<usize> {

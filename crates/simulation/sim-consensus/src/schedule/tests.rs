@@ -64,3 +64,15 @@ fn byzantine_nodes_are_capped_at_what_the_protocol_tolerates() {
     assert_eq!([4, 7].map(|nodes| byzantine_nodes(ProtocolName::Pbft, nodes)), [1, 2]);
     assert_eq!(byzantine_nodes(ProtocolName::Raft, 5), 0);
 }
+
+#[test]
+fn every_generated_schedule_parses_back_to_itself() {
+    let mut byzantine_nodes = 0;
+    for (seed, protocol) in (0..400).zip([ProtocolName::default(), ProtocolName::Pbft].into_iter().cycle()) {
+        let setup = Setup::draw(seed, &Options { protocol, ..Options::default() });
+        let schedule = generate(seed, &setup.schedule_parameters());
+        byzantine_nodes += schedule.byzantine_nodes.len();
+        assert_eq!(schedule.to_string().parse(), Ok(schedule), "seed {seed}");
+    }
+    assert!(byzantine_nodes > 100, "{byzantine_nodes}");
+}

@@ -8,7 +8,8 @@ use std::time::Duration;
 use storage::{Act, Armed, DiskFault};
 use types::{NodeId, Time};
 
-use super::{ByzantineNode, CrashPoint, Fault, MemberChange, NetworkProfile, Schedule, Shape, Target, Timed};
+use super::{ByzantineNode, CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed};
+use crate::network::NetworkProfile;
 
 /// Why a text is not a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -418,23 +419,6 @@ impl FromStr for Shape {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::options::Options;
-    use crate::setup::Setup;
-    use consensus_dispatch::ProtocolName;
-
-    #[test]
-    fn every_generated_schedule_parses_back_to_itself() {
-        let mut byzantine_nodes = 0;
-        for (seed, protocol) in
-            (0..400).zip([ProtocolName::default(), ProtocolName::Pbft].into_iter().cycle())
-        {
-            let setup = Setup::draw(seed, &Options { protocol, ..Options::default() });
-            let schedule = super::super::generate(seed, &setup);
-            byzantine_nodes += schedule.byzantine_nodes.len();
-            assert_eq!(schedule.to_string().parse(), Ok(schedule), "seed {seed}");
-        }
-        assert!(byzantine_nodes > 100, "{byzantine_nodes}");
-    }
 
     #[test]
     fn a_person_may_write_it_more_freely() {

@@ -7,9 +7,8 @@ use std::time::Duration;
 use consensus::FaultModel;
 use types::NodeId;
 
-use crate::baseline::fault_free;
 use crate::schedule::Schedule;
-use crate::setup::Setup;
+use crate::setup::{Setup, fault_free};
 
 /// What a cluster does while its disks are hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

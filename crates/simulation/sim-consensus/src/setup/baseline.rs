@@ -7,16 +7,17 @@ use std::time::Duration;
 use consensus::Config;
 use types::{NodeId, Time};
 
+use super::{OpMix, Pace, Setup, Tuning, Workload};
+use crate::network::NetworkProfile;
 use crate::options::Options;
-use crate::schedule::{Fault, NetworkProfile, Schedule};
-use crate::setup::{FaultProfile, OpMix, Pace, Setup, Tuning, Workload};
+use crate::schedule::{Fault, FaultProfile, Schedule};
 
 /// So long go clients on; longer if a fault lasts longer.
 const FAULT_PHASE: Duration = Duration::from_secs(14);
 
 /// A cluster as it is deployed by default, and clients that write some two hundred times a second: protocols are compared
 /// in it.
-pub(crate) fn baseline(options: &Options) -> Setup {
+pub(super) fn baseline(options: &Options) -> Setup {
     let capabilities = options.protocol.capabilities();
     let defaults = Config::new(NodeId(0), []);
     let mut setup = fault_free(options.nodes.unwrap_or(capabilities.fault.replicas(1)));

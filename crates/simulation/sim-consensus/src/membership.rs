@@ -1,17 +1,10 @@
-//! A simulated operator, who changes the membership and transfers leadership during a run.
+//! Tracks which membership configurations may be in force, and so which faults a correct cluster must survive.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
-use consensus::{AdminRequest, Change, Consensus, FaultModel, Membership, Standing};
+use consensus::{FaultModel, Membership, Standing};
 use types::{NodeId, Slot, Time};
-
-use crate::cluster::Cluster;
-use crate::oracle::Violation;
-use crate::process::Incoming;
-use crate::random::{self, Purpose};
-use crate::schedule::{MemberChange, Target};
 
 /// The configurations that anybody has ever put in force, and when somebody last asked for another.
 #[derive(Debug)]
@@ -98,6 +91,11 @@ impl MembershipTracker {
         })
     }
 
+    /// The operator has asked for a change.
+    pub(crate) fn record_request(&mut self, now: Time) {
+        self.asked_at = Some(now);
+    }
+
     /// Whether something that was asked for may still be on its way.
     pub(crate) fn is_busy(&self, now: Time, timeout: Duration) -> bool {
         self.asked_at.is_some_and(|at| now.since(at) < timeout)
@@ -113,58 +111,11 @@ fn with_joining(membership: &Membership) -> Membership {
     next
 }
 
-impl<P: Consensus> Cluster<P> {
-    /// Asks for a change of membership. Not once a disk has rotted, unless a person has written the schedule for a baseline
-    /// cluster: whoever removes the healthy then, removes the last copy.
-    pub(crate) fn change_members(
-        &mut self,
-        key: u64,
-        who: Target,
-        change: MemberChange,
-    ) -> Result<(), Violation> {
-        let Some(node) = self.resolve(who).first().copied() else { return Ok(()) };
-        if !self.options.baseline && self.nodes.values().any(|node| node.was_rotten()) {
-            return Ok(());
-        }
-        let context = Bytes::from(format!("n{}", node.0));
-        let changes = match change {
-            MemberChange::Add => vec![Change::AddVoter { node, context }],
-            MemberChange::AddLearner => vec![Change::AddLearner { node, context }],
-            MemberChange::Promote => vec![Change::Promote { node }],
-            MemberChange::Remove => vec![Change::Remove { node }],
-            MemberChange::Describe => vec![Change::Describe { node, context }],
-            MemberChange::Replace(old) => vec![Change::Promote { node }, Change::Remove { node: old }],
-        };
-        self.errand(key, AdminRequest::Reconfigure(changes))
-    }
-
-    /// Asks for another leader.
-    pub(crate) fn transfer_leadership(&mut self, key: u64, to: Target) -> Result<(), Violation> {
-        let to = match to {
-            Target::All => None,
-            _ => self.resolve(to).first().copied(),
-        };
-        self.errand(key, AdminRequest::TransferLeadership(to))
-    }
-
-    /// The operator asks the leader, or now and then, but not in a baseline cluster, anybody.
-    fn errand(&mut self, key: u64, errand: AdminRequest) -> Result<(), Violation> {
-        let mut rng = random::rng(self.shared.seed, Purpose::Operator, [key, 0, 0]);
-        let all: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let anybody = rng.pick(&all).copied();
-        let asked =
-            if rng.below(4) == 0 && !self.options.baseline { anybody } else { self.leader().or(anybody) };
-        let Some(asked) = asked else { return Ok(()) };
-        self.shared.oracle.memberships.asked_at = Some(self.shared.now());
-        self.with_process(asked, |process, shared| {
-            process.take(Incoming::AdminRequest(errand), shared);
-            Ok(())
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use consensus::Change;
+
     use super::*;
 
     fn group(voters: &[u64]) -> Membership {

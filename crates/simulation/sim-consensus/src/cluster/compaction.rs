@@ -6,11 +6,11 @@ use checker::watch::Compaction;
 use consensus::Consensus;
 use types::{NodeId, Wire};
 
-use crate::cluster::Cluster;
-use crate::oracle::Violation;
+use super::Cluster;
 use crate::process::Incoming;
 use crate::random::{self, Purpose};
 use crate::shared::Event;
+use crate::violation::Violation;
 
 /// So many revisions stay, at most.
 const KEPT_MAX: u64 = 30;

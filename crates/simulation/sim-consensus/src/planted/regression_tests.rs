@@ -134,7 +134,7 @@ pub(super) fn of(name: &str) -> Option<&'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bugbank::Bug;
+    use crate::planted::Bug;
 
     #[test]
     fn every_regression_test_names_a_known_bug() {

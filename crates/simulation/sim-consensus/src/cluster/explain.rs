@@ -12,9 +12,10 @@ use std::collections::BTreeSet;
 use consensus::{Consensus, FaultModel, Membership, Role, Status};
 use types::{NodeId, Slot};
 
-use crate::cluster::Cluster;
-use crate::oracle::Violation;
+use super::Cluster;
+use crate::process::Backlog;
 use crate::twins::member;
+use crate::violation::Violation;
 
 /// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,19 +52,6 @@ struct Up {
     status: Status,
     applied: Slot,
     backlog: Backlog,
-}
-
-/// What a node has taken and not finished.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Backlog {
-    /// Commands of its clients without an outcome.
-    pub(crate) writes: u64,
-    /// Reads that have a point and wait for the state machine to reach it.
-    pub(crate) reads: u64,
-    /// Jobs of the state machine.
-    pub(crate) jobs: u64,
-    /// Writes and reads of the disk.
-    pub(crate) disk: u64,
 }
 
 /// Explains a cluster whose `core` has been well for long, and still not reached its `aim`.
