@@ -71,12 +71,12 @@ pub fn log_sector(data: &[u8]) {
 
 /// A peer's connection.
 pub fn peer_frames(data: &[u8]) {
-    node::fuzzing::frames(data);
+    transport::fuzzing::frames(data);
 }
 
 /// The first bytes of a peer's connection.
 pub fn peer_greeting(data: &[u8]) {
-    node::fuzzing::greeting(data);
+    transport::fuzzing::greeting(data);
 }
 
 /// What nodes ask each other about leases.

@@ -15,7 +15,7 @@ use super::liar::Liar;
 use super::{Tamper, Weather};
 
 /// Bytes of the greeting that comes before the frames, and of a frame's header, whose first four are the length of
-/// what follows it. See `crates/runtime/node/src/peers/frame.rs`.
+/// what follows it. See `crates/runtime/transport/src/frame.rs`.
 const HELLO_LEN: usize = 112;
 pub(super) const HEADER_LEN: usize = 12;
 const FRAME_LEN_MAX: usize = 64 << 20;

@@ -20,7 +20,9 @@ use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use consensus::{CommittedEntry, Entry, EntryKind};
+use disk::{StateEngine, StateView};
 use kv::{ApplyOutput, CheckpointWriter, Content, Executed, Kv, LeaseChange, LeaseId, Lessor, Outcome};
+use transport::Peers;
 use types::{Batch, Epoch, NodeId, SessionId, Slot, Time, Wire};
 
 use crate::checkpoints::Checkpoints;
@@ -36,12 +38,10 @@ use crate::leases::{LeaseAnswer, LeaseQuestion};
 use crate::mailbox::BlockingBudget;
 use crate::member;
 use crate::metrics::SLOW_APPLY;
-use crate::peers::Peers;
 use crate::replies::Applied;
 use crate::shared::{AppliedEvents, Published, Shared};
 use crate::sweeps::Sweeps;
 use crate::waiters::answer_lease;
-use crate::{StateEngine, StateView};
 
 /// The apply thread's state.
 pub(crate) struct ApplyThread<P: Driven> {

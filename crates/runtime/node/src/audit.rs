@@ -21,18 +21,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, TryRecvError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use disk::{StateView, hurried};
 use kv::{Alarm, AlarmKind, Caller, CheckpointWriter, Command};
 use tokio::sync::oneshot::error::TryRecvError as NoAnswer;
+use transport::{PeerRpc, Peers, question_frame};
 use types::{NodeId, Slot, Wire};
 
-use crate::StateView;
 use crate::digests::found_by;
 use crate::driven::Driven;
-use crate::engine::hurried;
 use crate::errors::NodeError;
 use crate::inputs::{ClientInput, CoreInput, WriteReply};
 use crate::mailbox::Mailbox;
-use crate::peers::{PeerRpc, Peers, question_frame};
 use crate::shared::Shared;
 
 /// The question for [`Digests`](crate::digests::Digests); no question about a lease begins with this.

@@ -16,6 +16,10 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use consensus::{Keys, Membership};
+use transport::{
+    HELLO_LEN, Hello, JoinResponse, Listening, MemberContext, PeerStream, PeerTls, Purpose, Verdict,
+    answer_frame, key_of,
+};
 use types::{NodeId, Wire};
 
 use crate::config::Config;
@@ -24,10 +28,6 @@ use crate::identify::Identified;
 use crate::join;
 use crate::member_file::MemberIdentity;
 use crate::member_key;
-use crate::peers::{
-    HELLO_LEN, Hello, JoinResponse, Listening, MemberContext, PeerStream, PeerTls, Purpose, Verdict,
-    answer_frame, key_of,
-};
 
 /// How long all initial members together may take to turn up.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(120);

@@ -16,19 +16,18 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use consensus::{Event, Request, TransferId};
+use disk::{StateEngine, StateView, is_damage};
 use kv::{CheckpointWriter, InstallError, Kv};
 use storage::{Engine, EngineError};
 use types::{NodeId, Slot};
 
 use crate::driven::Driven;
-use crate::engine::is_damage;
 use crate::errors::NodeError;
 use crate::inputs::{CoreInput, Mailboxes};
 use crate::mailbox::Mailbox;
 use crate::metrics::Metrics;
 use crate::shared::Shared;
 use crate::staging::{StageError, Staged};
-use crate::{StateEngine, StateView};
 
 /// The apply thread's side.
 pub(crate) struct Checkpoints<P: Driven> {

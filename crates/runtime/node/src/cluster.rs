@@ -8,9 +8,8 @@
 
 use consensus::{Member, Membership, Standing};
 use sha1::{Digest, Sha1};
+use transport::MemberContext;
 use types::{NodeId, Wire};
-
-use crate::peers::MemberContext;
 
 /// One member of the initial cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use consensus_dispatch::ProtocolName;
+use transport::{Address, PeerTls};
 use types::NodeId;
 
 use crate::cluster::Cluster;
 use crate::errors::StartError;
-use crate::peers::{Address, PeerTls};
 
 /// How to run one node. [`Config::new`] fills in the defaults.
 #[derive(Clone, Debug)]

@@ -34,6 +34,7 @@ use consensus::{
     Request, RestartGate, Role, Standing, Status, SubmitRequest, Submitter, Waiting, WriteSeq,
 };
 use tokio::sync::oneshot;
+use transport::{Outbox, Peers, protocol_frame};
 use types::{Epoch, Now, Slot, Time};
 
 use self::waiting_log::WaitingLog;
@@ -46,7 +47,6 @@ use crate::inputs::{
 };
 use crate::leases::LeaseAnswer;
 use crate::mailbox::BlockingBudget;
-use crate::peers::{Outbox, Peers, protocol_frame};
 use crate::replies::{AdminError, ProposeError, ReadError};
 use crate::shared::Shared;
 use crate::waiters::{AdminWaiter, Ended, ReadReply, ReadWaiter, Waiters, answer_lease, refuse_read};

@@ -17,6 +17,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use consensus::{GateQueue, StoreOp, WriteSeq};
 use storage::{Disk, Log, LogOp, ReadLogError, WriteLogError};
+use transport::Outbox;
 use types::{Slot, Wire};
 
 use crate::combining_lock::Worker;
@@ -24,7 +25,6 @@ use crate::driven::Driven;
 use crate::errors::{NodeError, with_sources};
 use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
 use crate::mailbox::BlockingBudget;
-use crate::peers::Outbox;
 use crate::scrub::Scrubber;
 use crate::shared::Shared;
 

@@ -1,11 +1,11 @@
 //! Why a node does not start, and why a running one stops.
 
 use consensus_dispatch::ProtocolNumber;
+use disk::OpenDiskError;
+use transport::InvalidUrl;
 use types::NodeId;
 
 use crate::cluster::ClusterError;
-use crate::disk::OpenDiskError;
-use crate::peers::InvalidUrl;
 
 /// Why a node did not start.
 #[derive(Debug, thiserror::Error)]

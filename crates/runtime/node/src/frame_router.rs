@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Lane;
+use transport::rtt::{self, PROBE};
+use transport::{Deliver, Frame, FrameError, PeerRpc, Peers, answer_frame};
 use types::{NodeId, Wire};
 
 use crate::audit;
 use crate::driven::Driven;
 use crate::inputs::{CoreInput, LeaseAsk, LeaseReply, Mailboxes};
 use crate::mailbox::BlockingBudget;
-use crate::peers::rtt::{self, PROBE};
-use crate::peers::{Deliver, Frame, FrameError, PeerRpc, Peers, answer_frame};
 use crate::shared::Shared;
 
 /// Takes frames on the threads of the connections they came by.

@@ -12,19 +12,20 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus::{AdminRequest, Refusal, Waiting};
 use consensus_dispatch::ProtocolNumber;
+use disk::StateEngine;
 use kv::LeaseId;
 use storage::Engine;
 use tokio::sync::{broadcast, oneshot};
+use transport::{PeerRpc, Peers, question_frame};
 use types::{NodeId, Wire};
 
 use crate::inputs::{ClientInput, ClientPort, LeaseAsk, LeaseReply, WriteReply};
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
 use crate::mailbox::Rejected;
 use crate::metrics::Metrics;
-use crate::peers::{PeerRpc, Peers, question_frame};
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 use crate::shared::{AppliedEvents, Published, Shared};
-use crate::{MemberInfo, StateEngine, StateFault, member};
+use crate::{MemberInfo, StateFault, member};
 
 pub use defragment::DefragmentError;
 

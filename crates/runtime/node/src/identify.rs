@@ -9,12 +9,12 @@ use std::path::Path;
 
 use consensus_dispatch::ProtocolName;
 use storage::OpenLogError;
+use transport::JoinResponse;
 
 use crate::config::{Config, Storage};
 use crate::errors::{JoinError, StartError};
 use crate::join;
 use crate::member_file::MemberIdentity;
-use crate::peers::JoinResponse;
 
 /// Who this member is.
 pub(crate) struct Identified {

@@ -13,15 +13,15 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use consensus_dispatch::ProtocolNumber;
+use transport::{
+    Address, Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
+    peer_urls,
+};
 use types::{NodeId, Wire};
 
 use crate::config::Config;
 use crate::errors::JoinError;
 use crate::member_file::MemberIdentity;
-use crate::peers::{
-    Address, Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
-    peer_urls,
-};
 
 /// How long the others may take altogether.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);

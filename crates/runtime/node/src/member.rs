@@ -1,11 +1,10 @@
 //! Reads the members from the state machine, and describes them for clients.
 
 use consensus::{Membership, Standing};
+use disk::StateEngine;
 use kv::Kv;
+use transport::peer_urls;
 use types::{NodeId, Wire};
-
-use crate::engine::StateEngine;
-use crate::peers::peer_urls;
 
 /// One member, as clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -5,10 +5,9 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use kv::{Response, ResponseOp};
+use metrics::{Counter, Histogram};
+use transport::{PeerMetrics, PeerRegistry};
 use types::NodeId;
-
-use crate::counters::{Counter, Histogram};
-use crate::peers::{PeerMetrics, PeerRegistry};
 
 /// A node's counters since it started. Names follow etcd's metrics of the same meaning.
 #[derive(Debug, Default)]

@@ -13,6 +13,10 @@ use consensus::{FaultModel, Keys, Lane, Membership, Out, Role, Submitter, Submit
 use consensus_dispatch::dispatch;
 use storage::{Disk, Engine, Log};
 use tokio::sync::oneshot;
+use transport::{
+    Acceptor, Address, Hello, LinkEvents, Listening, Outbox, PeerRpc, Peers, PeersConfig, Purpose, Roster,
+    UNSIGNED, introduction_frame,
+};
 use types::{NodeId, SessionId, Wire};
 
 use crate::apply_thread::{ApplyThread, Audits};
@@ -33,10 +37,6 @@ use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::member::members;
 use crate::member_file::MemberIdentity;
 use crate::net::{BindError, bind_tcp};
-use crate::peers::{
-    Acceptor, Address, Hello, LinkEvents, Listening, Outbox, PeerRpc, Peers, PeersConfig, Purpose, Roster,
-    UNSIGNED, introduction_frame,
-};
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::shared::{Clock, PanicGuard, Shared};
 use crate::stores::{AnyLog, Stores, recovered};

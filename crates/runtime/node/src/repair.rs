@@ -18,6 +18,7 @@ use std::path::Path;
 
 use consensus::{Entry, EntryKind, Membership, Standing};
 use consensus_dispatch::ProtocolNumber;
+use disk::{RealDisk, StateEngine};
 use kv::Kv;
 use leader_log::Record;
 use storage::{Log, LogOp, LogOptions, Recovery};
@@ -27,7 +28,6 @@ use crate::errors::{StartError, with_sources};
 use crate::member::{MemberInfo, infos, members};
 use crate::member_file::MemberIdentity;
 use crate::repair::rules::{Beginning, Rules};
-use crate::{RealDisk, StateEngine};
 
 /// What a stopped member's data holds.
 #[derive(Clone, Debug)]

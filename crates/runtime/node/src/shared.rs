@@ -7,11 +7,11 @@ use std::time::{Duration, Instant, SystemTime};
 
 use consensus::{FaultModel, Status, Waiting};
 use consensus_dispatch::ProtocolNumber;
+use disk::StateEngine;
 use os::since_boot;
 use tokio::sync::{broadcast, watch};
 use types::{NodeId, Now, Slot, Time, WallTime};
 
-use crate::StateEngine;
 use crate::digests::Digests;
 use crate::errors::NodeError;
 use crate::member_file::MemberIdentity;

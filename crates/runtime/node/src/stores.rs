@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use consensus::{Consensus, Membership, Recovered};
 use consensus_dispatch::ProtocolNumber;
+use disk::{MemDisk, RealDisk, StateEngine};
 use kv::Kv;
 use storage::{Disk, Identity, Log, LogOptions, OpenLogError, Recovery};
 use types::{Epoch, Slot, SlotState, Wire};
@@ -11,11 +12,9 @@ use types::{Epoch, Slot, SlotState, Wire};
 use crate::config::{Config, Storage};
 use crate::errors::StartError;
 use crate::identify::Identified;
-use crate::mem_disk::MemDisk;
 use crate::member_file::MemberIdentity;
 use crate::rebuild::{self, Rebuilder};
 use crate::staging::Staged;
-use crate::{RealDisk, StateEngine};
 
 /// The log of a node, wherever it is.
 pub(crate) enum AnyLog {

@@ -5,11 +5,10 @@
 
 use std::time::Duration;
 
+use disk::StateEngine;
 use kv::{Kv, Revision};
 use storage::EngineError;
 use types::Time;
-
-use crate::StateEngine;
 
 /// Changes that a step goes through, which takes well below a millisecond, and the pause after it: some 1,200 a second.
 const STEP: u64 = 64;

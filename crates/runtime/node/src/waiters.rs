@@ -6,12 +6,12 @@
 use std::collections::{BTreeMap, HashMap};
 
 use consensus::Refusal;
+use transport::{Peers, answer_frame};
 use types::{Epoch, Slot, Time, Wire};
 
 use crate::inputs::{AdminReply, LeaseAsk, LeaseReply, WriteReply};
 use crate::leases::LeaseAnswer;
 use crate::metrics::Metrics;
-use crate::peers::{Peers, answer_frame};
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 use tokio::sync::oneshot;
 

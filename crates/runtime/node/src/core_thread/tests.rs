@@ -4,14 +4,14 @@ use consensus::{
     Capabilities, Consensus, Entry, FaultModel, Input, Protocol, Recovered, Status, SubmitterConfig, WriteSeq,
 };
 use consensus_dispatch::ProtocolNumber;
+use disk::StateEngine;
+use transport::{Hello, LinkEvents, PeersConfig, Purpose, Roster, UNSIGNED};
 use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 
 use super::*;
-use crate::StateEngine;
 use crate::inline_apply::tests::{committed, put};
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
-use crate::peers::{Hello, LinkEvents, PeersConfig, Purpose, Roster, UNSIGNED};
 use crate::shared::Clock;
 
 /// A core that leads and follows as its messages say: an odd epoch is its own.

@@ -7,11 +7,12 @@
 use std::time::{Duration, Instant};
 
 use consensus::{AdminRequest, Change, ChangeRefusal, Refusal, Standing};
+use transport::MemberContext;
 use types::{NodeId, Wire};
 
 use super::{ASK_AGAIN_AFTER, Handle};
 use crate::replies::{AdminError, ReadError};
-use crate::{MemberContext, MemberInfo, NodeError};
+use crate::{MemberInfo, NodeError};
 
 /// How long one attempt waits for its answer while the leader stays the same.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);

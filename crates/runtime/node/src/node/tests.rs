@@ -7,10 +7,10 @@ use std::path::Path;
 
 use consensus::Change;
 use consensus_dispatch::{ProtocolName, ProtocolNumber};
+use transport::{MemberContext, UNSIGNED, VERDICT_LEN, Verdict};
 
 use super::*;
-use crate::peers::{UNSIGNED, VERDICT_LEN, Verdict};
-use crate::{Cluster, MemberContext, Storage};
+use crate::{Cluster, Storage};
 
 const RAFT: ProtocolNumber = ProtocolName::Raft.number();
 const OTHER: ProtocolNumber = ProtocolNumber(200);

@@ -23,12 +23,11 @@ use std::fmt;
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
+use disk::{StateEngine, is_damage};
 use kv::Kv;
 use storage::{Engine, Recovery};
 use types::{Slot, SlotState};
 
-use crate::StateEngine;
-use crate::engine::is_damage;
 use crate::errors::{NodeError, StartError};
 use crate::member::members;
 use crate::shared::Shared;

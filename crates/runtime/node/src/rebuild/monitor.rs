@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use consensus::{AdminRequest, FaultModel};
 use tokio::sync::oneshot;
+use transport::peer_urls;
 use types::NodeId;
 
 use super::{Obstacle, Rebuilder, Source};
@@ -14,7 +15,6 @@ use crate::config::Config;
 use crate::errors::NodeError;
 use crate::inputs::{ClientInput, ClientPort};
 use crate::join;
-use crate::peers::peer_urls;
 use crate::shared::Shared;
 
 /// How often it looks for damage that other threads met.

@@ -23,7 +23,8 @@ impl Counter {
         self.0.fetch_sub(count, Ordering::Relaxed);
     }
 
-    pub(crate) fn set(&self, value: u64) {
+    /// Replaces it.
+    pub fn set(&self, value: u64) {
         self.0.store(value, Ordering::Relaxed);
     }
 }

@@ -3,20 +3,20 @@
 /// A URL that is not `http://host:port` or `https://host:port`.
 #[derive(Debug, thiserror::Error)]
 #[error("{url:?} cannot be used as a peer URL: {reason}")]
-pub(crate) struct InvalidUrl {
+pub struct InvalidUrl {
     /// What was given.
-    pub(crate) url: String,
+    pub url: String,
     /// What is wrong with it.
-    pub(crate) reason: &'static str,
+    pub reason: &'static str,
 }
 
 /// Where a member can be reached.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Address {
+pub struct Address {
     /// Whether it is spoken to over TLS.
-    pub(crate) is_secure: bool,
+    pub is_secure: bool,
     /// `host:port`.
-    pub(crate) authority: String,
+    pub authority: String,
 }
 
 impl Address {
@@ -24,7 +24,7 @@ impl Address {
     ///
     /// # Errors
     /// [`InvalidUrl`] for anything else.
-    pub(crate) fn of(url: &str) -> Result<Address, InvalidUrl> {
+    pub fn of(url: &str) -> Result<Address, InvalidUrl> {
         let refused = |reason| InvalidUrl { url: url.to_owned(), reason };
         let (is_secure, rest) = match url.split_once("://") {
             Some(("http", rest)) => (false, rest),

@@ -109,7 +109,7 @@ impl Pace {
 }
 
 /// A pause where `waiting` things wait for what it delays: half as long for every `per_doubling` of them.
-pub(crate) fn hurried(pause: Duration, waiting: usize, per_doubling: usize) -> Duration {
+pub fn hurried(pause: Duration, waiting: usize, per_doubling: usize) -> Duration {
     pause / (1 << (waiting / per_doubling).min(16))
 }
 

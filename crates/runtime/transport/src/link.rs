@@ -24,10 +24,10 @@ use rustix::event::{PollFd, PollFlags, poll};
 use tls::rustls::Connection;
 use types::NodeId;
 
-use super::address::Address;
-use super::frame::{FrameError, Hello, VERDICT_LEN, Verdict};
-use super::peer_metrics::PeerMetrics;
-use super::stream::{PeerStream, PeerTls};
+use crate::address::Address;
+use crate::frame::{FrameError, Hello, VERDICT_LEN, Verdict};
+use crate::peer_metrics::PeerMetrics;
+use crate::stream::{PeerStream, PeerTls};
 
 /// One lane to one peer.
 pub(crate) struct Link {
@@ -47,7 +47,7 @@ pub(crate) struct Link {
 type Dialed = (TcpStream, Option<Box<Connection>>);
 
 /// What a link reports to its node.
-pub(crate) trait LinkEvents: Send + Sync {
+pub trait LinkEvents: Send + Sync {
     /// A connection to the peer was lost.
     fn lost(&self, peer: NodeId);
 

@@ -11,7 +11,7 @@ use tls::Tls;
 use tls::rustls::pki_types::ServerName;
 use tls::rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-use super::address::Address;
+use crate::address::Address;
 
 /// The certificates that members know each other by.
 #[derive(Clone, Debug)]
@@ -22,8 +22,8 @@ pub struct PeerTls {
     pub dialing: Arc<Tls<ClientConfig>>,
 }
 
-/// See the module's description.
-pub(crate) struct PeerStream<'s> {
+/// A blocking connection to a peer, with or without TLS.
+pub struct PeerStream<'s> {
     stream: &'s TcpStream,
     pub(crate) seal: Option<Box<Connection>>,
 }
@@ -33,7 +33,7 @@ impl<'s> PeerStream<'s> {
     ///
     /// # Errors
     /// It wants to be spoken to over TLS, and we have no certificates.
-    pub(crate) fn dial(
+    pub fn dial(
         stream: &'s TcpStream,
         address: &Address,
         tls: Option<&PeerTls>,
@@ -49,7 +49,7 @@ impl<'s> PeerStream<'s> {
     }
 
     /// From somebody who has connected; `tls` if that port is encrypted.
-    pub(crate) fn accept(stream: &'s TcpStream, tls: Option<&PeerTls>) -> io::Result<PeerStream<'s>> {
+    pub fn accept(stream: &'s TcpStream, tls: Option<&PeerTls>) -> io::Result<PeerStream<'s>> {
         let seal = match tls {
             Some(tls) => {
                 let connection = ServerConnection::new(tls.accepting.latest()).map_err(io::Error::other)?;
@@ -78,7 +78,8 @@ impl<'s> PeerStream<'s> {
         }
     }
 
-    pub(crate) fn socket(&self) -> &'s TcpStream {
+    /// The underlying socket.
+    pub fn socket(&self) -> &'s TcpStream {
         self.stream
     }
 }

@@ -24,9 +24,9 @@ use storage::{Engine, EngineError, MemEngine, MemView, Scan, Space, View, WriteB
 
 pub use buffered::Buffered;
 pub use buffered_view::BufferedView;
-pub(crate) use failure::is_damage;
+pub use failure::is_damage;
 use lsm::Lsm;
-pub(crate) use pace::hurried;
+pub use pace::hurried;
 
 /// How far the threads that load and merge rows stand back (`nice(2)`). A write wakes a dozen threads one after the other, and each
 /// would wait for its turn behind a merge. Further back they would fall behind on busy processors, and writes would wait for a load.
@@ -102,14 +102,14 @@ impl StateEngine {
     }
 
     /// Has all tables merged in the background, which drops every removed or replaced row that has been persisted.
-    pub(crate) fn request_full_merge(&self) {
+    pub fn request_full_merge(&self) {
         if let StateEngine::Disk(disk) = self {
             disk.request_full_merge();
         }
     }
 
     /// Whether no full merge is waiting or running.
-    pub(crate) fn is_full_merge_done(&self) -> Result<bool, EngineError> {
+    pub fn is_full_merge_done(&self) -> Result<bool, EngineError> {
         match self {
             StateEngine::Disk(disk) => disk.is_full_merge_done(),
             StateEngine::Memory(_) => Ok(true),
@@ -117,7 +117,7 @@ impl StateEngine {
     }
 
     /// Free bytes of the file system that holds the tables, if there is one and it tells.
-    pub(crate) fn free_disk_bytes(&self) -> Option<u64> {
+    pub fn free_disk_bytes(&self) -> Option<u64> {
         match self {
             StateEngine::Disk(disk) => disk.free_disk_bytes(),
             StateEngine::Memory(_) => None,
@@ -125,12 +125,12 @@ impl StateEngine {
     }
 
     /// Whether a write may have to wait: rows are on their way from memory to the disk, or merges are behind.
-    pub(crate) fn is_busy(&self) -> bool {
+    pub fn is_busy(&self) -> bool {
         matches!(self, StateEngine::Disk(disk) if disk.is_busy())
     }
 
     /// How many tables are still on the disk, of 4 MiB or more each, that merges have replaced. A view keeps those that it reads.
-    pub(crate) fn replaced_tables(&self) -> usize {
+    pub fn replaced_tables(&self) -> usize {
         match self {
             StateEngine::Disk(disk) => disk.replaced_tables(),
             StateEngine::Memory(_) => 0,

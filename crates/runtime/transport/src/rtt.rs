@@ -12,11 +12,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use types::Time;
 
-use super::frame::question_frame;
-use super::peer_metrics::PeerMetrics;
+use crate::frame::question_frame;
+use crate::peer_metrics::PeerMetrics;
 
 /// The question, and its answer. No other question or answer has these bytes.
-pub(crate) const PROBE: &[u8] = &[0xd2];
+pub const PROBE: &[u8] = &[0xd2];
 
 const PROBE_EVERY: Duration = Duration::from_secs(1);
 
@@ -31,7 +31,7 @@ pub(crate) fn due(peer: &PeerMetrics, now: Time) -> Option<Bytes> {
 }
 
 /// The probe that left at `sent` was answered.
-pub(crate) fn answered(peer: &PeerMetrics, sent: u64, now: Time) {
+pub fn answered(peer: &PeerMetrics, sent: u64, now: Time) {
     // Nobody but a Byzantine member names a time that has not come yet.
     if sent <= now.0 {
         peer.round_trip.record(now.since(Time(sent)));

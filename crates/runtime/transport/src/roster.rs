@@ -14,12 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use consensus::Membership;
 use types::NodeId;
 
-use super::address::Address;
-use super::member_context::peer_urls;
+use crate::address::Address;
+use crate::member_context::peer_urls;
 
-/// See the module's description.
+/// The peers to dial and accept, and their addresses.
 #[derive(Debug)]
-pub(crate) struct Roster {
+pub struct Roster {
     me: NodeId,
     in_force: Membership,
     applied: Membership,
@@ -35,7 +35,7 @@ const INTRODUCED_MAX: usize = 64;
 
 impl Roster {
     /// Nothing is known but whom to tell that this node is here.
-    pub(crate) fn new(me: NodeId, contacts: &Membership) -> Roster {
+    pub fn new(me: NodeId, contacts: &Membership) -> Roster {
         let introduced = contacts.members.keys().map(|node| (*node, peer_urls(contacts, *node)));
         Roster {
             me,
@@ -106,7 +106,7 @@ impl Roster {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::peers::member_context::MemberContext;
+    use crate::member_context::MemberContext;
     use consensus::{Member, Standing};
     use types::Wire;
 

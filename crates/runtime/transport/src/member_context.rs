@@ -48,12 +48,12 @@ impl MemberContext {
 }
 
 /// The peer URLs of a member, if any are known.
-pub(crate) fn peer_urls(membership: &Membership, node: NodeId) -> Vec<String> {
+pub fn peer_urls(membership: &Membership, node: NodeId) -> Vec<String> {
     MemberContext::of(membership, node).peer_urls
 }
 
 /// The public key of a member, if one is known.
-pub(crate) fn key_of(membership: &Membership, node: NodeId) -> Option<[u8; 32]> {
+pub fn key_of(membership: &Membership, node: NodeId) -> Option<[u8; 32]> {
     MemberContext::of(membership, node).key
 }
 

@@ -24,7 +24,7 @@ pub(super) fn damaged(reason: String) -> EngineError {
 
 /// Whether the files no longer hold what was written, so that only a rebuild helps. A full disk, a missing permission or too many
 /// open files are not damage.
-pub(crate) fn is_damage(error: &EngineError) -> bool {
+pub fn is_damage(error: &EngineError) -> bool {
     error.operation == DAMAGED
 }
 

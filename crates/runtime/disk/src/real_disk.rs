@@ -3,8 +3,6 @@
 //! Whole sectors go straight to the device where the file system lets them: nobody reads the log back soon, and by way of the
 //! system's cache a write costs the processor more.
 
-mod hard_links;
-
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
@@ -13,8 +11,8 @@ use std::path::{Path, PathBuf};
 use rustix::fs::FlockOperation;
 use storage::{Disk, DiskError, DiskFile};
 
+use crate::hard_links::unshare;
 use crate::reclaimer::Reclaimer;
-pub(crate) use hard_links::unshare;
 
 /// Locked while the directory is in use; its content means nothing.
 const LOCK_NAME: &str = "lock";

@@ -23,13 +23,13 @@ use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, poll};
 use types::{NodeId, Wire};
 
-use super::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
-use super::link::shut;
-use super::peer_set::Peers;
-use super::stream::PeerStream;
+use crate::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
+use crate::link::shut;
+use crate::peer_set::Peers;
+use crate::stream::PeerStream;
 
 /// Takes what peers send. Called on the connection's own thread, which may be blocked to slow the peer down.
-pub(crate) trait Deliver: Send + Sync + 'static {
+pub trait Deliver: Send + Sync + 'static {
     /// A connection was opened.
     fn connected(&self, from: NodeId);
 
@@ -48,14 +48,15 @@ pub(crate) trait Deliver: Send + Sync + 'static {
 
 /// A socket that peers connect to.
 #[derive(Debug)]
-pub(crate) struct Listening {
-    pub(crate) socket: TcpListener,
+pub struct Listening {
+    /// The bound socket.
+    pub socket: TcpListener,
     /// Whether they do so over TLS.
-    pub(crate) is_secure: bool,
+    pub is_secure: bool,
 }
 
 /// The accepting side of a node.
-pub(crate) struct Acceptor<D> {
+pub struct Acceptor<D> {
     /// Who we are: `from` and `to` are both this member.
     me: Hello,
     deliver: D,
@@ -112,7 +113,7 @@ const KEEPALIVE: Duration = Duration::from_secs(5);
 
 impl<D: Deliver> Acceptor<D> {
     /// Prepares an acceptor; [`run`](Acceptor::run) accepts.
-    pub(crate) fn new(me: Hello, deliver: D, peers: Arc<Peers>) -> io::Result<Acceptor<D>> {
+    pub fn new(me: Hello, deliver: D, peers: Arc<Peers>) -> io::Result<Acceptor<D>> {
         Ok(Acceptor {
             me,
             deliver,
@@ -124,7 +125,7 @@ impl<D: Deliver> Acceptor<D> {
     }
 
     /// Accepts connections on `listener`, each on a thread of its own, until [`stop`](Acceptor::stop).
-    pub(crate) fn run(self: &Arc<Self>, Listening { socket: listener, is_secure }: &Listening) {
+    pub fn run(self: &Arc<Self>, Listening { socket: listener, is_secure }: &Listening) {
         loop {
             let mut fds = [PollFd::new(listener, PollFlags::IN), PollFd::new(&self.stop, PollFlags::IN)];
             if poll(&mut fds, None).is_err() {
@@ -149,7 +150,7 @@ impl<D: Deliver> Acceptor<D> {
     }
 
     /// Closes every connection and ends [`run`](Acceptor::run).
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         let mut connections = self.lock();
         connections.stopping = true;
         connections.open.values().for_each(|stream| shut(stream));
@@ -343,7 +344,7 @@ impl<D: Deliver> Acceptor<D> {
 fn read_greeting(stream: &mut PeerStream<'_>, bytes: &mut [u8; HELLO_LEN]) -> Result<(), Ended> {
     let (magic, rest) = bytes.split_at_mut(8);
     stream.read_exact(magic)?;
-    super::frame::check_magic(magic)?;
+    crate::frame::check_magic(magic)?;
     stream.read_exact(rest)?;
     Ok(())
 }

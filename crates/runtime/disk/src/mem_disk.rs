@@ -10,13 +10,13 @@ type Content = Arc<Mutex<Vec<u8>>>;
 
 /// A directory in memory.
 #[derive(Debug, Default)]
-pub(crate) struct MemDisk {
+pub struct MemDisk {
     files: Mutex<BTreeMap<String, Content>>,
 }
 
 /// A file in memory.
 #[derive(Debug)]
-pub(crate) struct MemFile {
+pub struct MemFile {
     name: String,
     content: Content,
 }

@@ -7,11 +7,11 @@ use bytes::Bytes;
 use consensus::{Dest, Lane};
 use types::NodeId;
 
-use super::peer_set::Peers;
-use super::rtt;
+use crate::peer_set::Peers;
+use crate::rtt;
 
 /// Collects a batch's frames, so that each link is written to once.
-pub(crate) struct Outbox {
+pub struct Outbox {
     peers: Arc<Peers>,
     /// Control and bulk frames.
     frames: Vec<(NodeId, [VecDeque<Bytes>; 2])>,
@@ -20,12 +20,12 @@ pub(crate) struct Outbox {
 
 impl Outbox {
     /// An empty outbox.
-    pub(crate) fn new(peers: Arc<Peers>) -> Outbox {
+    pub fn new(peers: Arc<Peers>) -> Outbox {
         Outbox { peers, frames: Vec::new(), is_empty: true }
     }
 
     /// Adds a frame for every node of `to`.
-    pub(crate) fn push(&mut self, to: &Dest, lane: Lane, frame: &Bytes) {
+    pub fn push(&mut self, to: &Dest, lane: Lane, frame: &Bytes) {
         for node in to.nodes() {
             let known = self.frames.iter().position(|(peer, _)| peer == node);
             let index = known.unwrap_or_else(|| {
@@ -38,13 +38,13 @@ impl Outbox {
     }
 
     /// Sends everything, control frames first. Frames for nodes that are not peers, or no longer, go nowhere.
-    pub(crate) fn flush(&mut self) {
+    pub fn flush(&mut self) {
         self.send(&[Lane::Control, Lane::Bulk]);
         self.is_empty = true;
     }
 
     /// Sends the control frames, and keeps the others for the next flush.
-    pub(crate) fn flush_control(&mut self) {
+    pub fn flush_control(&mut self) {
         self.send(&[Lane::Control]);
     }
 

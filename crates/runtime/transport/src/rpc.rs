@@ -9,32 +9,34 @@ use tokio::sync::oneshot;
 
 /// Questions to peers that wait for an answer.
 #[derive(Debug, Default)]
-pub(crate) struct PeerRpc {
+pub struct PeerRpc {
     next: AtomicU64,
     open: Mutex<HashMap<u64, oneshot::Sender<Bytes>>>,
 }
 
 impl PeerRpc {
-    pub(crate) fn open(&self) -> (u64, oneshot::Receiver<Bytes>) {
+    /// Registers a request. Returns its id, and the receiver of its response.
+    pub fn open(&self) -> (u64, oneshot::Receiver<Bytes>) {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         self.lock().insert(id, sender);
         (id, receiver)
     }
 
-    pub(crate) fn close(&self, id: u64) {
+    /// Forgets a request that is no longer awaited.
+    pub fn close(&self, id: u64) {
         self.lock().remove(&id);
     }
 
     /// A peer answered. Answers that come too late are nobody's.
-    pub(crate) fn answered(&self, id: u64, body: Bytes) {
+    pub fn answered(&self, id: u64, body: Bytes) {
         if let Some(asker) = self.lock().remove(&id) {
             asker.send(body).ok();
         }
     }
 
     /// The node stops: whoever waits is told.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.lock().clear();
     }
 

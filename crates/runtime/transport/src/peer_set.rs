@@ -9,31 +9,31 @@ use bytes::Bytes;
 use consensus::{Keys, Lane, Membership};
 use types::{NodeId, Time};
 
-use super::address::Address;
-use super::frame::{Hello, JoinResponse, Purpose};
-use super::link::{Link, LinkEvents};
-use super::peer_metrics::PeerRegistry;
-use super::roster::Roster;
-use super::stream::PeerTls;
+use crate::address::Address;
+use crate::frame::{Hello, JoinResponse, Purpose};
+use crate::link::{Link, LinkEvents};
+use crate::peer_metrics::PeerRegistry;
+use crate::roster::Roster;
+use crate::stream::PeerTls;
 
 /// What [`Peers`] needs from its node.
-pub(crate) struct PeersConfig {
+pub struct PeersConfig {
     /// The greeting, whose `from` and `to` are both this member.
-    pub(crate) me: Hello,
+    pub me: Hello,
     /// The members' signing keys, under BFT.
-    pub(crate) keys: Option<Keys>,
+    pub keys: Option<Keys>,
     /// The first frame of every connection: this member's peer URLs.
-    pub(crate) introduction: Bytes,
+    pub introduction: Bytes,
     /// The certificates for `https://` peers.
-    pub(crate) tls: Option<PeerTls>,
+    pub tls: Option<PeerTls>,
     /// Where traffic is counted.
-    pub(crate) metrics: Arc<PeerRegistry>,
+    pub metrics: Arc<PeerRegistry>,
     /// The monotonic clock that times round trips.
-    pub(crate) clock: Box<dyn Fn() -> Time + Send + Sync>,
+    pub clock: Box<dyn Fn() -> Time + Send + Sync>,
 }
 
 /// The outgoing side: a link a lane and peer.
-pub(crate) struct Peers {
+pub struct Peers {
     config: PeersConfig,
     events: Arc<dyn LinkEvents>,
     roster: Mutex<Roster>,
@@ -42,11 +42,11 @@ pub(crate) struct Peers {
 }
 
 #[derive(Clone)]
-pub(super) struct PeerLinks {
-    pub(super) peer: NodeId,
+pub(crate) struct PeerLinks {
+    pub(crate) peer: NodeId,
     addresses: Vec<Address>,
-    pub(super) control: Arc<Link>,
-    pub(super) bulk: Arc<Link>,
+    pub(crate) control: Arc<Link>,
+    pub(crate) bulk: Arc<Link>,
 }
 
 #[derive(Default)]
@@ -57,7 +57,7 @@ struct Threads {
 
 impl Peers {
     /// Dials the peers that `roster` names.
-    pub(crate) fn new(config: PeersConfig, roster: Roster, events: Arc<dyn LinkEvents>) -> Peers {
+    pub fn new(config: PeersConfig, roster: Roster, events: Arc<dyn LinkEvents>) -> Peers {
         let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), Mutex::default());
         let peers = Peers { config, events, roster, links, threads };
         peers.follow(&peers.roster());
@@ -65,7 +65,7 @@ impl Peers {
     }
 
     /// Another configuration is in force here.
-    pub(crate) fn put_in_force(&self, membership: &Membership) {
+    pub fn put_in_force(&self, membership: &Membership) {
         let mut roster = self.roster();
         roster.put_in_force(membership);
         self.follow(&roster);
@@ -73,7 +73,7 @@ impl Peers {
 
     /// This much about the members is applied here. Returns whether this node was removed.
     #[must_use]
-    pub(crate) fn apply(&self, membership: &Membership, started: BTreeSet<NodeId>) -> bool {
+    pub fn apply(&self, membership: &Membership, started: BTreeSet<NodeId>) -> bool {
         let mut roster = self.roster();
         roster.apply(membership, started);
         self.follow(&roster);
@@ -81,7 +81,7 @@ impl Peers {
     }
 
     /// A peer that connected says where it lives.
-    pub(crate) fn introduce(&self, peer: NodeId, urls: Vec<String>) {
+    pub fn introduce(&self, peer: NodeId, urls: Vec<String>) {
         let mut roster = self.roster();
         roster.introduce(peer, urls);
         self.follow(&roster);
@@ -116,14 +116,14 @@ impl Peers {
     }
 
     /// Sends one control frame now.
-    pub(crate) fn send_control(&self, to: NodeId, frame: Bytes) {
+    pub fn send_control(&self, to: NodeId, frame: Bytes) {
         if let Some(links) = self.current().iter().find(|links| links.peer == to) {
             links.control.send(&mut VecDeque::from([frame]));
         }
     }
 
     /// `peer` was heard from: links to it that wait to dial again do so now.
-    pub(crate) fn peer_is_back(&self, peer: NodeId) {
+    pub fn peer_is_back(&self, peer: NodeId) {
         if let Some(links) = self.current().iter().find(|links| links.peer == peer) {
             links.control.peer_is_back();
             links.bulk.peer_is_back();
@@ -131,7 +131,7 @@ impl Peers {
     }
 
     /// Ends every link, and waits for their threads.
-    pub(crate) fn stop(&self) {
+    pub fn stop(&self) {
         self.threads().stopping = true;
         self.current().iter().for_each(PeerLinks::stop);
         let running = std::mem::take(&mut self.threads().running);
@@ -202,15 +202,15 @@ impl Peers {
         Ok(())
     }
 
-    pub(super) fn now(&self) -> Time {
+    pub(crate) fn now(&self) -> Time {
         (self.config.clock)()
     }
 
-    pub(super) fn metrics(&self) -> &PeerRegistry {
+    pub(crate) fn metrics(&self) -> &PeerRegistry {
         &self.config.metrics
     }
 
-    pub(super) fn current(&self) -> Arc<Vec<PeerLinks>> {
+    pub(crate) fn current(&self) -> Arc<Vec<PeerLinks>> {
         self.links.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

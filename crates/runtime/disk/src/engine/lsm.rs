@@ -69,7 +69,7 @@ pub(super) struct Lsm {
 impl Lsm {
     pub(super) fn open(path: &Path) -> Result<Lsm, EngineError> {
         verify::manifests(path)?;
-        crate::disk::unshare(&path.join(JOURNAL)).ok(); // there is none at first
+        crate::hard_links::unshare(&path.join(JOURNAL)).ok(); // there is none at first
         let pace = Arc::<Pace>::default();
         let merges = Arc::new(Merges(pace.clone()));
         let database = Database::builder(path)

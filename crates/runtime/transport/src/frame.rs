@@ -31,10 +31,10 @@ use types::{NodeId, Reader, Wire, WireError};
 pub(crate) const FRAME_LEN_MAX: usize = 64 << 20;
 
 /// Bytes of a hello.
-pub(crate) const HELLO_LEN: usize = 112;
+pub const HELLO_LEN: usize = 112;
 
 /// Bytes of a verdict.
-pub(crate) const VERDICT_LEN: usize = 21;
+pub const VERDICT_LEN: usize = 21;
 
 const MAGIC: [u8; 8] = *b"ALTHPEER";
 const VERSION: u16 = 9;
@@ -43,14 +43,14 @@ const VERSION: u16 = 9;
 pub(crate) const HEADER_LEN: usize = 12;
 
 /// Of a hello that nobody signs.
-pub(crate) const UNSIGNED: Signature = Signature([0; 64]);
+pub const UNSIGNED: Signature = Signature([0; 64]);
 
 /// What a frame's buffer starts with: most messages fit without growing it.
 const FRAME_LEN_USUAL: usize = 256;
 
 /// What a frame carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Frame {
+pub enum Frame {
     /// A protocol message, encoded.
     Protocol(Bytes),
     /// A question to the peer's service.
@@ -73,20 +73,20 @@ pub(crate) enum Frame {
 
 /// What a node is told that was added to a cluster and does not know who it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct JoinResponse {
+pub struct JoinResponse {
     /// The cluster's id.
-    pub(crate) cluster: u64,
+    pub cluster: u64,
     /// Which protocol it runs.
-    pub(crate) protocol: ProtocolNumber,
+    pub protocol: ProtocolNumber,
     /// Who takes part.
-    pub(crate) membership: Membership,
+    pub membership: Membership,
     /// Who of all members there ever were has started.
-    pub(crate) started: Vec<NodeId>,
+    pub started: Vec<NodeId>,
 }
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// It carries the frames of a lane.
     Talk(Lane),
     /// The dialer asks who the members are; it may be nobody yet.
@@ -95,7 +95,7 @@ pub(crate) enum Purpose {
 
 /// Why a stream of bytes is not a stream of frames.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum FrameError {
+pub enum FrameError {
     /// The first bytes are not ours.
     #[error("it does not speak the peer protocol (its first bytes are {first:?})")]
     NotAPeer {
@@ -129,26 +129,26 @@ pub(crate) enum FrameError {
 
 /// Who opens a connection, and for what.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hello {
+pub struct Hello {
     /// What the connection is for.
-    pub(crate) purpose: Purpose,
+    pub purpose: Purpose,
     /// Which consensus protocol's messages.
-    pub(crate) protocol: ProtocolNumber,
+    pub protocol: ProtocolNumber,
     /// The dialer's cluster.
-    pub(crate) cluster: u64,
+    pub cluster: u64,
     /// The dialer.
-    pub(crate) from: NodeId,
+    pub from: NodeId,
     /// Whom it wants to reach.
-    pub(crate) to: NodeId,
+    pub to: NodeId,
     /// Which run of the dialer this is: drawn at random when it started.
-    pub(crate) incarnation: u64,
+    pub incarnation: u64,
     /// The dialer's, or [`UNSIGNED`].
-    pub(crate) signature: Signature,
+    pub signature: Signature,
 }
 
 /// What the acceptor says to a hello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     /// Frames may come.
     Welcome,
     /// The acceptor belongs to this cluster.
@@ -175,7 +175,7 @@ impl Hello {
     }
 
     /// Returns the bytes to send.
-    pub(crate) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut out = self.text();
         self.signature.encode(&mut out);
         seal(out)
@@ -202,7 +202,7 @@ impl Hello {
     ///
     /// # Errors
     /// [`FrameError`] saying what else it is.
-    pub(crate) fn decode(bytes: &[u8; HELLO_LEN]) -> Result<Hello, FrameError> {
+    pub fn decode(bytes: &[u8; HELLO_LEN]) -> Result<Hello, FrameError> {
         check_magic(bytes)?;
         let mut input = Reader::new(Bytes::copy_from_slice(&bytes[MAGIC.len()..]));
         let version = u16::decode(&mut input)?;
@@ -230,7 +230,7 @@ impl Hello {
 
 impl Verdict {
     /// Returns the bytes to send.
-    pub(crate) fn encode(self) -> Vec<u8> {
+    pub fn encode(self) -> Vec<u8> {
         let (tag, value) = match self {
             Verdict::Welcome => (0u8, 0),
             Verdict::OtherCluster(cluster) => (1, cluster),
@@ -249,7 +249,7 @@ impl Verdict {
     ///
     /// # Errors
     /// [`FrameError`] saying what else it is.
-    pub(crate) fn decode(bytes: &[u8; VERDICT_LEN]) -> Result<Verdict, FrameError> {
+    pub fn decode(bytes: &[u8; VERDICT_LEN]) -> Result<Verdict, FrameError> {
         check_magic(bytes)?;
         check_seal(bytes)?;
         let mut input = Reader::new(Bytes::copy_from_slice(&bytes[MAGIC.len()..]));
@@ -271,7 +271,7 @@ impl Verdict {
 }
 
 /// Encodes a protocol message as a frame, once for all who get it.
-pub(crate) fn protocol_frame(message: &impl Wire) -> Bytes {
+pub fn protocol_frame(message: &impl Wire) -> Bytes {
     let mut out = Vec::with_capacity(FRAME_LEN_USUAL);
     out.extend_from_slice(&[0; HEADER_LEN]);
     out.push(0);
@@ -280,17 +280,17 @@ pub(crate) fn protocol_frame(message: &impl Wire) -> Bytes {
 }
 
 /// Encodes a question.
-pub(crate) fn question_frame(id: u64, body: &Bytes) -> Bytes {
+pub fn question_frame(id: u64, body: &Bytes) -> Bytes {
     service_frame(1, id, body)
 }
 
 /// Encodes an answer.
-pub(crate) fn answer_frame(id: u64, body: &Bytes) -> Bytes {
+pub fn answer_frame(id: u64, body: &Bytes) -> Bytes {
     service_frame(2, id, body)
 }
 
 /// Encodes an introduction.
-pub(crate) fn introduction_frame(peer_urls: &Vec<String>) -> Bytes {
+pub fn introduction_frame(peer_urls: &Vec<String>) -> Bytes {
     let mut out = vec![0; HEADER_LEN];
     out.push(3);
     peer_urls.encode(&mut out);
@@ -326,7 +326,7 @@ pub(crate) fn frame_header(len: u32, crc: u32) -> [u8; HEADER_LEN] {
 ///
 /// # Errors
 /// [`FrameError`]: the connection is of no more use.
-pub(crate) fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
+pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
     let Some((header, rest)) = buffer.split_first_chunk::<HEADER_LEN>() else { return Ok(None) };
     check_seal(header)?;
     let [a, b, c, d, e, f, g, h, ..] = *header;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use metrics::{Counter, Histogram};
 use types::NodeId;
-
-use crate::counters::{Counter, Histogram};
 
 /// Counters of one peer.
 #[derive(Debug, Default)]
@@ -36,16 +35,16 @@ pub struct PeerMetrics {
 
 /// The counters of all current peers.
 #[derive(Debug, Default)]
-pub(crate) struct PeerRegistry(Mutex<BTreeMap<NodeId, Arc<PeerMetrics>>>);
+pub struct PeerRegistry(Mutex<BTreeMap<NodeId, Arc<PeerMetrics>>>);
 
 impl PeerRegistry {
     /// Every peer there is at the moment, with its counters.
-    pub(crate) fn all(&self) -> Vec<(NodeId, Arc<PeerMetrics>)> {
+    pub fn all(&self) -> Vec<(NodeId, Arc<PeerMetrics>)> {
         self.lock().iter().map(|(peer, counters)| (*peer, counters.clone())).collect()
     }
 
     /// The counters of a peer, which begin now if they are new.
-    pub(crate) fn of(&self, peer: NodeId) -> Arc<PeerMetrics> {
+    pub fn of(&self, peer: NodeId) -> Arc<PeerMetrics> {
         self.lock().entry(peer).or_default().clone()
     }
 

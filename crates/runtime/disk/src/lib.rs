@@ -1,0 +1,13 @@
+//! Storage on real files: the disk that holds the log, and the LSM engine that holds the state.
+//!
+//! It implements the traits of the `storage` crate. Each has an in-memory variant for `--ephemeral`.
+
+mod engine;
+mod hard_links;
+mod mem_disk;
+mod real_disk;
+mod reclaimer;
+
+pub use engine::{StateEngine, StateView, hurried, is_damage};
+pub use mem_disk::{MemDisk, MemFile};
+pub use real_disk::{OpenDiskError, RealDisk, RealFile};

@@ -1,0 +1,38 @@
+//! Connections between members: framing, handshakes, TLS and reconnection, with one connection per lane and peer.
+//!
+//! ```text
+//!   any thread ──Outbox──▶ Link (control) ─┐                      ┌─▶ reader thread ──▶ Deliver
+//!                     └──▶ Link (bulk) ────┴── TCP ── Acceptor ───┴─▶ reader thread ──▶ Deliver
+//!
+//!   log, state, strangers ──▶ Roster ──▶ links are made, re-made and ended while the node runs
+//! ```
+
+mod address;
+mod frame;
+#[cfg(feature = "fuzzing")]
+pub mod fuzzing;
+mod link;
+mod listen;
+mod member_context;
+mod outbox;
+mod peer_metrics;
+mod peer_set;
+mod roster;
+mod rpc;
+pub mod rtt;
+mod stream;
+
+pub use address::{Address, InvalidUrl};
+pub use frame::{
+    Frame, FrameError, HELLO_LEN, Hello, JoinResponse, Purpose, UNSIGNED, VERDICT_LEN, Verdict, answer_frame,
+    introduction_frame, next_frame, protocol_frame, question_frame,
+};
+pub use link::LinkEvents;
+pub use listen::{Acceptor, Deliver, Listening};
+pub use member_context::{MemberContext, key_of, peer_urls};
+pub use outbox::Outbox;
+pub use peer_metrics::{PeerMetrics, PeerRegistry};
+pub use peer_set::{Peers, PeersConfig};
+pub use roster::Roster;
+pub use rpc::PeerRpc;
+pub use stream::{PeerStream, PeerTls};
