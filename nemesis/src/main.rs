@@ -27,9 +27,9 @@ struct Flags {
     /// How many nodes [default: as many as survive one fault]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=arena::NODES_MAX as i64))]
     nodes: Option<u8>,
-    /// How many of the nodes lie to the others all the time; takes a protocol that survives that [default: 0]
-    #[arg(long, default_value_t = 0, hide_default_value = true)]
-    liars: usize,
+    /// Number of Byzantine nodes; needs a protocol that tolerates them [default: 0]
+    #[arg(long, alias = "liars", default_value_t = 0, hide_default_value = true)]
+    byzantine: usize,
     /// Kinds of faults, separated by commas; `none` for none, `usual` for all that a cluster must survive, `all` for
     /// these and all others, overlapping; `-KIND` takes one out [default: usual]
     #[arg(long)]
@@ -167,9 +167,9 @@ fn options(flags: &Flags, plan: &Plan, directory: &Path) -> anyhow::Result<run::
     let (consensus, nodes) = (flags.althing.consensus(), plan.nodes);
     let liars_max = consensus.capabilities().fault.liars_max(nodes as u64);
     ensure!(
-        flags.liars as u64 <= liars_max,
-        "{nodes} nodes of {consensus} survive {liars_max} liars, not {}",
-        flags.liars
+        flags.byzantine as u64 <= liars_max,
+        "{nodes} nodes of {consensus} tolerate {liars_max} Byzantine nodes, not {}",
+        flags.byzantine
     );
     let think_time = match flags.ops {
         Some(_) => Duration::ZERO,
@@ -180,7 +180,7 @@ fn options(flags: &Flags, plan: &Plan, directory: &Path) -> anyhow::Result<run::
         althing: flags.althing.find()?,
         directory: directory.to_owned(),
         operations: flags.ops,
-        liars: flags.liars,
+        liars: flags.byzantine,
         load: LoadOptions {
             writers,
             readers: flags.clients - writers,
@@ -215,4 +215,16 @@ fn finish(flags: &Flags, report: &Report) -> anyhow::Result<ExitCode> {
         print!("{}", report.text());
     }
     Ok(if report.is_good() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn liars_is_an_alias_of_byzantine() {
+        for flag in ["--byzantine", "--liars"] {
+            assert_eq!(Flags::parse_from(["nemesis", flag, "1"]).byzantine, 1);
+        }
+    }
 }

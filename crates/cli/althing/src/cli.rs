@@ -1,30 +1,30 @@
-//! The command line: what can be said, in one screen.
+//! The command line: the commands, and which of them list the client options in their help.
 
-use clap::{Parser, Subcommand};
+use clap::{Arg, CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
 use crate::{bench, client, dev, doctor, import, proxy, repair, serve};
 
-/// A replicated store that speaks etcd's API, and the simulator that its protocol is tested in.
+/// An etcd-compatible replicated key-value store, with a deterministic simulator for its consensus protocols.
 #[derive(Debug, Parser)]
 #[command(name = "althing", version, arg_required_else_help = true, disable_help_subcommand = true)]
 pub struct Cli {
-    /// Where and how the client commands speak.
+    /// Options of the client commands.
     #[command(flatten)]
     pub client: client::ClientArgs,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: Command,
 }
 
-/// What the binary can do.
+/// The commands of the binary.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run one member of a cluster; takes etcd's flags and ETCD_* variables
+    /// Run one cluster member; accepts etcd's flags and ETCD_* variables
     Serve(serve::ServeArgs),
-    /// Run a whole cluster on this machine, to try things out
+    /// Run a local cluster for development and testing
     Dev(dev::DevArgs),
-    /// Stand between clients and a cluster whose members may lie; speaks etcd's API
+    /// Run an etcd API proxy that verifies the responses of a PBFT cluster
     Proxy(proxy::ProxyArgs),
     /// Write a key
     Put(client::put::PutArgs),
@@ -32,24 +32,24 @@ pub enum Command {
     Get(client::get::GetArgs),
     /// Delete a key or a range of keys
     Del(client::del::DelArgs),
-    /// Print changes as they happen
+    /// Watch a key or a range of keys for changes
     Watch(client::watch::WatchArgs),
-    /// Do several things at once, if conditions hold
+    /// Run an atomic transaction with conditions
     Txn(client::txn::TxnArgs),
-    /// Grant, keep, show and revoke leases
+    /// Grant, renew, show and revoke leases
     #[command(subcommand)]
     Lease(client::lease::LeaseCommand),
-    /// Hold a lock, while a command runs
+    /// Acquire a distributed lock, optionally for the duration of a command
     Lock(client::lock::LockArgs),
-    /// Campaign in an election, or watch who leads
+    /// Campaign in a leader election, or observe it
     Elect(client::elect::ElectArgs),
-    /// How each endpoint is doing
+    /// Show the status of each endpoint
     Status,
-    /// What is wrong with the cluster or this machine, and what to do about it
+    /// Diagnose problems with the cluster and this machine, and suggest fixes
     Doctor(doctor::DoctorArgs),
-    /// Who belongs to the cluster; add, remove, promote and move members
+    /// List, add, remove, promote and update cluster members
     Members(client::members::MembersArgs),
-    /// Let another member lead
+    /// Transfer leadership to another member
     MoveLeader(client::move_leader::MoveLeaderArgs),
     /// Add, change and list users
     #[command(subcommand)]
@@ -68,20 +68,20 @@ pub enum Command {
     /// List or clear alarms, such as NOSPACE
     #[command(subcommand)]
     Alarm(client::maintenance::AlarmCommand),
-    /// Bring everything that an etcd cluster holds into an empty one
+    /// Import a running etcd cluster or a snapshot into an empty cluster
     Import(import::ImportArgs),
-    /// Save everything that a cluster holds, look into such a file, restore it
+    /// Save, inspect and restore snapshots
     #[command(subcommand)]
     Snapshot(import::SnapshotCommand),
-    /// After most members are lost for good: let one that survived go on alone
+    /// Recover from a permanent loss of quorum by making one survivor the only member
     RepairQuorum(repair::RepairArgs),
-    /// Run a protocol through simulated disasters and check it
+    /// Test a consensus protocol in the deterministic fault simulator
     Sim(sim_cli::SimArgs),
-    /// Measure any etcd endpoint
+    /// Benchmark an Althing or etcd cluster
     Bench(bench::BenchArgs),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completions {
-        /// For which shell.
+        /// The shell
         shell: Shell,
     },
     /// Print the manual page, in roff
@@ -89,4 +89,98 @@ pub enum Command {
     Man,
     /// Print the version
     Version,
+}
+
+/// Returns the parser of [`Cli`].
+///
+/// The client options are global, so they parse before and after any command. They are hidden at the top level, and
+/// each command that uses one gets a visible copy, which takes the place of the inherited one.
+pub fn command() -> clap::Command {
+    let options = client::ClientArgs::options();
+    Cli::command()
+        .after_help("`althing COMMAND --help` lists a command's options, such as --endpoints.")
+        .mut_args(|option| option.hide(true))
+        .mut_subcommands(|command| {
+            let used: Vec<Arg> =
+                options.iter().filter(|option| uses(command.get_name(), option)).cloned().collect();
+            command.args(used)
+        })
+}
+
+/// Whether a client option has an effect on a command.
+fn uses(command: &str, option: &Arg) -> bool {
+    let option = option.get_id().as_str();
+    match command {
+        "serve" | "dev" | "repair-quorum" | "completions" | "man" => false,
+        "sim" | "version" => option == "json",
+        "proxy" => option == "endpoints",
+        "bench" => matches!(option, "endpoints" | "json"),
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches;
+    use clap::error::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn help_lists_only_the_client_options_that_a_command_uses() {
+        let all = ["--endpoints <", "--json", "--user <", "--cacert <"];
+        for (name, expected) in [
+            ("", &[][..]),
+            ("serve", &[]),
+            ("dev", &[]),
+            ("repair-quorum", &[]),
+            ("sim sweep", &all[1..2]),
+            ("proxy", &all[..1]),
+            ("bench", &all[..2]),
+            ("get", &all),
+            ("lease grant", &all),
+        ] {
+            let help = help(name);
+            let listed: Vec<_> = all.into_iter().filter(|option| help.contains(option)).collect();
+            assert_eq!(listed, expected, "{help}");
+        }
+    }
+
+    #[test]
+    fn client_options_parse_before_and_after_every_command() {
+        let options = "--endpoints a:1,b:2 --json --user u:p --key k.pem";
+        let commands =
+            ["get k", "lease grant 5", "members", "serve", "dev", "sim", "sim sweep", "bench put", "version"];
+        for name in commands {
+            for line in [format!("{options} {name}"), format!("{name} {options}")] {
+                let Cli { client, .. } = parse(&line);
+                assert_eq!(client.endpoints, ["a:1", "b:2"], "{line}");
+                assert_eq!(client.credentials.user.as_deref(), Some("u:p"), "{line}");
+                assert_eq!(client.credentials.key, Some("k.pem".into()), "{line}");
+                assert!(client.json, "{line}");
+            }
+        }
+    }
+
+    #[test]
+    fn calm_is_a_hidden_alias_of_baseline() {
+        for name in ["sim", "sim shrink --seed 1"] {
+            let parsed = |flag| format!("{:?}", parse(&format!("{name} {flag}")).command);
+            assert_eq!(parsed("--calm"), parsed("--baseline"));
+            assert_ne!(parsed("--calm"), parsed(""));
+            assert!(help(name).contains("--baseline") && !help(name).contains("--calm"));
+        }
+    }
+
+    fn parse(line: &str) -> Cli {
+        let matches = command().try_get_matches_from(format!("althing {line}").split_whitespace());
+        Cli::from_arg_matches(&matches.unwrap()).unwrap()
+    }
+
+    fn help(name: &str) -> String {
+        let help =
+            command().try_get_matches_from(format!("althing {name} --help").split_whitespace()).unwrap_err();
+        assert_eq!(help.kind(), ErrorKind::DisplayHelp);
+        help.to_string()
+    }
 }

@@ -20,14 +20,15 @@ mod srv;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::FromArgMatches;
 use cli::{Cli, Command};
 use report::failure::{self, Outcome};
 use report::{output, table};
 
 /// Runs the command that the process was started with.
 pub fn main() -> ExitCode {
-    let cli = Cli::parse_from(serve::command_line(std::env::args_os()));
+    let matches = cli::command().get_matches_from(serve::command_line(std::env::args_os()));
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     run(cli).unwrap_or_else(|failure| failure.report())
 }
 
@@ -70,7 +71,7 @@ fn run(cli: Cli) -> Outcome {
 }
 
 fn completions(shell: clap_complete::Shell) -> Outcome {
-    clap_complete::generate(shell, &mut Cli::command(), "althing", &mut std::io::stdout());
+    clap_complete::generate(shell, &mut cli::command(), "althing", &mut std::io::stdout());
     Ok(ExitCode::SUCCESS)
 }
 

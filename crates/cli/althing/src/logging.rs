@@ -80,7 +80,7 @@ impl Outputs {
                 "stdout" | "/dev/stdout" => Box::new(io::stdout()),
                 path => Box::new(File::options().append(true).create(true).open(path).map_err(|error| {
                     Failure::new(format_args!("--log-outputs: cannot open {path}: {error}"))
-                        .next("stderr, stdout, or a file that this user may write to")
+                        .next("use stderr, stdout or a writable file")
                 })?),
             });
         }

@@ -11,13 +11,13 @@ use crate::failure::{Failure, Outcome};
 use crate::logging;
 use crate::serve::{self, shutdown_requested};
 
-/// What stands between clients and which cluster.
+/// `althing proxy`.
 #[derive(Debug, clap::Args)]
 pub struct ProxyArgs {
-    /// Believe what f + 1 of the members answer alike, as members of a pbft cluster may lie; --endpoints names all of them
+    /// Accept a response only if f + 1 members of a pbft cluster agree on it; --endpoints must list all members
     #[arg(long, required = true)]
     bft: bool,
-    /// Where clients are listened for
+    /// Address to listen on for clients
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:2479")]
     listen: String,
 }

@@ -15,7 +15,7 @@ pub struct RepairArgs {
     /// The data directory of a stopped member
     #[arg(long)]
     data_dir: PathBuf,
-    /// Do it: this member becomes the only one, and what it does not hold is lost
+    /// Perform the repair: this member becomes the only one, and writes that it lacks are lost
     #[arg(long)]
     i_accept_data_loss: bool,
 }
@@ -31,24 +31,24 @@ pub fn run(args: &RepairArgs) -> Outcome {
     show(member.survey())?;
     if !args.i_accept_data_loss {
         return Err(Failure::new("nothing was changed").next(format_args!(
-            "if no quorum can be brought back, and no survivor's log is longer: \
-             althing repair-quorum --data-dir {dir} --i-accept-data-loss"
+            "if the quorum cannot be restored, and no survivor's log is newer: althing repair-quorum \
+             --data-dir {dir} --i-accept-data-loss"
         )));
     }
     member.go_on_alone().map_err(failed)?;
     output::line(format_args!(
-        "done: start this member as before. Never start the others on their old data; \
-         add them anew, with empty directories: althing members add NAME --peer-urls URL"
+        "done: start this member as before. Never start the others on their old data; add them again, \
+         with empty directories: althing members add NAME --peer-urls URL"
     ))
 }
 
 fn show(survey: &Survey) -> Outcome {
     output::line(format_args!(
-        "member {} of cluster {:x}: its log ends at term {}, slot {}; its state holds up to slot {}",
+        "member {} of cluster {:x}: its log ends at term {}, slot {}; its state is applied up to slot {}",
         survey.member, survey.cluster, survey.last_epoch, survey.last, survey.applied
     ))?;
     if survey.damaged > 0 {
-        output::line(format_args!("{} slots above are damaged and would be given up", survey.damaged))?;
+        output::line(format_args!("{} later slots are damaged and would be discarded", survey.damaged))?;
     }
     let mut rows = Table::new(&["id", "name", "peers", ""]);
     for member in &survey.members {
@@ -62,8 +62,8 @@ fn show(survey: &Survey) -> Outcome {
     }
     output::line(rows)?;
     output::line(
-        "A quorum of the others may have acknowledged writes that are not in this log: they would be lost. Nobody can \
-         tell from here.\nLook at the data of every survivor, and repair the one whose log ends at the latest term, and \
-         of these at the latest slot.",
+        "The other members may have acknowledged writes that are not in this log. They would be lost, \
+         and this member cannot detect them.\nRun this command on every survivor, and repair the one \
+         with the highest term and, within it, the highest slot.",
     )
 }

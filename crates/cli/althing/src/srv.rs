@@ -42,7 +42,7 @@ pub async fn find(service: &str, suffix: &str, domain: &str) -> Result<Vec<Found
     let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
     match resolver {
         Ok(resolver) => find_with(&resolver, service, suffix, domain).await,
-        Err(error) => Err(Failure::new(format_args!("cannot ask DNS: {error}"))),
+        Err(error) => Err(Failure::new(format_args!("cannot set up the DNS resolver: {error}"))),
     }
 }
 

@@ -92,5 +92,5 @@ service! {
 
 /// Operators speak to the members themselves.
 pub(crate) fn not_here(method: &str) -> Status {
-    Status::unimplemented(format!("{method} is not offered through the proxy; ask a member of the cluster"))
+    Status::unimplemented(format!("the proxy does not support {method}; send it to a cluster member"))
 }

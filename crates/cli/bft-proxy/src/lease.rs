@@ -103,5 +103,5 @@ async fn renew(
     let requests = tokio_stream::once(request.into_inner());
     let mut answers = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
     let answer = answers.message().await?;
-    answer.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended without an answer"))
+    answer.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended without a response"))
 }

@@ -11,14 +11,15 @@ use tonic::transport::{Channel, Endpoint};
 #[derive(Debug, thiserror::Error)]
 pub enum ProxyError {
     /// An endpoint is none.
-    #[error("{endpoint:?} is no endpoint; write HOST:PORT")]
+    #[error("invalid endpoint {endpoint:?}: use HOST:PORT")]
     Endpoint {
         /// As given.
         endpoint: String,
     },
     /// So few replicas cannot outvote a liar.
     #[error(
-        "{count} endpoints cannot outvote a liar: name all members, at least 4, as --endpoints HOST:PORT,HOST:PORT,…"
+        "{count} endpoints cannot tolerate a Byzantine member: list all members, at least 4, as \
+         --endpoints HOST:PORT,HOST:PORT,…"
     )]
     TooFew {
         /// How many there are.
@@ -78,7 +79,7 @@ impl Replicas {
         let next = (index + 1) % self.channels.len();
         if self.first.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
             tracing::warn!(
-                "replica {} is not borne out by the others; asking replica {} first",
+                "the other replicas do not confirm the response of replica {}; asking replica {} first",
                 index + 1,
                 next + 1
             );

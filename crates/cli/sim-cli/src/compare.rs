@@ -1,4 +1,4 @@
-//! `althing sim compare`: protocols side by side, under the same weather (`sim_consensus::compare`).
+//! `althing sim compare`: protocols side by side, under the same faults (`sim_consensus::compare`).
 
 mod plots;
 
@@ -24,19 +24,19 @@ const SEEDS_MAX: u64 = 10_000;
 /// `althing sim compare`.
 #[derive(Clone, Debug, Args)]
 pub struct CompareArgs {
-    /// Which protocols: all, or names with commas between them
+    /// Protocols to compare: all, or comma-separated names
     #[arg(long, value_name = "NAMES", default_value = "all")]
     protocols: Protocols,
-    /// Runs of each protocol in each scenario
+    /// Runs per protocol and scenario
     #[arg(long, value_name = "N", default_value = "10", value_parser = count::<SEEDS_MAX>)]
     seeds: u64,
     /// The first seed
     #[arg(long, value_name = "SEED", default_value_t = 0)]
     from: u64,
-    /// Draw the figures into this folder, as SVG
+    /// Write SVG plots to this directory
     #[arg(long, value_name = "DIR")]
     svg: Option<PathBuf>,
-    /// Threads [default: one for each processor]
+    /// Number of threads [default: one per CPU]
     #[arg(long, value_name = "N", value_parser = count::<JOBS_MAX>)]
     jobs: Option<u64>,
 }
@@ -53,7 +53,7 @@ type Compared = Vec<(ProtocolName, Figures)>;
 /// Runs every protocol through every scenario, and shows what it came to.
 ///
 /// # Errors
-/// A promise was broken, or a plot cannot be written.
+/// An invariant was violated, or a plot cannot be written.
 pub fn run(args: &CompareArgs, json: bool) -> Outcome {
     let cases = args.cases()?;
     let jobs = thread_count(args.jobs);
@@ -82,7 +82,7 @@ pub fn run(args: &CompareArgs, json: bool) -> Outcome {
     }
     match broken.len() {
         0 => Ok(ExitCode::SUCCESS),
-        count => Err(Failure::new(format_args!("{count} of {} runs broke a promise", cases.len()))),
+        count => Err(Failure::new(format_args!("{count} of {} runs violated an invariant", cases.len()))),
     }
 }
 
@@ -99,7 +99,7 @@ impl CompareArgs {
     }
 }
 
-/// Runs all cases; returns what was measured in their order, and the runs that broke a promise.
+/// Runs all cases; returns what was measured in their order, and the runs that violated an invariant.
 fn measure(
     cases: &[Case],
     jobs: usize,
@@ -146,7 +146,7 @@ fn as_json(args: &CompareArgs, compared: &Compared) -> serde_json::Value {
 /// What a write costs, a row for each protocol.
 fn costs(compared: &Compared) -> String {
     let titles =
-        ["protocol", "messages", "bytes", "ways to commit", "elsewhere", "latency p50", "p90", "p99"];
+        ["protocol", "messages", "bytes", "hops to commit", "at followers", "latency p50", "p90", "p99"];
     let mut rows = Table::new(&titles);
     let ways = |ways: Option<f64>| ways.map_or("–".to_owned(), |ways| format!("{ways:.1}"));
     for (protocol, figures) in compared {
@@ -164,13 +164,13 @@ fn costs(compared: &Compared) -> String {
             p99,
         ]);
     }
-    format!("For each write:\n{}", rows)
+    format!("Per write:\n{}", rows)
 }
 
 /// How long it takes to get over what goes wrong, a row for each scenario.
 fn recoveries(compared: &Compared) -> String {
     let names: Vec<&str> = compared.iter().map(|(protocol, _)| protocol.name()).collect();
-    let mut rows = Table::new(&[&["back after"], names.as_slice()].concat());
+    let mut rows = Table::new(&[&["recovery time"], names.as_slice()].concat());
     for scenario in Scenario::ALL.iter().filter(|it| matches!(it.aim, Aim::Answer | Aim::Whole)) {
         let mut row = vec![Cell::new(scenario.title)];
         row.extend(compared.iter().map(|(_, figures)| match figures.recovery.get(scenario.name) {
@@ -179,7 +179,10 @@ fn recoveries(compared: &Compared) -> String {
         }));
         rows.add_row(row);
     }
-    format!("{}\n\nMedian and worst; then writes answered meanwhile, of as many as before.", rows)
+    format!(
+        "{}\n\nMedian and worst case; then the write throughput meanwhile, as a percentage of that before.",
+        rows
+    )
 }
 
 fn in_words(recovery: &Recovery) -> String {

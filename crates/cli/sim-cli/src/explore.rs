@@ -1,4 +1,4 @@
-//! `althing sim explore`: every order of events in a small world (`sim_consensus::explore`).
+//! `althing sim explore`: every order of events in a small cluster (`sim_consensus::explore`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -23,42 +23,42 @@ const PATH_BYTES_MAX: u64 = 1 << 20;
 /// `althing sim explore`.
 #[derive(Clone, Debug, Args)]
 pub struct ExploreArgs {
-    /// Which protocol
+    /// The consensus protocol
     #[arg(long, value_name = "NAME", default_value_t)]
     protocol: ProtocolName,
-    /// How many nodes [default: the least that survive a fault]
+    /// Number of nodes [default: the fewest that tolerate one fault]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=7))]
     nodes: Option<u8>,
-    /// The highest epoch that a node enters
+    /// The highest term (epoch) that a node may enter
     #[arg(long, value_name = "N", default_value_t = Bounds::default().terms)]
     terms: u64,
-    /// How many commands clients propose
+    /// Number of commands that clients propose
     #[arg(long, value_name = "N", default_value_t = Bounds::default().proposals)]
     proposals: u8,
-    /// How many linearizable reads clients ask for
+    /// Number of linearizable reads
     #[arg(long, value_name = "N", default_value_t = Bounds::default().reads)]
     reads: u8,
-    /// How many timers fire, or moments pass without one
+    /// Number of timer expirations and clock advances
     #[arg(long, value_name = "N", default_value_t = Bounds::default().timers)]
     timers: u8,
-    /// How many crashes happen
+    /// Number of crashes
     #[arg(long, value_name = "N", default_value_t = Bounds::default().crashes)]
     crashes: u8,
-    /// How many messages arrive twice; any may be lost
+    /// Number of duplicated messages; any message may be lost
     #[arg(long, value_name = "N", default_value_t = Bounds::default().duplicates)]
     duplicates: u8,
-    /// Give up beyond this many states; each takes about a hundred bytes
+    /// Stop after this many states; each uses about 100 bytes
     #[arg(long, value_name = "N", default_value_t = Bounds::default().states_max)]
     states_max: u64,
-    /// Walk only this path, as a broken promise prints it
+    /// Replay only this path, as written after an invariant violation
     #[arg(long, value_name = "FILE")]
     path: Option<PathBuf>,
-    /// Where the campaign is written down.
+    /// Where the results are recorded.
     #[command(flatten)]
     ledger: LedgerArgs,
 }
 
-/// Explores, or walks one path. Succeeds if no promise is broken.
+/// Explores, or walks one path. Succeeds if no invariant is violated.
 ///
 /// # Errors
 /// A path that cannot be read, or makes no sense.
@@ -103,7 +103,7 @@ impl ExploreArgs {
         Bounds { nodes, terms, proposals, reads, timers, crashes, duplicates, states_max }
     }
 
-    /// Where the path to a broken promise is left.
+    /// Where the path to an invariant violation is left.
     fn path_file(&self) -> PathBuf {
         PathBuf::from(format!("{}-explored.path", self.protocol))
     }
@@ -116,7 +116,7 @@ impl ExploreArgs {
             .map_err(|error| Failure::new(format_args!("cannot write {}: {error}", file.display())))
     }
 
-    /// The command that walks a path in the same world.
+    /// The command that walks a path in the same cluster.
     fn replay_line(&self, path: &std::path::Path) -> String {
         let Self { protocol, .. } = self;
         let Bounds { nodes, terms, proposals, reads, timers, crashes, duplicates, .. } = self.bounds();
@@ -186,14 +186,17 @@ fn summary(explored: &Explored, elapsed: Duration) -> String {
         rows.add_row([name.to_owned(), value]);
     };
     row("states", format!("{states} in {seconds:.1} s"));
-    row("states a second", format!("{:.0}", states as f64 / seconds));
+    row("states per second", format!("{:.0}", states as f64 / seconds));
     row("transitions", transitions.to_string());
     row("depth", depth.to_string());
-    row("states of single nodes", nodes.to_string());
+    row("single-node states", nodes.to_string());
     row("messages", messages.to_string());
-    row("all within the bounds", if explored.exhausted { "yes" } else { "no" }.to_owned());
+    row("search complete", if explored.exhausted { "yes" } else { "no" }.to_owned());
     let broken = explored.violation.as_ref().map(|(broken, _)| broken.check);
-    rows.add_row([Cell::new("broken promises"), Cell::verdict(broken.unwrap_or("none"), broken.is_none())]);
+    rows.add_row([
+        Cell::new("invariant violations"),
+        Cell::verdict(broken.unwrap_or("none"), broken.is_none()),
+    ]);
     rows.to_string()
 }
 

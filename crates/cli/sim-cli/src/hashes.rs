@@ -1,5 +1,5 @@
-//! `--hashes FILE`: a digest of each seed's trace, so that `cmp` tells whether two builds, or two runs, saw the same
-//! worlds.
+//! `--hashes FILE`: a digest of each seed's trace, so that `cmp` tells whether two builds, or two runs, produced the same
+//! traces.
 
 use std::collections::BTreeMap;
 use std::hash::Hasher;

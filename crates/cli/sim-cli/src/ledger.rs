@@ -6,10 +6,10 @@ use clap::Args;
 use report::campaign::Campaign;
 use report::failure::{Failure, chain};
 
-/// Where campaigns are written down.
+/// Where the results of a campaign are recorded.
 #[derive(Clone, Debug, Default, Args)]
 pub struct LedgerArgs {
-    /// Append a line about what was run and found to this file
+    /// Append a record of the run and its results to this file
     #[arg(long, value_name = "FILE")]
     ledger: Option<PathBuf>,
 }

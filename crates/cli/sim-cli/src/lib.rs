@@ -1,14 +1,14 @@
-//! `althing sim`: runs a protocol through simulated disasters, and shows what happened.
+//! `althing sim`: tests a consensus protocol in the deterministic simulator, and shows the results.
 //!
 //! ```text
 //!   sim --seeds N        search: many seeds on all cores, a summary, the line that replays a failure
 //!   sim --seed N         replay: one seed, with --trace FILE written down
 //!   sim sweep            every disk fault at every disk effect of scripted clusters
-//!   sim shrink --seed N  take away of a failing seed's weather what it does not need to fail
-//!   sim explore          every order of events in a small world
-//!   sim compare          protocols side by side, under the same weather
+//!   sim shrink --seed N  minimise a failing seed's fault schedule
+//!   sim explore          every order of events in a small cluster
+//!   sim compare          protocols side by side, under the same faults
 //!   sim show FILE        read a trace, or write it for other programs
-//!   sim schedule SEED    the seed's weather as text, to edit and hand back with --schedule
+//!   sim schedule SEED    the seed's fault schedule as text, to edit and pass to --schedule
 //! ```
 
 mod compare;
@@ -44,75 +44,76 @@ const JOBS_MAX: u64 = 1024;
 #[derive(Clone, Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct SimArgs {
-    /// Look at something instead of running.
+    /// A tool to run instead of simulating seeds.
     #[command(subcommand)]
     command: Option<SimCommand>,
-    /// What is run.
+    /// What to simulate.
     #[command(flatten)]
     subject: SubjectArgs,
-    /// How many seeds to run [default: 100]
+    /// Number of seeds to run [default: 100]
     #[arg(long, value_name = "N", conflicts_with = "seed", value_parser = clap::value_parser!(u64).range(1..))]
     seeds: Option<u64>,
-    /// The first of them
+    /// The first seed
     #[arg(long, value_name = "SEED", default_value_t = 0, conflicts_with = "seed")]
     from: u64,
-    /// Threads to run them on [default: one for each processor]
+    /// Number of threads [default: one per CPU]
     #[arg(long, value_name = "N", conflicts_with = "seed", value_parser = count::<JOBS_MAX>)]
     jobs: Option<u64>,
     /// Write a digest of each seed's trace to this file, to compare builds and runs with `cmp`
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     hashes: Option<PathBuf>,
-    /// Where the campaign is written down.
+    /// Where the results are recorded.
     #[command(flatten)]
     ledger: ledger::LedgerArgs,
-    /// Run only this seed, and say what happened
+    /// Run only this seed, and print its result
     #[arg(long, value_name = "SEED")]
     seed: Option<u64>,
-    /// Write the events of this run to a file
+    /// Write this run's trace to a file
     #[arg(long, value_name = "FILE", requires = "seed")]
     trace: Option<PathBuf>,
 }
 
-/// What is run, besides the seed.
+/// What to simulate, apart from the seed.
 #[derive(Clone, Debug, Args)]
 struct SubjectArgs {
-    /// Which protocol
+    /// The consensus protocol
     #[arg(long, value_name = "NAME", default_value_t)]
     protocol: ProtocolName,
-    /// How many nodes, at most 100 [default: the seed decides]
+    /// Number of nodes, at most 100 [default: chosen by the seed]
     #[arg(long, value_name = "N", value_parser = count::<NODES_MAX>)]
     nodes: Option<u64>,
-    /// The weather, as `althing sim schedule` prints it, or a scenario of `althing sim compare` [default: the seed decides]
+    /// A fault schedule as `althing sim schedule` prints it, or the name of an `althing sim compare` scenario [default:
+    /// chosen by the seed]
     #[arg(long, value_name = "FILE")]
     schedule: Option<PathBuf>,
-    /// The cluster, clients and time-outs of `althing sim compare`, instead of the seed's
-    #[arg(long)]
-    calm: bool,
-    /// Do what is rare and legal more often, at named sites
+    /// Use the fixed cluster, clients and timeouts of `althing sim compare` instead of the seed's
+    #[arg(long, alias = "calm")]
+    baseline: bool,
+    /// Enable buggify points, which make rare but legal code paths more likely
     #[arg(long)]
     buggify: bool,
 }
 
 #[derive(Clone, Debug, Subcommand)]
 enum SimCommand {
-    /// Print a trace readably, or write it for Perfetto or ShiViz
+    /// Print a trace, or export it for Perfetto or ShiViz
     Show(show::ShowArgs),
-    /// Compare protocols: what a write costs, and how long each takes to get over what goes wrong
+    /// Compare the protocols' cost per write and recovery time after faults
     Compare(compare::CompareArgs),
-    /// Go through every order of events in a small world
+    /// Model-check a small cluster by exploring every order of events
     Explore(explore::ExploreArgs),
-    /// Reduce the weather of a failing run to what it needs to fail
+    /// Minimise a failing fault schedule
     Shrink(shrink::ShrinkArgs),
-    /// Hit every effect of every disk of some scripted clusters with every fault, one at a time
+    /// Inject every disk fault at every disk operation of scripted scenarios, one at a time
     Sweep(sweep::SweepArgs),
-    /// Print the weather that a seed makes, to edit it and hand it back with --schedule
+    /// Print a seed's fault schedule, to edit and pass to --schedule
     Schedule {
         /// The seed
         seed: u64,
-        /// Which protocol: it decides how many nodes there are, and who can join them
+        /// The consensus protocol, which affects the number of nodes and the membership changes
         #[arg(long, value_name = "NAME", default_value_t)]
         protocol: ProtocolName,
-        /// How many nodes, at most 100 [default: the seed decides]
+        /// Number of nodes, at most 100 [default: chosen by the seed]
         #[arg(long, value_name = "N", value_parser = count::<NODES_MAX>)]
         nodes: Option<u64>,
     },
@@ -121,7 +122,7 @@ enum SimCommand {
 /// Runs or shows.
 ///
 /// # Errors
-/// A file that cannot be read or written. A broken promise is no error here, but the exit code says it.
+/// A file that cannot be read or written. An invariant violation shows in the exit code.
 pub fn run(args: &SimArgs, json: bool) -> Outcome {
     let has_json = match &args.command {
         Some(command) => {
@@ -164,8 +165,8 @@ pub fn run(args: &SimArgs, json: bool) -> Outcome {
 impl SubjectArgs {
     /// The options for runs of these seeds.
     fn options(&self, seeds: RangeInclusive<u64>) -> Result<Options, Failure> {
-        let Self { protocol, nodes, calm, buggify, .. } = *self;
-        let mut options = Options { protocol, nodes, baseline: calm, buggify, ..Options::default() };
+        let Self { protocol, nodes, baseline, buggify, .. } = *self;
+        let mut options = Options { protocol, nodes, baseline, buggify, ..Options::default() };
         if let Some(path) = &self.schedule {
             options.schedule = Some(schedule::read(path)?);
             options.schedule_file = Some(shell_word(path.display()));
@@ -179,7 +180,7 @@ impl SubjectArgs {
 fn seed_range(from: u64, count: u64) -> Result<RangeInclusive<u64>, Failure> {
     let last = from.checked_add(count.saturating_sub(1));
     let too_many =
-        || Failure::new(format_args!("{count} seeds from {from} pass the highest seed, {}", u64::MAX));
+        || Failure::new(format_args!("{count} seeds from {from} exceed the highest seed, {}", u64::MAX));
     last.map(|last| from..=last).ok_or_else(too_many)
 }
 

@@ -12,7 +12,7 @@ use report::output;
 use sim_consensus::{Options, Report};
 use trace::Recorder;
 
-/// Runs one seed. Succeeds if every promise held.
+/// Runs one seed. Succeeds if every invariant held.
 ///
 /// # Errors
 /// The trace cannot be written.
@@ -40,7 +40,7 @@ pub fn trace_path(options: &Options, seed: u64) -> PathBuf {
 pub fn write_trace(options: &Options, seed: u64, path: &Path) -> Result<Report, Failure> {
     let failed = |error: io::Error| {
         Failure::new(format_args!("cannot write the trace {}: {error}", path.display()))
-            .next("--trace with a file that you can write")
+            .next("use --trace with a writable file")
     };
     let file = File::create(path).map_err(failed)?;
     let mut sink = Sink(Arc::new(Mutex::new(BufWriter::new(file))));
@@ -74,7 +74,7 @@ impl Write for Sink {
 mod tests {
     use super::*;
 
-    /// The promise that traces are for: the same seed tells the same story, byte for byte.
+    /// The same seed writes the same trace, byte for byte.
     #[test]
     fn the_same_seed_writes_the_same_trace() {
         let dir = tempfile::tempdir().unwrap();

@@ -15,8 +15,8 @@ use types::{NodeId, Time};
 
 /// Some twenty thousand faults.
 const FILE_BYTES_MAX: u64 = 1 << 20;
-/// A `--calm` run lasts as long as its schedule, and the simulator bounds the events of a run.
-const CALM_END_MAX: Duration = Duration::from_secs(600);
+/// A `--baseline` run lasts as long as its schedule, and the simulator bounds the events of a run.
+const BASELINE_END_MAX: Duration = Duration::from_secs(600);
 /// Of a search, only the first seeds are checked.
 const SEEDS_CHECKED_MAX: usize = 100;
 /// Further warnings are only counted.
@@ -56,9 +56,9 @@ pub fn read(path: &Path) -> Result<Schedule, Failure> {
 /// No line can happen with any of them, or the run would be too long.
 pub fn check(options: &Options, seeds: impl Iterator<Item = u64>) -> Result<(), Failure> {
     let Some(schedule) = &options.schedule else { return Ok(()) };
-    if options.baseline && schedule.end() > Time(0) + CALM_END_MAX {
+    if options.baseline && schedule.end() > Time(0) + BASELINE_END_MAX {
         return Err(Failure::new(format_args!(
-            "with --calm, a schedule must end within the limit of {CALM_END_MAX:?}"
+            "with --baseline, a schedule must end within the limit of {BASELINE_END_MAX:?}"
         )));
     }
     let seeds: Vec<u64> = seeds.take(SEEDS_CHECKED_MAX).collect();
@@ -68,8 +68,10 @@ pub fn check(options: &Options, seeds: impl Iterator<Item = u64>) -> Result<(), 
         output::warning(format_args!("and {} more lines of the schedule", warnings.len() - WARNINGS_MAX));
     }
     if is_all_skipped {
-        return Err(Failure::new("no fault in the schedule can happen")
-            .next("correct it; --nodes N sets the cluster's size, and with --calm a run lasts as long as its schedule"));
+        return Err(Failure::new("no fault in the schedule can happen").next(
+            "correct it; --nodes N sets the cluster's size, and with --baseline a run lasts as long \
+             as its schedule",
+        ));
     }
     Ok(())
 }
@@ -87,11 +89,14 @@ fn review(options: &Options, schedule: &Schedule, seeds: &[u64]) -> (Vec<String>
         let generated =
             if seeds.len() == 1 { sim_consensus::schedule_of(options, *seed).faults } else { Vec::new() };
         let run = Run::new(options, schedule, *seed);
-        let of_liars =
-            schedule.byzantine_nodes.iter().enumerate().map(|(index, liar)| run.liar_problem(index, liar));
+        let of_byzantine = schedule
+            .byzantine_nodes
+            .iter()
+            .enumerate()
+            .map(|(index, liar)| run.byzantine_problem(index, liar));
         let of_faults =
             schedule.faults.iter().map(|timed| run.problem(timed).filter(|_| !generated.contains(timed)));
-        for ((_, problems), problem) in found.iter_mut().zip(of_liars.chain(of_faults)) {
+        for ((_, problems), problem) in found.iter_mut().zip(of_byzantine.chain(of_faults)) {
             problems.extend(problem.map(|problem| (*seed, problem)));
         }
     }
@@ -114,7 +119,7 @@ fn review(options: &Options, schedule: &Schedule, seeds: &[u64]) -> (Vec<String>
 struct Run<'a> {
     options: &'a Options,
     setup: Setup,
-    /// The liars that the simulator plays, by their position in the schedule.
+    /// The Byzantine nodes that the simulator plays, by their position in the schedule.
     liars: Vec<(usize, NodeId)>,
 }
 
@@ -127,15 +132,15 @@ impl<'a> Run<'a> {
         Run { options, setup, liars }
     }
 
-    fn liar_problem(&self, index: usize, liar: &ByzantineNode) -> Option<Problem> {
+    fn byzantine_problem(&self, index: usize, liar: &ByzantineNode) -> Option<Problem> {
         let (protocol, nodes) = (self.options.protocol, self.setup.nodes);
         if !(1..=nodes).contains(&liar.who.0) {
-            return skipped(format!("only the initial members n1 to n{nodes} can be liars"));
+            return skipped(format!("only the initial members n1 to n{nodes} can be Byzantine"));
         }
         if self.liars.iter().any(|(played, _)| *played == index) {
             return None;
         }
-        skipped(format!("{protocol} with {nodes} nodes tolerates {} liars", self.liars.len()))
+        skipped(format!("{protocol} with {nodes} nodes tolerates {} Byzantine members", self.liars.len()))
     }
 
     fn problem(&self, Timed { at, fault, .. }: &Timed) -> Option<Problem> {
@@ -195,7 +200,7 @@ impl<'a> Run<'a> {
         };
         let unknown = named.into_iter().find_map(|node| self.unknown(node));
         let mut honest = self.setup.ids();
-        honest.retain(|node| !self.is_liar(*node));
+        honest.retain(|node| !self.is_byzantine(*node));
         // Which node leads or follows makes no difference to whether there are links.
         let resolve = |target| match target {
             Target::All => honest.clone(),
@@ -212,8 +217,9 @@ impl<'a> Run<'a> {
 
     /// Why faults do not reach this node.
     fn absence(&self, node: NodeId) -> Option<String> {
-        let liar =
-            self.is_liar(node).then(|| format!("n{} is a liar, and faults hit only honest nodes", node.0));
+        let liar = self
+            .is_byzantine(node)
+            .then(|| format!("n{} is Byzantine, and faults affect only honest nodes", node.0));
         liar.or_else(|| self.unknown(node))
     }
 
@@ -223,7 +229,7 @@ impl<'a> Run<'a> {
             .then(|| format!("there is no node n{}; this run has n1 to n{last}", node.0))
     }
 
-    fn is_liar(&self, node: NodeId) -> bool {
+    fn is_byzantine(&self, node: NodeId) -> bool {
         self.liars.iter().any(|(_, liar)| *liar == node)
     }
 
@@ -253,7 +259,7 @@ mod tests {
             (Raft, "at 1s for 1s cut n0>", "there is no node n0"),
             (Raft, "at 1s for 1s cut n1>n1", "names no link"),
             (Raft, "at 9999s for 1s crash n1", "faults end at"),
-            (Raft, "liar n2 forged=1%", "raft with 4 nodes tolerates 0 liars"),
+            (Raft, "liar n2 forged=1%", "raft with 4 nodes tolerates 0 Byzantine"),
             (Pbft, "liar n5 forged=1%", "only the initial members n1 to n4"),
             (Pbft, "at 1s for 1s member n1 do=remove", "pbft cannot change its members"),
         ] {
@@ -271,8 +277,8 @@ mod tests {
                 "`at 2000ms for 1000ms pause n9` cannot happen: ",
             ),
             (Raft, "at 1s for 1s cut n1|n2,n9", "cannot happen as written: there is no node n9"),
-            (Pbft, "liar n2\nat 1s for 1s crash n2", "n2 is a liar"),
-            (Pbft, "liar n2\nliar n3", "tolerates 1 liars"),
+            (Pbft, "liar n2\nat 1s for 1s crash n2", "n2 is Byzantine"),
+            (Pbft, "liar n2\nliar n3", "tolerates 1 Byzantine"),
         ] {
             let (warnings, is_refused) = reviewed(protocol, text, &[3]);
             assert!(

@@ -49,10 +49,10 @@ struct Found {
     hashes: BTreeMap<u64, u128>,
 }
 
-/// Runs the seeds. Succeeds if every promise held in all of them. Ctrl-C ends it early, with an account of what was run.
+/// Runs the seeds. Succeeds if every invariant held in all of them. Ctrl-C ends it early, with an account of what was run.
 ///
 /// # Errors
-/// A promise was broken, or the trace of a failure, the ledger or the digests cannot be written.
+/// An invariant was violated, or the trace of a failure, the ledger or the digests cannot be written.
 pub fn run(search: &Search) -> Outcome {
     let begun = Begun::now();
     let bar = progress_bar(search.count, "seeds");
@@ -169,7 +169,7 @@ fn report_failures(search: &Search, found: &Found) -> Outcome {
     let path = replay::trace_path(&search.options, first.seed);
     replay::write_trace(&search.options, first.seed, &path)?;
     let command = format!("althing sim show {}", path.display());
-    Err(Failure::new(format_args!("{} of {} seeds broke a promise", found.failures.len(), found.runs))
+    Err(Failure::new(format_args!("{} of {} seeds violated an invariant", found.failures.len(), found.runs))
         .next(format_args!("{command}   (the trace of seed {})", first.seed)))
 }
 
@@ -202,8 +202,8 @@ fn summary(found: &Found, elapsed: Duration, jobs: usize) -> String {
     };
     let threads = if jobs == 1 { "thread" } else { "threads" };
     row("seeds", format!("{} in {seconds:.1} s on {jobs} {threads}", found.runs));
-    row("seeds a second", format!("{:.1}", found.runs as f64 / seconds));
-    row("time in the worlds", format!("{:.1} h", found.virtual_time.as_secs_f64() / 3600.0));
+    row("seeds per second", format!("{:.1}", found.runs as f64 / seconds));
+    row("simulated time", format!("{:.1} h", found.virtual_time.as_secs_f64() / 3600.0));
     row("events", events.to_string());
     row("operations", format!("{asked}: {answered} answered, {unknown} unknown"));
     row("messages", format!("{messages}, {lost} lost"));
@@ -215,10 +215,10 @@ fn summary(found: &Found, elapsed: Duration, jobs: usize) -> String {
     row("checkpoints installed", installs.to_string());
     row("compactions", format!("{compactions}, {overtaken} watchers overtaken"));
     if let Some(sites) = sites(&found.counters) {
-        row("named sites", sites);
+        row("buggify points", sites);
     }
     let failed = found.failures.len();
-    rows.add_row([Cell::new("broken promises"), broken_cell(failed)]);
+    rows.add_row([Cell::new("invariant violations"), broken_cell(failed)]);
     rows.to_string()
 }
 
@@ -230,7 +230,7 @@ fn sites(counters: &Counters) -> Option<String> {
     let least = counters.sites.iter().map(|site| site.fired).min()?;
     let mut text = format!("{} of {all} fired, {reached} reached; each at least {least} times", fired.len());
     if !quiet.is_empty() {
-        text.push_str(&format!("; not {}", quiet.join(", ")));
+        text.push_str(&format!("; never fired: {}", quiet.join(", ")));
     }
     Some(text)
 }

@@ -16,27 +16,27 @@ use types::{NodeId, Time};
 /// `althing sim show`.
 #[derive(Clone, Debug, Args)]
 pub struct ShowArgs {
-    /// The trace, as `althing sim --seed N --trace FILE` writes it
+    /// The trace file, as written by `althing sim --seed N --trace FILE`
     file: PathBuf,
-    /// Only what happens at, or between, these nodes
+    /// Show only events at or between these nodes
     #[arg(long = "node", value_name = "NODE", value_delimiter = ',', value_parser = parse_node)]
     nodes: Vec<NodeId>,
-    /// Only these kinds: send, deliver, crash, role, apply, invoke, return, violation, …
+    /// Show only these kinds of event: send, deliver, crash, role, apply, invoke, return, violation, …
     #[arg(long = "kind", value_name = "KIND", value_delimiter = ',')]
     kinds: Vec<Kind>,
-    /// Only what serves these client operations
+    /// Show only the events of these client operations
     #[arg(long = "op", value_name = "NUMBER", value_delimiter = ',', value_parser = parse_op)]
     ops: Vec<OpId>,
-    /// Not before this second of the run
+    /// Start at this simulated time
     #[arg(long, value_name = "SECONDS", default_value = "0", hide_default_value = true, value_parser = parse_time)]
     from: Time,
-    /// Not after this second of the run
+    /// Stop at this simulated time
     #[arg(long, value_name = "SECONDS", value_parser = parse_time)]
     until: Option<Time>,
-    /// Write it for ui.perfetto.dev instead: Chrome's trace events as JSON
+    /// Export for ui.perfetto.dev (Chrome trace event JSON) instead of printing
     #[arg(long, value_name = "FILE")]
     perfetto: Option<PathBuf>,
-    /// Write it for ShiViz instead: a log with vector clocks, its parser on the first line
+    /// Export for ShiViz (a log with vector clocks, its parser on the first line) instead of printing
     #[arg(long, value_name = "FILE")]
     shiviz: Option<PathBuf>,
 }
@@ -92,8 +92,7 @@ fn export(
     wrong: &dyn Fn(String) -> Failure,
 ) -> Result<(u64, u64), Failure> {
     let unwritten = |error: io::Error| {
-        Failure::new(format_args!("cannot write {}: {error}", path.display()))
-            .next("a file that you can write")
+        Failure::new(format_args!("cannot write {}: {error}", path.display())).next("use a writable file")
     };
     let mut out = BufWriter::new(File::create(path).map_err(unwritten)?);
     let counts = trace::export(format, input, filter, &mut out).map_err(|error| match error {
@@ -145,7 +144,9 @@ impl ShowArgs {
 pub fn parse_node(text: &str) -> Result<NodeId, String> {
     let text = text.trim();
     let digits = text.strip_prefix('n').unwrap_or(text);
-    u64::from_str_radix(digits, 16).map(NodeId).map_err(|_| format!("{text:?} is no node, as 1 or n1"))
+    u64::from_str_radix(digits, 16)
+        .map(NodeId)
+        .map_err(|_| format!("{text:?} is not a node, such as 1 or n1"))
 }
 
 /// The number of a client's operation.
@@ -153,7 +154,7 @@ pub fn parse_node(text: &str) -> Result<NodeId, String> {
 /// # Errors
 /// The text is no number.
 pub fn parse_op(text: &str) -> Result<OpId, String> {
-    text.trim().parse().map(OpId).map_err(|_| format!("{text:?} is no operation's number"))
+    text.trim().parse().map(OpId).map_err(|_| format!("{text:?} is not an operation number"))
 }
 
 /// Seconds with a fraction, as the run's clock counts them: nanoseconds.
@@ -163,7 +164,7 @@ pub fn parse_op(text: &str) -> Result<OpId, String> {
 pub fn parse_time(text: &str) -> Result<Time, String> {
     match text.trim_end_matches('s').parse::<f64>() {
         Ok(seconds) if (0.0..1e9).contains(&seconds) => Ok(Time((seconds * 1e9) as u64)),
-        _ => Err(format!("{text:?} is no time in seconds, as 1.5")),
+        _ => Err(format!("{text:?} is not a time in seconds, such as 1.5")),
     }
 }
 

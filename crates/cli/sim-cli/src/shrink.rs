@@ -1,4 +1,4 @@
-//! `althing sim shrink`: the least weather in which a seed still fails (`sim_consensus::shrink`).
+//! `althing sim shrink`: minimises the fault schedule of a failing seed (`sim_consensus::shrink`).
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -15,7 +15,7 @@ use report::output;
 /// `althing sim shrink`.
 #[derive(Clone, Debug, Args)]
 pub struct ShrinkArgs {
-    /// What is run.
+    /// What to simulate.
     #[command(flatten)]
     subject: SubjectArgs,
     /// The failing seed
@@ -50,7 +50,7 @@ pub fn run(args: &ShrinkArgs) -> Outcome {
     let schedule = options.schedule.as_ref().map(ToString::to_string).unwrap_or_default();
     std::fs::write(&path, &schedule).map_err(|error| {
         Failure::new(format_args!("cannot write {}: {error}", path.display()))
-            .next("--out with a file that you can write")
+            .next("use --out with a writable file")
     })?;
     let options = Options { schedule_file: Some(shell_word(path.display())), ..options };
     output::line(format_args!("{runs} runs\n\n{schedule}\n{}", failure.broken))?;

@@ -27,26 +27,26 @@ const FINDINGS_MAX: usize = 20;
 /// `althing sim sweep`.
 #[derive(Clone, Debug, Args)]
 pub struct SweepArgs {
-    /// Which protocol
+    /// The consensus protocol
     #[arg(long, value_name = "NAME", default_value_t)]
     protocol: ProtocolName,
-    /// Only this scenario: single, steady, leader-crash, follower-restart, checkpoint, transfer, roll, repair,
+    /// Run only this scenario: single, steady, leader-crash, follower-restart, checkpoint, transfer, roll, repair,
     /// idle-restart, burst
     #[arg(long, value_name = "NAME")]
     scenario: Option<Scenario>,
-    /// Only this effect of this node's disk: n2.57
+    /// Inject only at this disk operation of this node, such as n2.57
     #[arg(long, value_name = "NODE.NUMBER", requires = "scenario")]
     effect: Option<Place>,
-    /// Only this fault: crash-before, crash-after, torn, eio, enospc, erofs, lost, stale, misdirected, flip
+    /// Inject only this fault: crash-before, crash-after, torn, eio, enospc, erofs, lost, stale, misdirected, flip
     #[arg(long, value_name = "KIND")]
     fault: Option<DiskFault>,
-    /// Only every so manyth case
+    /// Run only every Nth case
     #[arg(long, value_name = "N", default_value = "1")]
     every: NonZero<usize>,
-    /// Threads [default: one for each processor]
+    /// Number of threads [default: one per CPU]
     #[arg(long, value_name = "N", value_parser = count::<JOBS_MAX>)]
     jobs: Option<u64>,
-    /// Where the campaign is written down.
+    /// Where the results are recorded.
     #[command(flatten)]
     ledger: LedgerArgs,
 }
@@ -69,7 +69,7 @@ struct Found {
 /// Runs the cases that were asked for. Succeeds if all of them end as they may.
 ///
 /// # Errors
-/// A promise was broken, or no case is meant.
+/// An invariant was violated, or no case matches.
 pub fn run(args: &SweepArgs, json: bool) -> Outcome {
     let begun = Begun::now();
     let options = Options { protocol: args.protocol, ..Options::default() };
@@ -93,7 +93,7 @@ pub fn run(args: &SweepArgs, json: bool) -> Outcome {
     match found.findings.len() {
         0 if stop.load(Ordering::Relaxed) => Ok(ExitCode::from(interrupt::CODE)),
         0 => Ok(ExitCode::SUCCESS),
-        count => Err(Failure::new(format_args!("{count} of {runs} cases broke a promise"))),
+        count => Err(Failure::new(format_args!("{count} of {runs} cases violated an invariant"))),
     }
 }
 
@@ -101,7 +101,7 @@ fn cases(args: &SweepArgs, options: &Options) -> Result<Vec<Case>, Failure> {
     let mut all = Vec::new();
     for scenario in Scenario::ALL.into_iter().filter(|name| args.scenario.is_none_or(|only| only == *name)) {
         let cases = sweep::cases(options, scenario).map_err(|broken| {
-            Failure::new(format_args!("scenario {scenario} breaks a promise without a fault: {broken}"))
+            Failure::new(format_args!("scenario {scenario} violates an invariant without a fault: {broken}"))
         })?;
         all.extend(cases);
     }
@@ -111,8 +111,10 @@ fn cases(args: &SweepArgs, options: &Options) -> Result<Vec<Case>, Failure> {
     });
     let all: Vec<Case> = all.into_iter().step_by(args.every.get()).collect();
     if all.is_empty() {
-        return Err(Failure::new("no case is meant: there is no such effect, or this fault does not fit it")
-            .next("althing sim sweep --scenario NAME runs all of a scenario"));
+        return Err(Failure::new(
+            "no case matches: there is no such disk operation, or this fault does not apply to it",
+        )
+        .next("althing sim sweep --scenario NAME runs every case of a scenario"));
     }
     Ok(all)
 }
@@ -173,7 +175,8 @@ fn campaign(found: &Found, options: &Options, jobs: usize, begun: &Begun) -> Cam
 }
 
 fn summary(found: &Found) -> String {
-    let mut rows = Table::new(&["scenario", "whole", "refused", "halted", "forgot", "broken promises"]);
+    let mut rows =
+        Table::new(&["scenario", "intact", "refused", "halted", "lost write", "invariant violations"]);
     for scenario in Scenario::ALL {
         let count = |verdict| found.verdicts.get(&(scenario, verdict)).copied().unwrap_or(0);
         let counts = [Verdict::Whole, Verdict::Refused, Verdict::Halted, Verdict::Forgot].map(count);

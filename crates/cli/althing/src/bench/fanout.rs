@@ -59,7 +59,7 @@ pub async fn run(endpoints: &[String], args: &BenchArgs) -> Result<Measured, Fai
         all = all => all.map_err(|_| Failure::new(format_args!(
             "only {} of {} watches started within {} s",
             shared.watching.get(), args.clients, SETTLE_TIMEOUT.as_secs(),
-        )).next("fewer --clients, or more --conns"))?,
+        )).next("use fewer --clients or more --conns"))?,
         Some(ended) = watchers.join_next() => return Err(ended.map_err(Failure::new)?.err().unwrap_or_else(early)),
     }
     let started = Instant::now();
@@ -77,7 +77,7 @@ pub async fn run(endpoints: &[String], args: &BenchArgs) -> Result<Measured, Fai
 }
 
 fn early() -> Failure {
-    Failure::new("a watcher ended before it began").next("althing status")
+    Failure::new("a watcher stopped before its watch was created").next("althing status")
 }
 
 /// Puts one key after the other, and returns how many puts failed.
@@ -148,7 +148,9 @@ async fn watch(shared: Rc<Shared>, endpoint: String, number: usize) -> Result<Me
         for event in events.drain(..) {
             match event {
                 Event::Message { message } => on_message(&shared, &message, &mut measured)?,
-                Event::Ended { .. } => return Err(Failure::new(format_args!("{endpoint} ended a watch"))),
+                Event::Ended { .. } => {
+                    return Err(Failure::new(format_args!("{endpoint} closed a watch stream")));
+                }
             }
             quiet_since = Instant::now();
         }
@@ -195,5 +197,5 @@ async fn open(endpoint: &str, keep_messages: bool) -> Result<Connection, Failure
 }
 
 fn lost(endpoint: &str, error: &std::io::Error) -> Failure {
-    Failure::new(format_args!("the connection to {endpoint} is lost: {error}")).next("althing status")
+    Failure::new(format_args!("lost the connection to {endpoint}: {error}")).next("althing status")
 }

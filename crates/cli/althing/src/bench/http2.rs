@@ -257,7 +257,7 @@ impl Connection {
             frame::PING if flags & frame::ACK == 0 => self.frame(frame::PING, frame::ACK, 0, payload),
             frame::WINDOW_UPDATE => self.on_window_update(stream, payload),
             frame::GOAWAY => {
-                return Err(io::Error::other(format!("the server said goodbye: {}", goodbye(payload))));
+                return Err(io::Error::other(format!("the server sent GOAWAY: {}", goodbye(payload))));
             }
             _ => {}
         }

@@ -35,13 +35,13 @@ const CLIENTS_MAX: usize = 1_000_000;
 /// `althing bench`.
 #[derive(Clone, Debug, Args)]
 pub struct BenchArgs {
-    /// What to ask
+    /// The workload to run
     #[arg(value_enum)]
     workload: Workload,
-    /// Requests under way at once; for watch-fanout, watchers
+    /// Concurrent requests; for watch-fanout, the number of watchers
     #[arg(long, value_name = "N", default_value_t = 64, value_parser = client_count)]
     clients: usize,
-    /// Connections that share them, spread over the endpoints [default: one for every 8 clients]
+    /// Connections, spread over the endpoints [default: one for every 8 clients]
     #[arg(long = "conns", value_name = "N", value_parser = client_count)]
     conns_asked: Option<usize>,
     /// Stop after this many requests
@@ -50,36 +50,36 @@ pub struct BenchArgs {
     /// Stop after this many seconds [default: 10]
     #[arg(long = "duration", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
     seconds: Option<u64>,
-    /// Keys to choose from
+    /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]
     key_space: u64,
-    /// Take the keys in order, not at random
+    /// Use the keys in order, not at random
     #[arg(long)]
     sequential: bool,
     /// Size of a value, such as 256 or 4KiB
     #[arg(long, value_name = "BYTES", default_value_t = 256, value_parser = value_size)]
     value_size: usize,
-    /// Read without asking the leader
+    /// Use serializable reads, which do not contact the leader
     #[arg(long)]
     serializable: bool,
-    /// Share of reads in `mixed`
+    /// Percentage of reads in the `mixed` workload
     #[arg(long, value_name = "PERCENT", default_value_t = 80, value_parser = clap::value_parser!(u64).range(..=100))]
     reads: u64,
-    /// Requests a second, whatever the latency [default: as fast as they are answered]
+    /// Send at this fixed rate, regardless of latency [default: as fast as responses arrive]
     #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u64).range(1..))]
     rate: Option<u64>,
-    /// Process ids of the servers: measure their CPU time and memory
+    /// Process ids of the servers, to measure their CPU time and memory
     #[arg(long, value_name = "PIDS", value_delimiter = ',')]
     pids: Vec<u32>,
-    /// Seed of keys and values
+    /// Random seed for keys and values
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     seed: u64,
-    /// How many connections it is in the end.
+    /// The number of connections, after defaults and limits.
     #[arg(skip)]
     conns: usize,
 }
 
-/// What is asked.
+/// The requests that a benchmark sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Workload {
     /// Write a random key
@@ -90,7 +90,7 @@ pub enum Workload {
     Txn,
     /// Reads and writes
     Mixed,
-    /// One writer, many watchers of all keys; an operation is one event at one watcher
+    /// One writer and many watchers of all keys; an operation is one event delivered to one watcher
     WatchFanout,
 }
 
@@ -137,7 +137,7 @@ async fn check_endpoints(endpoints: &[String]) -> Result<(), Failure> {
     for endpoint in endpoints {
         let status = Client::to(std::slice::from_ref(endpoint)).status().await?;
         if status.leader == 0 {
-            return Err(Failure::new(format_args!("{endpoint} knows no leader")).next("althing status"));
+            return Err(Failure::new(format_args!("{endpoint} has no leader")).next("althing status"));
         }
     }
     Ok(())

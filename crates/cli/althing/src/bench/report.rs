@@ -60,7 +60,7 @@ fn text_report(args: &BenchArgs, measured: &Measured, server: &Usage, client: &U
         );
         row(
             "server memory",
-            format!("{} resident, {} at most", size(server.rss_bytes), size(server.rss_peak_bytes)),
+            format!("{} resident, {} peak", size(server.rss_bytes), size(server.rss_peak_bytes)),
         );
     }
     if !measured.latency_us.is_empty() {

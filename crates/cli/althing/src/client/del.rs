@@ -16,7 +16,7 @@ pub struct DelArgs {
     /// Which keys.
     #[command(flatten)]
     range: RangeArgs,
-    /// Print what was deleted
+    /// Print the deleted keys and values
     #[arg(long)]
     prev: bool,
 }

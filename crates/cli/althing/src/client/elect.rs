@@ -23,11 +23,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// `althing elect`.
 #[derive(Clone, Debug, Args)]
 pub struct ElectArgs {
-    /// The election
+    /// The election's name
     name: String,
-    /// What this candidate proclaims, such as its address [default: only watch who leads]
+    /// The value to publish while leading, such as an address [default: only observe the election]
     value: Option<String>,
-    /// How long the office survives us if we die, seconds
+    /// Leadership lease TTL, in seconds
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(i64).range(1..))]
     ttl: i64,
 }
@@ -45,7 +45,7 @@ pub async fn run(client: &Client, args: &ElectArgs) -> Outcome {
         campaign(client, args, CampaignRequest { name, lease: session.lease, value }, &session).await;
     // Resigning is revoking the lease: the candidate's key hangs on it.
     if let Err(failure) = session.close().await {
-        eprintln!("warning: the office is left only when its lease expires: {failure}");
+        eprintln!("warning: cannot resign, so leadership ends when the lease expires: {failure}");
     }
     outcome
 }
@@ -125,6 +125,6 @@ fn is_outage(status: &Status) -> bool {
 }
 
 fn lost(args: &ElectArgs) -> Failure {
-    Failure::new(format_args!("the lease was lost: somebody else may lead {} now", args.name))
-        .next("a longer --ttl, or althing status to see why nobody renewed it")
+    Failure::new(format_args!("the lease was lost: another candidate may lead {} now", args.name))
+        .next("use a longer --ttl, or run althing status to see why the renewal failed")
 }

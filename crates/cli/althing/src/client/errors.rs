@@ -49,7 +49,7 @@ impl CallError {
 
     /// No connection, or no answer.
     pub fn unreachable(detail: impl ToString) -> CallError {
-        let advice = "althing dev   (starts a cluster here), or --endpoints HOST:PORT,… of one that runs";
+        let advice = "check --endpoints HOST:PORT,…, or start a local cluster with althing dev";
         CallError::new(Cause::Unreachable, detail, Some(advice))
     }
 
@@ -186,11 +186,14 @@ fn advice(message: &str) -> Option<&'static str> {
         ("is a future revision", "althing status shows the current revision"),
         ("no leader", "althing status"),
         ("in sync with leader", "wait until it has caught up; althing status shows its index"),
-        ("not enough started members", "add another member first; a cluster cannot be without voters"),
+        ("not enough started members", "add another member first; a cluster needs at least one voter"),
         ("Peer URLs already exists", "althing members"),
-        ("too many learner", "althing members promote, or remove, the one there is"),
-        ("unhealthy cluster", "althing status; bring members back, or remove those that are gone first"),
-        ("not supported for learner", "--endpoints of a voter; althing members"),
+        (
+            "too many learner",
+            "promote or remove the existing learner: althing members promote, or althing members remove",
+        ),
+        ("unhealthy cluster", "althing status; restart the members that are down, or remove them first"),
+        ("not supported for learner", "use a voter in --endpoints; althing members lists them"),
         (
             "database space exceeded",
             "delete keys, then althing compact REVISION, althing defrag --cluster and althing alarm disarm; \

@@ -17,41 +17,41 @@ pub struct GetArgs {
     /// Which keys.
     #[command(flatten)]
     range: RangeArgs,
-    /// At most this many
+    /// Return at most this many keys
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     limit: i64,
-    /// As of this revision
+    /// Read at this revision
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
     rev: i64,
-    /// Leave the values out
+    /// Print keys without their values
     #[arg(long)]
     keys_only: bool,
-    /// Print only how many there are
+    /// Print only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     count_only: bool,
-    /// Order of the result
+    /// Sort the keys by this field
     #[arg(long, value_enum, value_name = "BY")]
     sort: Option<SortBy>,
-    /// Highest first
+    /// Sort in descending order
     #[arg(long)]
     descending: bool,
-    /// Ask only the member that answers: faster, and possibly stale
+    /// Read from the member's local state: faster, but possibly stale
     #[arg(long)]
     serializable: bool,
 }
 
-/// What a result is ordered by.
+/// The field that a result is sorted by.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 enum SortBy {
     /// The key.
     Key,
-    /// How often it was written.
+    /// The number of writes since the key was created.
     Version,
-    /// When it was created.
+    /// The revision that created the key.
     Create,
-    /// When it was last written.
+    /// The revision that last modified the key.
     Modify,
-    /// Its value.
+    /// The value.
     Value,
 }
 
@@ -78,7 +78,7 @@ pub async fn run(client: &Client, args: &GetArgs) -> Outcome {
             output::line("")
         }
         None => Err(Failure::new(format_args!("there is no key {:?}", args.range.key))
-            .next("althing get --prefix with a part of it")),
+            .next("althing get --prefix PREFIX lists the keys that start with PREFIX")),
     }
 }
 

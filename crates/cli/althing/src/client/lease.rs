@@ -17,24 +17,24 @@ use crate::table::Table;
 /// `althing lease`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum LeaseCommand {
-    /// Make a lease: its keys go when it does
+    /// Create a lease; its keys are deleted when it expires
     Grant {
-        /// How long it lives without a keep-alive, seconds
+        /// Time to live, in seconds
         #[arg(value_parser = clap::value_parser!(i64).range(1..))]
         ttl: i64,
     },
     /// Keep a lease alive until this command is stopped
     KeepAlive {
-        /// The lease
+        /// The lease id
         #[arg(value_parser = parse_lease_id)]
         id: i64,
-        /// Only once
+        /// Renew once and exit
         #[arg(long)]
         once: bool,
     },
-    /// Show how long a lease has, and its keys
+    /// Show a lease's remaining time and its keys
     Show {
-        /// The lease
+        /// The lease id
         #[arg(value_parser = parse_lease_id)]
         id: i64,
     },
@@ -42,7 +42,7 @@ pub enum LeaseCommand {
     List,
     /// Delete a lease and its keys
     Revoke {
-        /// The lease
+        /// The lease id
         #[arg(value_parser = parse_lease_id)]
         id: i64,
     },
@@ -80,7 +80,7 @@ async fn keep(client: &Client, id: i64, once: bool) -> Outcome {
         }
         match client.json {
             true => output::json(&json!({ "id": lease_id(id), "ttl_seconds": ttl_seconds }))?,
-            false => output::line(format_args!("lease {} has {ttl_seconds} s again", lease_id(id)))?,
+            false => output::line(format_args!("lease {} renewed for {ttl_seconds} s", lease_id(id)))?,
         };
         if once {
             return Ok(ExitCode::SUCCESS);

@@ -37,12 +37,12 @@ const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// `althing lock`.
 #[derive(Clone, Debug, Args)]
 pub struct LockArgs {
-    /// The lock
+    /// The lock's name
     name: String,
-    /// How long the lock survives us if we die, seconds
+    /// Lock lease TTL, in seconds: the lock is released this long after a crash
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(i64).range(1..))]
     ttl: i64,
-    /// What to run while holding it [default: hold it until this command is stopped]
+    /// The command to run while holding the lock [default: hold it until interrupted]
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<String>,
 }
@@ -148,7 +148,7 @@ async fn supervise(child: &mut Child, args: &LockArgs, session: &Session) -> Out
             }
             () = session.nearly_lost(session.ttl / NOTICE), if !told => {
                 told = true;
-                output::warning(format_args!("nobody renews the lease of {}; stopping the command", args.name));
+                output::warning(format_args!("cannot renew the lease of {}; stopping the command", args.name));
                 terminate(child);
                 continue;
             }
@@ -158,7 +158,9 @@ async fn supervise(child: &mut Child, args: &LockArgs, session: &Session) -> Out
                 continue;
             }
         };
-        return status.map(passed_on).map_err(|error| Failure::new(format_args!("cannot wait: {error}")));
+        return status
+            .map(passed_on)
+            .map_err(|error| Failure::new(format_args!("cannot wait for the command: {error}")));
     }
 }
 
@@ -177,6 +179,6 @@ fn passed_on(status: ExitStatus) -> ExitCode {
 }
 
 fn lost(name: &str) -> Failure {
-    Failure::new(format_args!("the lease of {name} was lost: somebody else may hold the lock now"))
-        .next("a longer --ttl, or althing status to see why nobody renewed it")
+    Failure::new(format_args!("the lease of {name} was lost: another client may hold the lock now"))
+        .next("use a longer --ttl, or run althing status to see why the renewal failed")
 }

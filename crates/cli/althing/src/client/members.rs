@@ -24,32 +24,32 @@ pub struct MembersArgs {
 enum MembersCommand {
     /// List the members
     List,
-    /// Add a member, and print what to start it with
+    /// Add a member, and print the command that starts it
     Add {
-        /// The name it will be started with
+        /// The new member's name
         name: String,
-        /// Where the others will reach it, as in http://10.0.0.4:2380
+        /// The new member's peer URLs, such as http://10.0.0.4:2380
         #[arg(long, required = true, value_delimiter = ',')]
         peer_urls: Vec<String>,
-        /// Without a vote, until it is promoted
+        /// Add it as a learner, which does not vote until it is promoted
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a member for good
+    /// Remove a member permanently
     Remove {
-        /// Its name or id
+        /// The member's name or id
         member: String,
     },
-    /// Give a learner its vote
+    /// Promote a learner to a voter
     Promote {
-        /// Its name or id
+        /// The member's name or id
         member: String,
     },
-    /// Tell the others a member's new address, before it moves there
+    /// Change a member's peer URLs; do this before restarting it at the new address
     Update {
-        /// Its name or id
+        /// The member's name or id
         member: String,
-        /// Where the others will reach it
+        /// The member's new peer URLs
         #[arg(long, required = true, value_delimiter = ',')]
         peer_urls: Vec<String>,
     },
@@ -104,7 +104,7 @@ pub async fn find(client: &Client, member: &str) -> Result<pb::Member, Failure> 
     match (found.next(), found.next()) {
         (Some(only), None) => Ok(only),
         (None, _) => Err(Failure::new(format_args!("there is no member {member}")).next("althing members")),
-        _ => Err(Failure::new(format_args!("several members are called {member}"))
+        _ => Err(Failure::new(format_args!("several members are named {member}"))
             .next("use the id that althing members shows")),
     }
 }
@@ -127,7 +127,7 @@ async fn list(client: &Client) -> Outcome {
 async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool) -> Outcome {
     if name.is_empty() || name.contains([',', '=']) {
         return Err(Failure::new(format_args!("{name:?} cannot be a name in --initial-cluster"))
-            .next("a name that is not empty and has no comma or equals sign"));
+            .next("use a name that is not empty and has no comma or equals sign"));
     }
     let request = pb::MemberAddRequest { peer_urls: trimmed(peer_urls), is_learner };
     let answer = client.write(async |channel| ClusterClient::new(channel).member_add(request).await).await?;

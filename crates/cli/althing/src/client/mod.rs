@@ -29,8 +29,8 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
+use clap::{Arg, Args, Command};
 pub use connect::{Channel, Client, Credentials};
 pub use endpoint::authority;
 pub use errors::{CallError, Cause, is_outage, refused};
@@ -44,14 +44,15 @@ const ENDPOINT: &str = "127.0.0.1:2379";
 /// Before a domain whose SRV records name the members.
 const SRV: &str = "srv://";
 
-/// Where and how the client commands speak.
+/// Options of the client commands.
 #[derive(Clone, Debug, Args)]
+#[command(next_help_heading = "Client options")]
 pub struct ClientArgs {
     /// Members to connect to, in order: HOST:PORT, https://HOST:PORT, unix://PATH, or srv://DOMAIN to look them up in DNS
     /// [env: ALTHING_ENDPOINTS, ETCDCTL_ENDPOINTS] [default: 127.0.0.1:2379]
     #[arg(long, global = true, value_name = "ENDPOINTS", value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// Print JSON for machines: one object a line
+    /// Print JSON, one object per line
     #[arg(long, global = true)]
     pub json: bool,
     #[command(flatten)]
@@ -129,6 +130,11 @@ impl CredentialArgs {
 }
 
 impl ClientArgs {
+    /// Returns the definitions of these options.
+    pub fn options() -> Vec<Arg> {
+        ClientArgs::augment_args(Command::new("client")).get_arguments().cloned().collect()
+    }
+
     /// Runs one client command.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use crate::output;
 /// `althing move-leader`.
 #[derive(Clone, Debug, Args)]
 pub struct MoveLeaderArgs {
-    /// The name or id of the member that shall lead
+    /// The name or id of the new leader
     member: String,
 }
 
@@ -46,7 +46,7 @@ async fn leader(client: &Client) -> Result<(u64, Client), Failure> {
     let members = members::members(client).await?;
     let leader = members.into_iter().find(|member| member.id == known);
     match leader.and_then(|leader| leader.client_urls.into_iter().next()) {
-        None => Err(Failure::new("no endpoint knows a leader").next("althing status")),
+        None => Err(Failure::new("no endpoint has a leader").next("althing status")),
         Some(url) => Ok((known, client.at(&url)?)),
     }
 }

@@ -17,7 +17,7 @@ const INPUT_BYTES_MAX: u64 = 4096;
 pub fn prompt(question: &str) -> io::Result<String> {
     let terminal = Term::stderr();
     if !terminal.is_term() {
-        return Err(io::Error::other("there is no terminal to ask on"));
+        return Err(io::Error::other("there is no terminal for a prompt"));
     }
     terminal.write_str(&format!("{}: ", escape::controls(question)))?;
     terminal.read_secure_line()

@@ -20,13 +20,13 @@ pub struct PutArgs {
     /// The key
     #[arg(allow_hyphen_values = true)]
     key: String,
-    /// The value [default: read from standard input, as it is, up to 64 MiB]
+    /// The value [default: standard input, byte for byte, up to 64 MiB]
     #[arg(allow_hyphen_values = true)]
     value: Option<String>,
     /// Attach the key to this lease
     #[arg(long, value_name = "ID", value_parser = show::parse_lease_id)]
     lease: Option<i64>,
-    /// Print the value that was there before
+    /// Print the previous value
     #[arg(long)]
     prev: bool,
 }
@@ -56,7 +56,7 @@ pub async fn run(client: &Client, args: &PutArgs) -> Outcome {
         (true, Some(prev)) => {
             output::line(format_args!("ok, revision {revision}; was {}", output::readable(&prev.value)))
         }
-        (true, None) => output::line(format_args!("ok, revision {revision}; was not there")),
+        (true, None) => output::line(format_args!("ok, revision {revision}; no previous value")),
         (false, _) => output::line(format_args!("ok, revision {revision}")),
     }
 }

@@ -3,18 +3,18 @@
 use bytes::Bytes;
 use clap::Args;
 
-/// Which keys.
+/// A key or a range of keys.
 #[derive(Clone, Debug, Args)]
 pub struct RangeArgs {
-    /// The key, or the first key
+    /// The key, or the start of the range
     pub key: String,
-    /// The key after the last
+    /// The end of the range (exclusive)
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     pub end: Option<String>,
-    /// Every key that begins with KEY
+    /// All keys that start with KEY
     #[arg(long)]
     pub prefix: bool,
-    /// Every key from KEY on
+    /// All keys greater than or equal to KEY
     #[arg(long, conflicts_with = "prefix")]
     pub from_key: bool,
 }

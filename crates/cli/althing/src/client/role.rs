@@ -24,7 +24,7 @@ pub enum RoleCommand {
         /// The role
         name: String,
     },
-    /// Delete a role, and take it from all users
+    /// Delete a role, and revoke it from all users
     Delete {
         /// The role
         name: String,
@@ -40,14 +40,14 @@ pub enum RoleCommand {
     GrantPermission {
         /// The role
         name: String,
-        /// What it may do
+        /// The access to grant
         #[arg(value_enum, ignore_case = true)]
         access: Access,
         /// Which keys.
         #[command(flatten)]
         range: RangeArgs,
     },
-    /// Take a permission from a role; name the range that was granted
+    /// Revoke a permission from a role; name the range that was granted
     RevokePermission {
         /// The role
         name: String,

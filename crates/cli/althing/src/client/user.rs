@@ -49,14 +49,14 @@ pub enum UserCommand {
         #[command(flatten)]
         source: PasswordArgs,
     },
-    /// Give a user a role
+    /// Grant a role to a user
     GrantRole {
         /// The user
         name: String,
         /// The role
         role: String,
     },
-    /// Take a role from a user
+    /// Revoke a role from a user
     RevokeRole {
         /// The user
         name: String,

@@ -26,10 +26,10 @@ pub struct WatchArgs {
     /// Which keys.
     #[command(flatten)]
     range: RangeArgs,
-    /// Begin with the changes of this revision [default: those after now]
+    /// Start at this revision [default: the next change]
     #[arg(long, value_name = "REVISION", default_value_t = 0, hide_default_value = true)]
     rev: i64,
-    /// Print what was there before each change, too
+    /// Also print each key's previous value
     #[arg(long)]
     prev: bool,
 }

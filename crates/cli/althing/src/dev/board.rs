@@ -84,8 +84,8 @@ impl Board {
     pub fn death(&mut self, nodes: &Nodes, death: &Death, restart: bool) {
         let node = &nodes.plan().nodes[death.index];
         let then = match restart {
-            true => format!("starting it again in {} s", RESTART_DELAY.as_secs()),
-            false => "leaving it dead".to_owned(),
+            true => format!("restarting it in {} s", RESTART_DELAY.as_secs()),
+            false => "not restarting it".to_owned(),
         };
         let text = format!("{} {}; {then} (log: {})", bad(&node.name), death.how, node.log.display());
         self.say(&text);
@@ -94,7 +94,7 @@ impl Board {
     /// Reports a node that was started again.
     pub fn restarted(&mut self, nodes: &Nodes, index: usize) {
         let pid = nodes.pid(index).unwrap_or_default();
-        self.say(&format!("{} started again (pid {pid})", nodes.plan().nodes[index].name));
+        self.say(&format!("{} restarted (pid {pid})", nodes.plan().nodes[index].name));
     }
 
     fn show_table(&mut self, nodes: &Nodes) {

@@ -35,22 +35,22 @@ const START_TIMEOUT: Duration = Duration::from_secs(60);
 /// `althing dev`.
 #[derive(Clone, Debug, Args)]
 pub struct DevArgs {
-    /// How many nodes [default: as many as survive one fault: 3, or 4 if that may be a lie]
+    /// Number of nodes [default: the fewest that tolerate one fault: 3, or 4 for pbft]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
     nodes: Option<u16>,
-    /// Which protocol they run
+    /// The consensus protocol
     #[arg(long, default_value_t, value_name = "PROTOCOL", value_parser = protocol::parser())]
     consensus: ProtocolName,
-    /// Where data and logs are kept between runs [default: ./althing-dev]
+    /// Directory for data and logs, kept between runs [default: ./althing-dev]
     #[arg(long, value_name = "DIR", conflicts_with = "ephemeral")]
     data_dir: Option<PathBuf>,
-    /// Keep the data in memory and forget it at the end
+    /// Keep the data in memory, and delete it on exit
     #[arg(long)]
     ephemeral: bool,
-    /// The first node's client port; its peers use the next one
+    /// The first node's client port; its peer port is the next one
     #[arg(long, default_value_t = 2379, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     base_port: u16,
-    /// Leave a node that dies dead
+    /// Do not restart a node that exits
     #[arg(long)]
     no_restart: bool,
 }
@@ -100,9 +100,8 @@ async fn supervise(plan: Plan, args: &DevArgs) -> Outcome {
             board.restarted(&nodes, index);
         }
         if !nodes.any_left() {
-            let again =
-                if args.ephemeral { "althing dev" } else { "althing dev   (the data is still there)" };
-            return Err(Failure::new("every node is dead").next(again));
+            let again = if args.ephemeral { "althing dev" } else { "althing dev   (the data was kept)" };
+            return Err(Failure::new("all nodes have exited").next(again));
         }
         board.look(&nodes).await;
         if !board.shown() && started.elapsed() > START_TIMEOUT {
@@ -139,7 +138,7 @@ fn memory_dir() -> Result<MemoryDir, Failure> {
     let parent = if shared_memory.is_dir() { shared_memory } else { std::env::temp_dir() };
     let dir = parent.join(format!("althing-dev-{}", std::process::id()));
     std::fs::create_dir(&dir)
-        .map_err(|error| Failure::new(format_args!("cannot make {}: {error}", dir.display())))?;
+        .map_err(|error| Failure::new(format_args!("cannot create {}: {error}", dir.display())))?;
     Ok(MemoryDir(dir))
 }
 

@@ -92,7 +92,7 @@ impl Plan {
     pub fn claim_dir(&self, args: &DevArgs) -> Result<(), Failure> {
         let fail = |error: io::Error| {
             Failure::new(format_args!("cannot use {}: {error}", self.dir.display()))
-                .next("althing dev --data-dir a directory that you can write")
+                .next("althing dev --data-dir DIR, with a writable directory")
         };
         fs::create_dir_all(&self.dir).map_err(fail)?;
         let file = self.dir.join(SHAPE_FILE);

@@ -16,7 +16,8 @@ const QUOTA_USED_MAX: f64 = 0.8;
 const FREE_SPACE: &str = "delete keys, then althing compact REVISION and althing defrag --cluster";
 
 /// What to do when members hold different states.
-const REPLACE_DIVERGED: &str = "the member that differs from the majority stops by itself and logs why: althing members remove it, then add a new one";
+const REPLACE_DIVERGED: &str =
+    "the diverged member exits and logs why: remove it with althing members remove, then add a new one";
 
 /// Everything about the cluster.
 pub fn findings(facts: &Facts) -> Vec<Finding> {
@@ -41,7 +42,7 @@ fn unasked(CallError { cause, detail, advice, .. }: &CallError) -> Finding {
     let advice = advice.unwrap_or("althing status");
     match cause {
         Cause::Unreachable => {
-            let next = "althing serve, or --endpoints HOST:PORT,… of a cluster that runs";
+            let next = "check --endpoints HOST:PORT,…, or start the members with althing serve";
             Finding::wrong("cluster", format_args!("no member answers: {detail}"), next)
         }
         Cause::Unavailable | Cause::Refused => Finding::wrong("cluster", detail, advice),
@@ -67,8 +68,8 @@ fn quorum(facts: &Facts, members: &[Member]) -> Finding {
     let takes_part = |member: &&&Member| member.state.as_ref().is_ok_and(|state| !state.told.is_recovering);
     let up = voters.iter().filter(takes_part).count();
     let (all, needed) = (voters.len(), needed(voters.len(), consensus));
-    let what = format!("{up} of {all} voters take part, {needed} are needed");
-    let start = "start those that are down, with the data that they had";
+    let what = format!("{up} of {all} voters are up, {needed} are needed");
+    let start = "restart the members that are down, with their existing data";
     match up.checked_sub(needed) {
         None if facts.has_quorum => {
             let what = format!(
@@ -80,11 +81,9 @@ fn quorum(facts: &Facts, members: &[Member]) -> Finding {
         Some(0) if up < all => {
             Finding::wrong("quorum", format_args!("{what}: one more failure stops the cluster"), start)
         }
-        Some(0) if all == 1 => {
-            Finding::fine("quorum", "a cluster of one: it serves as long as that member does")
-        }
+        Some(0) if all == 1 => Finding::fine("quorum", "a single-member cluster: it tolerates no failure"),
         Some(0) => {
-            let next = "althing members add, until there are 3";
+            let next = "use althing members add until there are 3 voters";
             Finding::wrong("quorum", format_args!("{what}: any failure stops the cluster"), next)
         }
         Some(spare) => Finding::fine("quorum", format_args!("{what}: {spare} may fail")),
@@ -98,7 +97,7 @@ fn leader(facts: &Facts) -> Finding {
     match leaders[..] {
         [0] | [] => Finding::wrong(
             "leader",
-            "there is none: neither writes nor linearizable reads are served",
+            "no leader: writes and linearizable reads are unavailable",
             "see quorum; if enough members are up, they cannot reach each other's peer URLs (althing members)",
         ),
         [leader] => {
@@ -108,8 +107,8 @@ fn leader(facts: &Facts) -> Finding {
         }
         _ => Finding::wrong(
             "leader",
-            "the members do not agree on who leads",
-            "ask again in a few seconds; if it stays so, some members cannot reach others",
+            "the members disagree about the leader",
+            "run again in a few seconds; if this persists, some members cannot reach each other",
         ),
     }
 }
@@ -119,11 +118,14 @@ fn silent(member: &Member) -> Option<Finding> {
     let name = &member.name;
     Some(match cause {
         _ if !member.has_started => {
-            let next = format!("start it as althing members add printed, or althing members remove {name}");
+            let next = format!(
+                "start it with the command from althing members add, or run althing members remove {name}"
+            );
             Finding::wrong("member", format_args!("{name} was added and has never started"), next)
         }
         Cause::Unreachable => {
-            let next = "on its machine: is the process up (journalctl), is the port open, is the URL right (althing members)";
+            let next =
+                "on its machine, check the process (journalctl), the port, and the URL (althing members)";
             Finding::wrong("member", format_args!("{name} does not answer: {detail}"), next)
         }
         _ => Finding::wrong("member", format_args!("{name}: {detail}"), advice.unwrap_or("see its log")),
@@ -138,7 +140,7 @@ fn progress(facts: &Facts) -> Vec<Finding> {
             Finding::wrong(
                 "progress",
                 format_args!("{} is {behind} log entries behind", member.name),
-                "wait if it has just started; else althing doctor --data-dir on its machine",
+                "wait if it has just started; otherwise run althing doctor --data-dir on its machine",
             )
         })
     };
@@ -162,13 +164,13 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
                     "wait for it to rebuild its state; if it cannot, its log says why and what to do"
                         .to_owned()
                 }
-                _ => "its log says more: journalctl".to_owned(),
+                _ => "see its log: journalctl".to_owned(),
             };
             findings.push(Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next));
         }
         if state.told.is_recovering {
-            let what = format!("{name} may not vote: its disk lost something, or is another one");
-            let next = "wait while it is repaired; if that does not end, althing members remove, then add";
+            let what = format!("{name} cannot vote: its disk lost data or was replaced");
+            let next = "wait for the repair; if it does not finish, use althing members remove, then add";
             findings.push(Finding::wrong("data", what, next));
         }
         if state.told.damaged > 0.0 {
@@ -177,7 +179,7 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
             findings.push(Finding::wrong(
                 "data",
                 what,
-                "smartctl -a; a disk that did this once does it again",
+                "check the disk with smartctl -a: such damage tends to recur",
             ));
         }
         if state.told.rebuilds > 0.0 {
@@ -185,11 +187,11 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
             findings.push(Finding::wrong(
                 "data",
                 what,
-                "smartctl -a; a disk that did this once does it again",
+                "check the disk with smartctl -a: such damage tends to recur",
             ));
         }
         if state.told.mismatches > 0.0 {
-            let what = format!("{name} found another state at another member");
+            let what = format!("{name} found that another member's state has diverged");
             findings.push(Finding::wrong("data", what, REPLACE_DIVERGED));
         }
     }
@@ -203,17 +205,17 @@ fn quota(facts: &Facts) -> Finding {
         used(a.quota_bytes, a.size_bytes).total_cmp(&used(b.quota_bytes, b.size_bytes))
     });
     let Some((member, state)) = fullest else {
-        return Finding::fine("quota", "there is none, or the members do not tell");
+        return Finding::fine("quota", "no quota is set or reported");
     };
     let part = used(state.quota_bytes, state.size_bytes);
     let (held, quota) = (size(state.size_bytes), size(state.quota_bytes));
-    let what = format!("{} holds {held} of {quota}", member.name);
+    let what = format!("{} uses {held} of {quota}", member.name);
     if part <= QUOTA_USED_MAX {
         return Finding::fine("quota", what);
     }
     let next =
         format!("{FREE_SPACE}; or serve with --auto-compaction-retention or a larger --quota-backend-bytes");
-    Finding::wrong("quota", format_args!("{what}; beyond it, writes are refused"), next)
+    Finding::wrong("quota", format_args!("{what}; writes are refused above the quota"), next)
 }
 
 fn versions(facts: &Facts) -> Finding {
@@ -226,9 +228,11 @@ fn versions(facts: &Facts) -> Finding {
     versions.dedup();
     match &versions[..] {
         [one] => Finding::fine("versions", one),
-        several => {
-            Finding::wrong("versions", several.join(", "), "bring all members to the newest, one by one")
-        }
+        several => Finding::wrong(
+            "versions",
+            several.join(", "),
+            "upgrade the members to the same version, one at a time",
+        ),
     }
 }
 
@@ -242,27 +246,27 @@ mod tests {
     fn a_healthy_cluster_has_nothing_wrong_and_says_how_many_may_fail() {
         let findings = findings(&healthy());
         assert_eq!(wrongs(&findings), "");
-        assert_eq!(findings[0].what, "3 of 3 voters take part, 2 are needed: 1 may fail");
+        assert_eq!(findings[0].what, "3 of 3 voters are up, 2 are needed: 1 may fail");
     }
 
     #[test]
     fn lost_members_are_named_and_what_another_loss_would_do() {
         let mut facts = healthy();
         silence(&mut facts, 3, "connection refused");
-        says(&facts, "quorum: 2 of 3 voters take part, 2 are needed: one more failure stops the cluster");
+        says(&facts, "quorum: 2 of 3 voters are up, 2 are needed: one more failure stops the cluster");
         says(&facts, "member: n3 does not answer: connection refused => on its machine");
         silence(&mut facts, 2, "connection refused");
         change(&mut facts, 1, |state| state.leader = 0);
         facts.has_quorum = false;
-        says(&facts, "1 of 3 voters take part, 2 are needed: nothing can be written");
-        says(&facts, "leader: there is none");
+        says(&facts, "1 of 3 voters are up, 2 are needed: nothing can be written");
+        says(&facts, "leader: no leader");
     }
 
     #[test]
     fn nobody_there_is_one_finding() {
         let facts = Facts { members: Err(CallError::unreachable("connection refused")), ..healthy() };
         assert_eq!(findings(&facts).len(), 1);
-        says(&facts, "cluster: no member answers: connection refused => althing serve");
+        says(&facts, "cluster: no member answers: connection refused => check --endpoints");
     }
 
     #[test]
@@ -271,7 +275,7 @@ mod tests {
         facts.members.as_mut().unwrap()[2].is_learner = true;
         says(
             &facts,
-            "2 of 2 voters take part, 2 are needed: any failure stops the cluster => althing members add",
+            "2 of 2 voters are up, 2 are needed: any failure stops the cluster => use althing members add",
         );
         facts.members.as_mut().unwrap().truncate(1);
         assert_eq!(wrongs(&findings(&facts)), "", "one member is a choice");
@@ -291,11 +295,11 @@ mod tests {
         assert_eq!(wrongs(&findings(&facts)), "");
         silence(&mut facts, 2, "it has never started");
         facts.members.as_mut().unwrap()[1].has_started = false;
-        assert!(findings(&facts)[0].what.starts_with("a cluster of one"));
+        assert!(findings(&facts)[0].what.starts_with("a single-member cluster"));
         says(&facts, "member: n2 was added and has never started => start it");
         change(&mut facts, 1, |state| state.consensus.clear());
         facts.has_quorum = false;
-        says(&facts, "1 of 2 voters take part, 2 are needed: nothing can be written"); // etcd counts it at once
+        says(&facts, "1 of 2 voters are up, 2 are needed: nothing can be written"); // etcd counts it at once
     }
 
     #[test]
@@ -319,7 +323,7 @@ mod tests {
         says(&facts, "progress: n3 is 50000 log entries behind");
         assert!(!wrongs(&findings(&facts)).contains("n2"), "n2 only follows");
         change(&mut facts, 2, |state| state.leader = 2);
-        says(&facts, "leader: the members do not agree");
+        says(&facts, "leader: the members disagree");
         change(&mut facts, 2, |state| state.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
         says(&facts, "alarm: n2: memberID:2 alarm:NOSPACE => make room");
     }
@@ -330,11 +334,11 @@ mod tests {
         let told =
             Told { is_recovering: true, damaged: 2.0, rebuilds: 1.0, mismatches: 1.0, ..Told::default() };
         change(&mut facts, 2, |state| state.told = Told { release: state.told.release.clone(), ..told });
-        says(&facts, "data: n2 may not vote");
+        says(&facts, "data: n2 cannot vote");
         says(&facts, "data: the log of n2 had 2 damaged records");
         says(&facts, "data: the state of n2 had damaged files and was rebuilt");
-        says(&facts, "data: n2 found another state");
-        says(&facts, "quorum: 2 of 3 voters take part");
+        says(&facts, "data: n2 found that another member's state has diverged");
+        says(&facts, "quorum: 2 of 3 voters are up");
     }
 
     #[test]
@@ -343,9 +347,9 @@ mod tests {
         change(&mut facts, 2, |state| state.size_bytes = 900 << 20);
         says(
             &facts,
-            "quota: n2 holds 900.0 MiB of 1.0 GiB; beyond it, writes are refused => delete keys, then althing compact",
+            "quota: n2 uses 900.0 MiB of 1.0 GiB; writes are refused above the quota => delete keys, then althing compact",
         );
         change(&mut facts, 2, |state| state.told.release = Some("0.2.0".to_owned()));
-        says(&facts, "versions: althing 0.1.0, althing 0.2.0 => bring all members to the newest");
+        says(&facts, "versions: althing 0.1.0, althing 0.2.0 => upgrade the members");
     }
 }

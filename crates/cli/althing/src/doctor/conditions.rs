@@ -54,21 +54,25 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
 /// What members should be started with where a round trip takes `round_trip`.
 fn timings(round_trip: Duration) -> String {
     let heartbeat = round_trip.as_millis().max(1);
-    format!("--heartbeat-interval {heartbeat} --election-timeout {}, the same at all members", heartbeat * 10)
+    format!("--heartbeat-interval {heartbeat} --election-timeout {}, on all members", heartbeat * 10)
 }
 
 fn network(facts: &Facts) -> Finding {
     let far = facts.answering().max_by_key(|(_, state)| state.round_trip);
     let Some((member, State { round_trip, .. })) = far else {
-        return Finding::unknown("network", "not measured", "--endpoints of a cluster that runs");
+        return Finding::unknown("network", "not measured", "--endpoints of a running cluster");
     };
-    let what = format!("the slowest answer, that of {}, takes {round_trip:.1?}", member.name);
+    let what = format!("the slowest response, from {}, took {round_trip:.1?}", member.name);
     let heartbeat = facts.heartbeat_interval;
     if *round_trip <= heartbeat {
-        return Finding::fine("network", format_args!("{what}; a heartbeat is {heartbeat:?}"));
+        return Finding::fine("network", format_args!("{what}; the heartbeat interval is {heartbeat:?}"));
     }
-    let next = format!("if members are as far from each other: {}", timings(*round_trip));
-    Finding::wrong("network", format_args!("{what}: longer than a heartbeat ({heartbeat:?})"), next)
+    let next = format!("if the latency between members is similar: {}", timings(*round_trip));
+    Finding::wrong(
+        "network",
+        format_args!("{what}: longer than the heartbeat interval ({heartbeat:?})"),
+        next,
+    )
 }
 
 /// Round trips as the members themselves measure them.
@@ -76,7 +80,7 @@ fn peers(facts: &Facts) -> Vec<Finding> {
     let slow = |(member, state): (&Member, &State)| {
         let took = Duration::from_secs_f64(state.told.peers.filter(|took| took.is_finite())?);
         (took > facts.heartbeat_interval).then(|| {
-            let what = format!("one in a hundred round trips of {} to a peer takes {took:.1?}", member.name);
+            let what = format!("the p99 round trip from {} to its peers is {took:.1?}", member.name);
             Finding::wrong("network", what, timings(took))
         })
     };
@@ -91,14 +95,14 @@ fn clocks(facts: &Facts) -> Option<Finding> {
     // This machine's is one of them: it judges certificates, too.
     let apart = early.max(0.0) - late.min(0.0);
     if apart <= CLOCKS_APART_MAX_SECONDS {
-        return Some(Finding::fine("clocks", format_args!("no two are more than {apart:.3} s apart")));
+        return Some(Finding::fine("clocks", format_args!("clock skew is at most {apart:.3} s")));
     }
     let what = format!(
-        "{} is {early:+.1} s from this machine's clock, {} {late:+.1} s; leases and locks do not mind, certificates and \
-         whoever reads the logs do",
+        "{} is {early:+.1} s from this machine's clock, {} {late:+.1} s; this affects certificates \
+         and log timestamps, but not leases or locks",
         before.name, behind.name
     );
-    Some(Finding::wrong("clocks", what, "chronyc tracking, on the machines of both and here"))
+    Some(Finding::wrong("clocks", what, "run chronyc tracking on both machines and on this one"))
 }
 
 fn clock_source(facts: &Facts) -> Option<Finding> {
@@ -108,7 +112,7 @@ fn clock_source(facts: &Facts) -> Option<Finding> {
     }
     let next =
         "as root: echo tsc > /sys/devices/system/clocksource/clocksource0/current_clocksource, if available";
-    Some(Finding::wrong("clock source", format_args!("{source}, which takes long to read"), next))
+    Some(Finding::wrong("clock source", format_args!("{source}, which is slow to read"), next))
 }
 
 /// Syncs as the members have measured them since they started.
@@ -116,12 +120,11 @@ fn log_syncs(facts: &Facts) -> Vec<Finding> {
     let slow = |(member, state): (&Member, &State)| {
         let took = state.told.log_sync?;
         (took > facts.election_timeout.as_secs_f64() / 10.0).then(|| {
-            let what =
-                format!("one in a hundred syncs of {} takes {:.0} ms or more", member.name, took * 1000.0);
+            let what = format!("the p99 fsync latency of {} is {:.0} ms or more", member.name, took * 1000.0);
             Finding::wrong(
                 "disk",
                 what,
-                "althing doctor --data-dir DIR on its machine; iostat -x 5 shows who else writes",
+                "run althing doctor --data-dir DIR on its machine; iostat -x 5 shows the disk's load",
             )
         })
     };
@@ -132,14 +135,14 @@ fn log_syncs(facts: &Facts) -> Vec<Finding> {
 fn disk_syncs(Disk { directory, syncs, .. }: &Disk, election_timeout: Duration) -> Finding {
     let at = |part: usize| syncs[(syncs.len() * part / 100).min(syncs.len() - 1)];
     let (usual, slow) = (at(50), at(99));
-    let what = format!("a sync in {directory} takes {usual:.1?}, one in a hundred {slow:.1?}");
+    let what = format!("fsync in {directory} takes {usual:.1?} (median), {slow:.1?} (p99)");
     if slow * 10 > election_timeout {
         let timeout = (slow * 10).as_millis();
-        let next = format!("a disk of its own, best an SSD; until then --election-timeout {timeout} or more");
-        return Finding::wrong("disk", format_args!("{what}: leaders here will be replaced for it"), next);
+        let next = format!("use a dedicated SSD; until then, --election-timeout {timeout} or more");
+        return Finding::wrong("disk", format_args!("{what}: slow enough to cause elections"), next);
     }
     if usual > SYNC_GOOD {
-        let next = "a disk of its own, best an SSD with a protected cache";
+        let next = "use a dedicated SSD, ideally with power-loss protection";
         return Finding::wrong("disk", format_args!("{what}: every write waits for it"), next);
     }
     Finding::fine("disk", what)
@@ -149,15 +152,15 @@ fn disk_space(disk: &Disk) -> Finding {
     let Disk { directory, free_bytes, total_bytes, .. } = disk;
     let what = format!("{} of {} are free in {directory}", size(*free_bytes), size(*total_bytes));
     if disk.is_memory {
-        let next = "a directory on a disk";
+        let next = "use a directory on a persistent disk";
         return Finding::wrong(
             "space",
-            format_args!("{directory} is in memory: a power cut empties it"),
+            format_args!("{directory} is in memory: a reboot or power failure erases it"),
             next,
         );
     }
     if *free_bytes < FREE_BYTES_MIN || (*free_bytes as f64) < *total_bytes as f64 * FREE_MIN {
-        let next = "make room: a member whose disk is full ends";
+        let next = "free some space: a member exits when its disk is full";
         return Finding::wrong("space", what, next);
     }
     Finding::fine("space", what)
@@ -167,18 +170,14 @@ fn files(facts: &Facts) -> Vec<Finding> {
     let few = |(member, state): (&Member, &State)| {
         let (used, limit) = state.told.files?;
         let what = format!("{} uses {used} of {limit} file descriptors", member.name);
-        let next = "LimitNOFILE=65536 in the service's unit, or ulimit -n; every client takes one";
+        let next = "LimitNOFILE=65536 in the systemd unit, or ulimit -n; each connection uses one";
         (limit < FILES_MIN as f64 || used > limit * FILES_USED_MAX)
             .then(|| Finding::wrong("files", what, next))
     };
     let mut findings: Vec<Finding> = facts.answering().filter_map(few).collect();
     if let Some(max) = facts.machine.files_max.filter(|max| *max < FILES_MIN) {
-        let what = format!("a process on this machine may have {max} file descriptors");
-        findings.push(Finding::wrong(
-            "files",
-            what,
-            "ulimit -Hn 65536, or LimitNOFILE= in the service's unit",
-        ));
+        let what = format!("the file descriptor limit on this machine is {max}");
+        findings.push(Finding::wrong("files", what, "ulimit -Hn 65536, or LimitNOFILE= in the systemd unit"));
     }
     findings
 }
@@ -192,13 +191,16 @@ fn certificates(facts: &Facts) -> Vec<Finding> {
     let all: Vec<(String, f64)> = of_members.chain(own).collect();
     let Some(first) = all.iter().map(|(_, left)| *left).min_by(f64::total_cmp) else { return Vec::new() };
     if first >= CERTIFICATE_DAYS_MIN * DAY {
-        return vec![Finding::fine("certificates", format_args!("good for {:.0} days or more", first / DAY))];
+        return vec![Finding::fine(
+            "certificates",
+            format_args!("valid for at least {:.0} days", first / DAY),
+        )];
     }
     let short = all.into_iter().filter(|(_, left)| *left < CERTIFICATE_DAYS_MIN * DAY);
     let finding = |(which, left): (String, f64)| {
         let what =
             if left <= 0.0 { "has expired".to_owned() } else { format!("expires in {:.1} days", left / DAY) };
-        let next = "renew it and replace the file: members read it again by themselves";
+        let next = "renew it and replace the file: members reload it without a restart";
         Finding::wrong("certificates", format_args!("{which} {what}"), next)
     };
     short.map(finding).collect()
@@ -220,12 +222,12 @@ mod tests {
         change(&mut facts, 2, |state| state.round_trip = Duration::from_millis(250));
         says(
             &facts,
-            "network: the slowest answer, that of n2, takes 250.0ms: longer than a heartbeat (100ms)",
+            "network: the slowest response, from n2, took 250.0ms: longer than the heartbeat interval (100ms)",
         );
         says(&facts, "--heartbeat-interval 250 --election-timeout 2500");
         let mut facts = healthy();
         change(&mut facts, 3, |state| state.told.peers = Some(0.2048));
-        says(&facts, "network: one in a hundred round trips of n3 to a peer takes 204.8ms");
+        says(&facts, "network: the p99 round trip from n3 to its peers is 204.8ms");
     }
 
     #[test]
@@ -236,7 +238,7 @@ mod tests {
         change(&mut facts, 2, |state| state.told.clock_ahead = Some(0.9));
         says(&facts, "clocks: n2 is +0.9 s from this machine's clock, n1 -0.9 s");
         facts.machine.clock_source = Some("hpet".to_owned());
-        says(&facts, "clock source: hpet, which takes long to read");
+        says(&facts, "clock source: hpet, which is slow to read");
     }
 
     /// Ten times a slow sync has to fit into an election time-out.
@@ -244,21 +246,21 @@ mod tests {
     fn a_slow_disk_is_told_with_the_time_out_that_it_is_good_for() {
         let mut facts = healthy();
         facts.machine.disk = Some(disk(20));
-        says(&facts, "disk: a sync in /data takes 20.0ms, one in a hundred 20.0ms: every write waits for it");
+        says(&facts, "disk: fsync in /data takes 20.0ms (median), 20.0ms (p99): every write waits for it");
         facts.machine.disk.as_mut().unwrap().syncs[99] = Duration::from_millis(300);
         says(&facts, "until then --election-timeout 3000 or more");
         facts.election_timeout = Duration::from_secs(5);
-        assert!(!wrongs(&findings(&facts)).contains("replaced"));
+        assert!(!wrongs(&findings(&facts)).contains("cause elections"));
         let mut facts = healthy();
         change(&mut facts, 1, |state| state.told.log_sync = Some(0.256));
-        says(&facts, "disk: one in a hundred syncs of n1 takes 256 ms or more");
+        says(&facts, "disk: the p99 fsync latency of n1 is 256 ms or more");
     }
 
     #[test]
     fn a_directory_that_is_nearly_full_or_in_memory_is_told() {
         let mut facts = healthy();
         facts.machine.disk.as_mut().unwrap().free_bytes = 5 << 30;
-        says(&facts, "space: 5.0 GiB of 100.0 GiB are free in /data => make room");
+        says(&facts, "space: 5.0 GiB of 100.0 GiB are free in /data => free some space");
         facts.machine.disk.as_mut().unwrap().is_memory = true;
         says(&facts, "space: /data is in memory");
     }
@@ -271,7 +273,7 @@ mod tests {
         says(&facts, "files: n1 uses 60000 of 65536 file descriptors => LimitNOFILE=65536");
         says(&facts, "files: n2 uses 20 of 1024 file descriptors");
         facts.machine.files_max = Some(1024);
-        says(&facts, "files: a process on this machine may have 1024 file descriptors");
+        says(&facts, "files: the file descriptor limit on this machine is 1024");
     }
 
     #[test]

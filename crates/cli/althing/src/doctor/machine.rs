@@ -26,7 +26,7 @@ pub fn examine(data_dir: Option<&Path>) -> Result<Machine, Failure> {
     let measure = |directory: &Path| {
         disk(directory).map_err(|error| {
             Failure::new(format_args!("cannot write to {}: {error}", directory.display()))
-                .next("--data-dir DIR that is there, as the user that the member runs as")
+                .next("name an existing --data-dir, and run as the member's user")
         })
     };
     Ok(Machine {

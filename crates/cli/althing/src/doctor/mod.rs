@@ -31,13 +31,13 @@ use facts::{Facts, Finding, Verdict};
 /// `althing doctor`.
 #[derive(Clone, Debug, Args)]
 pub struct DoctorArgs {
-    /// Measure the disk that holds this directory: a member's data, or where it shall be
+    /// Measure the disk of this directory: a member's current or planned data directory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// What the members are started with, in milliseconds
+    /// The members' heartbeat interval, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 100)]
     heartbeat_interval: u64,
-    /// What the members are started with, in milliseconds
+    /// The members' election timeout, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_timeout: u64,
 }

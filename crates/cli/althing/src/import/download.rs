@@ -45,5 +45,5 @@ fn style() -> ProgressStyle {
 
 pub(super) fn cannot_write(error: std::io::Error) -> Failure {
     Failure::new(format_args!("cannot write the snapshot: {error}"))
-        .next("another directory; for a temporary file TMPDIR names it")
+        .next("use another directory; TMPDIR sets the one for temporary files")
 }

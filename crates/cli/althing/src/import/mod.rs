@@ -38,7 +38,7 @@ use target::Target;
 /// `althing import`.
 #[derive(Clone, Debug, Args)]
 pub struct ImportArgs {
-    /// A file that `snapshot save` wrote, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster
+    /// A snapshot file, a copy of etcd's member/snap/db, or HOST:PORT of a running cluster
     #[arg(value_name = "SOURCE")]
     source: String,
     /// Keep copying the source's changes; on Ctrl-C, drain to its latest revision and finish
@@ -49,17 +49,17 @@ pub struct ImportArgs {
 /// `althing snapshot`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Write everything that a member holds to a file, as `etcdctl snapshot save` does
+    /// Save a snapshot of a member's data to a file, as `etcdctl snapshot save` does
     Save {
-        /// The file
+        /// The file to write
         file: PathBuf,
     },
     /// Verify a snapshot file, and show what it holds
     Status {
-        /// The file
+        /// The snapshot file
         file: PathBuf,
     },
-    /// Bring everything that such a file holds into an empty cluster; the same as `althing import`
+    /// Restore a snapshot into an empty cluster; the same as `althing import`
     Restore(ImportArgs),
 }
 
@@ -118,7 +118,9 @@ struct Imported {
 async fn import(args: &ImportArgs, target: &mut Target) -> Result<Imported, Failure> {
     let file = Path::new(&args.source);
     let snapshot = match (file.exists(), args.follow) {
-        (true, true) => return Err(Failure::new("a file cannot be followed").next("leave --follow out")),
+        (true, true) => {
+            return Err(Failure::new("--follow needs a running cluster, not a file").next("omit --follow"));
+        }
         (true, false) => Snapshot::read(file, &args.source)?,
         (false, true) => {
             let auth = follow::follow(Source::connect(&args.source).await?, target).await?;

@@ -57,7 +57,7 @@ impl Remote {
         call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
         let answer = tokio::time::timeout(TIMEOUT, call(self.channel().await?)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
         if answer.as_ref().is_err_and(is_transient) {
             self.channel.take();
         }

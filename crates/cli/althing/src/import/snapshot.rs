@@ -76,7 +76,7 @@ impl Snapshot {
         let unreadable = |error| Failure::new(format_args!("cannot read {name}: {error}"));
         let digest_matches = digest_matches(path).map_err(unreadable)?;
         if digest_matches == Some(false) {
-            return Err(Failure::new(format_args!("{name} is damaged: its digest differs"))
+            return Err(Failure::new(format_args!("{name} is damaged: its digest does not match"))
                 .next("althing snapshot save FILE"));
         }
         let database = Database::open(path).map_err(|error| invalid(name, chain(&error)))?;
@@ -289,7 +289,7 @@ mod tests {
         assert!(read(&signed).unwrap().summary.is_verified);
         assert!(!read(&signed[..signed.len() - 1]).unwrap().summary.is_verified);
         signed[bare.len() - 1] ^= 1;
-        assert!(failure(&signed).contains("its digest differs"));
+        assert!(failure(&signed).contains("its digest does not match"));
     }
 
     #[test]

@@ -223,7 +223,7 @@ fn normalized(mut permission: Permission) -> Option<Permission> {
 fn failure(what: &str, status: &Status) -> Failure {
     let failure = Failure::new(format_args!("cannot import {what}: {}", refused(status).what()));
     match status.message() {
-        message if message.contains("space exceeded") => failure.next("a larger --quota-backend-bytes"),
+        message if message.contains("space exceeded") => failure.next("use a larger --quota-backend-bytes"),
         message if message.contains("too large") || message.contains("larger than max") => {
             failure.next("docs/moving.md lists the limits on keys and revisions")
         }

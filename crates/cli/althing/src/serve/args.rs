@@ -42,13 +42,11 @@ impl ServeArgs {
     /// Refuses what the parser lets through in order to give better advice than it could.
     ///
     /// # Errors
-    /// A stray word, or a client's TLS flag, without which the member would serve in plaintext.
+    /// An argument that is neither a flag nor a flag's value.
     pub fn check(&self) -> Result<(), Failure> {
         if let Some(word) = &self.stray {
             let advice = match word.as_str() {
-                "gateway" | "grpc-proxy" => {
-                    "keep etcd's own binary for this command; it can stand in front of Althing"
-                }
+                "gateway" | "grpc-proxy" => "keep etcd's own binary for this command; it works with Althing",
                 "true" | "false" => "a switch takes its value after `=`, as in --client-cert-auth=true",
                 _ => "althing serve --help",
             };
@@ -56,20 +54,19 @@ impl ServeArgs {
                 .next(advice)
                 .exit_code(EXIT_USAGE));
         }
-        match CLIENT_TLS_FLAGS.iter().find(|(name, _)| self.client_flags.iter().any(|given| given == name)) {
-            Some((name, instead)) => Err(Failure::new(format_args!(
-                "--{name} is for client commands, and does not secure a server"
-            ))
-            .next(format_args!("--{instead}, with https:// in --listen-client-urls"))
-            .exit_code(EXIT_USAGE)),
-            None => Ok(()),
-        }
+        Ok(())
     }
 
-    /// Notes the other client flags.
+    /// Warns about client flags, which `serve` accepts and ignores.
     pub fn warn(&self, settings: &Settings) {
         for name in &self.client_flags {
-            settings.warn(format!("--{name} has no effect: it is for client commands"));
+            settings.warn(match CLIENT_TLS_FLAGS.iter().find(|(flag, _)| flag == name) {
+                Some((_, instead)) => format!(
+                    "--{name} is for client commands and does not secure a server: \
+                     use --{instead}, with https:// in --listen-client-urls"
+                ),
+                None => format!("--{name} has no effect: it is for client commands"),
+            });
         }
     }
 }
@@ -80,7 +77,7 @@ impl Args for ServeArgs {
         command
             .args_override_self(true)
             .arg(Arg::new("config-file").long("config-file").value_name("FILE").help(
-                "YAML or JSON with the flags' names as keys; wins over variables [env: ETCD_CONFIG_FILE]",
+                "YAML or JSON file with flag names as keys; overrides variables [env: ETCD_CONFIG_FILE]",
             ))
             .arg(
                 switch("stop-with-stdin")
@@ -88,8 +85,6 @@ impl Args for ServeArgs {
             )
             .arg(switch("version").help("Print the version of etcd's API and of Althing"))
             .args(flags::all().map(argument))
-            // They would be listed in this command's help otherwise.
-            .args(client_flags().into_iter().map(|flag| flag.hide(true)))
             .arg(Arg::new("stray").num_args(1..).hide(true))
     }
 
@@ -103,7 +98,7 @@ impl FromArgMatches for ServeArgs {
         let value = |name: &str| matches.get_one::<String>(name).cloned();
         let is_given =
             |flag: &Arg| matches.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
-        let client_flags = client_flags().into_iter().filter(is_given);
+        let client_flags = ClientArgs::options().into_iter().filter(is_given);
         Ok(ServeArgs {
             given: flags::all().filter_map(|flag| Some((flag.name, value(flag.name)?))).collect(),
             config_file: value("config-file"),
@@ -118,10 +113,6 @@ impl FromArgMatches for ServeArgs {
         *self = ServeArgs::from_arg_matches(matches)?;
         Ok(())
     }
-}
-
-fn client_flags() -> Vec<Arg> {
-    ClientArgs::augment_args(Command::new("client")).get_arguments().cloned().collect()
 }
 
 fn argument(flag: &'static Flag) -> Arg {
@@ -175,7 +166,7 @@ pub fn command_line(arguments: impl IntoIterator<Item = OsString>) -> Vec<OsStri
 
 #[cfg(test)]
 mod tests {
-    use clap::{CommandFactory, Parser};
+    use clap::Parser;
 
     use super::*;
     use crate::cli::{self, Cli};
@@ -221,7 +212,11 @@ mod tests {
     #[test]
     fn client_flags_are_not_dropped_in_silence() {
         for line in ["althing serve --cert c", "althing --cert c serve"] {
-            assert!(parse(line).check().unwrap_err().to_string().contains("--cert-file"), "{line}");
+            let (args, settings) = (parse(line), Settings::default());
+            args.check().unwrap();
+            args.warn(&settings);
+            let warning = settings.warnings().concat();
+            assert!(warning.starts_with("--cert is") && warning.contains("--cert-file"), "{warning}");
         }
         let (args, settings) = (parse("althing serve --user a:b"), Settings::default());
         args.check().unwrap();
@@ -231,7 +226,7 @@ mod tests {
 
     #[test]
     fn help_lists_the_protocols_and_no_client_flag() {
-        let mut command = Cli::command();
+        let mut command = cli::command();
         command.build();
         let help = command.find_subcommand_mut("serve").unwrap().render_long_help().to_string();
         let (_, consensus) = help.split_once("--consensus <PROTOCOL>").unwrap();

@@ -18,8 +18,8 @@ pub fn discover(settings: &mut Settings, own: &Members) -> Result<bool, Failure>
     }
     let cite = settings.cite("discovery-srv");
     if !settings.text("initial-cluster").is_empty() {
-        let both = format!("both {cite} and {} say who the members are", settings.cite("initial-cluster"));
-        return Err(Failure::new(both).next("leave one of them out"));
+        let both = format!("both {cite} and {} list the initial members", settings.cite("initial-cluster"));
+        return Err(Failure::new(both).next("remove one of them"));
     }
     let suffix = settings.text("discovery-srv-name");
     let found = client::runtime()?.block_on(srv::find("etcd-server", suffix, &domain))?;

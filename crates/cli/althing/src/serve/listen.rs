@@ -99,8 +99,8 @@ fn register_unix(socket: UnixListener) -> io::Result<Listener> {
 
 fn refusal(url: &Url, error: &io::Error) -> Failure {
     Failure::new(format_args!("cannot listen on {url}: {error}")).next(match url.address {
-        Address::Tcp { .. } => "an address of this machine and a port that is free",
-        Address::Unix(_) => "a short, unused path in a directory that this user may write to",
+        Address::Tcp { .. } => "use an address of this machine and a free port",
+        Address::Unix(_) => "use a short, unused path in a writable directory",
     })
 }
 

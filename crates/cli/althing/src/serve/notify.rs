@@ -7,7 +7,7 @@ use std::os::unix::net::UnixDatagram;
 pub fn tell(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&socket.to_string_lossy(), state) {
-        tracing::warn!(%error, "cannot tell the service manager {state}");
+        tracing::warn!(%error, "cannot notify the service manager of {state}");
     }
 }
 

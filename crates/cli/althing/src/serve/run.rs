@@ -151,8 +151,8 @@ fn restart() -> io::Error {
 fn removed(error: &dyn std::fmt::Display, config: &Config) -> Failure {
     let (name, dir) = (shell_word(&config.members.name), shell_word(config.data_dir.display()));
     Failure::new(error).exit_code(EXIT_REMOVED).next(format_args!(
-        "to let it come back as a new member: rm -r {dir}; althing members add {name} --peer-urls {}; \
-         then start it with --initial-cluster-state existing",
+        "to rejoin as a new member: rm -r {dir}; althing members add {name} --peer-urls {}; then \
+         start it with --initial-cluster-state existing",
         shell_word(url::join(&config.members.advertised))
     ))
 }
@@ -182,7 +182,7 @@ pub fn runtime() -> Result<Runtime, Failure> {
 fn take_files() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        tracing::debug!("there are no more file descriptors to be had: {error}");
+        tracing::debug!("cannot raise the file descriptor limit: {error}");
     }
 }
 

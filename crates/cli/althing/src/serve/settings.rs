@@ -252,7 +252,7 @@ impl Settings {
                 self.warn(format!("{} has no effect: {why}", value.cite()));
             }
             Support::Refused { actual, instead } if meaning(value.text.trim()) != actual => {
-                return Err(Failure::new(format_args!("{}={} is not offered", value.cite(), value.text))
+                return Err(Failure::new(format_args!("{}={} is not supported", value.cite(), value.text))
                     .next(instead));
             }
             _ => {}
@@ -266,7 +266,7 @@ impl Settings {
         {
             let hint =
                 flags::misspelled(name).map(|flag| format!("; did you mean {}?", flags::variable(flag.name)));
-            self.warn(format!("the environment variable {name} names no flag{}", hint.unwrap_or_default()));
+            self.warn(format!("the environment variable {name} matches no flag{}", hint.unwrap_or_default()));
         }
     }
 }
@@ -365,7 +365,7 @@ mod tests {
     #[test]
     fn what_is_not_offered_is_refused_by_name_with_advice() {
         let failure = Settings::of(&[], &[("ETCD_DISCOVERY", "https://x")], "").unwrap_err().to_string();
-        assert!(failure.contains("ETCD_DISCOVERY (--discovery)=https://x is not offered"), "{failure}");
+        assert!(failure.contains("ETCD_DISCOVERY (--discovery)=https://x is not supported"), "{failure}");
         assert!(failure.contains("--initial-cluster"), "{failure}");
         assert!(Settings::of(&[], &[], "discovery-config: {token: t}").is_err());
         assert!(Settings::of(&[("force-new-cluster", "T")], &[], "").is_err());
@@ -392,7 +392,7 @@ mod tests {
         let warnings = Settings::of(&[], &[("ETCD_DATADIR", "d")], "").unwrap().warnings();
         assert_eq!(
             warnings,
-            ["the environment variable ETCD_DATADIR names no flag; did you mean ETCD_DATA_DIR?"]
+            ["the environment variable ETCD_DATADIR matches no flag; did you mean ETCD_DATA_DIR?"]
         );
     }
 

@@ -7,7 +7,7 @@ use tokio::signal::unix::{SignalKind, signal};
 pub async fn shutdown_requested(watch_stdin: bool) -> &'static str {
     let signals = (signal(SignalKind::interrupt()), signal(SignalKind::terminate()));
     let (Ok(mut interrupt), Ok(mut terminate)) = signals else {
-        return "signals cannot be watched";
+        return "cannot listen for signals";
     };
     tokio::select! {
         _ = interrupt.recv() => "interrupted",

@@ -51,7 +51,7 @@ impl JwtOptions {
                     Some(ttl) if ttl >= Duration::from_secs(1) => options.ttl = ttl,
                     _ => return Err(wrong(format!("ttl {ttl:?} is not a duration of at least a second"))),
                 },
-                _ => return Err(wrong(format!("{part:?} is no option of jwt"))),
+                _ => return Err(wrong(format!("{part:?} is not a jwt option"))),
             }
         }
         if options.method.is_empty() {

@@ -48,7 +48,7 @@ impl Url {
         }
         let authority = rest.strip_suffix('/').unwrap_or(rest);
         if authority.contains('/') {
-            return wrong("has a path", "leave everything after the port out");
+            return wrong("has a path", "remove everything after the port");
         }
         let Some((host, port)) = authority.rsplit_once(':') else {
             return wrong("has no port", &format!("http://{authority}:2379"));
@@ -88,10 +88,8 @@ impl Url {
     pub fn check_for_peers(&self, cite: &str) -> Result<(), Failure> {
         match self.address {
             Address::Tcp { .. } => Ok(()),
-            Address::Unix(_) => {
-                Err(Failure::new(format_args!("{cite}: members cannot reach each other on {self}"))
-                    .next("a TCP address, such as http://127.0.0.1:2380"))
-            }
+            Address::Unix(_) => Err(Failure::new(format_args!("{cite}: {self} cannot be a peer URL"))
+                .next("use a TCP address, such as http://127.0.0.1:2380")),
         }
     }
 

@@ -75,7 +75,7 @@ fn a_member_that_was_only_added_is_no_outage_and_its_name_is_quoted() {
     let added = server.client(&["members", "add", "my node;x", "--peer-urls", "http://127.0.0.1:9"]);
     assert!(added.contains("--name 'my node;x' "), "{added}");
     let doctor = text(&run(&server.with_endpoint(&["doctor"])).stdout);
-    assert!(doctor.contains("a cluster of one") && doctor.contains("has never started"), "{doctor}");
+    assert!(doctor.contains("a single-member cluster") && doctor.contains("has never started"), "{doctor}");
 }
 
 fn raise_no_space(endpoint: &str) {

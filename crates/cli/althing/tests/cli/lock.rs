@@ -46,7 +46,7 @@ fn a_command_whose_lease_cannot_be_renewed_is_stopped() {
     holder.wait_for_line("started");
     let stopped = Instant::now();
     server.process.signal(Signal::STOP);
-    let status = holder.wait_for_line("nobody renews the lease");
+    let status = holder.wait_for_line("cannot renew the lease");
     assert!(stopped.elapsed().as_secs_f64() < 2.5, "{status}");
     server.process.signal(Signal::CONT);
     assert!(!holder.wait().success());

@@ -53,8 +53,10 @@ fn under_the_name_etcd_it_prints_the_version_that_scripts_look_for() {
 }
 
 #[test]
-fn a_clients_tls_flag_stops_the_start() {
-    assert!(failure_of(&["serve", "--cacert", "ca.pem"]).contains("--trusted-ca-file"));
+fn a_clients_tls_flag_gets_a_warning() {
+    let machine = Machine::new();
+    let mut member = start(machine.etcd(&["--cacert", "ca.pem"]));
+    assert!(member.wait_for_line("--cacert").contains("--trusted-ca-file"));
 }
 
 #[test]

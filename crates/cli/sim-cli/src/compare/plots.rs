@@ -16,20 +16,14 @@ use report::output;
 pub fn write(compared: &Compared, dir: &Path) -> Outcome {
     let failed = |path: &Path, error: std::io::Error| {
         Failure::new(format_args!("cannot write {}: {error}", path.display()))
-            .next("--svg with a folder that you can write")
+            .next("use --svg with a writable directory")
     };
     std::fs::create_dir_all(dir).map_err(|error| failed(dir, error))?;
     let plots = [
         ("latency.svg", latency(compared)),
         ("recovery.svg", recovery(compared)),
-        (
-            "messages.svg",
-            cost(compared, "Messages between members for each write", "messages", |it| it.messages_per_write),
-        ),
-        (
-            "bytes.svg",
-            cost(compared, "Bytes between members for each write", "bytes", |it| it.bytes_per_write),
-        ),
+        ("messages.svg", cost(compared, "Peer messages per write", "messages", |it| it.messages_per_write)),
+        ("bytes.svg", cost(compared, "Peer bytes per write", "bytes", |it| it.bytes_per_write)),
     ];
     for (name, svg) in plots {
         let path = dir.join(name);
@@ -49,8 +43,8 @@ fn latency(compared: &Compared) -> String {
         times.map(|(percent, us)| (*us as f64 / 1000.0, percent as f64)).collect()
     };
     Curves {
-        title: "How long writes take",
-        x: "milliseconds from question to answer",
+        title: "Write latency",
+        x: "milliseconds from request to response",
         y: "% of writes answered",
         series: series(compared, points),
     }
@@ -65,9 +59,9 @@ fn recovery(compared: &Compared) -> String {
         faults.iter().map(|it| median(it).map(|ms| ms as f64 / 1000.0)).collect()
     };
     Bars {
-        title: "How long it takes to get over what goes wrong",
+        title: "Recovery time after a fault",
         x: "seconds, median",
-        missing: "not while it lasted",
+        missing: "not during the fault",
         groups: faults.iter().map(|it| it.title.to_owned()).collect(),
         series: series(compared, seconds),
     }

@@ -21,14 +21,18 @@ pub const FLAGS: &[Flag] = &[
     flag("heartbeat-interval", "100", "Milliseconds between a leader's heartbeats"),
     flag("election-timeout", "1000", "Milliseconds without a leader before an election starts"),
     flag(CONSENSUS, "", "Althing only: the protocol of a new cluster (default: raft)"),
-    flag("leader-priority", "1", "Althing only: the up-to-date member with the highest one leads; 0: never"),
+    flag(
+        "leader-priority",
+        "1",
+        "Althing only: the up-to-date member with the highest priority leads; 0: never leads",
+    ),
     flag("quiesce-after", "0", "Althing only: idle milliseconds until heartbeats stop; 0: never"),
     // Listeners.
-    flag("listen-peer-urls", "http://localhost:2380", "Where to listen for the other members"),
+    flag("listen-peer-urls", "http://localhost:2380", "URLs to listen on for peers"),
     flag(
         "listen-client-urls",
         "http://localhost:2379",
-        "Where to listen for clients: http, https, unix, unixs",
+        "URLs to listen on for clients: http, https, unix, unixs",
     ),
     flag("listen-client-http-urls", "", "Serve HTTP here, and only gRPC on --listen-client-urls"),
     flag("listen-metrics-urls", "", "Also serve /metrics and /health here"),
@@ -39,7 +43,11 @@ pub const FLAGS: &[Flag] = &[
     flag("grpc-keepalive-timeout", "20s", "Close the connection if a ping is not answered in this time"),
     flag("grpc-keepalive-min-time", "0", "Disconnect clients that keep pinging more often; 0: no limit"),
     // Limits.
-    flag("quota-backend-bytes", "0", "State size above which writes are refused; 0: 2GiB, negative: none"),
+    flag(
+        "quota-backend-bytes",
+        "0",
+        "Store size above which writes are refused; 0: 2GiB, negative: no quota",
+    ),
     flag(
         "prefix-quotas",
         "",
@@ -50,15 +58,15 @@ pub const FLAGS: &[Flag] = &[
         "",
         "Althing only: write priorities by key prefix, as /a/=high,/b/=low; same on all members",
     ),
-    flag("max-txn-ops", "128", "Operations allowed in one transaction"),
-    flag("max-request-bytes", "1572864", "Size allowed for one request"),
-    flag("max-learners", "1", "Learners allowed in the cluster"),
+    flag("max-txn-ops", "128", "Maximum number of operations in a transaction"),
+    flag("max-request-bytes", "1572864", "Maximum size of a request"),
+    flag("max-learners", "1", "Maximum number of learners in the cluster"),
     alias("experimental-max-learners", "max-learners"),
     // The cluster.
     flag(
         "initial-advertise-peer-urls",
         "",
-        "Where the other members reach this one (default: --listen-peer-urls)",
+        "Peer URLs to advertise to the other members (default: --listen-peer-urls)",
     ),
     flag(
         "initial-cluster",
@@ -70,8 +78,12 @@ pub const FLAGS: &[Flag] = &[
         "new",
         "`new` to bootstrap a cluster, `existing` to join one after being added",
     ),
-    flag("initial-cluster-token", "etcd-cluster", "Tells this cluster from others with the same members"),
-    flag("advertise-client-urls", "", "Where clients reach this member (default: --listen-client-urls)"),
+    flag(
+        "initial-cluster-token",
+        "etcd-cluster",
+        "Token that distinguishes this cluster from others with the same members",
+    ),
+    flag("advertise-client-urls", "", "Client URLs to advertise (default: --listen-client-urls)"),
     flag(
         "discovery-srv",
         "",

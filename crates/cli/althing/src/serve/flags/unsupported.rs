@@ -42,7 +42,7 @@ pub const FLAGS: &[Flag] = &[
     refused("discovery-endpoints", "", LIST_MEMBERS),
     refused("proxy", "off", "run a member, or point clients at the members with --endpoints"),
     refused("experimental-enable-v2v3", "", "leave it out, and move clients to the v3 API"),
-    refused("force-new-cluster", "false", "see `althing repair-quorum`, which says first what may be lost")
+    refused("force-new-cluster", "false", "use `althing repair-quorum`, which first shows what may be lost")
         .switch(),
     refused("enable-log-rotation", "false", "leave it out, and rotate with logrotate's copytruncate")
         .switch(),
