@@ -4,10 +4,11 @@
 //! budget of continuous integration: openraft's sub-quorum commit survived four years, and its simulator ran fewer
 //! iterations than it takes to find it.
 
+use sim_kernel::Violation;
+
 use crate::options::Options;
 pub use crate::planted::{Bug, CoreBug, DriverBug, SimulatorBug, all};
 use crate::run::run_seed;
-use crate::violation::Violation;
 
 /// How a bug was caught.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -13,26 +13,28 @@ use std::time::Duration;
 
 use checker::{ClientId, Outcome};
 use consensus::{Consensus, Role};
+use sim_kernel::Scenario;
+use sim_kernel::Violation;
+use sim_kernel::network::Network;
+use sim_kernel::queue::Queue;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::{ByzantineNode, Schedule, Target};
 use trace::{Details, Kind, OpId, Recorder, Stamp};
 use types::{Buggify, NodeId, Time, buggify};
 
-use crate::network::Network;
 use crate::node::Node;
 use crate::options::Options;
 use crate::oracle::Oracle;
-use crate::process::Incoming;
-use crate::random::{self, Purpose};
-use crate::schedule::{ByzantineNode, Schedule, Target};
+use crate::process::{Incoming, Process};
 use crate::setup::Setup;
 use crate::shared::{Event, Shared, Stop};
 use crate::twins::{Twins, member};
-use crate::violation::Violation;
 use crate::workload::{Client, ClientRequest};
 
 use byzantine::Twin;
 pub(crate) use history::check_history;
 pub use liveness::PROGRESS_MIN;
-pub(crate) use liveness::{check_healed, heal_and_check, heal_node};
+pub(crate) use liveness::{check_healed, heal_node};
 
 /// A cluster, its clients and its fault schedule.
 pub(crate) struct Cluster<P: Consensus> {
@@ -44,27 +46,18 @@ pub(crate) struct Cluster<P: Consensus> {
     schedule: Schedule,
     /// Whether clients go on asking and faults go on happening.
     pub(crate) in_fault_phase: bool,
-    /// Things that happened at the same moment, in a row.
-    same_moment: (Time, u64),
 }
 
-/// More events than this at one moment are a loop that goes nowhere.
-const SAME_MOMENT_MAX: u64 = 100_000;
-/// And more than these in a run are an avalanche: each message is the reason for more than one.
-const EVENTS_MAX: u64 = 5_000_000;
 /// A watcher listens to a node for so long, at most.
 const WATCH_FOR: Duration = Duration::from_millis(1_000);
 /// Clients still wait a little when the node should have given up: it may stand still.
 const GRACE: Duration = Duration::from_millis(50);
 
-impl<P: Consensus> Cluster<P> {
-    pub(crate) fn new(
-        options: &Options,
-        seed: u64,
-        setup: Setup,
-        schedule: Schedule,
-        recorder: Recorder,
-    ) -> Self {
+impl<P: Consensus> Scenario for Cluster<P> {
+    type Config = (Options, Setup);
+    type Event = Event;
+
+    fn build((options, setup): Self::Config, seed: u64, schedule: Schedule, recorder: Recorder) -> Self {
         let net = Network::new(seed, schedule.net);
         let oracle = Oracle::of::<P>(&setup.ids(), &setup.voters());
         let mut shared = Shared::new(seed, setup, net, oracle, recorder, options.buggify);
@@ -99,54 +92,19 @@ impl<P: Consensus> Cluster<P> {
         for watcher in shared.watchers.numbers() {
             shared.queue.at(Time(0) + WATCH_FOR, Event::Watch { watcher });
         }
-        let (options, twins) = (options.clone(), BTreeMap::new());
-        let mut cluster = Cluster {
-            shared,
-            nodes,
-            twins,
-            options,
-            schedule,
-            in_fault_phase: true,
-            same_moment: (Time(0), 0),
-        };
+        let twins = BTreeMap::new();
+        let mut cluster = Cluster { shared, nodes, twins, options, schedule, in_fault_phase: true };
         byzantine_nodes.iter().for_each(|byzantine| cluster.make_byzantine(byzantine));
         cluster.plan_compaction();
         cluster
     }
 
-    /// All that decides about buggify points.
-    pub(crate) fn buggified(&self) -> impl Iterator<Item = &Buggify> {
-        self.nodes.values().map(|node| &node.buggify).chain([&self.shared.buggify])
+    fn queue(&mut self) -> &mut Queue<Event> {
+        &mut self.shared.queue
     }
 
-    /// Lets time go on until `limit`, or until `done` says so; returns whether it did.
-    pub(crate) fn run_until(
-        &mut self,
-        limit: Time,
-        mut done: impl FnMut(&mut Cluster<P>) -> bool,
-    ) -> Result<bool, Violation> {
-        while !done(self) {
-            let Some(event) = self.shared.queue.next_before(limit) else { return Ok(false) };
-            self.shared.counters.events += 1;
-            self.guard_progress()?;
-            self.handle(event)?;
-            self.drive_clients();
-        }
-        Ok(true)
-    }
-
-    fn guard_progress(&mut self) -> Result<(), Violation> {
-        let now = self.shared.now();
-        if self.same_moment.0 != now {
-            self.same_moment = (now, 0);
-        }
-        self.same_moment.1 += 1;
-        let events = self.shared.counters.events;
-        if self.same_moment.1 <= SAME_MOMENT_MAX && events <= EVENTS_MAX {
-            return Ok(());
-        }
-        let detail = format!("{} things happened at {now:?}, {events} so far", self.same_moment.1);
-        Err(Violation { check: "time goes on", detail })
+    fn fault_phase_end(&self) -> Time {
+        Time(0) + self.shared.setup.fault_phase
     }
 
     fn handle(&mut self, event: Event) -> Result<(), Violation> {
@@ -221,6 +179,43 @@ impl<P: Consensus> Cluster<P> {
         }
     }
 
+    fn check_step(&mut self) -> Result<(), Violation> {
+        self.shared.stepped.take().map_or(Ok(()), |id| self.with_process(id, Process::finish_step))
+    }
+
+    /// Clients whose operation has ended think, and ask again.
+    fn drive_clients(&mut self) {
+        for (op, client) in std::mem::take(&mut self.shared.finished) {
+            let shared = &mut self.shared;
+            let Some(asker) = shared.clients.get_mut(&client) else { continue };
+            let mut rng = random::rng(shared.seed, Purpose::Client, [client.0, op.0, 1]);
+            let failed = shared.history.get(op).is_none_or(|operation| operation.outcome.answer().is_none());
+            if failed || rng.chance_ppm(shared.setup.workload.roam_ppm) {
+                asker.at = NodeId(rng.between(1, shared.setup.nodes + shared.setup.spares));
+            }
+            if buggify!(shared.buggify, "client.moves") {
+                asker.at = NodeId(rng.between(1, shared.setup.nodes + shared.setup.spares));
+            }
+            let mut think = rng.below(shared.setup.workload.think.as_micros() as u64 + 1);
+            if buggify!(shared.buggify, "client.asks_at_once") {
+                think = 1;
+            }
+            let at = shared.now() + Duration::from_micros(think);
+            shared.queue.at(at, Event::Ask { client });
+        }
+    }
+
+    fn check_end(&mut self) -> Result<(), Violation> {
+        liveness::heal_and_check(self)
+    }
+}
+
+impl<P: Consensus> Cluster<P> {
+    /// All that decides about buggify points.
+    pub(crate) fn buggified(&self) -> impl Iterator<Item = &Buggify> {
+        self.nodes.values().map(|node| &node.buggify).chain([&self.shared.buggify])
+    }
+
     fn machine(&self, id: NodeId) -> Option<&Node<P>> {
         self.nodes.get(&id).or_else(|| Some(&self.twins.get(&id)?.node))
     }
@@ -233,7 +228,7 @@ impl<P: Consensus> Cluster<P> {
     pub(crate) fn with_process(
         &mut self,
         id: NodeId,
-        act: impl FnOnce(&mut crate::process::Process<P>, &mut Shared) -> Result<(), Stop>,
+        act: impl FnOnce(&mut Process<P>, &mut Shared) -> Result<(), Stop>,
     ) -> Result<(), Violation> {
         self.with_node(id, |node, shared| {
             node.process.as_mut().map_or(Ok(()), |process| act(process, shared))
@@ -260,28 +255,6 @@ impl<P: Consensus> Cluster<P> {
                 node.crash(why, &mut self.shared);
                 Ok(())
             }
-        }
-    }
-
-    /// Clients whose operation has ended think, and ask again.
-    fn drive_clients(&mut self) {
-        for (op, client) in std::mem::take(&mut self.shared.finished) {
-            let shared = &mut self.shared;
-            let Some(asker) = shared.clients.get_mut(&client) else { continue };
-            let mut rng = random::rng(shared.seed, Purpose::Client, [client.0, op.0, 1]);
-            let failed = shared.history.get(op).is_none_or(|operation| operation.outcome.answer().is_none());
-            if failed || rng.chance_ppm(shared.setup.workload.roam_ppm) {
-                asker.at = NodeId(rng.between(1, shared.setup.nodes + shared.setup.spares));
-            }
-            if buggify!(shared.buggify, "client.moves") {
-                asker.at = NodeId(rng.between(1, shared.setup.nodes + shared.setup.spares));
-            }
-            let mut think = rng.below(shared.setup.workload.think.as_micros() as u64 + 1);
-            if buggify!(shared.buggify, "client.asks_at_once") {
-                think = 1;
-            }
-            let at = shared.now() + Duration::from_micros(think);
-            shared.queue.at(at, Event::Ask { client });
         }
     }
 

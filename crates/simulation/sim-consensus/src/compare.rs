@@ -14,6 +14,8 @@ use std::time::Duration;
 
 use consensus::{Consensus, Role};
 use consensus_dispatch::ProtocolName;
+use sim_kernel::Scenario as _;
+use sim_kernel::Violation;
 use trace::Recorder;
 use types::{Slot, Time};
 
@@ -22,7 +24,6 @@ use crate::meter::Meter;
 use crate::options::Options;
 use crate::report::Report;
 use crate::run::play;
-use crate::violation::Violation;
 
 pub use crate::meter::Measured;
 pub use figures::{Figures, Latencies, Recovery};
@@ -39,7 +40,7 @@ pub fn measure(protocol: ProtocolName, scenario: &Scenario, seed: u64) -> (Repor
 
 /// The run up to the end of its fault phase, with a meter.
 fn watch<P: Consensus>(cluster: &mut Cluster<P>, options: &Options) -> Result<Measured, Violation> {
-    let faults_end = Time(0) + cluster.shared.setup.fault_phase;
+    let faults_end = cluster.fault_phase_end();
     let faults = options.schedule.iter().flat_map(|schedule| &schedule.faults);
     // The last fault is the one to recover from: those before it lead up to it.
     let times: Vec<Time> = faults.map(|timed| timed.at).collect();

@@ -25,15 +25,12 @@ mod convert;
 pub mod explore;
 mod membership;
 mod meter;
-mod network;
 mod node;
 mod options;
 mod oracle;
 #[cfg(feature = "planted")]
 mod planted;
 mod process;
-mod queue;
-mod random;
 mod report;
 mod run;
 mod schedule;
@@ -43,22 +40,23 @@ mod shared;
 mod shrink;
 pub mod sweep;
 mod twins;
-mod violation;
 mod watchers;
 mod workload;
 
 pub use cluster::PROGRESS_MIN;
 pub use consensus_dispatch::ProtocolName;
-pub use network::NetworkProfile;
 pub use options::Options;
 pub use oracle::PROMISES;
 pub use report::{Counters, Failure, Report};
-pub use run::{run, run_recorded, run_seed, schedule_of, trace_header};
-pub use schedule::{
+pub use run::{run, run_recorded, run_seed, trace_header};
+pub use schedule::schedule_of;
+pub use setup::{OpMix, Pace, Setup, Tuning, Workload};
+pub use shrink::{NothingFails, Shrunk, shrink};
+pub use sim_kernel::Violation;
+pub use sim_kernel::network::NetworkProfile;
+pub use sim_kernel::schedule::{
     ByzantineNode, CrashPoint, Fault, FaultProfile, MemberChange, Schedule, ScheduleError, Shape, Target,
     Timed,
 };
-pub use setup::{OpMix, Pace, Setup, Tuning, Workload};
-pub use shrink::{NothingFails, Shrunk, Tried, shrink};
+pub use sim_kernel::shrink::Tried;
 pub use storage::DiskFault;
-pub use violation::Violation;

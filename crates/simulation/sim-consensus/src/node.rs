@@ -4,15 +4,16 @@ use std::time::Duration;
 
 use consensus::{Consensus, Membership, Recovered, Submitter, SubmitterConfig};
 use kv::{Kv, OpenKvError};
-use storage::{Engine, Identity, Log, LogOptions, MemEngine, OpenLogError, Plan, Recovery, SimDisk};
+use sim_kernel::disk;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::CrashPoint;
+use storage::{Engine, Identity, Log, LogOptions, MemEngine, OpenLogError, Recovery, SimDisk};
 use trace::{Details, Kind, Stamp};
-use types::{Buggify, NodeId, Rng, SessionId, Slot, SlotState, Time, Wire, buggify};
+use types::{Buggify, NodeId, SessionId, Slot, SlotState, Time, Wire, buggify};
 
 use crate::convert;
 use crate::options::Options;
 use crate::process::{BootState, Process};
-use crate::random::{self, Purpose};
-use crate::schedule::CrashPoint;
 use crate::shadow::Harm;
 use crate::shared::{Event, Shared, Stop, Work};
 use crate::twins::member;
@@ -59,9 +60,6 @@ pub(crate) struct Node<P: Consensus> {
 
 /// The id of every simulated cluster.
 const CLUSTER: u64 = 0xa17;
-/// Whether a disk may confirm its very last write before a power cut, and forget it without a trace. No protocol survives
-/// that in every case: what is forgotten may be the vote, or the copy, that a majority rested on. The sweep does it (`forgot`).
-const LAST_WRITES_MAY_VANISH: bool = false;
 /// An armed crash that finds no occasion happens anyway after this long.
 const CRASH_POINT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A supervisor starts a process again after this long if it ended because its disk failed.
@@ -75,7 +73,7 @@ impl<P: Consensus> Node<P> {
         Node {
             id,
             process: None,
-            disk: disk_of(id, shared.seed),
+            disk: disk::new_disk(shared.seed, id),
             buggify: shared.buggify_of(id.0),
             engine: MemEngine::default(),
             boots: 0,
@@ -305,7 +303,7 @@ impl<P: Consensus> Node<P> {
             return;
         }
         self.rotten = true;
-        self.disk = disk_of(self.id, shared.seed ^ self.boots);
+        self.disk = disk::new_disk(shared.seed ^ self.boots, self.id);
         self.engine = MemEngine::default();
         shared.oracle.lost_disk(self.id);
         shared.record(self.id, Stamp::NONE, Kind::DiskFault, || Details::named("lost"));
@@ -328,10 +326,7 @@ impl<P: Consensus> Node<P> {
             return;
         }
         self.rotten = true;
-        let mut rng = random::rng(shared.seed, Purpose::Disk, [self.id.0, self.boots, 1]);
-        for _ in 0..rot {
-            flip_bit(&self.disk, &mut rng);
-        }
+        disk::flip_bits(&self.disk, shared.seed, self.id, self.boots, rot);
         shared.record(self.id, Stamp::NONE, Kind::DiskFault, || {
             Details::named("rot").field("bits", u64::from(rot))
         });
@@ -346,21 +341,6 @@ fn open_state(engine: MemEngine, options: &Options) -> Result<Kv<MemEngine>, Ope
         let _ = options;
         Kv::open(engine)
     }
-}
-
-/// A disk whose particulars are its own.
-fn disk_of(id: NodeId, seed: u64) -> SimDisk {
-    let disk = SimDisk::default();
-    disk.set_plan(Plan::random(random::rng(seed, Purpose::Disk, [id.0, 0, 2]).next_u64(), []));
-    disk.keep_last_write(!LAST_WRITES_MAY_VANISH);
-    disk
-}
-
-fn flip_bit(disk: &SimDisk, rng: &mut Rng) {
-    let names = disk.names();
-    let Some(name) = rng.pick(&names) else { return };
-    let size = disk.content(name).map_or(0, |content| content.len() as u64);
-    disk.flip_bit(name, rng.below(size), rng.below(8) as u32);
 }
 
 /// What recovery found, decoded. A record that is intact but cannot be decoded counts as damaged.

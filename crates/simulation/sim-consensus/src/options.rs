@@ -2,8 +2,7 @@
 
 use consensus::WriteSeq;
 use consensus_dispatch::ProtocolName;
-
-use crate::schedule::Schedule;
+use sim_kernel::schedule::Schedule;
 
 /// What to run. The seed decides everything that is not said here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -22,12 +22,12 @@ use bytes::Bytes;
 use checker::{MonotonicReads, Point, Replicas, check_replicas};
 use consensus::{CommittedEntry, Consensus, Entry, FaultModel, Membership, Role, Status};
 use kv::{KeyValue, Revision, RevisionEvents};
+use sim_kernel::Violation;
 use storage::{LogOp, Recovery};
 use types::{Epoch, Fingerprinter, NodeId, Slot, Wire};
 
 use crate::membership::MembershipTracker;
 use crate::shadow::{Harm, Shadow};
-use crate::violation::Violation;
 
 /// What every run is judged by, as [`Violation::check`] names it; what a cluster cannot even begin with (a log that does not
 /// open, say) has other names.

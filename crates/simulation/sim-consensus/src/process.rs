@@ -11,7 +11,6 @@
 
 mod apply;
 mod clients;
-mod clock;
 mod disk;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -23,16 +22,16 @@ use consensus::{
     TransferId, WriteSeq,
 };
 use kv::{CheckpointWriter, Kv};
+use sim_kernel::clock::Clock;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::CrashPoint;
 use storage::{Log, MemEngine, MemView, ScrubCursor, SimDisk};
 use trace::{Details, Kind, OpId, Stamp};
 use types::{Buggify, NodeId, Now, Slot, Time, WallTime, Wire, buggify};
 
 use crate::options::Mutation;
-use crate::random::{self, Purpose};
-use crate::schedule::CrashPoint;
 use crate::shared::{Event, Shared, Stop, Work};
 use apply::Job;
-use clock::Clock;
 
 /// What waits for the next batch.
 #[derive(Debug)]
@@ -202,8 +201,7 @@ impl<P: Consensus> Process<P> {
     fn begin_actions(&mut self, out: Out<P>, shared: &mut Shared) -> Result<(), Stop> {
         self.act(out.actions, shared)?;
         self.crash_point(CrashPoint::Recovery)?;
-        self.look(shared)?;
-        self.set_timer(shared);
+        shared.stepped = Some(self.id);
         Ok(())
     }
 
@@ -331,8 +329,7 @@ impl<P: Consensus> Process<P> {
         self.core.flush(now, &mut out);
         self.settle(outcomes, shared)?;
         self.act(out.actions, shared)?;
-        self.look(shared)?;
-        self.set_timer(shared);
+        shared.stepped = Some(self.id);
         Ok(())
     }
 
@@ -412,14 +409,16 @@ impl<P: Consensus> Process<P> {
         }
     }
 
-    /// Checks the core's promises and shows the cluster's oracle where it stands (contract C10).
-    fn look(&mut self, shared: &mut Shared) -> Result<(), Stop> {
+    /// Ends a step: checks the core's invariants, shows its status to the oracle (contract C10), and only then sets the timer,
+    /// because a twin that fails the check is crashed instead.
+    pub(crate) fn finish_step(&mut self, shared: &mut Shared) -> Result<(), Stop> {
         self.core.check_invariants().map_err(|broken| Stop::broken("invariant of the core", broken))?;
         shared.oracle.observe(self.id, &self.core.status())?;
         shared.oracle.runs_on(self.id, self.core.incarnation());
         if self.core.is_founded() {
             shared.oracle.memberships.knows_bootstrapped(self.id);
         }
+        self.set_timer(shared);
         Ok(())
     }
 

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use sim_kernel::Violation;
 use types::buggify::{Coverage, SITES};
-
-use crate::violation::Violation;
 
 /// One run's result.
 #[derive(Clone, Debug)]
@@ -168,5 +167,11 @@ impl fmt::Display for Report {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "FAILED at {:.3} s: {}\nreplay: {}", self.at.as_secs_f64(), self.broken, self.replay)
+    }
+}
+
+impl AsRef<Violation> for Failure {
+    fn as_ref(&self) -> &Violation {
+        &self.broken
     }
 }

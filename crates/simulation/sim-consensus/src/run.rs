@@ -6,16 +6,17 @@
 //! ```
 
 use consensus::Consensus;
+use sim_kernel::Violation;
+use sim_kernel::network::NetworkProfile;
+use sim_kernel::schedule::Schedule;
 use trace::{Details, Kind, Recorder, Stamp};
 use types::{Buggify, Time};
 
-use crate::cluster::{Cluster, heal_and_check};
-use crate::network::NetworkProfile;
+use crate::cluster::Cluster;
 use crate::options::{Options, idles};
 use crate::report::{Failure, Report, add_coverage};
-use crate::schedule::{self, Schedule};
+use crate::schedule;
 use crate::setup::Setup;
-use crate::violation::{Violation, catch_panic};
 
 /// Runs one seed.
 pub fn run_seed(options: &Options, seed: u64) -> Report {
@@ -27,16 +28,10 @@ pub fn run_recorded(options: &Options, seed: u64, recorder: Recorder) -> Report 
     consensus_dispatch::dispatch!(options.protocol, P => run::<P>(options, seed, recorder))
 }
 
-/// The fault schedule that `seed` draws, to be printed, edited and handed in again.
-pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
-    schedule::generate(seed, &Setup::draw(seed, options).schedule_parameters())
-}
-
 /// The header of a trace of this run.
 pub fn trace_header(options: &Options, seed: u64, build: &str) -> trace::Header {
     let setup = Setup::draw(seed, options);
-    let schedule =
-        options.schedule.clone().unwrap_or_else(|| schedule::generate(seed, &setup.schedule_parameters()));
+    let schedule = schedule::for_run(options, seed, &setup);
     trace::Header::new(seed, options.protocol.to_string(), setup.ids(), build)
         .option("setup", setup.header_text())
         .option("schedule", schedule.to_string())
@@ -55,22 +50,19 @@ pub(crate) fn play<P: Consensus, W>(
     watch: impl FnOnce(&mut Cluster<P>, &Options) -> Result<W, Violation>,
 ) -> (Report, Option<W>) {
     let setup = Setup::draw(seed, options);
-    let mut schedule =
-        options.schedule.clone().unwrap_or_else(|| schedule::generate(seed, &setup.schedule_parameters()));
+    let mut schedule = schedule::for_run(options, seed, &setup);
     if idles!(options, InjectsNothing) {
         schedule =
             Schedule { net: NetworkProfile::RELIABLE, byzantine_nodes: Vec::new(), faults: Vec::new() };
     }
     let nodes = setup.nodes;
-    let mut cluster = Cluster::<P>::new(options, seed, setup, schedule, recorder);
     let mut watched = None;
-    let ended = catch_panic(|| {
-        watched = Some(watch(&mut cluster, options)?);
-        heal_and_check(&mut cluster)
-    });
+    let observe = |cluster: &mut Cluster<P>| watch(cluster, options).map(|seen| watched = Some(seen));
+    let (mut cluster, ended) = sim_kernel::run((options.clone(), setup), seed, schedule, recorder, observe);
     let broken = ended.err().filter(|_| !idles!(options, ChecksNothing));
     let coverage = cluster.buggified().map(Buggify::coverage).fold(Vec::new(), add_coverage);
     let shared = &mut cluster.shared;
+    shared.counters.events = shared.queue.taken();
     shared.counters.committed = shared.oracle.committed_last().0;
     shared.counters.leaders = shared.oracle.epochs_led();
     shared.counters.overtaken = shared.watchers.overtaken();

@@ -11,11 +11,11 @@ mod baseline;
 use std::time::Duration;
 
 use consensus::{Capabilities, Config, FaultModel, Membership};
+use sim_kernel::random::{self, Purpose, millis_between, pick_micros};
+use sim_kernel::schedule::{FaultProfile, ScheduleParameters};
 use types::{Buggify, NodeId, Rng};
 
 use crate::options::Options;
-use crate::random::{self, Purpose, millis_between, pick_micros};
-use crate::schedule::{FaultProfile, ScheduleParameters};
 use baseline::baseline;
 pub(crate) use baseline::fault_free;
 

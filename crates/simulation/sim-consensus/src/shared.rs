@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use checker::{ClientId, History, Outcome};
+use sim_kernel::Violation;
+use sim_kernel::network::Network;
+use sim_kernel::queue::Queue;
 use trace::{Details, Kind, MessageId, OpId, Recorder, Stamp};
 use types::{Buggify, Fingerprinter, NodeId, Time};
 
 use crate::meter::Meter;
-use crate::network::Network;
 use crate::oracle::Oracle;
-use crate::queue::Queue;
 use crate::report::Counters;
 use crate::setup::Setup;
 use crate::twins::{Delivery, Twins, member};
-use crate::violation::Violation;
 use crate::watchers::Watchers;
 use crate::workload::Client;
 
@@ -103,6 +103,8 @@ pub(crate) struct Shared {
     open: BTreeMap<OpId, ClientId>,
     /// Operations that have come to an end since the clients were last driven.
     pub(crate) finished: Vec<(OpId, ClientId)>,
+    /// The node whose core has just taken a step that is not checked yet.
+    pub(crate) stepped: Option<NodeId>,
     pub(crate) recorder: Recorder,
     pub(crate) counters: Counters,
     /// Measures the run, if somebody wants to know.
@@ -130,7 +132,7 @@ impl Shared {
         let mut shared = Shared {
             seed,
             setup,
-            queue: Queue::new(),
+            queue: Queue::default(),
             net,
             twins: Twins::default(),
             oracle,
@@ -139,6 +141,7 @@ impl Shared {
             watchers,
             open: BTreeMap::new(),
             finished: Vec::new(),
+            stepped: None,
             recorder,
             counters: Counters::default(),
             meter: None,

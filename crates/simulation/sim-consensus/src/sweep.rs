@@ -20,14 +20,15 @@ use std::time::Duration;
 
 use consensus::{Consensus, Role};
 use consensus_dispatch::ProtocolName;
+use sim_kernel::Scenario as _;
+use sim_kernel::{Violation, catch_panic};
 use storage::{DiskFault, Effect, Plan};
 use trace::Recorder;
-use types::{NodeId, Time};
+use types::NodeId;
 
 use crate::cluster::{Cluster, check_healed, check_history, heal_node};
 use crate::options::Options;
 use crate::shared::Stop;
-use crate::violation::{Violation, catch_panic};
 pub use scenario::{Scenario, UnknownScenario};
 
 /// One fault at one effect of one disk.
@@ -130,18 +131,13 @@ fn run_case<P: Consensus>(options: &Options, case: &Case) -> Result<Verdict, Box
 }
 
 fn begin<P: Consensus>(options: &Options, scenario: Scenario) -> Cluster<P> {
-    Cluster::new(
-        options,
-        scenario.seed(),
-        scenario.setup(P::CAPABILITIES.fault),
-        scenario.schedule(),
-        Recorder::off(),
-    )
+    let config = (options.clone(), scenario.setup(P::CAPABILITIES.fault));
+    Cluster::build(config, scenario.seed(), scenario.schedule(), Recorder::off())
 }
 
 /// Runs the fault phase, cuts the power of one member, heals the cluster and checks it.
 fn play<P: Consensus>(cluster: &mut Cluster<P>, victim: NodeId) -> Result<Verdict, Violation> {
-    let faults_end = Time(0) + cluster.shared.setup.fault_phase;
+    let faults_end = cluster.fault_phase_end();
     cluster.run_until(faults_end, |_| false)?;
     cluster.with_node(victim, |node, _| {
         node.power_fails = true;

@@ -19,10 +19,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::ByzantineNode;
 use types::{NodeId, Rng, Time};
-
-use crate::random::{self, Purpose};
-use crate::schedule::ByzantineNode;
 
 /// Twins have their member's number and this, or twice this: no member has so high a number.
 const TWIN: u64 = 1_000;

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use checker::watch::{Compaction, Event, Heard, Keys, Message, Timeline, Watch, WatchRequest, WatchStream};
 use checker::{History, Item, Revision, Verdict, check_watch};
 use kv::{EventKind, EventsError, KeyValue, Reader, RevisionEvents};
+use sim_kernel::random::{self, Purpose};
 use storage::MemEngine;
 use types::{NodeId, Rng, Time};
 
-use crate::random::{self, Purpose};
 use crate::workload::key;
 
 /// All watchers of a run.

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use checker::{Answer, Call, ClientId, Compare, Found, Item, Level, Step};
+use sim_kernel::random::{self, Purpose};
 use types::{NodeId, Rng};
 
-use crate::random::{self, Purpose};
 use crate::setup::Workload;
 
 /// One client. It remembers what it saw, so that it can ask to swap exactly that.

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use consensus::Consensus;
+use sim_kernel::Violation;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::ByzantineNode;
 use storage::{MemEngine, SimDisk};
 use types::NodeId;
 
@@ -10,11 +13,8 @@ use super::Cluster;
 use crate::convert;
 use crate::node::Node;
 use crate::process::Incoming;
-use crate::random::{self, Purpose};
-use crate::schedule::ByzantineNode;
 use crate::shared::Event;
 use crate::twins::{member, twins_of};
-use crate::violation::Violation;
 
 /// A twin's machine, and what its disk and its state once were.
 pub(crate) struct Twin<P: Consensus> {

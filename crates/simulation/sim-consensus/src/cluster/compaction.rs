@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use checker::watch::Compaction;
 use consensus::Consensus;
+use sim_kernel::Violation;
+use sim_kernel::random::{self, Purpose};
 use types::{NodeId, Wire};
 
 use super::Cluster;
 use crate::process::Incoming;
-use crate::random::{self, Purpose};
 use crate::shared::Event;
-use crate::violation::Violation;
 
 /// So many revisions stay, at most.
 const KEPT_MAX: u64 = 30;

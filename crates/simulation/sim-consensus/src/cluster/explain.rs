@@ -10,12 +10,12 @@
 use std::collections::BTreeSet;
 
 use consensus::{Consensus, FaultModel, Membership, Role, Status};
+use sim_kernel::Violation;
 use types::{NodeId, Slot};
 
 use super::Cluster;
 use crate::process::Backlog;
 use crate::twins::member;
-use crate::violation::Violation;
 
 /// What is waited for.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus::{Consensus, Input};
+use sim_kernel::Violation;
+use sim_kernel::network::Disturbance;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::{Fault, Shape, Target, Timed};
 use trace::{Details, Kind, Stamp};
 use types::{NodeId, Time};
 
 use super::Cluster;
 use crate::convert;
-use crate::network::Disturbance;
 use crate::node::Node;
 use crate::process::Incoming;
-use crate::random::{self, Purpose};
-use crate::schedule::{Fault, Shape, Target, Timed};
 use crate::shared::{Event, Stop};
-use crate::violation::Violation;
 
 impl<P: Consensus> Cluster<P> {
     fn links(&self, shape: &Shape) -> BTreeSet<(NodeId, NodeId)> {

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use checker::{FinalState, Verdict};
 use consensus::Consensus;
+use sim_kernel::Violation;
 use storage::MemEngine;
 use types::NodeId;
 
 use super::Cluster;
 use crate::convert;
 use crate::oracle::Oracle;
-use crate::violation::Violation;
 
 /// Steps that the search for an order may take in one run. Small, because the revisions that every answer names
 /// have already been judged; the search needs many steps only where many writes stay unanswered.

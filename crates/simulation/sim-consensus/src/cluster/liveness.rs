@@ -7,16 +7,17 @@ use std::time::Duration;
 
 use checker::{Call, ClientId, Level, Outcome};
 use consensus::Consensus;
+use sim_kernel::Scenario;
+use sim_kernel::Violation;
+use sim_kernel::network::Disturbance;
+use sim_kernel::random::{self, Purpose};
 use trace::OpId;
 use types::{Buggify, NodeId, Time};
 
 use super::Cluster;
 use super::explain::{Aim, explain};
 use super::history::check_history;
-use crate::network::Disturbance;
-use crate::random::{self, Purpose};
 use crate::shared::Shared;
-use crate::violation::Violation;
 use crate::workload::{Client, ClientRequest, key};
 
 /// Twice as many as an overtaken chunk waits for.
@@ -31,10 +32,9 @@ const APART: u64 = u64::MAX - 1_000;
 /// The client that probes node `n` in the liveness phase is this and `n`.
 const PROBE: u64 = 1_000;
 
-/// Runs the rest of the fault phase, heals a core and checks it.
-pub(crate) fn heal_and_check<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), Violation> {
-    let faults_end = Time(0) + cluster.shared.setup.fault_phase;
-    cluster.run_until(faults_end, |_| false)?;
+/// Heals a core at the end of the fault phase, and checks it.
+pub(super) fn heal_and_check<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), Violation> {
+    let faults_end = cluster.fault_phase_end();
     let mut core = heal(cluster);
     cluster.run_until(faults_end + SETTLE, |_| false)?;
     core.retain(|id| cluster.nodes.get(id).is_some_and(|node| !node.lost));
@@ -305,10 +305,11 @@ mod tests {
         for seed in 0..60 {
             let options = Options::default();
             let setup = Setup::draw(seed, &options);
-            let schedule = schedule::generate(seed, &setup.schedule_parameters());
-            let mut cluster = Cluster::<raft::Raft>::new(&options, seed, setup, schedule, Recorder::off());
+            let schedule = schedule::for_run(&options, seed, &setup);
+            let mut cluster = Cluster::<raft::Raft>::build((options, setup), seed, schedule, Recorder::off());
             let before = progress_limit(&cluster.shared);
-            heal_and_check(&mut cluster).unwrap();
+            cluster.run_until(cluster.fault_phase_end(), |_| false).unwrap();
+            cluster.check_end().unwrap();
             let Shared { chunks, setup, .. } = &cluster.shared;
             let more = progress_limit(&cluster.shared) - before;
             assert_eq!(more, setup.tuning.heartbeat * HEARTBEATS_PER_CHUNK * *chunks, "seed {seed}");

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use consensus::{AdminRequest, Change, Consensus};
+use sim_kernel::Violation;
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::{MemberChange, Target};
 use types::NodeId;
 
 use super::Cluster;
 use crate::process::Incoming;
-use crate::random::{self, Purpose};
-use crate::schedule::{MemberChange, Target};
-use crate::violation::Violation;
 
 impl<P: Consensus> Cluster<P> {
     /// Asks for a change of membership. Not once a disk has rotted, unless a person has written the schedule for a baseline

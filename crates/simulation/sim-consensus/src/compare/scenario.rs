@@ -4,9 +4,9 @@ use std::fmt;
 use std::str::FromStr;
 
 use consensus_dispatch::ProtocolName;
+use sim_kernel::schedule::Schedule;
 
 use crate::options::Options;
-use crate::schedule::Schedule;
 
 /// A schedule, and what is asked of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 
 use consensus::{FaultModel, Token};
+use sim_kernel::Violation;
 use types::{Epoch, Fingerprinter, NodeId, Slot};
 
 use super::local::Seen;
-use crate::violation::Violation;
 
 /// What every state is judged by, as [`Violation::check`] names it.
 pub const PROMISES: [&str; 7] = [

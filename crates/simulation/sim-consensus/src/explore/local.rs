@@ -15,6 +15,8 @@ use consensus::{
     Action, CommittedEntry, Consensus, Dest, Event, GateQueue, Input, Membership, Out, ReadLevel, Request,
     Status, Token, WriteSeq,
 };
+use sim_kernel::Violation;
+use sim_kernel::panic_text;
 use types::{Buggify, Command, Epoch, Fingerprinter, NodeId, Now, SessionId, Slot, Time, WallTime, Wire};
 
 use super::Bounds;
@@ -22,8 +24,6 @@ use super::store::{Pending, Store};
 use super::table::{print, print_bytes};
 use crate::options::{Mutation, Options};
 use crate::setup::{Setup, Tuning};
-use crate::violation::Violation;
-use crate::violation::panic_text;
 
 /// Every time-out.
 const UNIT: Duration = Duration::from_nanos(1);

@@ -28,9 +28,9 @@ pub use ghost::PROMISES;
 pub use walk::{Path, PathError};
 
 use consensus_dispatch::ProtocolName;
+use sim_kernel::Violation;
 
 use crate::options::Options;
-use crate::violation::Violation;
 
 /// What a cluster may at most contain. Losses have no bound: a message may always stay away.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,7 @@
 //! reason a delivery that changes nothing is left out: whatever can happen without the message can happen with it.
 
 use consensus::{Consensus, Role, Token};
+use sim_kernel::Violation;
 use std::collections::BTreeMap;
 use types::{Epoch, NodeId, Slot, Wire};
 
@@ -18,7 +19,6 @@ use super::state::{Spent, State, Step};
 use super::symmetry::{Images, Permutations};
 use super::table::{Table, print, print_bytes};
 use crate::options::Options;
-use crate::violation::Violation;
 
 /// A message under way.
 #[derive(Debug)]

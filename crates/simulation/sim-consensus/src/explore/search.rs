@@ -7,8 +7,8 @@ use super::table::Index;
 use super::walk::{Path, retrace};
 use super::{Bounds, Explored, Progress};
 use crate::options::Options;
-use crate::violation::Violation;
 use consensus::Consensus;
+use sim_kernel::Violation;
 
 /// The states of one level, one behind the other.
 #[derive(Default)]

@@ -12,6 +12,7 @@
 //! ```
 
 use consensus::Consensus;
+use sim_kernel::Violation;
 use std::fmt;
 
 use super::Bounds;
@@ -19,7 +20,6 @@ use super::model::Model;
 use super::state::{State, Step};
 use super::symmetry::Permutations;
 use crate::options::Options;
-use crate::violation::Violation;
 
 /// A path and what it shows.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,14 +10,14 @@ use consensus::{
     TransferId,
 };
 use kv::{Content, Executed, InstallError};
+use sim_kernel::random::{self, Purpose};
+use sim_kernel::schedule::CrashPoint;
 use storage::Engine;
 use trace::Details;
 use types::{Batch, Epoch, Slot, WallTime, Wire, buggify};
 
 use super::{APPLY, Process};
 use crate::convert;
-use crate::random::{self, Purpose};
-use crate::schedule::CrashPoint;
 use crate::shared::{Shared, Stop, Work};
 
 /// What the state machine has to do.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use consensus::{Consensus, Input, StoreOp, WriteSeq};
+use sim_kernel::schedule::CrashPoint;
 use storage::{LogOp, ReadLogError};
 use trace::{Details, Kind};
 use types::{Slot, Wire, buggify};
 
 use super::{DiskJob, Held, Incoming, Process};
-use crate::schedule::CrashPoint;
 use crate::shared::{Shared, Stop, Work};
 
 /// A piece is scrubbed after so many syncs.

@@ -1,5 +1,7 @@
 //! The effects of faults, as seen in the report of a run.
 
+use std::time::Duration;
+
 use consensus_dispatch::ProtocolName;
 
 use super::*;

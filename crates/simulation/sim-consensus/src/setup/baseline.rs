@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use consensus::Config;
+use sim_kernel::network::NetworkProfile;
+use sim_kernel::schedule::{Fault, FaultProfile, Schedule};
 use types::{NodeId, Time};
 
 use super::{OpMix, Pace, Setup, Tuning, Workload};
-use crate::network::NetworkProfile;
 use crate::options::Options;
-use crate::schedule::{Fault, FaultProfile, Schedule};
 
 /// So long go clients on; longer if a fault lasts longer.
 const FAULT_PHASE: Duration = Duration::from_secs(14);

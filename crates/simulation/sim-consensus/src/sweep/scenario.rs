@@ -5,9 +5,9 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use consensus::FaultModel;
+use sim_kernel::schedule::Schedule;
 use types::NodeId;
 
-use crate::schedule::Schedule;
 use crate::setup::{Setup, fault_free};
 
 /// What a cluster does while its disks are hit.

@@ -13,6 +13,12 @@ pub struct Violation {
     pub detail: String,
 }
 
+impl AsRef<Violation> for Violation {
+    fn as_ref(&self) -> &Violation {
+        self
+    }
+}
+
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}: {}", self.check, self.detail)
@@ -24,13 +30,13 @@ impl fmt::Display for Violation {
 ///
 /// # Errors
 /// The violation that `run` returns, or the check `no panic`.
-pub(crate) fn catch_panic<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
+pub fn catch_panic<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
     catch_unwind(AssertUnwindSafe(run))
         .unwrap_or_else(|panic| Err(Violation { check: "no panic", detail: panic_text(panic.as_ref()) }))
 }
 
 /// The message of a caught panic.
-pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+pub fn panic_text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a message").to_owned()
 }

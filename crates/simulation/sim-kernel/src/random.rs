@@ -10,7 +10,7 @@ use types::Rng;
 /// What a draw decides.
 #[derive(Clone, Copy, Debug)]
 #[repr(u64)]
-pub(crate) enum Purpose {
+pub enum Purpose {
     /// Cluster size, latencies, workload mix.
     Setup = 1,
     /// The list of faults.
@@ -42,16 +42,16 @@ pub(crate) enum Purpose {
 }
 
 /// The generator of one keyed draw.
-pub(crate) fn rng(seed: u64, purpose: Purpose, key: [u64; 3]) -> Rng {
+pub fn rng(seed: u64, purpose: Purpose, key: [u64; 3]) -> Rng {
     Rng::keyed(seed, &[purpose as u64, key[0], key[1], key[2]])
 }
 
 /// A whole number of milliseconds from `low` to `high`.
-pub(crate) fn millis_between(rng: &mut Rng, low: u64, high: u64) -> Duration {
+pub fn millis_between(rng: &mut Rng, low: u64, high: u64) -> Duration {
     Duration::from_millis(rng.between(low, high))
 }
 
 /// One of `choices`, as microseconds.
-pub(crate) fn pick_micros(rng: &mut Rng, choices: &[u64]) -> Duration {
+pub fn pick_micros(rng: &mut Rng, choices: &[u64]) -> Duration {
     Duration::from_micros(*rng.pick(choices).unwrap_or(&0))
 }

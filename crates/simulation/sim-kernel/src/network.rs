@@ -11,7 +11,7 @@ use types::{NodeId, Rng, Time};
 use crate::random::{self, Purpose};
 
 /// From one node to another.
-pub(crate) type Link = (NodeId, NodeId);
+pub type Link = (NodeId, NodeId);
 
 /// Loss, duplication and delay of messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub struct NetworkProfile {
 
 /// All links, and the faults that stand on them.
 #[derive(Debug)]
-pub(crate) struct Network {
+pub struct Network {
     seed: u64,
     base: NetworkProfile,
     effects: BTreeMap<u64, Effect>,
@@ -44,7 +44,7 @@ struct Effect {
 
 /// What a fault does to the links it stands on.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Disturbance {
+pub enum Disturbance {
     /// Everything is lost.
     Cut,
     /// Everything is held back until then.
@@ -55,31 +55,34 @@ pub(crate) enum Disturbance {
 
 /// When a message arrives: never, once or twice.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fate {
-    pub(crate) arrives: Option<Time>,
-    pub(crate) again: Option<Time>,
+pub struct Fate {
+    /// When it arrives, unless it is lost.
+    pub arrives: Option<Time>,
+    /// When a duplicate arrives.
+    pub again: Option<Time>,
 }
 
 /// Messages of one link within one bucket are told apart by their count.
 const BUCKET: Duration = Duration::from_millis(1);
 
 impl Network {
-    pub(crate) fn new(seed: u64, base: NetworkProfile) -> Network {
+    /// A network whose links all behave like `base` until they are disturbed.
+    pub fn new(seed: u64, base: NetworkProfile) -> Network {
         Network { seed, base, effects: BTreeMap::new(), bucket: BTreeMap::new() }
     }
 
     /// Puts a disturbance on some links, under the number of its fault.
-    pub(crate) fn disturb(&mut self, fault: u64, links: BTreeSet<Link>, what: Disturbance) {
+    pub fn disturb(&mut self, fault: u64, links: BTreeSet<Link>, what: Disturbance) {
         self.effects.insert(fault, Effect { links, what });
     }
 
     /// Ends a disturbance.
-    pub(crate) fn clear(&mut self, fault: u64) {
+    pub fn clear(&mut self, fault: u64) {
         self.effects.remove(&fault);
     }
 
     /// Ends every disturbance among `core`, and makes all others on other links permanent.
-    pub(crate) fn heal(&mut self, core: &BTreeSet<NodeId>) {
+    pub fn heal(&mut self, core: &BTreeSet<NodeId>) {
         self.base = NetworkProfile::RELIABLE;
         for effect in self.effects.values_mut() {
             effect.links.retain(|(from, to)| !(core.contains(from) && core.contains(to)));
@@ -90,14 +93,14 @@ impl Network {
     }
 
     /// Whether a message on its way over this link is lost now.
-    pub(crate) fn is_cut(&self, link: Link) -> bool {
+    pub fn is_cut(&self, link: Link) -> bool {
         self.effects
             .values()
             .any(|effect| matches!(effect.what, Disturbance::Cut) && effect.links.contains(&link))
     }
 
     /// Decides about a message that leaves now.
-    pub(crate) fn send(&mut self, now: Time, link: Link) -> Fate {
+    pub fn send(&mut self, now: Time, link: Link) -> Fate {
         let mut profile = self.base;
         let mut held_until = now;
         for effect in self.effects.values().filter(|effect| effect.links.contains(&link)) {

@@ -4,7 +4,7 @@ use types::Time;
 
 /// What a process reads as time since it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Clock {
+pub struct Clock {
     /// At this simulated time
     since: Time,
     /// it showed this,
@@ -17,25 +17,25 @@ const MILLION: u128 = 1_000_000;
 
 impl Clock {
     /// Starts at 0.
-    pub(crate) fn start(now: Time, drift_ppm: i64) -> Clock {
+    pub fn start(now: Time, drift_ppm: i64) -> Clock {
         Clock { since: now, shown: Time(0), drift_ppm }
     }
 
     /// What it shows.
-    pub(crate) fn mono(&self, now: Time) -> Time {
+    pub fn mono(&self, now: Time) -> Time {
         let passed = u128::from(now.0.saturating_sub(self.since.0));
         Time(self.shown.0.saturating_add((passed * self.rate() / MILLION) as u64))
     }
 
     /// When it will show `mono`; not before `since`.
-    pub(crate) fn when(&self, mono: Time) -> Time {
+    pub fn when(&self, mono: Time) -> Time {
         let ahead = u128::from(mono.0.saturating_sub(self.shown.0));
         let passed = u64::try_from((ahead * MILLION).div_ceil(self.rate())).unwrap_or(u64::MAX);
         Time(self.since.0.saturating_add(passed))
     }
 
     /// From now on it runs at another speed.
-    pub(crate) fn set_drift(&mut self, now: Time, drift_ppm: i64) {
+    pub fn set_drift(&mut self, now: Time, drift_ppm: i64) {
         *self = Clock { since: now, shown: self.mono(now), drift_ppm };
     }
 

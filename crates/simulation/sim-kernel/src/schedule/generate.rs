@@ -15,7 +15,7 @@ use crate::random::{self, Purpose};
 const QUIET_START: Duration = Duration::from_millis(300);
 
 /// Draws the faults of a run: none begins after the fault phase ends.
-pub(crate) fn generate(seed: u64, parameters: &ScheduleParameters) -> Schedule {
+pub fn generate(seed: u64, parameters: &ScheduleParameters) -> Schedule {
     let mut faults = Vec::new();
     let end = Time(0) + parameters.fault_phase;
     let mut at = Time(0) + QUIET_START;
