@@ -2,6 +2,7 @@
 
 mod agreement;
 pub mod cycles;
+mod digest;
 mod history;
 pub mod leases;
 mod ledger;
@@ -11,6 +12,7 @@ mod model;
 mod monotonic;
 mod replicas;
 mod revisions;
+mod store;
 mod verdict;
 pub mod watch;
 
@@ -22,7 +24,8 @@ pub use history::{
 };
 pub use leases::{check_fences, check_leases};
 pub use ledger::{FinalState, check_ledger};
-pub use linearizable::{STEPS_DEFAULT, check_linearizable};
+pub use linearizable::{STEPS_DEFAULT, check_linearizable, check_model};
+pub use model::{Explanation, Model, ModelOp};
 pub use monotonic::MonotonicReads;
 pub use replicas::{Divergence, Point, Replicas, check_replicas};
 pub use revisions::check_revisions;

@@ -1,6 +1,6 @@
-//! The operations that still have no place, by time.
+//! The calls and returns of the operations that are not placed yet, ordered by time.
 
-use crate::lower::LowOp;
+use crate::model::ModelOp;
 
 /// Calls and returns of the answered ops that are not placed, by time; a doubly linked list in two vectors.
 ///
@@ -18,14 +18,14 @@ impl List {
         2 * index as u32 + 1
     }
 
-    pub fn new(ops: &[LowOp], answered: Vec<usize>) -> List {
+    pub fn new(ops: &[ModelOp], answered: Vec<usize>) -> List {
         let len = 2 * answered.len() + 1;
         // At equal times calls come first: the operations count as concurrent.
         let mut events: Vec<(u64, bool, u32)> = Vec::with_capacity(len);
         for (index, op) in answered.iter().enumerate() {
             let call = List::call_entry(index);
             events.push((ops[*op].invoked, false, call));
-            events.push((ops[*op].returned, true, call + 1));
+            events.push((ops[*op].returned.unwrap_or(u64::MAX), true, call + 1));
         }
         events.sort_unstable();
         let mut list = List { next: vec![0; len], prev: vec![0; len], ops: answered };

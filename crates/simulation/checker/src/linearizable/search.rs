@@ -13,12 +13,10 @@
 
 use std::collections::BTreeMap;
 
-use super::Plan;
-use super::explain::Deepest;
 use super::list::List;
-use crate::Violation;
-use crate::lower::Lowered;
-use crate::model::{Store, UNKNOWN, digest};
+use crate::digest::digest;
+use crate::model::{Explanation, Model, ModelOp};
+use crate::verdict::Violation;
 
 /// What a search found.
 pub(super) enum Found {
@@ -30,39 +28,30 @@ pub(super) enum Found {
     OutOfSteps,
 }
 
-pub(super) struct Search<'a> {
-    pub lowered: &'a Lowered<'a>,
-    pub plan: &'a Plan,
-    pub store: Store,
+pub(super) struct Search<'a, M> {
+    pub model: M,
+    ops: &'a [ModelOp],
     steps: u64,
     steps_max: u64,
-    /// Whether only orders are tried in which known revisions ascend (L3).
+    /// Whether only orders are tried in which known positions ascend (L3).
     ascending: bool,
-    pub list: List,
+    list: List,
     /// By op: its call's entry in the list; 0 if it is not answered.
     entries: Vec<u32>,
     /// By op: the keys it touches.
     keys: Vec<Keys>,
     /// Unanswered ops, by invocation.
     unanswered: Vec<usize>,
-    pub placed: Vec<bool>,
+    placed: Vec<bool>,
     placed_digest: u128,
-    /// By value: how many answers that show it are not placed yet (L2).
-    sightings: Vec<u32>,
     /// The order so far.
-    pub trail: Vec<Placed>,
+    trail: Vec<usize>,
     frames: Vec<Frame>,
     candidates: Vec<Candidate>,
     /// Configurations from which no order goes on, and the keys to blame.
     failed: BTreeMap<u128, Keys>,
-    pub deepest: Option<Deepest>,
-}
-
-/// One op placed, and how to take it back.
-#[derive(Clone, Copy)]
-pub(super) struct Placed {
-    pub op: usize,
-    store_mark: usize,
+    /// The length of the longest order so far, and why it went no further.
+    deepest: Option<(usize, Violation)>,
 }
 
 /// A set of keys, as a bit for each key's number modulo 128: two sets that share no bit share no key.
@@ -86,25 +75,23 @@ struct Frame {
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Candidate {
     op: usize,
-    branch: bool,
+    variant: u8,
 }
 
-impl<'a> Search<'a> {
-    pub fn new(lowered: &'a Lowered<'a>, plan: &'a Plan, steps_max: u64) -> Search<'a> {
+impl<'a, M: Model> Search<'a, M> {
+    pub fn new(model: M, ops: &'a [ModelOp], steps_max: u64) -> Search<'a, M> {
         Search {
-            lowered,
-            plan,
-            store: Store::new(lowered.keys.len()),
+            model,
+            ops,
             steps: 0,
             steps_max,
             ascending: false,
             list: List::default(),
-            entries: vec![0; lowered.ops.len()],
-            keys: vec![0; lowered.ops.len()],
+            entries: vec![0; ops.len()],
+            keys: vec![0; ops.len()],
             unanswered: Vec::new(),
-            placed: vec![false; lowered.ops.len()],
+            placed: vec![false; ops.len()],
             placed_digest: 0,
-            sightings: plan.sightings.clone(),
             trail: Vec::new(),
             frames: Vec::new(),
             candidates: Vec::new(),
@@ -113,11 +100,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Looks for an order of the ops of `partition`: first for one in which known revisions ascend, as in every
+    /// Looks for an order of the ops of `partition`: first for one in which known positions ascend, as in every
     /// history of a correct store, and then for any.
     pub fn judge(&mut self, partition: &[usize]) -> Found {
         let steps_left = self.steps_max.saturating_sub(self.steps);
-        if partition.iter().any(|op| self.plan.revisions[*op] != UNKNOWN) {
+        if partition.iter().any(|op| self.ops[*op].position.is_some()) {
             self.ascending = true;
             if let Found::Order = self.search(partition, self.steps + steps_left / 2) {
                 return Found::Order;
@@ -140,7 +127,7 @@ impl<'a> Search<'a> {
             }
             self.remember_depth();
             if !self.step_back() {
-                return Found::NoOrder(self.deepest.take().expect("remembered just now").violation);
+                return Found::NoOrder(self.deepest.take().expect("remembered just now").1);
             }
         }
         Found::Order
@@ -151,19 +138,19 @@ impl<'a> Search<'a> {
         if !self.list.is_empty() {
             self.take_back(0);
         }
-        let ops = &self.lowered.ops;
+        let ops = self.ops;
         let (answered, mut unanswered): (Vec<usize>, Vec<usize>) =
-            partition.iter().partition(|op| ops[**op].answer.is_some());
+            partition.iter().partition(|op| ops[**op].returned.is_some());
         unanswered.sort_by_key(|op| ops[*op].invoked);
         for (index, op) in answered.iter().enumerate() {
             self.entries[*op] = List::call_entry(index);
         }
         for op in partition {
-            self.keys[*op] = ops[*op].keys().fold(0, |keys, key| keys | 1 << (key % 128));
+            self.keys[*op] = self.model.keys(*op).fold(0, |keys, key| keys | 1 << (key % 128));
         }
         self.list = List::new(ops, answered);
         self.unanswered = unanswered;
-        self.store.commit();
+        self.model.commit();
         self.trail.clear();
         self.frames.clear();
         self.candidates.clear();
@@ -217,62 +204,44 @@ impl<'a> Search<'a> {
     }
 
     fn place_a_read(&mut self) -> bool {
-        let lowered = self.lowered;
         let fits = self.list.before_fence().find(|op| {
-            let op = &lowered.ops[*op];
             self.steps += 1;
-            op.is_read() && {
-                let branch = op.answer.as_ref().is_some_and(|answer| answer.succeeded);
-                self.store.run(op, branch, UNKNOWN).is_ok()
-            }
+            self.ops[*op].is_read && self.model.apply(*op, 0)
         });
-        fits.is_some_and(|op| {
-            let store_mark = self.store.mark();
-            self.place(op, store_mark);
-            true
-        })
+        fits.inspect(|op| self.place(*op)).is_some()
     }
 
-    /// The write with the lowest known revision, else any answered one, that may come next (L3).
+    /// The write with the lowest known position, else any answered one, that may come next (L3).
     fn likeliest(&self) -> Option<Candidate> {
         let keys = self.connected(false);
-        let ops = &self.lowered.ops;
-        let answered = self.list.before_fence().filter(|op| !ops[*op].is_read());
-        let seen = self.unanswered_now().filter(|op| self.plan.revisions[*op] != UNKNOWN);
+        let ops = self.ops;
+        let answered = self.list.before_fence().filter(|op| !ops[*op].is_read);
+        let seen = self.unanswered_now().filter(|op| self.ops[*op].position.is_some());
         let connected = answered.chain(seen).filter(|op| self.keys[*op] & keys != 0);
-        let op = connected
-            .min_by_key(|op| Some(self.plan.revisions[*op]).filter(|at| *at != UNKNOWN).ok_or(()))?;
-        let branch = ops[op].answer.as_ref().is_none_or(|answer| answer.succeeded);
-        Some(Candidate { op, branch })
+        let op = connected.min_by_key(|op| ops[*op].position.ok_or(()))?;
+        Some(Candidate { op, variant: 0 })
     }
 
-    /// Lists all writes that may come next, if that is not done yet: behind the likeliest. If revisions led here,
-    /// an unanswered write is more likely than an answered one of a higher revision (L4).
+    /// Lists all writes that may come next, if that is not done yet: behind the likeliest. If positions led here,
+    /// an unanswered write is more likely than an answered one of a higher position (L4).
     fn list_candidates(&mut self) {
         let Some(frame) = self.frames.last().filter(|frame| !frame.listed) else { return };
         let first = self.candidates.get(frame.candidates_start).copied();
         let keys = self.connected(true);
-        let ops = &self.lowered.ops;
+        let ops = self.ops;
         let connected = |op: &usize| self.keys[*op] & keys != 0;
         let mut unanswered = Vec::new();
         for op in self.unanswered_now().filter(connected) {
-            unanswered.push(Candidate { op, branch: true });
-            if !ops[op].tests.is_empty() {
-                unanswered.push(Candidate { op, branch: false });
-            }
+            unanswered.extend((0..ops[op].variants).map(|variant| Candidate { op, variant }));
         }
-        let answered = self.list.before_fence().filter(connected).filter(|op| !ops[*op].is_read());
-        let answered = answered.map(|op| {
-            let branch = ops[op].answer.as_ref().is_some_and(|answer| answer.succeeded);
-            Candidate { op, branch }
-        });
-        let mut answered: Vec<Candidate> = answered.collect();
-        answered.sort_by_key(|candidate| self.plan.revisions[candidate.op]);
-        let by_revision = first.is_some_and(|first| self.plan.revisions[first.op] != UNKNOWN);
-        if self.ascending && by_revision {
-            answered.retain(|candidate| self.plan.revisions[candidate.op] == UNKNOWN);
+        let answered = self.list.before_fence().filter(connected).filter(|op| !ops[*op].is_read);
+        let mut answered: Vec<Candidate> = answered.map(|op| Candidate { op, variant: 0 }).collect();
+        answered.sort_by_key(|candidate| self.ops[candidate.op].position);
+        let by_position = first.is_some_and(|first| self.ops[first.op].position.is_some());
+        if self.ascending && by_position {
+            answered.retain(|candidate| self.ops[candidate.op].position.is_none());
         }
-        let lists = if by_revision { [unanswered, answered] } else { [answered, unanswered] };
+        let lists = if by_position { [unanswered, answered] } else { [answered, unanswered] };
         let others = lists.into_iter().flatten().filter(|other| Some(*other) != first);
         self.candidates.extend(others);
         if let Some(frame) = self.frames.last_mut() {
@@ -280,12 +249,12 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The unanswered writes that may come next: one of several twins (L4).
+    /// The unanswered writes that may come next: the first of several interchangeable ones (L4).
     fn unanswered_now(&self) -> impl Iterator<Item = usize> + '_ {
-        let fence = self.list.fence().map_or(0, |op| self.lowered.ops[op].returned);
-        let invoked = self.unanswered.partition_point(|op| self.lowered.ops[*op].invoked <= fence);
+        let fence = self.list.fence().and_then(|op| self.ops[op].returned).unwrap_or(0);
+        let invoked = self.unanswered.partition_point(|op| self.ops[*op].invoked <= fence);
         let is_next =
-            |op: &usize| !self.placed[*op] && self.plan.twins[*op].is_none_or(|twin| self.placed[twin]);
+            |op: &usize| !self.placed[*op] && self.ops[*op].after.is_none_or(|earlier| self.placed[earlier]);
         self.unanswered[..invoked].iter().copied().filter(is_next)
     }
 
@@ -308,15 +277,15 @@ impl<'a> Search<'a> {
 
     /// Places the next candidate that may lead on, and returns the configuration; `None` if there is none left.
     fn advance(&mut self) -> Option<u128> {
-        while let Some(candidate) = self.next_candidate() {
-            let mark = self.store.mark();
-            if !self.run_candidate(candidate, mark) {
+        while let Some(Candidate { op, variant }) = self.next_candidate() {
+            self.steps += 1;
+            if !self.model.apply(op, variant) {
                 continue;
             }
-            self.place(candidate.op, mark);
-            let digest = self.placed_digest ^ self.store.digest();
+            self.place(op);
+            let digest = self.placed_digest ^ self.model.digest();
             let failed = self.failed.get(&digest).copied();
-            if failed.is_none() && !self.overwrites_unseen(mark) && self.is_as_seen(mark) {
+            if failed.is_none() && !self.model.is_dead_end() {
                 return Some(digest);
             }
             if let Some(frame) = self.frames.last_mut() {
@@ -338,60 +307,32 @@ impl<'a> Search<'a> {
         Some(candidate)
     }
 
-    fn run_candidate(&mut self, candidate: Candidate, mark: usize) -> bool {
-        self.steps += 1;
-        let op = &self.lowered.ops[candidate.op];
-        let revision = self.plan.revisions[candidate.op];
-        match self.store.run(op, candidate.branch, revision) {
-            Err(_) => false,
-            // An unanswered op that changes nothing here may as well never happen.
-            Ok(changed) => {
-                changed || op.answer.is_some() || {
-                    self.store.rollback(mark);
-                    false
-                }
-            }
+    /// Keeps the explanation of this dead end if no order was longer.
+    fn remember_depth(&mut self) {
+        let placed = self.trail.len();
+        if self.deepest.as_ref().is_some_and(|(longest, _)| *longest >= placed) {
+            return;
         }
+        let Some(stuck) = self.list.fence() else { return };
+        let pending = self.list.ops.iter().copied().filter(|op| !self.placed[*op]);
+        let Explanation { expected, found, ops } = self.model.explain(stuck, &self.trail, pending);
+        let expected = format!("{expected}, in the order that explains most operations ({placed})");
+        self.deepest = Some((placed, Violation { rule: "not linearizable", expected, found, ops }));
     }
 
-    /// L2: whether a value has just been overwritten that somebody still has to see.
-    fn overwrites_unseen(&self, mark: usize) -> bool {
-        self.store
-            .changed_since(mark)
-            .iter()
-            .any(|(_, before)| self.sightings.get(before.value as usize).is_some_and(|left| *left > 0))
-    }
-
-    /// L5: whether what has just been written is what those saw who saw it.
-    fn is_as_seen(&self, mark: usize) -> bool {
-        self.store.changed_since(mark).iter().all(|(key, _)| {
-            let slot = self.store.slot(*key);
-            self.plan
-                .shown
-                .get(slot.value as usize)
-                .is_none_or(|shown| shown.iter().all(|item| slot.shows(item)))
-        })
-    }
-
-    fn place(&mut self, op: usize, store_mark: usize) {
+    /// Appends an op that the model has just applied to the order.
+    fn place(&mut self, op: usize) {
         self.set_placed(op, true);
         self.list.remove(self.entries[op]);
-        for value in &self.plan.seen[op] {
-            self.sightings[*value as usize] = self.sightings[*value as usize].saturating_sub(1);
-        }
-        self.trail.push(Placed { op, store_mark });
+        self.trail.push(op);
     }
 
     fn take_back(&mut self, trail_len: usize) {
         while self.trail.len() > trail_len {
-            let Some(Placed { op, store_mark }) = self.trail.pop() else { return };
+            let Some(op) = self.trail.pop() else { return };
             self.set_placed(op, false);
             self.list.restore(self.entries[op]);
-            for value in &self.plan.seen[op] {
-                let counted = self.plan.sightings[*value as usize] > 0;
-                self.sightings[*value as usize] += u32::from(counted);
-            }
-            self.store.rollback(store_mark);
+            self.model.undo();
         }
     }
 

@@ -3,7 +3,7 @@
 use types::Time;
 
 use super::*;
-use crate::{Answer, Call, ClientId, Compare, Found, Item, Outcome, Step};
+use crate::{Answer, Call, ClientId, Compare, Found, Item, Level, Outcome, Step};
 
 /// One line of a test: from when to when, what, and what came of it.
 type Line = (u64, u64, Call, Outcome);

@@ -7,7 +7,7 @@
 use super::plan::Plan;
 use crate::Revision;
 use crate::lower::{Key, LowFound, LowItem, LowOp, LowStep, Value};
-use crate::model::{Slot, Store};
+use crate::store::{Slot, Store};
 
 /// How many facts ahead to look.
 const FACTS_MAX: usize = 64;

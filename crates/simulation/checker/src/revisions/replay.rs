@@ -12,7 +12,7 @@ use super::gaps::Forecast;
 use super::order::Returns;
 use super::plan::Plan;
 use crate::lower::{Key, LowChange};
-use crate::model::Store;
+use crate::store::Store;
 use crate::{Revision, Verdict, Violation};
 
 pub(super) struct Replay<'a> {
