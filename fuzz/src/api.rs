@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use etcd::fuzzing::Asked;
+use etcd::fuzzing::Decoded;
 use kv::KvError;
 use types::fuzzing::one_form;
 
@@ -30,14 +30,14 @@ pub fn grpc_request(data: &[u8]) {
     let Some(asked) = etcd::fuzzing::request(data) else { return };
     let mut shop = Shop::stocked();
     match asked {
-        Asked::Range(range) => {
+        Decoded::Range(range) => {
             let answer = shop.kv.reader().range(&range);
             assert!(
                 !matches!(answer, Err(kv::ReadError::Engine(_) | kv::ReadError::Incomplete)),
                 "{answer:?}"
             );
         }
-        Asked::Command(asked) => {
+        Decoded::Command(asked) => {
             let bytes = types::Wire::to_bytes(&asked);
             if let Some(kept) = one_form::<kv::Command>(&bytes) {
                 assert_eq!(kept, asked);

@@ -89,7 +89,7 @@ pub fn txn_syntax(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let Some(request) = althing::fuzzing::txn(text) {
         let asked = etcd::fuzzing::request(&[&[3], &request[..]].concat());
-        assert!(matches!(asked, Some(etcd::fuzzing::Asked::Command(kv::Command::Txn(_)))), "{asked:?}");
+        assert!(matches!(asked, Some(etcd::fuzzing::Decoded::Command(kv::Command::Txn(_)))), "{asked:?}");
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::Manner;
+use etcd::ReplyMode;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -37,14 +37,14 @@ impl Proxy {
         let first = self.replicas.first();
         // Whoever orders it could else answer with what came of the same words before, and the others would bear that out.
         let nonce = rand::random();
-        let request = |manner: Manner, timeout| {
+        let request = |mode: ReplyMode, timeout| {
             let mut request = Request::new(message.clone());
-            manner.write(request.metadata_mut());
+            mode.write(request.metadata_mut());
             request.set_timeout(timeout);
             request
         };
         let channels = self.replicas.all();
-        let answered = call(channels[first].clone(), request(Manner::Ordered(nonce), ORDER_TIMEOUT)).await;
+        let answered = call(channels[first].clone(), request(ReplyMode::Ordered(nonce), ORDER_TIMEOUT)).await;
         let mut ballot = Ballot::new(self.replicas.needed());
         match answered {
             Ok(answer) => ballot.count(Ok(answer.into_inner().common())),
@@ -56,7 +56,7 @@ impl Proxy {
         };
         let others = (0..channels.len()).filter(|index| *index != first);
         let others = others
-            .map(|index| call(channels[index].clone(), request(Manner::Recalled(nonce), RECALL_TIMEOUT)));
+            .map(|index| call(channels[index].clone(), request(ReplyMode::Recall(nonce), RECALL_TIMEOUT)));
         let agreed = agree(ballot, A::common, others, RECALL_TIMEOUT).await;
         if agreed.is_none() {
             self.replicas.distrust(first);

@@ -1,4 +1,4 @@
-//! The Cluster service (`etcd-api.md` §4.7): who belongs to the cluster, and who shall.
+//! The Cluster service (`etcd-api.md` §4.7): lists and changes the members.
 //!
 //! What can be judged by looking is judged here, in etcd's order and words, after a read barrier: two members at one
 //! address, a second learner. What takes the leader's knowledge, the leader judges.
@@ -11,113 +11,113 @@ use node::{MemberContext, MemberInfo};
 use tonic::Status;
 use types::{NodeId, Wire};
 
+use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Call;
 use crate::limits;
 use crate::proto::etcdserverpb as pb;
 
 pub(crate) async fn member_list(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse, Status> {
     if request.linearizable {
-        front.barrier(&call).await?;
+        context.barrier(&call).await?;
     }
     // While a checkpoint replaces the state, names and client URLs are not known.
-    let members = front.handle.applied_members().map_err(errors::of_read)?;
+    let members = context.handle.applied_members().map_err(errors::of_read)?;
     Ok(pb::MemberListResponse {
-        header: header(front),
+        header: header(context),
         members: members.into_iter().map(convert::member).collect(),
     })
 }
 
 pub(crate) async fn member_add(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::MemberAddRequest,
 ) -> Result<pb::MemberAddResponse, Status> {
     let peer_urls = sorted(request.peer_urls);
     limits::check_peer_urls(&peer_urls)?;
-    let present = look(front, &call).await?;
+    let present = look(context, &call).await?;
     are_free(&peer_urls, &present)?;
     if present.len() >= limits::MEMBERS_MAX {
         return Err(errors::TOO_MANY_MEMBERS.into());
     }
     if request.is_learner
-        && present.iter().filter(|member| member.is_learner()).count() >= front.config.max_learners
+        && present.iter().filter(|member| member.is_learner()).count() >= context.config.max_learners
     {
         return Err(errors::TOO_MANY_LEARNERS.into());
     }
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let node = node::added_member_id(&peer_urls, front.handle.cluster_id(), now.as_nanos());
-    let context = MemberContext::at(peer_urls.clone()).to_bytes();
+    let node = node::added_member_id(&peer_urls, context.handle.cluster_id(), now.as_nanos());
+    let member = MemberContext::at(peer_urls.clone()).to_bytes();
     let change = match request.is_learner {
-        true => Change::AddLearner { node, context },
-        false => Change::AddVoter { node, context },
+        true => Change::AddLearner { node, context: member },
+        false => Change::AddVoter { node, context: member },
     };
-    reconfigure(front, &call, change).await?;
+    reconfigure(context, &call, change).await?;
     let member =
         pb::Member { id: node.0, peer_urls, is_learner: request.is_learner, ..pb::Member::default() };
-    Ok(pb::MemberAddResponse { header: header(front), member: Some(member), members: members(front) })
+    Ok(pb::MemberAddResponse { header: header(context), member: Some(member), members: members(context) })
 }
 
 pub(crate) async fn member_remove(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::MemberRemoveRequest,
 ) -> Result<pb::MemberRemoveResponse, Status> {
     let node = NodeId(request.id);
-    find(&look(front, &call).await?, node)?;
-    reconfigure(front, &call, Change::Remove { node }).await?;
+    find(&look(context, &call).await?, node)?;
+    reconfigure(context, &call, Change::Remove { node }).await?;
     // A member that removes itself may stop before it has applied that.
-    let members = members(front).into_iter().filter(|member| member.id != node.0).collect();
-    Ok(pb::MemberRemoveResponse { header: header(front), members })
+    let members = members(context).into_iter().filter(|member| member.id != node.0).collect();
+    Ok(pb::MemberRemoveResponse { header: header(context), members })
 }
 
 pub(crate) async fn member_update(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::MemberUpdateRequest,
 ) -> Result<pb::MemberUpdateResponse, Status> {
     let node = NodeId(request.id);
     let peer_urls = sorted(request.peer_urls);
-    let mut others = look(front, &call).await?;
+    let mut others = look(context, &call).await?;
     find(&others, node)?;
     limits::check_peer_urls(&peer_urls)?;
     others.retain(|member| member.id != node);
     are_free(&peer_urls, &others)?;
-    let context = MemberContext::at(peer_urls).to_bytes();
-    reconfigure(front, &call, Change::Describe { node, context }).await?;
-    Ok(pb::MemberUpdateResponse { header: header(front), members: members(front) })
+    let member = MemberContext::at(peer_urls).to_bytes();
+    reconfigure(context, &call, Change::Describe { node, context: member }).await?;
+    Ok(pb::MemberUpdateResponse { header: header(context), members: members(context) })
 }
 
 pub(crate) async fn member_promote(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::MemberPromoteRequest,
 ) -> Result<pb::MemberPromoteResponse, Status> {
     let node = NodeId(request.id);
-    match find(&look(front, &call).await?, node)?.standing {
+    match find(&look(context, &call).await?, node)?.standing {
         Standing::Learner => {}
         // It was added as a voter; etcd looks at how far it is before it looks at what it is.
         Standing::Joining => return Err(errors::LEARNER_NOT_READY.into()),
         Standing::Voter | Standing::Leaving => return Err(errors::MEMBER_NOT_LEARNER.into()),
     }
-    reconfigure(front, &call, Change::Promote { node }).await?;
-    Ok(pb::MemberPromoteResponse { header: header(front), members: members(front) })
+    reconfigure(context, &call, Change::Promote { node }).await?;
+    Ok(pb::MemberPromoteResponse { header: header(context), members: members(context) })
 }
 
 /// The members, after everything acknowledged before.
-async fn look(front: &Front, call: &Call) -> Result<Vec<MemberInfo>, Status> {
-    front.barrier(call).await?;
-    Ok(front.handle.members())
+async fn look(context: &ServerContext, call: &Call) -> Result<Vec<MemberInfo>, Status> {
+    context.barrier(call).await?;
+    Ok(context.handle.members())
 }
 
-async fn reconfigure(front: &Front, call: &Call, change: Change) -> Result<(), Status> {
-    let outcome = front.handle.reconfigure(&[change], front.timeout(call)).await;
+async fn reconfigure(context: &ServerContext, call: &Call, change: Change) -> Result<(), Status> {
+    let outcome = context.handle.reconfigure(&[change], context.timeout(call)).await;
     outcome.map_err(|error| match error {
         node::AdminError::Unknown => call.timed_out(errors::TIMED_OUT),
         other => errors::of_admin_error(other),
@@ -140,10 +140,10 @@ fn sorted(urls: Vec<String>) -> Vec<String> {
 }
 
 /// As in etcd, the header of this service has no revision.
-fn header(front: &Front) -> Option<pb::ResponseHeader> {
-    Some(front.header(0))
+fn header(context: &ServerContext) -> Option<pb::ResponseHeader> {
+    Some(context.header(0))
 }
 
-fn members(front: &Front) -> Vec<pb::Member> {
-    front.handle.members().into_iter().map(convert::member).collect()
+fn members(context: &ServerContext) -> Vec<pb::Member> {
+    context.handle.members().into_iter().map(convert::member).collect()
 }

@@ -1,4 +1,4 @@
-//! Forgetting history by itself, so that nobody has to remember to (etcd's `--auto-compaction-*`).
+//! Automatic compaction of history (etcd's `--auto-compaction-*`).
 //!
 //! ```text
 //!   every member: notes the revision now and then ──▶ the leader: compacts at what was noted a retention ago
@@ -11,7 +11,7 @@ use std::time::Duration;
 use kv::{Caller, Command, Revision};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::front::Front;
+use crate::context::ServerContext;
 
 /// How much history is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,8 +33,8 @@ const LOOKS: u32 = 10;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Compacts, where this member leads, until the server stops.
-pub(crate) async fn compact_by_itself(front: Arc<Front>) {
-    let Some(wanted) = front.config.auto_compaction else { return };
+pub(crate) async fn auto_compact(context: Arc<ServerContext>) {
+    let Some(wanted) = context.config.auto_compaction else { return };
     let (every, look_every) = match wanted {
         AutoCompaction::Periodic(retention) => {
             let every = retention.min(BY_AGE_EVERY_MAX);
@@ -47,8 +47,8 @@ pub(crate) async fn compact_by_itself(front: Arc<Front>) {
     let mut noted = VecDeque::new();
     let mut last = Instant::now();
     loop {
-        let now = tokio::select! { now = looks.tick() => now, () = front.stopped() => return };
-        let revision = front.handle.revision();
+        let now = tokio::select! { now = looks.tick() => now, () = context.stopped() => return };
+        let revision = context.handle.revision();
         noted.push_back((now, revision));
         let upto = match wanted {
             AutoCompaction::Periodic(retention) => latest_before(&mut noted, now - retention),
@@ -57,13 +57,13 @@ pub(crate) async fn compact_by_itself(front: Arc<Front>) {
                 revision.checked_sub_unsigned(kept).filter(|upto| *upto > 0)
             }
         };
-        let leads = front.handle.leader() == Some(front.handle.id());
+        let leads = context.handle.leader() == Some(context.handle.id());
         if let Some(upto) = upto
             && leads
             && now.duration_since(last) >= every
         {
             last = now;
-            compact(&front, upto).await;
+            compact(&context, upto).await;
         }
     }
 }
@@ -76,9 +76,9 @@ fn latest_before(noted: &mut VecDeque<(Instant, Revision)>, then: Instant) -> Op
     noted.front().filter(|(at, _)| *at <= then).map(|(_, revision)| *revision)
 }
 
-async fn compact(front: &Front, revision: Revision) {
+async fn compact(context: &ServerContext, revision: Revision) {
     let command = Command::Compact { revision }.by(Caller::Server);
-    match front.handle.propose(command, TIMEOUT).await {
+    match context.handle.propose(command, TIMEOUT).await {
         Ok(applied) if applied.result.is_ok() => tracing::info!(revision, "compacted history by itself"),
         // Nothing was written since, or somebody else compacted further.
         Ok(_) => {}

@@ -1,4 +1,4 @@
-//! What an operator can set about the client port.
+//! The settings of the client port.
 
 use std::sync::Arc;
 use std::time::Duration;

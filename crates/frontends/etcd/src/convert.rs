@@ -1,4 +1,4 @@
-//! Between messages on the wire and the state machine's own types. Byte strings move, nothing is copied.
+//! Conversions between protobuf messages and the state machine's types. Byte strings are moved, not copied.
 
 use bytes::Bytes;
 use kv::KvError;

@@ -1,4 +1,4 @@
-//! Every refusal that a client can get: its gRPC code and its text.
+//! Every error that a client can get: its gRPC code and its text.
 //!
 //! Client libraries of etcd recognise an error by its *text*, so these strings are part of the API
 //! (`rpctypes` in etcd's source). One table, nothing assembled elsewhere.

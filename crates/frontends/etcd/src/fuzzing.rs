@@ -1,4 +1,4 @@
-//! What the fuzz targets reach of what clients send: each function panics if a claim does not hold.
+//! Entry points for the fuzz targets into private decoders. Each function panics if its property does not hold.
 
 use std::fmt::Debug;
 use std::future::Future;
@@ -22,7 +22,7 @@ const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// What a request comes to when it is decoded and converted.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Asked {
+pub enum Decoded {
     /// Something to replicate.
     Command(Command),
     /// Something to read.
@@ -73,19 +73,20 @@ pub fn process(text: &str) {
 ///
 /// # Panics
 /// As said.
-pub fn request(data: &[u8]) -> Option<Asked> {
+pub fn request(data: &[u8]) -> Option<Decoded> {
     let (kind, bytes) = data.split_first()?;
     match kind % 26 {
-        0 => convert::range(decode(bytes)?).ok().map(Asked::Range),
-        1 => Some(Asked::Command(Command::Put(convert::put(decode(bytes)?)))),
-        2 => Some(Asked::Command(Command::DeleteRange(convert::delete_range(decode(bytes)?)))),
-        3 => convert::txn(decode(bytes)?).ok().map(|txn| Asked::Command(Command::Txn(txn))),
+        0 => convert::range(decode(bytes)?).ok().map(Decoded::Range),
+        1 => Some(Decoded::Command(Command::Put(convert::put(decode(bytes)?)))),
+        2 => Some(Decoded::Command(Command::DeleteRange(convert::delete_range(decode(bytes)?)))),
+        3 => convert::txn(decode(bytes)?).ok().map(|txn| Decoded::Command(Command::Txn(txn))),
         4 => decode::<pb::CompactionRequest>(bytes)
-            .map(|request| Asked::Command(Command::Compact { revision: request.revision })),
-        5 => decode::<pb::LeaseGrantRequest>(bytes)
-            .map(|request| Asked::Command(Command::LeaseGrant { id: request.id, ttl_seconds: request.ttl })),
+            .map(|request| Decoded::Command(Command::Compact { revision: request.revision })),
+        5 => decode::<pb::LeaseGrantRequest>(bytes).map(|request| {
+            Decoded::Command(Command::LeaseGrant { id: request.id, ttl_seconds: request.ttl })
+        }),
         6 => decode::<pb::LeaseRevokeRequest>(bytes)
-            .map(|request| Asked::Command(Command::LeaseRevoke { id: request.id })),
+            .map(|request| Decoded::Command(Command::LeaseRevoke { id: request.id })),
         7 => {
             watch::read_request(decode(bytes)?);
             None
@@ -118,7 +119,7 @@ fn decode<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<M> {
     Some(message)
 }
 
-fn only_decode<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<Asked> {
+fn only_decode<M: Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<Decoded> {
     drop(decode::<M>(bytes));
     None
 }

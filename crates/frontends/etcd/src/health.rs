@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use crate::front::Front;
+use crate::context::ServerContext;
 use crate::grpc::Call;
 use crate::proto::health as pb;
 use pb::health_check_response::ServingStatus;
@@ -17,38 +17,38 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 type Answer = Result<pb::HealthCheckResponse, Status>;
 
-pub(crate) async fn check(front: &Front, _call: Call, request: pb::HealthCheckRequest) -> Answer {
+pub(crate) async fn check(context: &ServerContext, _call: Call, request: pb::HealthCheckRequest) -> Answer {
     if !request.service.is_empty() {
         return Err(Status::not_found("unknown service"));
     }
-    Ok(now(front))
+    Ok(now(context))
 }
 
 /// Tells the health now, and whenever it changes.
 pub(crate) async fn watch(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     _call: Call,
     request: pb::HealthCheckRequest,
 ) -> Result<ReceiverStream<Answer>, Status> {
     let (news, output) = mpsc::channel(1);
     if request.service.is_empty() {
-        tokio::spawn(tell(front.clone(), news));
+        tokio::spawn(tell(context.clone(), news));
     } else {
         // The protocol asks to go on, in case the service comes up one day; here none will.
         let unknown = pb::HealthCheckResponse { status: ServingStatus::ServiceUnknown.into() };
         news.try_send(Ok(unknown)).ok();
-        let front = front.clone();
+        let context = context.clone();
         tokio::spawn(async move {
-            tokio::select! { () = news.closed() => {}, _ = front.interrupted(false) => {} }
+            tokio::select! { () = news.closed() => {}, _ = context.interrupted(false) => {} }
         });
     }
     Ok(ReceiverStream::new(output))
 }
 
-async fn tell(front: Arc<Front>, news: mpsc::Sender<Answer>) {
+async fn tell(context: Arc<ServerContext>, news: mpsc::Sender<Answer>) {
     let mut told = None;
     loop {
-        let health = now(&front);
+        let health = now(&context);
         if told != Some(health) {
             told = Some(health);
             if news.send(Ok(health)).await.is_err() {
@@ -58,13 +58,13 @@ async fn tell(front: Arc<Front>, news: mpsc::Sender<Answer>) {
         tokio::select! {
             () = tokio::time::sleep(LOOK_EVERY) => {}
             () = news.closed() => return,
-            _ = front.interrupted(false) => return,
+            _ = context.interrupted(false) => return,
         }
     }
 }
 
-fn now(front: &Front) -> pb::HealthCheckResponse {
-    let is_serving = front.has_leader() && front.handle.waiting().is_none();
+fn now(context: &ServerContext) -> pb::HealthCheckResponse {
+    let is_serving = context.has_leader() && context.handle.waiting().is_none();
     let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
     pb::HealthCheckResponse { status: status.into() }
 }

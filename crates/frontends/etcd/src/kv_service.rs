@@ -5,135 +5,135 @@ use std::time::Instant;
 
 use tonic::Status;
 
+use crate::context::{ServerContext, unexpected_response};
 use crate::convert;
 use crate::errors;
-use crate::front::{Front, mismatched};
 use crate::grpc::Call;
 use crate::long_range::{Measured, RangeReply};
-use crate::manner::Manner;
 use crate::proto::etcdserverpb as pb;
 use crate::range_stream::is_in_order;
+use crate::reply_mode::ReplyMode;
 
 /// More keys than this may take long enough to read that the read moves off the threads that serve sockets.
 const QUICK_KEYS: i64 = 64;
 
 pub(crate) async fn range(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     call: Call,
     request: pb::RangeRequest,
 ) -> Result<RangeReply, Status> {
     let serializable = request.serializable;
-    if !serializable && front.handle.is_learner() {
+    if !serializable && context.handle.is_learner() {
         return Err(errors::NOT_FOR_LEARNER.into());
     }
     let request = convert::range(request).map_err(errors::of_kv)?;
     kv::validate_range(&request).map_err(errors::of_kv)?;
-    if call.manner != Manner::Usual {
-        return Box::pin(ordered_range(front, call, request)).await.map(RangeReply::Whole);
+    if call.reply_mode != ReplyMode::Local {
+        return Box::pin(ordered_range(context, call, request)).await.map(RangeReply::Whole);
     }
     if !serializable {
-        front.barrier(&call).await?;
+        context.barrier(&call).await?;
     }
-    front.handle.metrics().operations.ranges.add(1);
+    context.handle.metrics().operations.ranges.add(1);
     let quick = is_quick(&request);
     if !quick && is_in_order(&request) && !request.is_filtered() {
         let measure = move |reader: &Reader| Measured::of(reader.list(request)?);
-        return read(front, &call, quick, measure).await?.answer(front);
+        return read(context, &call, quick, measure).await?.answer(context);
     }
-    let (revision, response) = read(front, &call, quick, move |reader| reader.range(&request)).await?;
-    Ok(RangeReply::Whole(convert::range_response(Some(front.header(revision)), response)))
+    let (revision, response) = read(context, &call, quick, move |reader| reader.range(&request)).await?;
+    Ok(RangeReply::Whole(convert::range_response(Some(context.header(revision)), response)))
 }
 
 /// A range that is read where the log says: as the only operation of a transaction.
 async fn ordered_range(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     range: kv::RangeRequest,
 ) -> Result<pb::RangeResponse, Status> {
     let txn = kv::TxnRequest { success: vec![kv::RequestOp::Range(range)], ..kv::TxnRequest::default() };
-    match front.propose(&call, kv::Command::Txn(txn)).await? {
+    match context.propose(&call, kv::Command::Txn(txn)).await? {
         (kv::Response::Txn(mut response), revision) => match response.responses.pop() {
             Some(kv::ResponseOp::Range(_, range)) => {
-                Ok(convert::range_response(Some(front.header(revision)), range))
+                Ok(convert::range_response(Some(context.header(revision)), range))
             }
-            _ => Err(mismatched(&kv::Response::Txn(response))),
+            _ => Err(unexpected_response(&kv::Response::Txn(response))),
         },
-        (other, _) => Err(mismatched(&other)),
+        (other, _) => Err(unexpected_response(&other)),
     }
 }
 
 pub(crate) async fn put(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::PutRequest,
 ) -> Result<pb::PutResponse, Status> {
-    match front.propose(&call, kv::Command::Put(convert::put(request))).await? {
+    match context.propose(&call, kv::Command::Put(convert::put(request))).await? {
         (kv::Response::Put(response), revision) => {
-            Ok(convert::put_response(Some(front.header(revision)), response))
+            Ok(convert::put_response(Some(context.header(revision)), response))
         }
-        (other, _) => Err(mismatched(&other)),
+        (other, _) => Err(unexpected_response(&other)),
     }
 }
 
 pub(crate) async fn delete_range(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::DeleteRangeRequest,
 ) -> Result<pb::DeleteRangeResponse, Status> {
-    match front.propose(&call, kv::Command::DeleteRange(convert::delete_range(request))).await? {
+    match context.propose(&call, kv::Command::DeleteRange(convert::delete_range(request))).await? {
         (kv::Response::DeleteRange(response), revision) => {
-            Ok(convert::delete_range_response(Some(front.header(revision)), response))
+            Ok(convert::delete_range_response(Some(context.header(revision)), response))
         }
-        (other, _) => Err(mismatched(&other)),
+        (other, _) => Err(unexpected_response(&other)),
     }
 }
 
 pub(crate) async fn txn(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::TxnRequest,
 ) -> Result<pb::TxnResponse, Status> {
     let serializable = all_serializable(&request);
     let request = convert::txn(request).map_err(errors::of_kv)?;
-    if kv::is_read_only(&request) && call.manner == Manner::Usual {
-        return read_only_txn(front, call, request, serializable).await;
+    if kv::is_read_only(&request) && call.reply_mode == ReplyMode::Local {
+        return read_only_txn(context, call, request, serializable).await;
     }
-    match front.propose(&call, kv::Command::Txn(request)).await? {
+    match context.propose(&call, kv::Command::Txn(request)).await? {
         (kv::Response::Txn(response), revision) => {
-            Ok(convert::txn_response(Some(front.header(revision)), response))
+            Ok(convert::txn_response(Some(context.header(revision)), response))
         }
-        (other, _) => Err(mismatched(&other)),
+        (other, _) => Err(unexpected_response(&other)),
     }
 }
 
 async fn read_only_txn(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: kv::TxnRequest,
     serializable: bool,
 ) -> Result<pb::TxnResponse, Status> {
-    kv::validate_txn(&request, front.config.max_txn_ops).map_err(errors::of_kv)?;
+    kv::validate_txn(&request, context.config.max_txn_ops).map_err(errors::of_kv)?;
     if !serializable {
-        front.barrier(&call).await?;
+        context.barrier(&call).await?;
     }
     let quick = request.success.iter().chain(&request.failure).all(|op| match op {
         kv::RequestOp::Range(range) => is_quick(range),
         _ => true,
     });
-    let (revision, response) = read(front, &call, quick, move |reader| reader.txn(&request)).await?;
-    front.handle.metrics().operations.count(&response.responses);
-    Ok(convert::txn_response(Some(front.header(revision)), response))
+    let (revision, response) = read(context, &call, quick, move |reader| reader.txn(&request)).await?;
+    context.handle.metrics().operations.count(&response.responses);
+    Ok(convert::txn_response(Some(context.header(revision)), response))
 }
 
 pub(crate) async fn compact(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::CompactionRequest,
 ) -> Result<pb::CompactionResponse, Status> {
     // `physical` asks to wait until the space is free again. Space is reclaimed in the background here, and
     // the revisions are gone for every reader as soon as the command is applied.
-    let (_, revision) = front.propose(&call, kv::Command::Compact { revision: request.revision }).await?;
-    Ok(pb::CompactionResponse { header: Some(front.header(revision)) })
+    let (_, revision) = context.propose(&call, kv::Command::Compact { revision: request.revision }).await?;
+    Ok(pb::CompactionResponse { header: Some(context.header(revision)) })
 }
 
 /// Whether a transaction has ranges, and all of them accept a stale answer. One without any is linearizable:
@@ -152,18 +152,18 @@ fn is_quick(request: &kv::RangeRequest) -> bool {
 type Reader = kv::Reader<node::StateEngine>;
 
 async fn read<T: Send + 'static>(
-    front: &Front,
+    context: &ServerContext,
     call: &Call,
     quick: bool,
     job: impl FnOnce(&Reader) -> Result<T, kv::ReadError> + Send + 'static,
 ) -> Result<T, Status> {
-    let (reader, started) = (front.reader_by(&call.caller), Instant::now());
+    let (reader, started) = (context.reader_by(&call.caller), Instant::now());
     let result = if quick {
         job(&reader)
     } else {
         tokio::task::spawn_blocking(move || job(&reader)).await.map_err(|_stopping| errors::STOPPED)?
     };
-    front.metrics.reads[usize::from(result.is_ok())].record(started.elapsed());
+    context.metrics.reads[usize::from(result.is_ok())].record(started.elapsed());
     result.map_err(errors::of_read)
 }
 

@@ -8,9 +8,9 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::context::{ServerContext, unexpected_response};
 use crate::errors;
-use crate::front::{Front, mismatched};
-use crate::grpc::{self, Body, Call, Inbound, Method};
+use crate::grpc::{self, Body, Call, Method, RequestBody};
 use crate::proto::etcdserverpb as pb;
 
 /// Renewals of one stream that may be under way, or wait for its client.
@@ -20,15 +20,17 @@ const RENEWALS_MAX: usize = 64;
 const TTL_OF_MISSING: i64 = -1;
 
 pub(crate) async fn grant(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::LeaseGrantRequest,
 ) -> Result<pb::LeaseGrantResponse, Status> {
     let id = if request.id == 0 { random_id() } else { request.id };
-    let ttl_seconds = request.ttl.max(front.config.lease_ttl_min_seconds());
-    let (response, revision) = front.propose(&call, kv::Command::LeaseGrant { id, ttl_seconds }).await?;
-    let kv::Response::LeaseGrant { id, ttl_seconds } = response else { return Err(mismatched(&response)) };
-    let header = Some(front.header(revision));
+    let ttl_seconds = request.ttl.max(context.config.lease_ttl_min_seconds());
+    let (response, revision) = context.propose(&call, kv::Command::LeaseGrant { id, ttl_seconds }).await?;
+    let kv::Response::LeaseGrant { id, ttl_seconds } = response else {
+        return Err(unexpected_response(&response));
+    };
+    let header = Some(context.header(revision));
     Ok(pb::LeaseGrantResponse { header, id, ttl: ttl_seconds, error: String::new() })
 }
 
@@ -38,23 +40,23 @@ fn random_id() -> i64 {
 }
 
 pub(crate) async fn revoke(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::LeaseRevokeRequest,
 ) -> Result<pb::LeaseRevokeResponse, Status> {
-    let (_, revision) = front.propose(&call, kv::Command::LeaseRevoke { id: request.id }).await?;
-    Ok(pb::LeaseRevokeResponse { header: Some(front.header(revision)) })
+    let (_, revision) = context.propose(&call, kv::Command::LeaseRevoke { id: request.id }).await?;
+    Ok(pb::LeaseRevokeResponse { header: Some(context.header(revision)) })
 }
 
 pub(crate) async fn time_to_live(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-    let found = front.handle.lease_times(request.id, front.timeout(&call)).await;
+    let found = context.handle.lease_times(request.id, context.timeout(&call)).await;
     let found = found.map_err(errors::of_barrier)?;
     let mut response = pb::LeaseTimeToLiveResponse {
-        header: Some(front.header_now()),
+        header: Some(context.header_now()),
         id: request.id,
         ttl: TTL_OF_MISSING,
         ..Default::default()
@@ -63,35 +65,38 @@ pub(crate) async fn time_to_live(
     response.ttl = i64::try_from(lease.remaining.as_secs()).unwrap_or(i64::MAX);
     response.granted_ttl = lease.granted_seconds;
     if request.keys {
-        let info = front.reader_by(&call.caller).lease(request.id).map_err(errors::of_read)?;
+        let info = context.reader_by(&call.caller).lease(request.id).map_err(errors::of_read)?;
         response.keys = info.map(|info| info.keys).unwrap_or_default();
     }
     Ok(response)
 }
 
 pub(crate) async fn leases(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     _request: pb::LeaseLeasesRequest,
 ) -> Result<pb::LeaseLeasesResponse, Status> {
-    front.barrier(&call).await?;
-    let reader = front.reader_by(&call.caller);
+    context.barrier(&call).await?;
+    let reader = context.reader_by(&call.caller);
     // There may be a million: whoever lists them must not hold up everybody whose socket this thread serves.
     let read = tokio::task::spawn_blocking(move || reader.leases()).await;
     let leases = read.map_err(|_stopping| errors::STOPPED)?.map_err(errors::of_read)?;
     Ok(pb::LeaseLeasesResponse {
-        header: Some(front.header_now()),
+        header: Some(context.header_now()),
         leases: leases.into_iter().map(|(id, _)| pb::LeaseStatus { id }).collect(),
     })
 }
 
 /// Opens a stream on which each request renews one lease. Several renewals are under way at a time; the answers
 /// come in the order of the requests.
-pub(crate) async fn keep_alive(front: &Arc<Front>, request: http::Request<Inbound>) -> http::Response<Body> {
-    grpc::stream(front, Method::LeaseKeepAlive, request, |_call, requests, demands_leader| {
+pub(crate) async fn keep_alive(
+    context: &Arc<ServerContext>,
+    request: http::Request<RequestBody>,
+) -> http::Response<Body> {
+    grpc::stream(context, Method::LeaseKeepAlive, request, |_call, requests, requires_leader| {
         let (renewals, started) = mpsc::channel(RENEWALS_MAX);
         let (answers, output) = mpsc::channel(1);
-        tokio::spawn(start_renewals(front.clone(), requests, renewals, demands_leader));
+        tokio::spawn(start_renewals(context.clone(), requests, renewals, requires_leader));
         tokio::spawn(finish_renewals(started, answers));
         grpc::of_messages(ReceiverStream::new(output))
     })
@@ -101,12 +106,12 @@ pub(crate) async fn keep_alive(front: &Arc<Front>, request: http::Request<Inboun
 type Answer = Result<pb::LeaseKeepAliveResponse, Status>;
 
 async fn start_renewals(
-    front: Arc<Front>,
+    context: Arc<ServerContext>,
     mut requests: Streaming<pb::LeaseKeepAliveRequest>,
     renewals: mpsc::Sender<JoinHandle<Answer>>,
-    demands_leader: bool,
+    requires_leader: bool,
 ) {
-    let interrupted = front.interrupted(demands_leader);
+    let interrupted = context.interrupted(requires_leader);
     tokio::pin!(interrupted);
     loop {
         let next = tokio::select! {
@@ -116,7 +121,7 @@ async fn start_renewals(
         };
         let ended = next.is_err();
         let renewal = match next {
-            Ok(Some(request)) => tokio::spawn(renew(front.clone(), request.id)),
+            Ok(Some(request)) => tokio::spawn(renew(context.clone(), request.id)),
             Ok(None) => return,
             Err(status) => tokio::spawn(async { Err(status) }),
         };
@@ -138,9 +143,9 @@ async fn finish_renewals(mut started: mpsc::Receiver<JoinHandle<Answer>>, answer
 }
 
 /// A lease that does not exist, or has run out, is answered with a TTL of 0.
-async fn renew(front: Arc<Front>, id: i64) -> Answer {
-    let header = Some(front.header_now());
-    let renewed = front.handle.lease_renew(id, front.config.request_timeout()).await;
+async fn renew(context: Arc<ServerContext>, id: i64) -> Answer {
+    let header = Some(context.header_now());
+    let renewed = context.handle.lease_renew(id, context.config.request_timeout()).await;
     let ttl = renewed.map_err(errors::of_barrier)?.map_or(0, |lease| lease.granted_seconds);
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
 }

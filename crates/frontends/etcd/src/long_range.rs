@@ -17,9 +17,9 @@ use prost::Message;
 use tokio_stream::StreamExt;
 use tonic::Status;
 
+use crate::context::ServerContext;
 use crate::convert;
-use crate::front::Front;
-use crate::grpc::{Body, Reply, encode_beginning, in_pieces};
+use crate::grpc::{Body, Reply, chunked_message, encode_beginning};
 use crate::proto::etcdserverpb as pb;
 use crate::range_stream::read_on;
 
@@ -73,18 +73,19 @@ impl Measured {
     ///
     /// # Errors
     /// `ResourceExhausted` if it is larger than a message can be.
-    pub(crate) fn answer(self, front: &Arc<Front>) -> Result<RangeReply, Status> {
+    pub(crate) fn answer(self, context: &Arc<ServerContext>) -> Result<RangeReply, Status> {
         let (listing, rest, pairs_len) = match self {
             Measured::Whole(revision, response) => {
-                let response = convert::range_response(Some(front.header(revision)), response);
+                let response = convert::range_response(Some(context.header(revision)), response);
                 return Ok(RangeReply::Whole(response));
             }
             Measured::Long(listing, rest, pairs_len) => (listing, rest, pairs_len),
         };
-        let header = Some(front.header(listing.revision()));
+        let header = Some(context.header(listing.revision()));
         let beginning = encode_beginning(&convert::range_response(header, rest), pairs_len)?;
-        let pairs = read_on(front.clone(), *listing, |page| Bytes::from(pairs_of(page.part).encode_to_vec()));
-        Ok(RangeReply::Long(in_pieces(tokio_stream::once(Ok(beginning)).chain(pairs))))
+        let pairs =
+            read_on(context.clone(), *listing, |page| Bytes::from(pairs_of(page.part).encode_to_vec()));
+        Ok(RangeReply::Long(chunked_message(tokio_stream::once(Ok(beginning)).chain(pairs))))
     }
 }
 

@@ -13,8 +13,8 @@ use node::DefragmentError;
 use tokio::sync::{Notify, oneshot};
 use tonic::Status;
 
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 
 /// How often the size is checked for the log, and for work to do. Writes check it themselves.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -36,7 +36,7 @@ pub(crate) struct Quota {
     reader: kv::Reader<node::StateEngine>,
     /// Clients that wait for the next defragmentation.
     waiting: Mutex<Vec<Reply>>,
-    /// Wakes [`look_after`].
+    /// Wakes [`monitor`].
     wake: Notify,
     counted: Notify,
 }
@@ -84,19 +84,19 @@ impl Quota {
 }
 
 /// Counts, defragments and logs until the server stops.
-pub(crate) async fn look_after(front: Arc<Front>) {
-    let mut monitor = Monitor { front: &front, was_exceeded: false, defragmented_at: -1 };
+pub(crate) async fn monitor(context: Arc<ServerContext>) {
+    let mut monitor = Monitor { context: &context, was_exceeded: false, defragmented_at: -1 };
     let work = async {
         loop {
             monitor.step().await;
-            tokio::time::timeout(CHECK_EVERY, front.quota.wake.notified()).await.ok();
+            tokio::time::timeout(CHECK_EVERY, context.quota.wake.notified()).await.ok();
         }
     };
-    tokio::select! { () = work => {}, () = front.stopped() => {} }
+    tokio::select! { () = work => {}, () = context.stopped() => {} }
 }
 
 struct Monitor<'a> {
-    front: &'a Front,
+    context: &'a ServerContext,
     was_exceeded: bool,
     /// The compacted revision at the last defragmentation: another one would free nothing more.
     defragmented_at: kv::Revision,
@@ -104,7 +104,7 @@ struct Monitor<'a> {
 
 impl Monitor<'_> {
     async fn step(&mut self) {
-        let quota = &self.front.quota;
+        let quota = &self.context.quota;
         let waiting = quota.take_waiting();
         // A count reads the whole state, so a store that is far from its quota does without.
         let usage = quota.reader.measure_usage();
@@ -123,17 +123,17 @@ impl Monitor<'_> {
     }
 
     async fn count(&self) {
-        let (reader, stopping) = (self.front.quota.reader.clone(), self.front.stopping.clone());
+        let (reader, stopping) = (self.context.quota.reader.clone(), self.context.stopping.clone());
         let counting = tokio::task::spawn_blocking(move || reader.count_usage(|| !*stopping.borrow()));
         if let Ok(Err(error)) = counting.await {
             tracing::warn!(%error, "cannot count the size of the store; its quota is not enforced until then");
             tokio::time::sleep(COUNT_RETRY_AFTER).await;
         }
-        self.front.quota.counted.notify_waiters();
+        self.context.quota.counted.notify_waiters();
     }
 
     fn log_change(&mut self) {
-        let quota = &self.front.quota;
+        let quota = &self.context.quota;
         let (size_bytes, quota_bytes) = (quota.reader.usage().bytes, quota.bytes_max);
         let is_exceeded = quota.is_exceeded();
         match (std::mem::replace(&mut self.was_exceeded, is_exceeded), is_exceeded) {
@@ -149,12 +149,12 @@ impl Monitor<'_> {
 
     /// Whether the files are larger than the quota, and mostly garbage.
     fn is_bloated(&self) -> bool {
-        let status = self.front.handle.status();
-        status.disk_bytes > self.front.quota.bytes_max.max(2 * status.size_bytes)
+        let status = self.context.handle.status();
+        status.disk_bytes > self.context.quota.bytes_max.max(2 * status.size_bytes)
     }
 
     async fn defragment(&self) -> Result<(), DefragmentError> {
-        let handle = &self.front.handle;
+        let handle = &self.context.handle;
         let before_bytes = handle.status().disk_bytes;
         let outcome = handle.defragment().await;
         let after_bytes = handle.status().disk_bytes;

@@ -12,12 +12,12 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Call;
-use crate::manner::Manner;
 use crate::proto::etcdserverpb as pb;
+use crate::reply_mode::ReplyMode;
 
 /// Bytes in the first part, so that it comes soon. Each part may be twice as large as the one before, up to what a request
 /// may have.
@@ -28,7 +28,7 @@ const FIRST_BYTES: usize = 16 << 10;
 const PATIENCE: Duration = Duration::from_secs(5);
 
 pub(crate) async fn range_stream(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     call: Call,
     request: pb::RangeRequest,
 ) -> Result<ReceiverStream<Result<pb::RangeStreamResponse, Status>>, Status> {
@@ -36,14 +36,14 @@ pub(crate) async fn range_stream(
     let request = convert::range(request).map_err(errors::of_kv)?;
     kv::validate_range(&request).map_err(errors::of_kv)?;
     check(&request)?;
-    if call.manner != Manner::Usual {
+    if call.reply_mode != ReplyMode::Local {
         return Err(errors::unsupported("a RangeStream that goes through the log"));
     }
     if !serializable {
-        front.barrier(&call).await?;
+        context.barrier(&call).await?;
     }
-    let listing = front.reader_by(&call.caller).list(request).map_err(errors::of_read)?;
-    let (header, parts) = (front.header(listing.revision()), front.clone());
+    let listing = context.reader_by(&call.caller).list(request).map_err(errors::of_read)?;
+    let (header, parts) = (context.header(listing.revision()), context.clone());
     Ok(read_on(parts, listing, move |Page { part, is_last }| {
         let header = is_last.then_some(header);
         pb::RangeStreamResponse { range_response: Some(convert::range_response(header, part)) }
@@ -52,12 +52,12 @@ pub(crate) async fn range_stream(
 
 /// Reads page after page, each when the one before has been taken, and makes something of each.
 pub(crate) fn read_on<T: Send + 'static>(
-    front: Arc<Front>,
+    context: Arc<ServerContext>,
     listing: Listing<StateEngine>,
     make: impl Fn(Page) -> T + Send + 'static,
 ) -> ReceiverStream<Result<T, Status>> {
     let (parts, output) = mpsc::channel(1);
-    tokio::spawn(async move { send(&front, listing, &parts, make).await });
+    tokio::spawn(async move { send(&context, listing, &parts, make).await });
     ReceiverStream::new(output)
 }
 
@@ -79,14 +79,14 @@ pub(crate) fn is_in_order(request: &kv::RangeRequest) -> bool {
 }
 
 async fn send<T: Send + 'static>(
-    front: &Front,
+    context: &ServerContext,
     mut listing: Listing<StateEngine>,
     parts: &mpsc::Sender<Result<T, Status>>,
     make: impl Fn(Page) -> T,
 ) {
     let mut bytes_max = FIRST_BYTES;
-    while let Some(room) = room(front, &mut listing, parts).await {
-        bytes_max = bytes_max.min(front.config.max_request_bytes);
+    while let Some(room) = room(context, &mut listing, parts).await {
+        bytes_max = bytes_max.min(context.config.max_request_bytes);
         let read = tokio::task::spawn_blocking(move || {
             let page = listing.page(bytes_max);
             (listing, page)
@@ -108,7 +108,7 @@ async fn send<T: Send + 'static>(
 
 /// Waits until the client has taken what there is. `None`: it went away, or the server stops.
 async fn room<'p, T>(
-    front: &Front,
+    context: &ServerContext,
     listing: &mut Listing<StateEngine>,
     parts: &'p mpsc::Sender<Result<T, Status>>,
 ) -> Option<mpsc::Permit<'p, Result<T, Status>>> {
@@ -118,7 +118,7 @@ async fn room<'p, T>(
     listing.let_go();
     tokio::select! {
         room = parts.reserve() => room.ok(),
-        status = front.interrupted(false) => {
+        status = context.interrupted(false) => {
             parts.send(Err(status)).await.ok();
             None
         }

@@ -1,4 +1,4 @@
-//! Server reflection: `grpcurl` and its like ask here what there is to ask.
+//! gRPC server reflection, for `grpcurl` and similar tools.
 //!
 //! They get the description that the JSON gateway works with, where fields go by etcd's own names. It is put together for each
 //! such call: those are rare.
@@ -9,16 +9,20 @@ use http::{Request, Response};
 use tonic_reflection::server::Builder;
 
 use crate::API_DESCRIPTION;
-use crate::front::Front;
-use crate::grpc::{Body, Inbound, Method, generated};
+use crate::context::ServerContext;
+use crate::grpc::{Body, Method, RequestBody, generated};
 
-pub(crate) async fn answer(front: &Arc<Front>, method: Method, request: Request<Inbound>) -> Response<Body> {
+pub(crate) async fn answer(
+    context: &Arc<ServerContext>,
+    method: Method,
+    request: Request<RequestBody>,
+) -> Response<Body> {
     let api = Builder::configure().register_encoded_file_descriptor_set(API_DESCRIPTION);
     let described = "the build has written the description";
     match method {
         Method::ReflectAlpha => {
-            generated(front, method, request, api.build_v1alpha().expect(described)).await
+            generated(context, method, request, api.build_v1alpha().expect(described)).await
         }
-        _ => generated(front, method, request, api.build_v1().expect(described)).await,
+        _ => generated(context, method, request, api.build_v1().expect(described)).await,
     }
 }

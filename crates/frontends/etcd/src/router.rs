@@ -1,48 +1,59 @@
-//! From a request's path to the code that answers it.
+//! Routes a gRPC request to its handler.
 
 use std::sync::Arc;
 
 use http::{Request, Response};
 use tonic::Status;
 
-use crate::front::Front;
-use crate::grpc::{self, Body, Inbound, Kind, Method, server_stream, unary};
+use crate::context::ServerContext;
+use crate::grpc::{self, Body, Kind, Method, RequestBody, server_stream, unary};
 use crate::proto::etcdserverpb as pb;
 use crate::recipes::{election, lock};
 use crate::{
-    auth, cluster, errors, health, history, kv_service, lease, maintenance, range_stream, reflection,
+    auth, cluster, errors, health, import, kv_service, lease, maintenance, range_stream, reflection,
     snapshot, watch,
 };
 
 /// Answers one gRPC request. It stays where it is for the busiest: a future that holds it is moved several times before it runs.
-pub(crate) async fn route(f: &Arc<Front>, request: &mut Request<Inbound>) -> Response<Body> {
+pub(crate) async fn route(
+    context: &Arc<ServerContext>,
+    request: &mut Request<RequestBody>,
+) -> Response<Body> {
     let Some(method) = Method::find(request.uri().path()) else {
         return unknown(request.uri().path()).into_http();
     };
-    if f.handle.is_learner() && !is_for_learner(method) {
-        return Box::pin(refuse(f, method, request, errors::NOT_FOR_LEARNER.into())).await;
+    if context.handle.is_learner() && !is_for_learner(method) {
+        return Box::pin(refuse(context, method, request, errors::NOT_FOR_LEARNER.into())).await;
     }
     // The busiest stand here unboxed; every other would make the future of these larger.
     match method {
-        Method::Range => unary(f, method, request, |call, range| kv_service::range(f, call, range)).await,
-        Method::Put => unary(f, method, request, |call, put| kv_service::put(f, call, put)).await,
-        Method::Txn => unary(f, method, request, |call, txn| kv_service::txn(f, call, txn)).await,
-        Method::Watch => Box::pin(watch::watch(f, std::mem::take(request))).await,
-        Method::LeaseKeepAlive => Box::pin(lease::keep_alive(f, std::mem::take(request))).await,
-        _ => Box::pin(route_rest(f, method, request)).await,
+        Method::Range => {
+            unary(context, method, request, |call, range| kv_service::range(context, call, range)).await
+        }
+        Method::Put => unary(context, method, request, |call, put| kv_service::put(context, call, put)).await,
+        Method::Txn => unary(context, method, request, |call, txn| kv_service::txn(context, call, txn)).await,
+        Method::Watch => Box::pin(watch::watch(context, std::mem::take(request))).await,
+        Method::LeaseKeepAlive => Box::pin(lease::keep_alive(context, std::mem::take(request))).await,
+        _ => Box::pin(route_rest(context, method, request)).await,
     }
 }
 
-async fn route_rest(f: &Arc<Front>, method: Method, request: &mut Request<Inbound>) -> Response<Body> {
+async fn route_rest(
+    context: &Arc<ServerContext>,
+    method: Method,
+    request: &mut Request<RequestBody>,
+) -> Response<Body> {
     macro_rules! answer {
         ($handler:path) => {
-            unary(f, method, request, |call, message| $handler(f, call, message)).await
+            unary(context, method, request, |call, message| $handler(context, call, message)).await
         };
     }
     match method {
         Method::RangeStream => {
-            server_stream(f, method, request, |call, message| range_stream::range_stream(f, call, message))
-                .await
+            server_stream(context, method, request, |call, message| {
+                range_stream::range_stream(context, call, message)
+            })
+            .await
         }
         Method::DeleteRange => answer!(kv_service::delete_range),
         Method::Compact => answer!(kv_service::compact),
@@ -57,7 +68,8 @@ async fn route_rest(f: &Arc<Front>, method: Method, request: &mut Request<Inboun
         Method::Leader => answer!(election::leader_of),
         Method::Resign => answer!(election::resign),
         Method::Observe => {
-            server_stream(f, method, request, |call, message| election::observe(f, call, message)).await
+            server_stream(context, method, request, |call, message| election::observe(context, call, message))
+                .await
         }
         Method::MemberList => answer!(cluster::member_list),
         Method::MemberAdd => answer!(cluster::member_add),
@@ -88,16 +100,20 @@ async fn route_rest(f: &Arc<Front>, method: Method, request: &mut Request<Inboun
         Method::RoleGrantPermission => answer!(auth::role_grant_permission),
         Method::RoleRevokePermission => answer!(auth::role_revoke_permission),
         Method::Authenticate => answer!(auth::authenticate),
-        Method::Import => answer!(history::import),
+        Method::Import => answer!(import::import),
         Method::HealthCheck => answer!(health::check),
         Method::Reflect | Method::ReflectAlpha => {
-            reflection::answer(f, method, std::mem::take(request)).await
+            reflection::answer(context, method, std::mem::take(request)).await
         }
         Method::Snapshot => {
-            server_stream(f, method, request, |call, message| snapshot::snapshot(f, call, message)).await
+            server_stream(context, method, request, |call, message| {
+                snapshot::snapshot(context, call, message)
+            })
+            .await
         }
         Method::HealthWatch => {
-            server_stream(f, method, request, |call, message| health::watch(f, call, message)).await
+            server_stream(context, method, request, |call, message| health::watch(context, call, message))
+                .await
         }
         Method::Range | Method::Put | Method::Txn | Method::Watch | Method::LeaseKeepAlive => {
             unreachable!("they are answered in `route`")
@@ -112,9 +128,9 @@ fn is_for_learner(method: Method) -> bool {
 }
 
 async fn refuse(
-    front: &Front,
+    context: &ServerContext,
     method: Method,
-    request: &mut Request<Inbound>,
+    request: &mut Request<RequestBody>,
     status: Status,
 ) -> Response<Body> {
     let (_, _, kind) = method.describe();
@@ -122,7 +138,7 @@ async fn refuse(
         return status.into_http(); // its messages may never end
     }
     // The message is read, so that the client sees this answer and not a broken stream.
-    unary(front, method, request, |_call, _any: pb::WatchProgressRequest| async {
+    unary(context, method, request, |_call, _any: pb::WatchProgressRequest| async {
         Err::<pb::WatchProgressRequest, _>(status)
     })
     .await
@@ -131,7 +147,7 @@ async fn refuse(
 /// As grpc-go words it.
 fn unknown(path: &str) -> Status {
     match path.strip_prefix('/').and_then(|path| path.split_once('/')) {
-        Some((service, name)) if is_ours(service) => {
+        Some((service, name)) if is_known_service(service) => {
             Status::unimplemented(format!("unknown method {name} for service {service}"))
         }
         Some((service, _)) => Status::unimplemented(format!("unknown service {service}")),
@@ -139,7 +155,7 @@ fn unknown(path: &str) -> Status {
     }
 }
 
-fn is_ours(service: &str) -> bool {
+fn is_known_service(service: &str) -> bool {
     grpc::Method::ALL.iter().any(|method| method.describe().0 == service)
 }
 

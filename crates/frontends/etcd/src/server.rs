@@ -21,17 +21,17 @@ use crate::admission;
 use crate::auth::Peer;
 use crate::authority_io::AuthorityIo;
 use crate::catch_up::hold_handshake;
-use crate::compactor::compact_by_itself;
+use crate::coalescing_io::CoalescingIo;
+use crate::compactor::auto_compact;
 use crate::config::ServerConfig;
+use crate::context::ServerContext;
 use crate::counted_io::CountedIo;
-use crate::front::Front;
-use crate::gathered_io::GatheredIo;
-use crate::grpc::{Body, Inbound, in_words};
+use crate::grpc::{Body, RequestBody, http_response};
 use crate::guarded_io::GuardedIo;
 use crate::listener::{Accepted, Listener, Offer};
 use crate::router::route;
-use crate::watch::pump;
-use crate::{gateway, plain, quota, web};
+use crate::watch::dispatch;
+use crate::{endpoints, gateway, http_router, quota};
 
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
 /// One request of the largest size and its neighbours fit.
@@ -64,14 +64,14 @@ impl Server {
         config.certificates.extend(shown.map(|tls| ("client", tls)));
         let events_to_count = handle.subscribe();
         let stopping = watch::Sender::new(false);
-        let front = Arc::new(Front::new(handle, config, stopping.subscribe()));
+        let context = Arc::new(ServerContext::new(handle, config, stopping.subscribe()));
         let mut tasks = JoinSet::new();
-        tasks.spawn(pump(front.clone()));
-        tasks.spawn(quota::look_after(front.clone()));
-        tasks.spawn(admission::count(front.clone(), events_to_count));
-        tasks.spawn(compact_by_itself(front.clone()));
+        tasks.spawn(dispatch(context.clone()));
+        tasks.spawn(quota::monitor(context.clone()));
+        tasks.spawn(admission::count(context.clone(), events_to_count));
+        tasks.spawn(auto_compact(context.clone()));
         for listener in listeners {
-            tasks.spawn(accept(front.clone(), listener));
+            tasks.spawn(accept(context.clone(), listener));
         }
         Server { stopping, tasks }
     }
@@ -87,7 +87,7 @@ impl Server {
     }
 }
 
-async fn accept(front: Arc<Front>, Listener { socket, tls, allows_plaintext, offer }: Listener) {
+async fn accept(context: Arc<ServerContext>, Listener { socket, tls, allows_plaintext, offer }: Listener) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -95,7 +95,7 @@ async fn accept(front: Arc<Front>, Listener { socket, tls, allows_plaintext, off
                 Ok((stream, address)) => {
                     let tls = tls.as_ref().map(|tls| tls.latest());
                     let connection = Connection { stream, address, tls, allows_plaintext, offer };
-                    connections.spawn(serve_connection(front.clone(), connection));
+                    connections.spawn(serve_connection(context.clone(), connection));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a client connection");
@@ -103,7 +103,7 @@ async fn accept(front: Arc<Front>, Listener { socket, tls, allows_plaintext, off
                 }
             },
             Some(_) = connections.join_next() => {}
-            () = front.stopped() => break,
+            () = context.stopped() => break,
         }
     }
     drop(socket);
@@ -119,29 +119,30 @@ struct Connection {
     offer: Offer,
 }
 
-async fn serve_connection(front: Arc<Front>, connection: Connection) {
+async fn serve_connection(context: Arc<ServerContext>, connection: Connection) {
     let Connection { stream, address, mut tls, allows_plaintext, offer } = connection;
     if allows_plaintext {
-        match timeout(front.config.handshake_timeout, stream.is_plaintext()).await {
+        match timeout(context.config.handshake_timeout, stream.is_plaintext()).await {
             Ok(Ok(true)) => tls = None,
             Ok(Ok(false)) => {}
             _ => return tracing::debug!(%address, "a client sent nothing"),
         }
     }
     let stream = match stream.into_stream() {
-        Ok(stream) => CountedIo::new(stream, front.metrics.clone()),
+        Ok(stream) => CountedIo::new(stream, context.metrics.clone()),
         Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
     };
     let Some(tls) = tls else {
-        return speak(front, stream, Peer { address, is_secure: false, common_name: None }, offer).await;
+        return serve_http(context, stream, Peer { address, is_secure: false, common_name: None }, offer)
+            .await;
     };
-    let shaken = timeout(front.config.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
+    let shaken = timeout(context.config.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
     match shaken {
         Ok(Ok(stream)) => {
             let shown = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-            let shown = shown.filter(|_| front.config.certificates_name_users);
+            let shown = shown.filter(|_| context.config.certificates_name_users);
             let common_name = shown.and_then(|certificate| tls::common_name(certificate)).map(Arc::from);
-            speak(front, stream, Peer { address, is_secure: true, common_name }, offer).await;
+            serve_http(context, stream, Peer { address, is_secure: true, common_name }, offer).await;
         }
         Ok(Err(error)) => {
             let error = tls::explain(&error).unwrap_or_else(|| error.to_string());
@@ -152,25 +153,25 @@ async fn serve_connection(front: Arc<Front>, connection: Connection) {
 }
 
 /// Answers what comes on a connection, until it ends.
-async fn speak(
-    front: Arc<Front>,
+async fn serve_http(
+    context: Arc<ServerContext>,
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
     peer: Peer,
     offer: Offer,
 ) {
-    let Some(stream) = hold_handshake(&front, stream).await else { return };
-    let stream = GuardedIo::new(stream, front.config.handshake_timeout, front.config.ping_interval_min);
-    let io = TokioIo::new(GatheredIo::new(AuthorityIo::new(stream)));
-    let builder = builder(&front.config);
+    let Some(stream) = hold_handshake(&context, stream).await else { return };
+    let stream = GuardedIo::new(stream, context.config.handshake_timeout, context.config.ping_interval_min);
+    let io = TokioIo::new(CoalescingIo::new(AuthorityIo::new(stream)));
+    let builder = builder(&context.config);
     let service = service_fn(|mut request: Request<_>| {
-        let front = front.clone();
+        let context = context.clone();
         request.extensions_mut().insert(peer.clone());
-        let mut request = request.map(Inbound::Wire);
+        let mut request = request.map(RequestBody::Network);
         // Boxed, because hyper moves it several times before it runs.
         Box::pin(async move {
             Ok::<_, Infallible>(match offer {
-                Offer::Everything | Offer::Grpc if is_grpc(&request) => route(&front, &mut request).await,
-                _ => Box::pin(answer_http(front, request, offer)).await,
+                Offer::Everything | Offer::Grpc if is_grpc(&request) => route(&context, &mut request).await,
+                _ => Box::pin(answer_http(context, request, offer)).await,
             })
         })
     });
@@ -178,7 +179,7 @@ async fn speak(
     tokio::pin!(connection);
     let result = tokio::select! {
         result = connection.as_mut() => result,
-        () = front.stopped() => {
+        () = context.stopped() => {
             connection.as_mut().graceful_shutdown();
             connection.await
         }
@@ -189,27 +190,32 @@ async fn speak(
 }
 
 /// As in etcd, the gateway's paths take JSON whatever the content type says.
-fn is_grpc(request: &Request<Inbound>) -> bool {
+fn is_grpc(request: &Request<RequestBody>) -> bool {
     let content_type = request.headers().get(header::CONTENT_TYPE);
     content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
-        && !gateway::is_ours(request.uri().path())
+        && !gateway::owns_path(request.uri().path())
 }
 
 /// Answers what is not gRPC, or what arrives where gRPC is not served.
-async fn answer_http(front: Arc<Front>, request: Request<Inbound>, offer: Offer) -> Response<Body> {
-    let refusal =
-        |status, text: &'static str| in_words(status, "text/plain; charset=utf-8", Body::Plain(text.into()));
+async fn answer_http(
+    context: Arc<ServerContext>,
+    request: Request<RequestBody>,
+    offer: Offer,
+) -> Response<Body> {
+    let refusal = |status, text: &'static str| {
+        http_response(status, "text/plain; charset=utf-8", Body::Plain(text.into()))
+    };
     match offer {
-        Offer::Metrics => plain::answer(&front, &request).await,
+        Offer::Metrics => endpoints::answer(&context, &request).await,
         Offer::Grpc => refusal(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "only gRPC is served here; HTTP is served on --listen-client-http-urls\n",
         ),
         _ if is_grpc(&request) => refusal(StatusCode::NOT_FOUND, "gRPC is served on --listen-client-urls\n"),
-        _ if !front.config.enable_gateway && gateway::is_ours(request.uri().path()) => {
+        _ if !context.config.enable_gateway && gateway::owns_path(request.uri().path()) => {
             refusal(StatusCode::NOT_FOUND, "the JSON gateway is turned off by --enable-grpc-gateway=false\n")
         }
-        Offer::Everything | Offer::Http => web::answer(front, request).await,
+        Offer::Everything | Offer::Http => http_router::answer(context, request).await,
     }
 }
 

@@ -1,9 +1,8 @@
-//! The Snapshot RPC: the state of this member as a file of etcd's own, so that whoever keeps backups of etcd keeps them of
-//! Althing, and whoever has one can go to either.
+//! The Snapshot RPC: this member's state as an etcd snapshot file, which etcd's backup tools can read and restore.
 //!
 //! ```text
 //!   key        revision _ number [t]   a pair, or a tombstone        meta       compacted revision
-//!   lease      id                      its time to live              auth       whether users are told apart
+//!   lease      id                      its time to live              auth       whether authentication is on
 //!   authUsers  name                    password and roles            authRoles  name: permissions
 //! ```
 //!
@@ -27,9 +26,9 @@ use tonic::Status;
 
 use crate::auth::permission_message;
 use crate::config::ETCD_API_VERSION;
+use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::{authpb, leasepb};
@@ -40,14 +39,14 @@ const PART_LEN: usize = 64 << 10;
 type Parts = mpsc::Sender<Result<pb::SnapshotResponse, Status>>;
 
 pub(crate) async fn snapshot(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     call: Call,
     _request: pb::SnapshotRequest,
 ) -> Result<ReceiverStream<Result<pb::SnapshotResponse, Status>>, Status> {
-    let backup = front.reader_by(&call.caller).backup().map_err(errors::of_read)?;
-    let header = front.header(backup.revision());
+    let backup = context.reader_by(&call.caller).backup().map_err(errors::of_read)?;
+    let header = context.header(backup.revision());
     let (parts, output) = mpsc::channel(2);
-    let (metrics, started) = (front.metrics.clone(), Instant::now());
+    let (metrics, started) = (context.metrics.clone(), Instant::now());
     tokio::task::spawn_blocking(move || match send(&backup, header, &parts) {
         Ok(()) => metrics.snapshots.record(started.elapsed()),
         Err(Interruption::Gone) => {}

@@ -1,24 +1,19 @@
-//! What keeps those who share a cluster out of each other's way: whose write is next, and how much each may keep.
+//! Admission control for writes: quotas by prefix, and a fair share for each tenant.
 //!
 //! ```text
-//!   write ──▶ quota of its prefix? ──full──▶ refused
+//!   write ──▶ prefix quota? ──full──▶ refused
 //!                 │ room
-//!                 └──▶ few under way? ──yes──▶ proposed
-//!                          │ no                  ▲ next turn
-//!                          └──▶ waits in its lane ┘       (a lane: one user or address, one priority)
+//!                 └──▶ few in flight? ──yes──▶ proposed
+//!                          │ no                  ▲ permit
+//!                          └──▶ waits in its flow┘       (a flow: one user or address, one priority)
 //! ```
 //!
-//! Promises:
-//! - A1  Whoever asks for little waits for a bounded number of others' writes, however many those have waiting.
-//! - A2  A write that could not be served in time is refused at once, and has no effect.
-//! - A3  Nobody waits while there is room.
-//!
-//! Not here: reads. A linearizable one shares its round of messages with all others, and needs nobody's turn.
+//! Not here: reads. Linearizable reads share one round of messages, and need no permit.
 
-mod lanes;
+mod fair_queue;
+mod limiter;
 mod prefixes;
 mod quotas;
-mod turns;
 mod window;
 
 use std::net::IpAddr;
@@ -32,10 +27,10 @@ use tonic::Status;
 use crate::config::ServerConfig;
 use crate::errors;
 use crate::grpc::Call;
+use limiter::{Limiter, Permit};
 use quotas::Quotas;
-use turns::{Turn, Turns};
 
-pub use lanes::Priority;
+pub use fair_queue::Priority;
 pub use prefixes::{PrefixError, Prefixes};
 pub(crate) use quotas::{Quota, count};
 
@@ -44,17 +39,17 @@ pub(crate) use quotas::{Quota, count};
 pub(crate) struct Admission {
     priorities: Prefixes<Priority>,
     pub(crate) quotas: Quotas,
-    pub(crate) turns: Arc<Turns>,
+    pub(crate) limiter: Arc<Limiter>,
 }
 
-/// Whose writes wait together.
+/// Who a write is accounted to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Tenant {
     /// The server itself.
     Server,
     /// A user.
     User(Arc<str>),
-    /// Whoever sends from there, where users are not told apart.
+    /// A client's address, if it is not authenticated.
     Address(Option<IpAddr>),
 }
 
@@ -66,11 +61,11 @@ impl Admission {
         Admission {
             priorities: config.prefix_priorities.clone(),
             quotas: Quotas::new(&config.prefix_quotas),
-            turns: Arc::default(),
+            limiter: Arc::default(),
         }
     }
 
-    /// Waits until a command may be proposed, for `timeout` at most. It counts as under way until the turn is dropped.
+    /// Waits until a command may be proposed, for `timeout` at most. It counts as in flight until the permit is dropped.
     ///
     /// # Errors
     /// `ResourceExhausted`: its prefix is full, or too many wait.
@@ -80,12 +75,12 @@ impl Admission {
         call: &Call,
         command: &Command,
         timeout: Duration,
-    ) -> Result<Turn, Status> {
+    ) -> Result<Permit, Status> {
         self.quotas.check(reader, command)?;
         let cost = 1 + call.message_bytes as u64 / BYTES_PER_COST;
-        let lane = || (Tenant::of(call), self.priority(command));
-        let turn = self.turns.next(cost, lane, timeout).await;
-        turn.ok_or_else(|| errors::TOO_MANY_REQUESTS.into())
+        let flow = || (Tenant::of(call), self.priority(command));
+        let permit = self.limiter.acquire(cost, flow, timeout).await;
+        permit.ok_or_else(|| errors::TOO_MANY_REQUESTS.into())
     }
 
     /// A command that touches several prefixes waits as long as the least of them.

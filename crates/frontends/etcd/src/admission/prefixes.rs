@@ -1,4 +1,4 @@
-//! What holds for keys that begin with something: `/a/=low,/a/b/=high`.
+//! Settings by key prefix, such as `/a/=low,/a/b/=high`.
 
 use bytes::Bytes;
 
@@ -14,10 +14,10 @@ pub struct Prefixes<T>(
 pub enum PrefixError {
     /// A part has another form, or a value that means nothing.
     #[error("{0:?} is not what it should be")]
-    Senseless(String),
+    Invalid(String),
     /// A prefix has two values.
     #[error("{0:?} is there twice")]
-    Twice(String),
+    Duplicate(String),
 }
 
 impl<T> Default for Prefixes<T> {
@@ -38,9 +38,9 @@ impl<T> Prefixes<T> {
                 let (prefix, text) = part.rsplit_once('=')?;
                 Some((Bytes::copy_from_slice(prefix.as_bytes()), value(text)?))
             };
-            let (prefix, value) = read(part).ok_or_else(|| PrefixError::Senseless(part.to_owned()))?;
+            let (prefix, value) = read(part).ok_or_else(|| PrefixError::Invalid(part.to_owned()))?;
             if prefixes.iter().any(|(known, _)| *known == prefix) {
-                return Err(PrefixError::Twice(part.to_owned()));
+                return Err(PrefixError::Duplicate(part.to_owned()));
             }
             prefixes.push((prefix, value));
         }
@@ -77,8 +77,8 @@ mod tests {
 
     #[test]
     fn what_cannot_be_read_is_named() {
-        assert_eq!(parse("/a/=1,/b/"), Err(PrefixError::Senseless("/b/".into())));
-        assert_eq!(parse("/a/=much"), Err(PrefixError::Senseless("/a/=much".into())));
-        assert_eq!(parse("/a/=1,/a/=2"), Err(PrefixError::Twice("/a/=2".into())));
+        assert_eq!(parse("/a/=1,/b/"), Err(PrefixError::Invalid("/b/".into())));
+        assert_eq!(parse("/a/=much"), Err(PrefixError::Invalid("/a/=much".into())));
+        assert_eq!(parse("/a/=1,/a/=2"), Err(PrefixError::Duplicate("/a/=2".into())));
     }
 }

@@ -1,8 +1,7 @@
-//! How much may be kept below a prefix: the bytes of keys and values that live there now.
+//! Quotas by prefix, on the bytes of the live keys and values.
 //!
-//! Every member counts for itself, from one look at everything and every change after that, and refuses what its own clients
-//! want. So a quota can be exceeded by what is under way, and it holds again a moment after something was deleted. Nothing
-//! is refused until the member has counted once.
+//! Each member counts for itself, from one scan and the events after it, and refuses its own clients' writes. So writes in flight can
+//! exceed a quota, and a delete makes room only after a moment. Nothing is refused before the first scan has finished.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -14,8 +13,8 @@ use node::{Next, StateEngine, Subscription};
 use tonic::Status;
 
 use super::Prefixes;
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 
 /// Bytes of pairs that are read at a time to be counted.
 const PAGE_BYTES: usize = 1 << 20;
@@ -111,26 +110,26 @@ impl Quota {
 }
 
 /// Keeps the count until the server or the node stops.
-pub(crate) async fn count(front: Arc<Front>, mut events: Subscription) {
-    if front.admission.quotas.0.is_empty() {
+pub(crate) async fn count(context: Arc<ServerContext>, mut events: Subscription) {
+    if context.admission.quotas.0.is_empty() {
         return;
     }
     let counting = async {
         // Once more from the beginning, whenever changes were missed.
-        while let Some(missed) = count_from_now(&front, &mut events).await.transpose() {
+        while let Some(missed) = count_from_now(&context, &mut events).await.transpose() {
             if let Err(error) = missed {
                 tracing::warn!(%error, "cannot count what is below prefixes with a quota; trying again");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }
         }
     };
-    tokio::select! { () = counting => {}, () = front.stopped() => {} }
+    tokio::select! { () = counting => {}, () = context.stopped() => {} }
 }
 
 /// Returns when changes were missed; `None` if there will be no more.
-async fn count_from_now(front: &Front, events: &mut Subscription) -> Result<Option<()>, ReadError> {
-    let quotas = &front.admission.quotas.0;
-    let listings = quotas.iter().map(|quota| list(front, quota)).collect::<Result<Vec<_>, _>>()?;
+async fn count_from_now(context: &ServerContext, events: &mut Subscription) -> Result<Option<()>, ReadError> {
+    let quotas = &context.admission.quotas.0;
+    let listings = quotas.iter().map(|quota| list(context, quota)).collect::<Result<Vec<_>, _>>()?;
     let mut counts: Vec<Count> =
         listings.iter().map(|listing| Count { upto: listing.revision(), changed: 0 }).collect();
     let mut looking = tokio::task::spawn_blocking(|| {
@@ -160,9 +159,9 @@ async fn count_from_now(front: &Front, events: &mut Subscription) -> Result<Opti
 }
 
 /// Everything below a prefix, as it is now.
-fn list(front: &Front, quota: &Quota) -> Result<Listing, ReadError> {
+fn list(context: &ServerContext, quota: &Quota) -> Result<Listing, ReadError> {
     let (key, range_end) = below(&quota.prefix);
-    front.own_reader().list(RangeRequest { key, range_end, ..RangeRequest::default() })
+    context.own_reader().list(RangeRequest { key, range_end, ..RangeRequest::default() })
 }
 
 /// The range of all keys that begin with a prefix, as a request says it.

@@ -1,53 +1,51 @@
-//! How many writes may be under way before others wait.
+//! The adaptive limit on writes in flight.
 //!
-//! Whoever comes last is behind all of them: the fewer there are, the sooner it is answered. So there are only as many as keep
-//! the member busy, unless
-//! - a write takes long *by itself*, because it travels far or disks are slow: a few keep nobody busy then. That many writes
-//!   make each other slow is no reason for more;
-//! - somebody has the member to themselves: nobody else is kept waiting, and to wait costs time that writes could have.
+//! A new write waits behind all that are in flight, so the limit is just high enough to keep the member busy. It is higher when
+//! - the base latency of a write is high, because of distance or slow disks. Latency caused by load does not count;
+//! - only one tenant is writing, so that nobody else is delayed.
 
 use std::time::{Duration, Instant};
 
 use super::Tenant;
 
-/// The cost of what may be under way at least: a busy member answers so many in some milliseconds.
+/// The lowest limit, in units of cost: a busy member answers this much in a few milliseconds.
 pub(super) const COST_MIN: u64 = 128;
-/// For each millisecond that a write takes by itself, so much more may be: what a busy member could do meanwhile.
+/// Added for each millisecond of base latency: what a busy member can do in that time.
 const COST_PER_MS: u64 = 16;
-/// It is never more than this.
+/// The highest limit.
 pub(super) const COST_MAX: u64 = 1024;
 
-/// Where no more than this is under way, itself included, a write takes as long as it does by itself.
-const COST_FEW: u64 = 8;
+/// With at most this much in flight, a write's latency is a sample of the base latency.
+const UNLOADED_COST_MAX: u64 = 8;
 
-/// Whoever wrote to a busy member within this time may come back.
+/// How long a member counts as shared after two tenants have competed for it.
 const SHARED_FOR: Duration = Duration::from_secs(10);
 
 /// See the module's description.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Window {
-    /// How long a write takes by itself: a mean in which the last ones count most.
-    by_itself: Duration,
-    /// Who wrote last while the member was busy.
+    /// The latency of a write without load, as an exponential moving average.
+    base_latency: Duration,
+    /// The tenant that wrote last while the member was busy.
     last: Option<Tenant>,
-    /// When that was somebody else than the time before.
+    /// When `last` changed most recently.
     shared: Option<Instant>,
 }
 
 impl Window {
-    /// Whether there is room for anybody.
-    pub fn has_room(&self, under_way: u64) -> bool {
-        let more = self.by_itself.as_micros().saturating_mul(COST_PER_MS.into()) / 1000;
-        under_way < u64::try_from(more).unwrap_or(COST_MAX).saturating_add(COST_MIN).min(COST_MAX)
+    /// Whether any tenant may start a write.
+    pub fn has_room(&self, in_flight: u64) -> bool {
+        let more = self.base_latency.as_micros().saturating_mul(COST_PER_MS.into()) / 1000;
+        in_flight < u64::try_from(more).unwrap_or(COST_MAX).saturating_add(COST_MIN).min(COST_MAX)
     }
 
-    /// Whether there is room for who writes now, if it is nobody else than lately.
-    pub fn has_room_for_one(&self, under_way: u64, now: Instant) -> bool {
-        under_way < COST_MAX && self.shared.is_none_or(|shared| now - shared > SHARED_FOR)
+    /// Whether a tenant that has had the member to itself may start a write.
+    pub fn has_room_for_one(&self, in_flight: u64, now: Instant) -> bool {
+        in_flight < COST_MAX && self.shared.is_none_or(|shared| now - shared > SHARED_FOR)
     }
 
-    /// Somebody writes while there is no room for anybody.
-    pub fn meet(&mut self, tenant: &Tenant, now: Instant) {
+    /// Records a write that arrives while the window is full.
+    pub fn record_tenant(&mut self, tenant: &Tenant, now: Instant) {
         if self.last.as_ref() == Some(tenant) {
             return;
         }
@@ -56,14 +54,14 @@ impl Window {
         }
     }
 
-    /// Whether a write tells how long one takes by itself, if so much is under way when it begins, and when it ends.
-    pub fn tells(under_way: u64) -> bool {
-        under_way <= COST_FEW
+    /// A write is a sample of the base latency if this holds when it starts and when it ends.
+    pub fn is_unloaded(in_flight: u64) -> bool {
+        in_flight <= UNLOADED_COST_MAX
     }
 
-    /// A write took so long by itself.
-    pub fn learn(&mut self, took: Duration) {
-        self.by_itself = (self.by_itself * 7 + took) / 8;
+    /// Adds a sample of the base latency.
+    pub fn record_latency(&mut self, took: Duration) {
+        self.base_latency = (self.base_latency * 7 + took) / 8;
     }
 }
 
@@ -81,7 +79,7 @@ mod tests {
         let mut window = Window::default();
         assert_eq!(full_at(&window), COST_MIN);
         let mut after = |took: Duration| {
-            (0..100).for_each(|_| window.learn(took));
+            (0..100).for_each(|_| window.record_latency(took));
             full_at(&window)
         };
         assert_eq!(after(Duration::from_secs(10)), COST_MAX);
@@ -95,12 +93,12 @@ mod tests {
         let (ann, server) = (Tenant::User("ann".into()), Tenant::Server);
         let now = Instant::now();
         let is_alone = |window: &Window, at| window.has_room_for_one(COST_MAX - 1, at);
-        window.meet(&ann, now);
-        window.meet(&ann, now);
+        window.record_tenant(&ann, now);
+        window.record_tenant(&ann, now);
         assert!(is_alone(&window, now) && !window.has_room_for_one(COST_MAX, now));
-        window.meet(&server, now);
+        window.record_tenant(&server, now);
         assert!(!is_alone(&window, now) && !is_alone(&window, now + SHARED_FOR));
-        window.meet(&server, now + SHARED_FOR);
+        window.record_tenant(&server, now + SHARED_FOR);
         assert!(is_alone(&window, now + 2 * SHARED_FOR));
     }
 }

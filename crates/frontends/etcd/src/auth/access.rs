@@ -1,13 +1,13 @@
-//! What it takes to call an RPC at all. What it takes to touch a key is the store's to say (`kv::needs_of`).
+//! The access level that each RPC requires. Permissions on keys are checked by the store (`kv::needs_of`).
 
 use crate::grpc::Method;
 
-/// Who gets in.
+/// Who may call an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Door {
+pub(crate) enum AccessLevel {
     /// Anybody.
-    Open,
-    /// Anybody; what they ask for on the stream is refused or granted one by one, in the stream's own words.
+    Public,
+    /// Anybody; each request on the stream is checked, and refused inside the stream.
     Stream,
     /// Any user. The store looks at what they ask for.
     User,
@@ -15,26 +15,30 @@ pub(crate) enum Door {
     Root,
 }
 
-/// The line of an RPC. There is no default: one without a line does not compile.
-pub(crate) fn door(method: Method) -> Door {
+/// There is no default, so that a new RPC does not compile until it is listed.
+pub(crate) fn access_level(method: Method) -> AccessLevel {
     use Method::*;
     match method {
         // How to get in, and whether one has to.
-        Authenticate | AuthStatus | HealthCheck | HealthWatch => Door::Open,
+        Authenticate | AuthStatus | HealthCheck | HealthWatch => AccessLevel::Public,
         // What stands in this repository.
-        Reflect | ReflectAlpha => Door::Open,
-        Watch => Door::Stream,
-        Range | RangeStream | Put | DeleteRange | Txn => Door::User,
-        LeaseGrant | LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive | LeaseLeases => Door::User,
-        Lock | Unlock | Campaign | Proclaim | Leader | Observe | Resign => Door::User,
+        Reflect | ReflectAlpha => AccessLevel::Public,
+        Watch => AccessLevel::Stream,
+        Range | RangeStream | Put | DeleteRange | Txn => AccessLevel::User,
+        LeaseGrant | LeaseRevoke | LeaseKeepAlive | LeaseTimeToLive | LeaseLeases => AccessLevel::User,
+        Lock | Unlock | Campaign | Proclaim | Leader | Observe | Resign => AccessLevel::User,
         // Changing alarms takes more; the handler looks at what is asked.
-        MemberList | Status | Alarm => Door::User,
+        MemberList | Status | Alarm => AccessLevel::User,
         // Of oneself, and of roles that one has; the store looks at whom it is about.
-        UserGet | RoleGet => Door::User,
-        Import | Compact | Defragment | Hash | HashKv | Snapshot | MoveLeader | Downgrade => Door::Root,
-        MemberAdd | MemberRemove | MemberUpdate | MemberPromote => Door::Root,
-        AuthEnable | AuthDisable => Door::Root,
-        UserAdd | UserList | UserDelete | UserChangePassword | UserGrantRole | UserRevokeRole => Door::Root,
-        RoleAdd | RoleList | RoleDelete | RoleGrantPermission | RoleRevokePermission => Door::Root,
+        UserGet | RoleGet => AccessLevel::User,
+        Import | Compact | Defragment | Hash | HashKv | Snapshot | MoveLeader | Downgrade => {
+            AccessLevel::Root
+        }
+        MemberAdd | MemberRemove | MemberUpdate | MemberPromote => AccessLevel::Root,
+        AuthEnable | AuthDisable => AccessLevel::Root,
+        UserAdd | UserList | UserDelete | UserChangePassword | UserGrantRole | UserRevokeRole => {
+            AccessLevel::Root
+        }
+        RoleAdd | RoleList | RoleDelete | RoleGrantPermission | RoleRevokePermission => AccessLevel::Root,
     }
 }

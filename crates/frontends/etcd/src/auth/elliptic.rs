@@ -1,4 +1,4 @@
-//! Keys on elliptic curves for tokens, as operators have them, and the one method that the library for tokens does not know.
+//! Elliptic-curve keys for JSON web tokens, and ES512, which the `jsonwebtoken` crate lacks.
 //!
 //! ES512 is ECDSA on P-521 with SHA-512 (RFC 7518 §3.4), in the compact form of RFC 7515 §3.1: `HEADER.CLAIMS.SIGNATURE`.
 

@@ -1,4 +1,4 @@
-//! From a call's headers to whoever asks.
+//! Identifies the caller from a token or a client certificate, and checks its access level.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use kv::{Caller, Need};
 use tonic::{Code, Status};
 
 use super::tokens::Bearer;
-use super::{Door, door};
+use super::{AccessLevel, access_level};
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::{Call, Method};
 
 /// Who is at the other end of a connection; an extension of each of its requests.
@@ -23,22 +23,22 @@ pub(crate) struct Peer {
     pub(crate) common_name: Option<Arc<str>>,
 }
 
-/// Finds out who calls, and whether they may (S1).
+/// Identifies the caller and checks its access level (AccessChecked).
 pub(crate) async fn admit(
-    front: &Front,
+    context: &ServerContext,
     method: Method,
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Caller, Status> {
-    let needs: &[Need<'_>] = match door(method) {
-        _ if !front.auth_status().enabled => return Ok(Caller::Nobody),
-        Door::Open => return Ok(Caller::Nobody),
-        Door::Stream => return identify(front, headers, extensions).await,
-        Door::User => &[Need::User],
-        Door::Root => &[Need::Root],
+    let needs: &[Need<'_>] = match access_level(method) {
+        _ if !context.auth_status().enabled => return Ok(Caller::Nobody),
+        AccessLevel::Public => return Ok(Caller::Nobody),
+        AccessLevel::Stream => return identify(context, headers, extensions).await,
+        AccessLevel::User => &[Need::User],
+        AccessLevel::Root => &[Need::Root],
     };
-    let admitted = match identify(front, headers, extensions).await {
-        Ok(caller) => permit(front, &caller, needs).await.map(|()| caller),
+    let admitted = match identify(context, headers, extensions).await {
+        Ok(caller) => permit(context, &caller, needs).await.map(|()| caller),
         Err(refusal) => Err(refusal),
     };
     if let Err(status) = &admitted {
@@ -49,12 +49,12 @@ pub(crate) async fn admit(
 }
 
 /// Admits a request for a page that takes role `root` while authentication is on.
-pub(crate) async fn admit_root<B: Sync>(front: &Front, request: &Request<B>) -> Result<(), Status> {
-    if !front.auth_status().enabled {
+pub(crate) async fn admit_root<B: Sync>(context: &ServerContext, request: &Request<B>) -> Result<(), Status> {
+    if !context.auth_status().enabled {
         return Ok(());
     }
-    let admitted = match identify(front, request.headers(), request.extensions()).await {
-        Ok(caller) => permit(front, &caller, &[Need::Root]).await,
+    let admitted = match identify(context, request.headers(), request.extensions()).await {
+        Ok(caller) => permit(context, &caller, &[Need::Root]).await,
         Err(refusal) => Err(refusal),
     };
     admitted.inspect_err(|status| note_refusal(request.uri().path(), request.extensions(), status))
@@ -62,10 +62,10 @@ pub(crate) async fn admit_root<B: Sync>(front: &Front, request: &Request<B>) -> 
 
 /// Nobody is refused for what this member has not heard of yet: that they may by now, or that users are no longer told
 /// apart.
-async fn permit(front: &Front, caller: &Caller, needs: &[Need<'_>]) -> Result<(), Status> {
-    let permitted = || front.reader_by(caller).permit(needs).map_err(errors::of_read);
+async fn permit(context: &ServerContext, caller: &Caller, needs: &[Need<'_>]) -> Result<(), Status> {
+    let permitted = || context.reader_by(caller).permit(needs).map_err(errors::of_read);
     match permitted() {
-        Err(_) if front.barrier(&Call::internal()).await.is_ok() => permitted(),
+        Err(_) if context.barrier(&Call::internal()).await.is_ok() => permitted(),
         permitted => permitted,
     }
 }
@@ -79,35 +79,39 @@ fn note_refusal(rpc: &str, extensions: &Extensions, status: &Status) {
 }
 
 /// A token goes before a certificate, as in etcd.
-async fn identify(front: &Front, headers: &HeaderMap, extensions: &Extensions) -> Result<Caller, Status> {
+async fn identify(
+    context: &ServerContext,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Caller, Status> {
     let Some(token) = token(headers) else {
         let name = extensions.get::<Peer>().and_then(|peer| peer.common_name.clone());
-        let revision = front.auth_status().revision;
+        let revision = context.auth_status().revision;
         return Ok(name.map_or(Caller::Nobody, |name| Caller::User { name, revision }));
     };
     let caller = |Bearer { name, revision }| Caller::User { name, revision };
-    if let Some(bearer) = front.tokens.recall(token, front.auth_status().revision) {
+    if let Some(bearer) = context.tokens.recall(token, context.auth_status().revision) {
         return Ok(caller(bearer));
     }
-    if let Some(bearer) = look_up(front, token)? {
+    if let Some(bearer) = look_up(context, token)? {
         return Ok(caller(bearer));
     }
     // Another member may know users that have not come here yet.
-    front.barrier(&Call::internal()).await?;
-    look_up(front, token)?.map(caller).ok_or_else(|| errors::INVALID_AUTH_TOKEN.into())
+    context.barrier(&Call::internal()).await?;
+    look_up(context, token)?.map(caller).ok_or_else(|| errors::INVALID_AUTH_TOKEN.into())
 }
 
 /// Whose token it is, if they still are who they were.
-fn look_up(front: &Front, token: &str) -> Result<Option<Bearer>, Status> {
-    let revision = front.auth_status().revision;
-    let Some(secret) = front.own_reader().token_secret().map_err(errors::of_read)? else { return Ok(None) };
-    let Some(found) = front.tokens.verify(&secret.0, token) else { return Ok(None) };
+fn look_up(context: &ServerContext, token: &str) -> Result<Option<Bearer>, Status> {
+    let revision = context.auth_status().revision;
+    let Some(secret) = context.own_reader().token_secret().map_err(errors::of_read)? else { return Ok(None) };
+    let Some(found) = context.tokens.verify(&secret.0, token) else { return Ok(None) };
     let bearer = &found.0;
-    let user = front.own_reader().user(&bearer.name).map_err(errors::of_read)?;
+    let user = context.own_reader().user(&bearer.name).map_err(errors::of_read)?;
     if user.is_none_or(|user| user.since > bearer.revision) {
         return Ok(None);
     }
-    front.tokens.remember(token, &found, revision);
+    context.tokens.remember(token, &found, revision);
     Ok(Some(found.0))
 }
 

@@ -1,6 +1,6 @@
-//! JSON web tokens with etcd's claims (`--auth-token jwt,…`): for clusters whose tokens others make, or read.
+//! JSON web tokens with etcd's claims (`--auth-token jwt,…`), which other programs can issue and verify.
 //!
-//! A member that has only the public half of the key knows tokens, and gives out none.
+//! A member that has only the public key verifies tokens, but cannot issue them.
 
 use std::str::FromStr;
 use std::time::{Duration, SystemTime};

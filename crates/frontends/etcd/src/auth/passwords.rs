@@ -1,4 +1,4 @@
-//! Hashing and checking passwords, which is meant to be slow (S2, S3).
+//! Hashes and verifies passwords off the runtime's threads, and throttles failed logins by user and address.
 
 use std::net::IpAddr;
 use std::str::FromStr;

@@ -6,34 +6,34 @@ use kv::{AuthChange, Permission, PermissionKind, ROOT, Secret};
 use tonic::Status;
 
 use super::{passwords, tokens::Bearer};
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Call;
 use crate::proto::{authpb, etcdserverpb as pb};
 use authpb::permission::Type;
 
 /// Changes users or roles, and writes down who did.
 async fn change(
-    front: &Front,
+    context: &ServerContext,
     call: &Call,
     change: AuthChange,
 ) -> Result<Option<pb::ResponseHeader>, Status> {
     let what = format!("{change:?}");
-    let changed = front.propose(call, kv::Command::Auth(change)).await;
+    let changed = context.propose(call, kv::Command::Auth(change)).await;
     let outcome = changed.as_ref().map_or_else(Status::message, |_| "done");
     tracing::info!(target: "audit", by = ?call.caller, what, outcome, "users and roles");
-    changed.map(|(_, revision)| Some(front.header(revision)))
+    changed.map(|(_, revision)| Some(context.header(revision)))
 }
 
 /// Most changes are a request's fields, and answered with a header.
 macro_rules! changes {
     ($($name:ident($request:ident: $Request:ident) -> $Response:ident { $change:expr })*) => {
         $(pub(crate) async fn $name(
-            front: &Front,
+            context: &ServerContext,
             call: Call,
             $request: pb::$Request,
         ) -> Result<pb::$Response, Status> {
-            Ok(pb::$Response { header: change(front, &call, $change).await? })
+            Ok(pb::$Response { header: change(context, &call, $change).await? })
         })*
     };
 }
@@ -72,7 +72,7 @@ changes! {
 }
 
 pub(crate) async fn user_add(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::AuthUserAddRequest,
 ) -> Result<pb::AuthUserAddResponse, Status> {
@@ -82,108 +82,108 @@ pub(crate) async fn user_add(
         true if request.password.is_empty() && !request.hashed_password.is_empty() => {
             Some(passwords::hashed(&request.hashed_password)?)
         }
-        true => Some(front.passwords.hash(request.password).await?),
+        true => Some(context.passwords.hash(request.password).await?),
         false => None,
     };
-    let header = change(front, &call, AuthChange::UserAdd { name: request.name, password }).await?;
+    let header = change(context, &call, AuthChange::UserAdd { name: request.name, password }).await?;
     Ok(pb::AuthUserAddResponse { header })
 }
 
 pub(crate) async fn user_change_password(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-    let password = front.passwords.hash(request.password).await?;
+    let password = context.passwords.hash(request.password).await?;
     let header =
-        change(front, &call, AuthChange::UserChangePassword { name: request.name, password }).await?;
+        change(context, &call, AuthChange::UserChangePassword { name: request.name, password }).await?;
     Ok(pb::AuthUserChangePasswordResponse { header })
 }
 
 pub(crate) async fn status(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     _request: pb::AuthStatusRequest,
 ) -> Result<pb::AuthStatusResponse, Status> {
-    front.barrier(&call).await?;
-    let status = front.auth_status();
-    let header = Some(front.header_now());
+    context.barrier(&call).await?;
+    let status = context.auth_status();
+    let header = Some(context.header_now());
     Ok(pb::AuthStatusResponse { header, enabled: status.enabled, auth_revision: status.revision })
 }
 
 /// A token for whoever knows the password.
 pub(crate) async fn authenticate(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
-    front.barrier(&call).await?;
-    let status = front.auth_status();
+    context.barrier(&call).await?;
+    let status = context.auth_status();
     if !status.enabled {
         return Err(errors::AUTH_NOT_ENABLED.into());
     }
-    let user = front.own_reader().user(&request.name).map_err(errors::of_read)?;
+    let user = context.own_reader().user(&request.name).map_err(errors::of_read)?;
     let hash = user.and_then(|user| user.password);
     let from = call.peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
-    if !front.passwords.check(from, &request.name, request.password, hash).await? {
+    if !context.passwords.check(from, &request.name, request.password, hash).await? {
         tracing::info!(target: "audit", %from, user = request.name, "a wrong name or password");
         return Err(errors::AUTH_FAILED.into());
     }
     let secret =
-        front.own_reader().token_secret().map_err(errors::of_read)?.ok_or(errors::AUTH_NOT_ENABLED)?;
+        context.own_reader().token_secret().map_err(errors::of_read)?.ok_or(errors::AUTH_NOT_ENABLED)?;
     // Of before the password was looked up: should it have changed since, the token is void.
     let bearer = Bearer { name: request.name.into(), revision: status.revision };
-    let token = front.tokens.issue(&secret.0, &bearer).ok_or(errors::VERIFY_ONLY)?;
-    Ok(pb::AuthenticateResponse { header: Some(front.header_now()), token })
+    let token = context.tokens.issue(&secret.0, &bearer).ok_or(errors::VERIFY_ONLY)?;
+    Ok(pb::AuthenticateResponse { header: Some(context.header_now()), token })
 }
 
 pub(crate) async fn user_get(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::AuthUserGetRequest,
 ) -> Result<pb::AuthUserGetResponse, Status> {
-    front.barrier(&call).await?;
-    let user = front.reader_by(&call.caller).user(&request.name).map_err(errors::of_read)?;
+    context.barrier(&call).await?;
+    let user = context.reader_by(&call.caller).user(&request.name).map_err(errors::of_read)?;
     let roles = user.ok_or(errors::USER_NOT_FOUND)?.roles;
-    Ok(pb::AuthUserGetResponse { header: Some(front.header_now()), roles })
+    Ok(pb::AuthUserGetResponse { header: Some(context.header_now()), roles })
 }
 
 pub(crate) async fn user_list(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     _request: pb::AuthUserListRequest,
 ) -> Result<pb::AuthUserListResponse, Status> {
-    front.barrier(&call).await?;
-    let users = front.reader_by(&call.caller).users().map_err(errors::of_read)?;
+    context.barrier(&call).await?;
+    let users = context.reader_by(&call.caller).users().map_err(errors::of_read)?;
     let users = users.into_iter().map(|(name, _)| name).collect();
-    Ok(pb::AuthUserListResponse { header: Some(front.header_now()), users })
+    Ok(pb::AuthUserListResponse { header: Some(context.header_now()), users })
 }
 
 pub(crate) async fn role_get(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::AuthRoleGetRequest,
 ) -> Result<pb::AuthRoleGetResponse, Status> {
-    front.barrier(&call).await?;
-    let role = front.reader_by(&call.caller).role(&request.role).map_err(errors::of_read)?;
+    context.barrier(&call).await?;
+    let role = context.reader_by(&call.caller).role(&request.role).map_err(errors::of_read)?;
     let mut perm: Vec<_> = role.ok_or(errors::ROLE_NOT_FOUND)?.into_iter().map(permission_message).collect();
     if request.role == ROOT {
         let every =
             authpb::Permission { perm_type: Type::Readwrite.into(), key: "".into(), range_end: "\0".into() };
         perm = vec![every];
     }
-    Ok(pb::AuthRoleGetResponse { header: Some(front.header_now()), perm })
+    Ok(pb::AuthRoleGetResponse { header: Some(context.header_now()), perm })
 }
 
 pub(crate) async fn role_list(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     _request: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse, Status> {
-    front.barrier(&call).await?;
-    let roles = front.reader_by(&call.caller).roles().map_err(errors::of_read)?;
+    context.barrier(&call).await?;
+    let roles = context.reader_by(&call.caller).roles().map_err(errors::of_read)?;
     let roles = roles.into_iter().map(|(name, _)| name).collect();
-    Ok(pb::AuthRoleListResponse { header: Some(front.header_now()), roles })
+    Ok(pb::AuthRoleListResponse { header: Some(context.header_now()), roles })
 }
 
 fn permission(message: authpb::Permission) -> Permission {

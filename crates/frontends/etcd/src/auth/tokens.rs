@@ -1,10 +1,10 @@
-//! Tokens: what a client shows after it has shown its password once.
+//! Tokens, which a client presents after it has logged in with its password.
 //!
-//! A token says whose it is and when it was made, signed with a secret that the cluster shares. So every member accepts it,
-//! and making one takes no consensus. As in etcd it is good for some minutes after it was last used, at each member for
-//! itself: a member that has not seen it for longer accepts it only while it is young.
+//! A token holds the user's name and the time of issue, signed with a secret that the cluster shares. So every member accepts it, and
+//! issuing one needs no consensus. As in etcd, it expires some minutes after its last use. Each member tracks that by itself, and accepts a
+//! token that it has not seen only if it was issued recently.
 //!
-//! Or it is one of [`Jwt`]'s, which ends on time.
+//! With a [`Jwt`], tokens have a fixed expiry instead.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

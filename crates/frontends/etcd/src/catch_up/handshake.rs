@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-use crate::front::Front;
+use crate::context::ServerContext;
 
 /// RFC 9113 §3.4 and §4.1.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -32,9 +32,12 @@ pub(crate) struct Rewound<S> {
 }
 
 /// Returns the connection once the member serves or a request has begun; `None` if it is to be closed.
-pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(front: &Front, mut stream: S) -> Option<Rewound<S>> {
+pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(
+    context: &ServerContext,
+    mut stream: S,
+) -> Option<Rewound<S>> {
     let mut read = BytesMut::new();
-    if front.handle.waiting().is_some() {
+    if context.handle.waiting().is_some() {
         let request_begun = async {
             while is_only_handshake(&read) {
                 stream.read_buf(&mut read).await.ok().filter(|count| *count > 0)?;
@@ -43,9 +46,9 @@ pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(front: &Front, mut stre
         };
         tokio::select! {
             begun = request_begun => begun?,
-            is_ready = front.handle.wait_ready() => is_ready.then_some(())?,
+            is_ready = context.handle.wait_ready() => is_ready.then_some(())?,
             () = tokio::time::sleep(HOLD_MAX) => return None,
-            () = front.stopped() => return None,
+            () = context.stopped() => return None,
         }
     }
     Some(Rewound { unread: read.freeze(), stream })

@@ -1,4 +1,4 @@
-//! What clients get from a member that has started and not caught up yet ([`Waiting`]).
+//! Holds requests back while a member that has just started catches up ([`Waiting`]).
 //!
 //! Its state may be older than what it served before, permissions included, so nothing is answered from it. A request waits for
 //! the member, and is refused without effect if that takes too long. Health checks and metrics are answered at once.
@@ -10,40 +10,40 @@ use tonic::Status;
 
 pub(crate) use handshake::hold_handshake;
 
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Method;
 
 /// Waits until the member may answer `method`.
 ///
 /// # Errors
 /// `Unavailable`, with what the member waits for.
-pub(crate) async fn hold_request(front: &Front, method: Method) -> Result<(), Status> {
+pub(crate) async fn hold_request(context: &ServerContext, method: Method) -> Result<(), Status> {
     use Method::*;
     if matches!(method, HealthCheck | HealthWatch | Reflect | ReflectAlpha) {
         return Ok(());
     }
     // Operators' tools ask these two to find out what is wrong.
     let is_diagnosis = matches!(method, Status | MemberList);
-    let limit = if is_diagnosis { front.config.election_timeout } else { front.config.request_timeout() };
-    let _counted = matches!(method, Put | DeleteRange | Txn).then(|| HeldWrite(front));
+    let limit = if is_diagnosis { context.config.election_timeout } else { context.config.request_timeout() };
+    let _counted = matches!(method, Put | DeleteRange | Txn).then(|| HeldWrite(context));
     tokio::select! {
-        _ = tokio::time::timeout(limit, front.handle.wait_ready()) => {}
-        () = front.stopped() => {}
+        _ = tokio::time::timeout(limit, context.handle.wait_ready()) => {}
+        () = context.stopped() => {}
     }
-    match front.handle.waiting() {
+    match context.handle.waiting() {
         None => Ok(()),
         // Client libraries know this text, and that it means "no effect".
         Some(Waiting::Leader) if !is_diagnosis => Err(errors::NO_LEADER.into()),
         Some(waiting) => {
-            let fault = front.handle.state_fault().map(|fault| format!(" ({fault})")).unwrap_or_default();
+            let fault = context.handle.state_fault().map(|fault| format!(" ({fault})")).unwrap_or_default();
             Err(tonic::Status::unavailable(format!("etcdserver: {}{fault}", reason(waiting))))
         }
     }
 }
 
 /// Counts a write as failed if it is refused, or its client gives up, before the member serves.
-struct HeldWrite<'a>(&'a Front);
+struct HeldWrite<'a>(&'a ServerContext);
 
 impl Drop for HeldWrite<'_> {
     fn drop(&mut self) {

@@ -1,4 +1,4 @@
-//! Between JSON and the messages of an RPC.
+//! Translates between JSON and an RPC's protobuf messages.
 
 use std::sync::LazyLock;
 

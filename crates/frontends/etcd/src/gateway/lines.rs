@@ -1,4 +1,4 @@
-//! A stream on its way through the gateway: a line of JSON for each message.
+//! A streamed gateway response: one line of JSON for each message.
 
 use std::future::poll_fn;
 use std::pin::Pin;

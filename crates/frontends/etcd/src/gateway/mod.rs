@@ -1,4 +1,4 @@
-//! etcd's API as JSON over HTTP, for those who have `curl` and no gRPC (`etcd-api.md` §4.11).
+//! The JSON gateway: etcd's API over plain HTTP (`etcd-api.md` §4.11).
 //!
 //! ```text
 //!   POST /v3/kv/range {JSON} ──▶ message ──▶ the router, as if it came by gRPC ──▶ message ──▶ {JSON}
@@ -27,35 +27,39 @@ pub use json::API_DESCRIPTION;
 use json::Translator;
 use lines::Lines;
 
-use crate::front::Front;
-use crate::grpc::{Body, Inbound, Kind, Method, in_words};
+use crate::context::ServerContext;
+use crate::grpc::{Body, Kind, Method, RequestBody, http_response};
 use crate::router;
 
 /// Whether a path belongs to the gateway.
-pub(crate) fn is_ours(path: &str) -> bool {
+pub(crate) fn owns_path(path: &str) -> bool {
     paths::without_prefix(path).is_some()
 }
 
 /// Answers one request.
-pub(crate) async fn answer(front: Arc<Front>, request: Request<Inbound>) -> Response<Body> {
+pub(crate) async fn answer(context: Arc<ServerContext>, request: Request<RequestBody>) -> Response<Body> {
     let method = paths::method(request.uri().path());
     match (request.method(), method) {
-        (&Verb::POST, Some(method)) => carry(front, method, request).await,
+        (&Verb::POST, Some(method)) => forward(context, method, request).await,
         (_, None) => plain(StatusCode::NOT_FOUND, "Not Found\n"),
-        (&Verb::GET, Some(method)) if websocket::is_wanted(request.headers()) => {
-            websocket::open(front, method, request)
+        (&Verb::GET, Some(method)) if websocket::is_requested(request.headers()) => {
+            websocket::open(context, method, request)
         }
         _ => plain(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n"),
     }
 }
 
-async fn carry(front: Arc<Front>, method: Method, request: Request<Inbound>) -> Response<Body> {
+async fn forward(
+    context: Arc<ServerContext>,
+    method: Method,
+    request: Request<RequestBody>,
+) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let messages = match read(&front, method, body).await {
+    let messages = match read(&context, method, body).await {
         Ok(messages) => messages,
         Err(status) => return json(http_status(status.code()), Body::Plain(error(&status))),
     };
-    match call(&front, method, head, Inbound::Made(messages)).await {
+    match call(&context, method, head, RequestBody::Buffered(messages)).await {
         Ok(body) => json(StatusCode::OK, body),
         Err(status) => json(http_status(status.code()), Body::Plain(error_of(method.describe().2, &status))),
     }
@@ -63,17 +67,17 @@ async fn carry(front: Arc<Front>, method: Method, request: Request<Inbound>) -> 
 
 /// Has an RPC answered as if its messages came by gRPC, and its answer written as JSON.
 async fn call(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     method: Method,
     mut head: Parts,
-    messages: Inbound,
+    messages: RequestBody,
 ) -> Result<Body, Status> {
     let (service, name, kind) = method.describe();
     head.uri = format!("/{service}/{name}").parse().expect("the name of an RPC is a path");
     forward_metadata(&mut head.headers);
     head.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     let mut request = Request::from_parts(head, messages);
-    let answered = Box::pin(router::route(front, &mut request)).await;
+    let answered = Box::pin(router::route(context, &mut request)).await;
     let refused = Status::from_header_map(answered.headers()).filter(|status| status.code() != Code::Ok);
     if let Some(status) = refused {
         return Err(status);
@@ -95,22 +99,22 @@ fn forward_metadata(headers: &mut HeaderMap) {
     headers.extend(forwarded);
 }
 
-async fn read(front: &Front, method: Method, body: Inbound) -> Result<Bytes, Status> {
-    let limited = http_body_util::Limited::new(body, json_len_max(front));
+async fn read(context: &ServerContext, method: Method, body: RequestBody) -> Result<Bytes, Status> {
+    let limited = http_body_util::Limited::new(body, json_len_max(context));
     let collected = limited.collect().await.map_err(|error| Status::resource_exhausted(error.to_string()))?;
     Translator::of(method).requests(&collected.to_bytes())
 }
 
 /// A request may take a third more room as JSON, where byte strings are base64.
-fn json_len_max(front: &Front) -> usize {
-    let len_max = front.config.receive_bytes_max();
+fn json_len_max(context: &ServerContext) -> usize {
+    let len_max = context.config.receive_bytes_max();
     len_max + len_max / 2
 }
 
 fn json(status: StatusCode, body: Body) -> Response<Body> {
-    in_words(status, "application/json", body)
+    http_response(status, "application/json", body)
 }
 
 fn plain(status: StatusCode, text: impl Into<Bytes>) -> Response<Body> {
-    in_words(status, "text/plain; charset=utf-8", Body::Plain(text.into()))
+    http_response(status, "text/plain; charset=utf-8", Body::Plain(text.into()))
 }

@@ -1,4 +1,4 @@
-//! Which RPC a path stands for.
+//! Maps the gateway's paths to RPCs.
 
 use crate::grpc::Method;
 

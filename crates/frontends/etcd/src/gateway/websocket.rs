@@ -26,8 +26,8 @@ use tonic::Status;
 use super::errors::{error, error_of};
 use super::json::Translator;
 use super::{call, json_len_max, plain};
-use crate::front::Front;
-use crate::grpc::{Body, Inbound, Kind, Method};
+use crate::context::ServerContext;
+use crate::grpc::{Body, Kind, Method, RequestBody};
 
 /// What is read of a connection in one go.
 const READ_BYTES: usize = 4 << 10;
@@ -36,12 +36,16 @@ const READ_BYTES: usize = 4 << 10;
 const BEARER: &str = "Bearer";
 
 /// Whether somebody wants to go on over a websocket.
-pub(super) fn is_wanted(headers: &HeaderMap) -> bool {
+pub(super) fn is_requested(headers: &HeaderMap) -> bool {
     headers.get(header::UPGRADE).is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
 /// Changes to a websocket, and calls the RPC on it.
-pub(super) fn open(front: Arc<Front>, method: Method, mut request: Request<Inbound>) -> Response<Body> {
+pub(super) fn open(
+    context: Arc<ServerContext>,
+    method: Method,
+    mut request: Request<RequestBody>,
+) -> Response<Body> {
     let mut response = match create_response_with_body(&request, Body::default) {
         Ok(response) => response,
         Err(error) => return plain(StatusCode::BAD_REQUEST, format!("no websocket: {error}\n")),
@@ -56,11 +60,11 @@ pub(super) fn open(front: Arc<Front>, method: Method, mut request: Request<Inbou
         let Ok(upgraded) = upgraded.await else { return };
         let mut config = WebSocketConfig::default();
         config.read_buffer_size = READ_BYTES;
-        config.max_message_size = Some(json_len_max(&front));
+        config.max_message_size = Some(json_len_max(&context));
         config.max_frame_size = config.max_message_size;
         let socket =
             WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await;
-        if let Err(error) = converse(front, method, head, socket).await {
+        if let Err(error) = run(context, method, head, socket).await {
             tracing::debug!(%error, "a websocket broke off");
         }
     });
@@ -74,18 +78,18 @@ fn token(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Goes on until either side has no more to say.
-async fn converse(
-    front: Arc<Front>,
+async fn run(
+    context: Arc<ServerContext>,
     method: Method,
     head: Parts,
     socket: impl Stream<Item = Result<Message, Error>> + Sink<Message, Error = Error>,
 ) -> Result<(), Error> {
     let (mut sink, source) = socket.split();
-    let (requests, coming) = mpsc::channel(1);
+    let (requests, receiver) = mpsc::channel(1);
     let refused = tokio::select! {
-        heard = hear(source, method, requests) => heard.err().map(|status| error(&status)),
-        told = tell(&front, method, head, Inbound::Coming(coming), &mut sink) => {
-            told?.err().map(|status| error_of(method.describe().2, &status))
+        received = forward_requests(source, method, requests) => received.err().map(|status| error(&status)),
+        sent = send_responses(&context, method, head, RequestBody::Channel(receiver), &mut sink) => {
+            sent?.err().map(|status| error_of(method.describe().2, &status))
         }
     };
     if let Some(refusal) = refused {
@@ -95,7 +99,7 @@ async fn converse(
 }
 
 /// Hands on what the client asks for, until it closes the socket.
-async fn hear(
+async fn forward_requests(
     mut source: impl Stream<Item = Result<Message, Error>> + Unpin,
     method: Method,
     requests: mpsc::Sender<Bytes>,
@@ -114,14 +118,14 @@ async fn hear(
 }
 
 /// Sends what the RPC answers, or returns its refusal.
-async fn tell(
-    front: &Arc<Front>,
+async fn send_responses(
+    context: &Arc<ServerContext>,
     method: Method,
     head: Parts,
-    requests: Inbound,
+    requests: RequestBody,
     sink: &mut (impl Sink<Message, Error = Error> + Unpin),
 ) -> Result<Result<(), Status>, Error> {
-    let mut answer = match call(front, method, head, requests).await {
+    let mut answer = match call(context, method, head, requests).await {
         Ok(answer) => answer,
         Err(status) => return Ok(Err(status)),
     };

@@ -1,4 +1,4 @@
-//! What a response's body can be.
+//! Response bodies.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
 use super::Method;
-use crate::front::Front;
+use crate::context::ServerContext;
 
 /// A response's body.
 #[derive(Default)]
@@ -39,14 +39,14 @@ pub(crate) enum Body {
 /// A stream that counts how its RPC ended.
 pub(crate) struct Counted {
     inner: tonic::body::Body,
-    front: Arc<Front>,
+    context: Arc<ServerContext>,
     method: Method,
     started: Instant,
     counted: bool,
 }
 
 /// A response that is no gRPC.
-pub(crate) fn in_words(
+pub(crate) fn http_response(
     status: http::StatusCode,
     content_type: &'static str,
     body: Body,
@@ -58,7 +58,7 @@ pub(crate) fn in_words(
 }
 
 /// One gRPC message that is made while it is sent, its prefix first. A failure breaks it off.
-pub(crate) fn in_pieces(pieces: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Body {
+pub(crate) fn chunked_message(pieces: impl Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Body {
     let frames = pieces.map(|piece| piece.map(Frame::data));
     let frames = frames.chain(tokio_stream::once(Ok(Frame::trailers(success()))));
     Body::Other(Box::pin(StreamBody::new(frames)))
@@ -74,7 +74,7 @@ pub(crate) fn of_messages<Res: Message + Default + 'static>(
 }
 
 /// A gRPC stream of messages that are encoded, with their prefixes, and cut anywhere. The first error ends it, and must come between two.
-pub(crate) fn of_pieces(
+pub(crate) fn of_chunks(
     pieces: impl Stream<Item = Result<Bytes, Status>> + Send + Unpin + 'static,
 ) -> tonic::body::Body {
     let frames = futures_util::stream::unfold(Some(pieces), async |pieces| {
@@ -91,21 +91,21 @@ pub(crate) fn of_pieces(
 /// A stream, counted when it ends.
 pub(super) fn respond_stream(
     inner: tonic::body::Body,
-    front: Arc<Front>,
+    context: Arc<ServerContext>,
     method: Method,
     started: Instant,
 ) -> http::Response<Body> {
-    grpc_response(Body::Stream(Counted { inner, front, method, started, counted: false }))
+    grpc_response(Body::Stream(Counted { inner, context, method, started, counted: false }))
 }
 
 /// A stream that tonic's server has made, counted when it ends.
 pub(super) fn counted(
     response: http::Response<tonic::body::Body>,
-    front: Arc<Front>,
+    context: Arc<ServerContext>,
     method: Method,
     started: Instant,
 ) -> http::Response<Body> {
-    response.map(|inner| Body::Stream(Counted { inner, front, method, started, counted: false }))
+    response.map(|inner| Body::Stream(Counted { inner, context, method, started, counted: false }))
 }
 
 /// A successful response.
@@ -134,7 +134,7 @@ fn failure(status: &Status) -> Result<HeaderMap, Status> {
 impl Counted {
     fn count(&mut self, code: Code) {
         if !std::mem::replace(&mut self.counted, true) {
-            self.front.metrics.rpc_handled(self.method, code, self.started);
+            self.context.metrics.rpc_handled(self.method, code, self.started);
         }
     }
 }

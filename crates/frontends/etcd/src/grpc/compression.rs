@@ -1,4 +1,4 @@
-//! Messages that clients compress: gzip is what all of them know. Answers are not compressed.
+//! Decompression of gzip requests. Responses are not compressed.
 
 use std::io::Read;
 

@@ -1,4 +1,4 @@
-//! One length-prefixed message from a request's body, and one into a response.
+//! gRPC framing: reads and writes one length-prefixed message.
 //!
 //! ```text
 //!   byte 0: 1 if compressed   bytes 1-4: length, big-endian   then the message

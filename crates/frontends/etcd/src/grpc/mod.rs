@@ -1,4 +1,4 @@
-//! gRPC over HTTP/2, as far as a server needs it: which RPC is asked for, one message in, one message out.
+//! The server side of gRPC over HTTP/2: unary calls and streams.
 //!
 //! ```text
 //!   POST /service/method ─▶ find ─▶ unary:  frame ─▶ message ─▶ handler ─▶ message ─▶ frame, trailers
@@ -11,8 +11,8 @@
 mod body;
 mod compression;
 mod frame;
-mod inbound;
 mod method;
+mod request_body;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -29,18 +29,18 @@ use tonic::codegen::Service;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-pub(crate) use body::{Body, in_pieces, in_words, of_messages, of_pieces};
+pub(crate) use body::{Body, chunked_message, http_response, of_chunks, of_messages};
 pub(crate) use frame::encode_beginning;
-pub(crate) use inbound::Inbound;
 pub(crate) use method::{Kind, Method};
+pub(crate) use request_body::RequestBody;
 #[cfg(feature = "fuzzing")]
 pub(crate) use {compression::inflate, frame::read as read_message};
 
 use crate::auth::{self, Peer};
 use crate::catch_up::hold_request;
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
-use crate::manner::Manner;
+use crate::reply_mode::ReplyMode;
 
 /// An import takes a revision in one request, and one small range delete at the source makes a revision of any size. This
 /// is half of what a frame between peers may hold.
@@ -54,7 +54,7 @@ pub(crate) struct Call {
     /// Bytes of the request message.
     pub(crate) message_bytes: usize,
     /// How it wants to be answered.
-    pub(crate) manner: Manner,
+    pub(crate) reply_mode: ReplyMode,
     /// On whose behalf.
     pub(crate) caller: Caller,
     /// Why it is not known on whose: of streams that tell it themselves.
@@ -69,7 +69,7 @@ impl Call {
         Call {
             deadline: None,
             message_bytes: 0,
-            manner: Manner::Usual,
+            reply_mode: ReplyMode::Local,
             caller: Caller::Server,
             unknown: None,
             peer: None,
@@ -78,26 +78,28 @@ impl Call {
 
     /// What a request's head says, once its sender has been let in.
     async fn admit(
-        front: &Front,
+        context: &ServerContext,
         method: Method,
         headers: &HeaderMap,
         extensions: &Extensions,
     ) -> Result<Call, Status> {
-        front.metrics.clients.count(method.describe().2, headers);
-        check_leader(front, headers)?;
-        if front.handle.waiting().is_some() {
+        context.metrics.clients.count(method.describe().2, headers);
+        check_leader(context, headers)?;
+        if context.handle.waiting().is_some() {
             // Boxed, so that the future of every call stays small.
-            Box::pin(hold_request(front, method)).await?;
+            Box::pin(hold_request(context, method)).await?;
         }
-        let (caller, unknown) = match auth::admit(front, method, headers, extensions).await {
+        let (caller, unknown) = match auth::admit(context, method, headers, extensions).await {
             Ok(caller) => (caller, None),
-            Err(status) if auth::door(method) == auth::Door::Stream => (Caller::Nobody, Some(status)),
+            Err(status) if auth::access_level(method) == auth::AccessLevel::Stream => {
+                (Caller::Nobody, Some(status))
+            }
             Err(status) => return Err(status),
         };
         Ok(Call {
             deadline: deadline(headers),
             message_bytes: 0,
-            manner: Manner::read(headers)?,
+            reply_mode: ReplyMode::read(headers)?,
             caller,
             unknown,
             peer: extensions.get::<Peer>().map(|peer| peer.address),
@@ -146,9 +148,9 @@ impl<M: Message> Reply for M {
 
 /// Answers one unary call.
 pub(crate) async fn unary<Req, Res, Fut>(
-    front: &Front,
+    context: &ServerContext,
     method: Method,
-    request: &mut http::Request<Inbound>,
+    request: &mut http::Request<RequestBody>,
     handler: impl FnOnce(Call, Req) -> Fut,
 ) -> http::Response<Body>
 where
@@ -156,8 +158,8 @@ where
     Res: Reply,
     Fut: Future<Output = Result<Res, Status>>,
 {
-    let counted = InFlight { front, method, started: front.metrics.rpc_started(method) };
-    let result = serve_unary(front, method, request, handler).await.and_then(Res::into_body);
+    let counted = InFlight { context, method, started: context.metrics.rpc_started(method) };
+    let result = serve_unary(context, method, request, handler).await.and_then(Res::into_body);
     counted.end(result.as_ref().err().map_or(Code::Ok, Status::code));
     match result {
         Ok(body) => body::grpc_response(body),
@@ -167,53 +169,53 @@ where
 
 /// Counts a call whose client went away before the answer.
 struct InFlight<'a> {
-    front: &'a Front,
+    context: &'a ServerContext,
     method: Method,
     started: Instant,
 }
 
 impl InFlight<'_> {
     fn end(self, code: Code) {
-        self.front.metrics.rpc_handled(self.method, code, self.started);
+        self.context.metrics.rpc_handled(self.method, code, self.started);
         std::mem::forget(self);
     }
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        self.front.metrics.rpc_handled(self.method, Code::Cancelled, self.started);
+        self.context.metrics.rpc_handled(self.method, Code::Cancelled, self.started);
     }
 }
 
 /// Opens a bidirectional stream: `open` gets the call, the requests and whether the client demands a leader, and returns
-/// what is sent: [`of_messages`], or [`of_pieces`].
+/// what is sent: [`of_messages`], or [`of_chunks`].
 pub(crate) async fn stream<Req: Message + Default + 'static>(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     method: Method,
-    request: http::Request<Inbound>,
+    request: http::Request<RequestBody>,
     open: impl FnOnce(Call, Streaming<Req>, bool) -> tonic::body::Body,
 ) -> http::Response<Body> {
-    let started = front.metrics.rpc_started(method);
+    let started = context.metrics.rpc_started(method);
     let (head, body) = request.into_parts();
-    let call = match Call::admit(front, method, &head.headers, &head.extensions).await {
+    let call = match Call::admit(context, method, &head.headers, &head.extensions).await {
         Ok(call) => call,
         Err(status) => {
-            front.metrics.rpc_handled(method, status.code(), started);
+            context.metrics.rpc_handled(method, status.code(), started);
             return status.into_http();
         }
     };
     let decoder = ProstCodec::<Req, Req>::raw_decoder(BufferSettings::default());
     let encoding = compression::is_gzip(&head.headers).then_some(CompressionEncoding::Gzip);
-    let requests = Streaming::new_request(decoder, body, encoding, Some(front.config.receive_bytes_max()));
-    let output = open(call, requests, demands_leader(&head.headers));
-    body::respond_stream(output, front.clone(), method, started)
+    let requests = Streaming::new_request(decoder, body, encoding, Some(context.config.receive_bytes_max()));
+    let output = open(call, requests, requires_leader(&head.headers));
+    body::respond_stream(output, context.clone(), method, started)
 }
 
 /// Answers one request with a stream.
 pub(crate) async fn server_stream<Req, Res, Fut, Out>(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     method: Method,
-    request: &mut http::Request<Inbound>,
+    request: &mut http::Request<RequestBody>,
     handler: impl FnOnce(Call, Req) -> Fut,
 ) -> http::Response<Body>
 where
@@ -222,11 +224,11 @@ where
     Fut: Future<Output = Result<Out, Status>>,
     Out: Stream<Item = Result<Res, Status>> + Send + 'static,
 {
-    let started = front.metrics.rpc_started(method);
-    match serve_unary(front, method, request, handler).await {
-        Ok(output) => body::respond_stream(of_messages(output), front.clone(), method, started),
+    let started = context.metrics.rpc_started(method);
+    match serve_unary(context, method, request, handler).await {
+        Ok(output) => body::respond_stream(of_messages(output), context.clone(), method, started),
         Err(status) => {
-            front.metrics.rpc_handled(method, status.code(), started);
+            context.metrics.rpc_handled(method, status.code(), started);
             status.into_http()
         }
     }
@@ -234,47 +236,47 @@ where
 
 /// Lets a service answer that was generated for tonic's server.
 pub(crate) async fn generated<S>(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     method: Method,
-    request: http::Request<Inbound>,
+    request: http::Request<RequestBody>,
     mut service: S,
 ) -> http::Response<Body>
 where
-    S: Service<http::Request<Inbound>, Response = http::Response<tonic::body::Body>, Error = Infallible>,
+    S: Service<http::Request<RequestBody>, Response = http::Response<tonic::body::Body>, Error = Infallible>,
 {
-    let started = front.metrics.rpc_started(method);
+    let started = context.metrics.rpc_started(method);
     let (head, body) = request.into_parts();
-    if let Err(status) = Call::admit(front, method, &head.headers, &head.extensions).await {
-        front.metrics.rpc_handled(method, status.code(), started);
+    if let Err(status) = Call::admit(context, method, &head.headers, &head.extensions).await {
+        context.metrics.rpc_handled(method, status.code(), started);
         return status.into_http();
     }
     let Ok(response) = service.call(http::Request::from_parts(head, body)).await;
-    body::counted(response, front.clone(), method, started)
+    body::counted(response, context.clone(), method, started)
 }
 
 async fn serve_unary<Req, Res, Fut>(
-    front: &Front,
+    context: &ServerContext,
     method: Method,
-    request: &mut http::Request<Inbound>,
+    request: &mut http::Request<RequestBody>,
     handler: impl FnOnce(Call, Req) -> Fut,
 ) -> Result<Res, Status>
 where
     Req: Message + Default,
     Fut: Future<Output = Result<Res, Status>>,
 {
-    let (call, message) = receive(front, method, request).await?;
+    let (call, message) = receive(context, method, request).await?;
     handler(call, message).await
 }
 
 async fn receive<Req: Message + Default>(
-    front: &Front,
+    context: &ServerContext,
     method: Method,
-    request: &mut http::Request<Inbound>,
+    request: &mut http::Request<RequestBody>,
 ) -> Result<(Call, Req), Status> {
-    let call = Call::admit(front, method, request.headers(), request.extensions()).await?;
+    let call = Call::admit(context, method, request.headers(), request.extensions()).await?;
     let bytes_max = match method {
-        Method::Import => front.config.receive_bytes_max().max(IMPORT_BYTES_MAX),
-        _ => front.config.receive_bytes_max(),
+        Method::Import => context.config.receive_bytes_max().max(IMPORT_BYTES_MAX),
+        _ => context.config.receive_bytes_max(),
     };
     let received = frame::read(request.body_mut(), bytes_max).await?;
     let bytes = match received.is_compressed {
@@ -288,15 +290,15 @@ async fn receive<Req: Message + Default>(
 }
 
 /// Refuses a call whose metadata demands a leader while none is known.
-fn check_leader(front: &Front, headers: &HeaderMap) -> Result<(), Status> {
-    if demands_leader(headers) && !front.has_leader() {
+fn check_leader(context: &ServerContext, headers: &HeaderMap) -> Result<(), Status> {
+    if requires_leader(headers) && !context.has_leader() {
         return Err(errors::NO_LEADER.into());
     }
     Ok(())
 }
 
 /// Whether a call's metadata demands a leader.
-fn demands_leader(headers: &HeaderMap) -> bool {
+fn requires_leader(headers: &HeaderMap) -> bool {
     headers.get("hasleader").is_some_and(|value| value == "true")
 }
 

@@ -1,4 +1,4 @@
-//! Which versions of etcd's API clients were made for: what to look at before a cluster is upgraded.
+//! Counts requests by the client's API version, which operators check before an upgrade.
 //!
 //! The version is whatever a client says. So that nobody can fill the page, or the memory, only versions that can exist are
 //! told apart: 3.0.0 to 3.7.63.

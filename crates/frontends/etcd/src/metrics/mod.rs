@@ -1,4 +1,4 @@
-//! What this front-end counts, and `/metrics`, the page on which it and the node tell it.
+//! The counters of this front-end.
 //!
 //! Counters are fields and fixed arrays: nothing is looked up by label while a request is served. Names and
 //! labels are etcd's wherever the figure means the same, so that its dashboards and alerts work

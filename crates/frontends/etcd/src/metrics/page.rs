@@ -1,4 +1,4 @@
-//! The page itself: every family in one list, its name, its help, and where the figure comes from.
+//! The `/metrics` page: every family with its name, help text and source.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
@@ -11,29 +11,29 @@ use super::text::Text;
 use super::{CODES, HANDLING_BOUNDS, Metrics, code_label, process};
 use crate::admission::{Admission, Quota};
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
-use crate::front::Front;
+use crate::context::ServerContext;
 use crate::grpc::Method;
 
 pub(crate) use super::text::CONTENT_TYPE;
 
 /// Everything that there is to tell, as Prometheus reads it.
-pub(crate) fn page(front: &Front) -> String {
+pub(crate) fn page(context: &ServerContext) -> String {
     let mut text = Text::default();
-    server(&mut text, front);
-    admission(&mut text, front);
-    members(&mut text, front);
-    leases(&mut text, front);
-    disk(&mut text, front);
-    store(&mut text, front);
-    clients(&mut text, &front.metrics);
-    peers(&mut text, front);
-    rpcs(&mut text, &front.metrics);
+    server(&mut text, context);
+    admission(&mut text, context);
+    members(&mut text, context);
+    leases(&mut text, context);
+    disk(&mut text, context);
+    store(&mut text, context);
+    clients(&mut text, &context.metrics);
+    peers(&mut text, context);
+    rpcs(&mut text, &context.metrics);
     process_figures(&mut text);
     text.finish()
 }
 
-fn server(text: &mut Text, front: &Front) {
-    let node = front.handle.metrics();
+fn server(text: &mut Text, context: &ServerContext) {
+    let node = context.handle.metrics();
     let flag = |flag: &std::sync::atomic::AtomicBool| u8::from(flag.load(Ordering::Relaxed));
     text.gauge(
         "etcd_server_has_leader",
@@ -41,7 +41,7 @@ fn server(text: &mut Text, front: &Front) {
         flag(&node.has_leader),
     );
     text.gauge("etcd_server_is_leader", "Whether this member leads.", flag(&node.is_leader));
-    let votes = front.handle.status().replication.membership.votes(front.handle.id());
+    let votes = context.handle.status().replication.membership.votes(context.handle.id());
     text.gauge("etcd_server_is_learner", "Whether this member has no vote, or none yet.", u8::from(!votes));
     text.counter(
         "etcd_server_leader_changes_seen_total",
@@ -96,31 +96,31 @@ fn server(text: &mut Text, front: &Front) {
     text.counter(
         "etcd_server_health_success",
         "Health checks that succeeded.",
-        front.metrics.health_successes.get(),
+        context.metrics.health_successes.get(),
     );
     text.counter(
         "etcd_server_health_failures",
         "Health checks that failed.",
-        front.metrics.health_failures.get(),
+        context.metrics.health_failures.get(),
     );
     // Without a quota there is no sample: a store of any size would be infinitely larger than 0.
-    if front.config.quota_bytes > 0 {
+    if context.config.quota_bytes > 0 {
         text.gauge(
             "etcd_server_quota_backend_bytes",
             "Quota of the store in bytes, if there is one.",
-            front.config.quota_bytes,
+            context.config.quota_bytes,
         );
     }
 }
 
 /// Who waits, and what is below prefixes that have a quota.
-fn admission(text: &mut Text, front: &Front) {
-    let Admission { turns, quotas, .. } = &front.admission;
-    text.gauge("althing_writes_waiting", "Writes of clients that wait for their turn.", turns.waiting());
+fn admission(text: &mut Text, context: &ServerContext) {
+    let Admission { limiter, quotas, .. } = &context.admission;
+    text.gauge("althing_writes_waiting", "Writes of clients that wait for their turn.", limiter.waiting());
     text.counter(
         "althing_writes_refused_total",
         "Writes that were refused because too many waited.",
-        turns.refused.get(),
+        limiter.refused.get(),
     );
     if quotas.iter().next().is_none() {
         return;
@@ -143,8 +143,8 @@ fn quoted(value: &str) -> String {
 }
 
 /// Who this member is, and how it stands.
-fn members(text: &mut Text, front: &Front) {
-    let node = front.handle.metrics();
+fn members(text: &mut Text, context: &ServerContext) {
+    let node = context.handle.metrics();
     labelled(
         text,
         "etcd_server_version",
@@ -158,16 +158,16 @@ fn members(text: &mut Text, front: &Front) {
         "althing_consensus_info",
         "The consensus protocol that this member runs.",
         "protocol",
-        &front.handle.protocol().to_string(),
+        &context.handle.protocol().to_string(),
     );
-    labelled(text, "etcd_server_id", "This member's id.", "server_id", &front.handle.id().to_string());
+    labelled(text, "etcd_server_id", "This member's id.", "server_id", &context.handle.id().to_string());
     labelled(text, "althing_build_info", "This program's version.", "version", env!("CARGO_PKG_VERSION"));
     text.gauge(
         "althing_catching_up",
         "Whether this member serves no clients yet, because it has not caught up since it started.",
-        u8::from(front.handle.waiting().is_some()),
+        u8::from(context.handle.waiting().is_some()),
     );
-    let is_recovering = front.handle.status().replication.role == Role::Recovering;
+    let is_recovering = context.handle.status().replication.role == Role::Recovering;
     text.gauge(
         "althing_recovering",
         "Whether this member may not vote: its disk has lost something, or is another one than it joined with.",
@@ -185,7 +185,7 @@ fn members(text: &mut Text, front: &Front) {
     );
     let name = "althing_certificate_expiry_timestamp_seconds";
     text.family(name, "gauge", "Until when the certificate is good that is shown to clients, or to peers.");
-    for (port, tls) in &front.config.certificates {
+    for (port, tls) in &context.config.certificates {
         if let Some(expires_at) = tls.expires_at() {
             text.sample(name, &format!("port=\"{port}\""), seconds_since_1970(expires_at));
         }
@@ -196,8 +196,8 @@ fn seconds_since_1970(time: SystemTime) -> f64 {
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
 
-fn leases(text: &mut Text, front: &Front) {
-    let node = front.handle.metrics();
+fn leases(text: &mut Text, context: &ServerContext) {
+    let node = context.handle.metrics();
     let ttls = node.lease_ttls.snapshot();
     text.counter("etcd_debugging_lease_granted_total", "Leases granted, by whichever member.", ttls.count);
     text.counter(
@@ -224,8 +224,8 @@ fn labelled(text: &mut Text, name: &str, help: &str, label: &str, value: &str) {
     text.sample(name, &format!("{label}=\"{value}\""), 1);
 }
 
-fn disk(text: &mut Text, front: &Front) {
-    let node = front.handle.metrics();
+fn disk(text: &mut Text, context: &ServerContext) {
+    let node = context.handle.metrics();
     snapshot(
         text,
         "etcd_disk_wal_fsync_duration_seconds",
@@ -243,7 +243,7 @@ fn disk(text: &mut Text, front: &Front) {
         text,
         "etcd_disk_backend_snapshot_duration_seconds",
         "How long it took until a client had a snapshot.",
-        &front.metrics.snapshots.snapshot(),
+        &context.metrics.snapshots.snapshot(),
     );
     snapshot(
         text,
@@ -269,7 +269,7 @@ fn disk(text: &mut Text, front: &Front) {
     text.gauge(
         "althing_state_damaged",
         "Whether the state is damaged or being rebuilt.",
-        u8::from(front.handle.state_fault().is_some()),
+        u8::from(context.handle.state_fault().is_some()),
     );
     text.counter(
         "althing_state_rebuilds_total",
@@ -297,8 +297,8 @@ fn samples(text: &mut Text, name: &str, labels: &str, histogram: &HistogramSnaps
     text.histogram(name, labels, histogram.buckets.iter().copied(), histogram.count, histogram.sum_seconds);
 }
 
-fn store(text: &mut Text, front: &Front) {
-    let status = front.handle.status();
+fn store(text: &mut Text, context: &ServerContext) {
+    let status = context.handle.status();
     text.gauge(
         "etcd_mvcc_db_total_size_in_bytes",
         "Size of the store as its quota counts it.",
@@ -315,19 +315,19 @@ fn store(text: &mut Text, front: &Front) {
         status.disk_bytes,
     );
     // A state that cannot be read has no revision to show.
-    if let Ok(revision) = front.own_reader().revision() {
+    if let Ok(revision) = context.own_reader().revision() {
         text.gauge("etcd_debugging_mvcc_current_revision", "The store's revision.", revision);
     }
-    if let Ok(revision) = front.own_reader().compact_revision() {
+    if let Ok(revision) = context.own_reader().compact_revision() {
         text.gauge("etcd_debugging_mvcc_compact_revision", "The compacted revision.", revision);
     }
     text.gauge(
         "etcd_debugging_auth_revision",
         "The revision of users and roles.",
-        front.auth_status().revision,
+        context.auth_status().revision,
     );
-    let own = &front.metrics;
-    let operations = &front.handle.metrics().operations;
+    let own = &context.metrics;
+    let operations = &context.handle.metrics().operations;
     text.counter("etcd_mvcc_range_total", "Ranges read here.", operations.ranges.get());
     text.counter("etcd_mvcc_put_total", "Keys put, at whichever member.", operations.puts.get());
     text.counter("etcd_mvcc_delete_total", "Ranges deleted, at whichever member.", operations.deletes.get());
@@ -378,8 +378,8 @@ fn clients(text: &mut Text, metrics: &Metrics) {
     }
 }
 
-fn peers(text: &mut Text, front: &Front) {
-    let (local, peers) = (front.handle.id(), front.handle.metrics().peers());
+fn peers(text: &mut Text, context: &ServerContext) {
+    let (local, peers) = (context.handle.id(), context.handle.metrics().peers());
     let labels = |label: &str, peer: &NodeId| match label {
         "Remote" => format!("Local=\"{local}\",Remote=\"{peer}\""),
         _ => format!("{label}=\"{peer}\""),

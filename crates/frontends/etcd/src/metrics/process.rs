@@ -1,4 +1,4 @@
-//! What the operating system says about this process (on Linux; elsewhere nothing).
+//! This process's use of memory, CPU and file descriptors (Linux only).
 
 /// Bytes of memory and processor time that the process has taken, and its file descriptors.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -6,40 +6,40 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::{enter, single, wait_turn};
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Call;
 use crate::proto::v3lockpb as pb;
 
 /// Answers when the caller holds the lock.
 pub(crate) async fn lock(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     call: Call,
     request: pb::LockRequest,
 ) -> Result<pb::LockResponse, Status> {
-    let line = enter(front, &call, &request.name, request.lease, Bytes::new()).await?;
-    let waited = wait_turn(front, &call, &line.place).await?;
+    let line = enter(context, &call, &request.name, request.lease, Bytes::new()).await?;
+    let waited = wait_turn(context, &call, &line.candidate).await?;
     if waited {
         // While it waited its lease may have run out, and its key gone.
-        front.barrier(&call).await?;
+        context.barrier(&call).await?;
     }
     let (now, found) =
-        front.reader_by(&call.caller).range(&single(&line.place.key)).map_err(errors::of_read)?;
-    let place = line.stay();
-    if found.kvs.first().is_none_or(|pair| pair.create_revision != place.revision) {
+        context.reader_by(&call.caller).range(&single(&line.candidate.key)).map_err(errors::of_read)?;
+    let candidate = line.stay();
+    if found.kvs.first().is_none_or(|pair| pair.create_revision != candidate.revision) {
         return Err(errors::SESSION_EXPIRED.into());
     }
     // Who was before it may have gone only after it entered: it holds from now on, not from then.
-    Ok(pb::LockResponse { header: Some(front.header(now)), key: place.key })
+    Ok(pb::LockResponse { header: Some(context.header(now)), key: candidate.key })
 }
 
 /// Deletes the key that `lock` returned.
 pub(crate) async fn unlock(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::UnlockRequest,
 ) -> Result<pb::UnlockResponse, Status> {
     let command = kv::Command::DeleteRange(kv::DeleteRangeRequest { key: request.key, ..Default::default() });
-    let (_, revision) = front.propose(&call, command).await?;
-    Ok(pb::UnlockResponse { header: Some(front.header(revision)) })
+    let (_, revision) = context.propose(&call, command).await?;
+    Ok(pb::UnlockResponse { header: Some(context.header(revision)) })
 }

@@ -1,4 +1,4 @@
-//! Locks and elections: waiting in line for a key, on the server (`etcd-api.md` §4.9).
+//! Server-side locks and elections: a queue of keys under a prefix (`etcd-api.md` §4.9).
 //!
 //! ```text
 //!   name/                    everybody who wants it puts a key named after their lease;
@@ -18,17 +18,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Status;
 
+use crate::context::{ServerContext, unexpected_response};
 use crate::errors;
-use crate::front::{Front, mismatched};
 use crate::grpc::Call;
-use crate::watch::{Change, Notice, prefix_end};
+use crate::watch::{Change, KeyWaiter, prefix_end};
 
 /// The lease of who brings none, in seconds.
 const SESSION_TTL_SECONDS: i64 = 60;
 
-/// A key in line.
+/// A key in the queue.
 #[derive(Clone, Debug)]
-struct Place {
+struct Candidate {
     prefix: Bytes,
     key: Bytes,
     lease: i64,
@@ -42,29 +42,29 @@ struct Place {
 
 /// Enters the line of `name`; who is in it already, with the same lease, keeps its place.
 async fn enter(
-    front: &Arc<Front>,
+    context: &Arc<ServerContext>,
     call: &Call,
     name: &Bytes,
     lease: i64,
     value: Bytes,
-) -> Result<InLine, Status> {
-    let (front, call, name) = (front.clone(), call.clone(), name.clone());
+) -> Result<CandidateGuard, Status> {
+    let (context, call, name) = (context.clone(), call.clone(), name.clone());
     // A task goes on when its caller gives up: the key may be on its way, and must leave again.
     let entering = tokio::spawn(async move {
-        let place = put_in_line(&front, &call, &name, lease, value).await?;
-        Ok(InLine { front, place, leaves: true })
+        let candidate = enqueue(&context, &call, &name, lease, value).await?;
+        Ok(CandidateGuard { context, candidate, leaves: true })
     });
     entering.await.map_err(|_stopping| errors::STOPPED)?
 }
 
-async fn put_in_line(
-    front: &Front,
+async fn enqueue(
+    context: &ServerContext,
     call: &Call,
     name: &[u8],
     lease: i64,
     value: Bytes,
-) -> Result<Place, Status> {
-    let lease = if lease == 0 { grant_session(front, call).await? } else { lease };
+) -> Result<Candidate, Status> {
+    let lease = if lease == 0 { grant_session(context, call).await? } else { lease };
     let prefix = Bytes::from([name, b"/"].concat());
     let key = Bytes::from([&prefix, format!("{lease:x}").as_bytes()].concat());
     let request = kv::TxnRequest {
@@ -77,32 +77,32 @@ async fn put_in_line(
         })],
         failure: vec![kv::RequestOp::Range(single(&key))],
     };
-    let (response, entered_at) = txn(front, call, request).await?;
-    let mut place = Place { prefix, key, lease, revision: entered_at, found_value: None, entered_at };
+    let (response, entered_at) = txn(context, call, request).await?;
+    let mut candidate = Candidate { prefix, key, lease, revision: entered_at, found_value: None, entered_at };
     if let Some(kv::ResponseOp::Range(_, found)) = response.responses.into_iter().next()
         && let Some(pair) = found.kvs.into_iter().next()
     {
-        place.revision = pair.create_revision;
-        place.found_value = Some(pair.value);
+        candidate.revision = pair.create_revision;
+        candidate.found_value = Some(pair.value);
     }
-    Ok(place)
+    Ok(candidate)
 }
 
-async fn grant_session(front: &Front, call: &Call) -> Result<i64, Status> {
+async fn grant_session(context: &ServerContext, call: &Call) -> Result<i64, Status> {
     let request = crate::proto::etcdserverpb::LeaseGrantRequest { ttl: SESSION_TTL_SECONDS, id: 0 };
-    Ok(crate::lease::grant(front, call.clone(), request).await?.id)
+    Ok(crate::lease::grant(context, call.clone(), request).await?.id)
 }
 
-/// Waits until nobody is before `place`. Returns whether it had to wait.
-async fn wait_turn(front: &Arc<Front>, call: &Call, place: &Place) -> Result<bool, Status> {
+/// Waits until nobody is before `candidate`. Returns whether it had to wait.
+async fn wait_turn(context: &Arc<ServerContext>, call: &Call, candidate: &Candidate) -> Result<bool, Status> {
     let mut waited = false;
-    while let Some(before) = predecessor(front, call, place)? {
-        let mut notice = Notice::new(front, before.clone(), Change::Delete);
+    while let Some(before) = predecessor(context, call, candidate)? {
+        let mut key_waiter = KeyWaiter::new(context, before.clone(), Change::Delete);
         // It may have gone before the notice stood.
-        if predecessor(front, call, place)? == Some(before) {
+        if predecessor(context, call, candidate)? == Some(before) {
             tokio::select! {
-                () = notice.changed() => {}
-                status = front.interrupted(false) => return Err(status),
+                () = key_waiter.changed() => {}
+                status = context.interrupted(false) => return Err(status),
                 () = call.expired() => return Err(errors::DEADLINE_EXCEEDED.into()),
             }
         }
@@ -111,33 +111,37 @@ async fn wait_turn(front: &Arc<Front>, call: &Call, place: &Place) -> Result<boo
     Ok(waited)
 }
 
-/// The key just before `place` in its line. The local state is fresh enough: it holds `place` itself, so all
+/// The key just before `candidate` in its line. The local state is fresh enough: it holds `candidate` itself, so all
 /// that came before it.
-fn predecessor(front: &Front, call: &Call, place: &Place) -> Result<Option<Bytes>, Status> {
+fn predecessor(context: &ServerContext, call: &Call, candidate: &Candidate) -> Result<Option<Bytes>, Status> {
     let request = kv::RangeRequest {
         limit: 1,
         keys_only: true,
-        max_create_revision: place.revision - 1,
+        max_create_revision: candidate.revision - 1,
         sort_order: kv::SortOrder::Descend,
         sort_target: kv::SortTarget::Create,
-        ..below(&place.prefix)
+        ..below(&candidate.prefix)
     };
-    Ok(first(front, call, &request)?.map(|pair| pair.key))
+    Ok(first(context, call, &request)?.map(|pair| pair.key))
 }
 
 /// Who is first in the line of `prefix`.
-fn leader(front: &Front, call: &Call, prefix: &Bytes) -> Result<Option<kv::KeyValue>, Status> {
+fn leader(context: &ServerContext, call: &Call, prefix: &Bytes) -> Result<Option<kv::KeyValue>, Status> {
     let request = kv::RangeRequest {
         limit: 1,
         sort_order: kv::SortOrder::Ascend,
         sort_target: kv::SortTarget::Create,
         ..below(prefix)
     };
-    first(front, call, &request)
+    first(context, call, &request)
 }
 
-fn first(front: &Front, call: &Call, request: &kv::RangeRequest) -> Result<Option<kv::KeyValue>, Status> {
-    let (_, response) = front.reader_by(&call.caller).range(request).map_err(errors::of_read)?;
+fn first(
+    context: &ServerContext,
+    call: &Call,
+    request: &kv::RangeRequest,
+) -> Result<Option<kv::KeyValue>, Status> {
+    let (_, response) = context.reader_by(&call.caller).range(request).map_err(errors::of_read)?;
     Ok(response.kvs.into_iter().next())
 }
 
@@ -160,44 +164,44 @@ fn created_at(key: &Bytes, revision: kv::Revision) -> kv::Compare {
 }
 
 async fn txn(
-    front: &Front,
+    context: &ServerContext,
     call: &Call,
     request: kv::TxnRequest,
 ) -> Result<(kv::TxnResponse, kv::Revision), Status> {
-    match front.propose(call, kv::Command::Txn(request)).await? {
+    match context.propose(call, kv::Command::Txn(request)).await? {
         (kv::Response::Txn(response), revision) => Ok((response, revision)),
-        (other, _) => Err(mismatched(&other)),
+        (other, _) => Err(unexpected_response(&other)),
     }
 }
 
-/// Who has entered a line, and leaves it if the client goes away, or fails, while it waits.
-struct InLine {
-    front: Arc<Front>,
-    place: Place,
+/// Removes a candidate from the queue if its call is cancelled or fails while it waits.
+struct CandidateGuard {
+    context: Arc<ServerContext>,
+    candidate: Candidate,
     leaves: bool,
 }
 
-impl InLine {
-    fn stay(mut self) -> Place {
+impl CandidateGuard {
+    fn stay(mut self) -> Candidate {
         self.leaves = false;
-        self.place.clone()
+        self.candidate.clone()
     }
 }
 
-impl Drop for InLine {
+impl Drop for CandidateGuard {
     fn drop(&mut self) {
         if !self.leaves {
             return;
         }
-        let (front, place) = (self.front.clone(), self.place.clone());
+        let (context, candidate) = (self.context.clone(), self.candidate.clone());
         tokio::spawn(async move {
             let request = kv::TxnRequest {
-                compare: vec![created_at(&place.key, place.revision)],
-                success: vec![delete(&place.key)],
+                compare: vec![created_at(&candidate.key, candidate.revision)],
+                success: vec![delete(&candidate.key)],
                 failure: vec![],
             };
             // If this fails the key goes when its lease runs out.
-            if let Err(status) = txn(&front, &Call::internal(), request).await {
+            if let Err(status) = txn(&context, &Call::internal(), request).await {
                 tracing::warn!(%status, "a client left a line, but its key stays until its lease runs out");
             }
         });

@@ -1,4 +1,4 @@
-//! What one watch stream's client asks for, and the history that its watchers need.
+//! The task of one watch stream: handles the client's requests, and replays history for lagging watchers.
 
 use std::sync::Arc;
 
@@ -8,14 +8,14 @@ use tonic::{Code, Status, Streaming};
 
 use super::frame::Frame;
 use super::index::Target;
-use super::pages::{Page, Place};
+use super::page_cache::{Page, PageKey};
 use super::queue::Queue;
 use super::ranges::{End, KeyRange};
 use super::replay::Replay;
-use super::roll::Roll;
-use super::watcher::{Watcher, Wish};
+use super::watcher::{WatchFilter, Watcher};
+use super::watcher_table::WatcherTable;
+use crate::context::ServerContext;
 use crate::errors;
-use crate::front::Front;
 use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
 use pb::watch_create_request::FilterType;
@@ -32,9 +32,9 @@ const NO_WATCHER: i64 = -1;
 
 /// One stream's side that listens and catches up.
 pub(super) struct Driver {
-    front: Arc<Front>,
+    context: Arc<ServerContext>,
     queue: Arc<Queue>,
-    watchers: Roll,
+    watchers: WatcherTable,
     next_id: i64,
     call: Call,
     /// What users and roles were when it was last looked up what the client may see.
@@ -42,19 +42,19 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(front: Arc<Front>, queue: Arc<Queue>, call: Call) -> Driver {
-        let rights = front.auth_status();
-        Driver { front, queue, watchers: Roll::default(), next_id: 0, call, rights }
+    pub(super) fn new(context: Arc<ServerContext>, queue: Arc<Queue>, call: Call) -> Driver {
+        let rights = context.auth_status();
+        Driver { context, queue, watchers: WatcherTable::default(), next_id: 0, call, rights }
     }
 
     /// Serves the stream until its client is gone, no leader is known for too long (if that matters to the
     /// client), or the server stops. A client that has nothing more to ask still gets its events.
-    pub(super) async fn run(mut self, mut requests: Streaming<pb::WatchRequest>, demands_leader: bool) {
-        let front = self.front.clone();
-        let mut ticks = tokio::time::interval(front.config.watch_progress_interval);
+    pub(super) async fn run(mut self, mut requests: Streaming<pb::WatchRequest>, requires_leader: bool) {
+        let context = self.context.clone();
+        let mut ticks = tokio::time::interval(context.config.watch_progress_interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         ticks.reset();
-        let interrupted = front.interrupted(demands_leader);
+        let interrupted = context.interrupted(requires_leader);
         tokio::pin!(interrupted);
         let mut asking = true;
         while !self.queue.is_abandoned() {
@@ -88,48 +88,51 @@ impl Driver {
     }
 
     fn create(&mut self, request: pb::WatchCreateRequest) {
-        let revision = self.front.handle.revision();
+        let revision = self.context.handle.revision();
         let (asked_id, start) = (request.watch_id, request.start_revision);
         let key = if request.key.is_empty() { ALL } else { &request.key[..] };
         if let Err(status) = self.permit(key, &request.range_end) {
             return self.refuse(revision, &reason(&status));
         }
-        let (wish, watch_id) = match wish(request) {
+        let (filter, watch_id) = match filter(request) {
             Err(reason) => return self.refuse(revision, reason),
             Ok(_) if self.watchers.get(asked_id).is_some() && asked_id != 0 => {
                 return self.refuse(revision, errors::WATCH_ID_TAKEN);
             }
-            Ok(wish) => (wish, self.choose_id(asked_id)),
+            Ok(filter) => (filter, self.choose_id(asked_id)),
         };
         // Before any event of the watcher: the hub and the driver put those into the same queue.
         self.queue.push(Frame { watch_id, revision, created: true, ..Frame::default() });
         let next = if start == 0 { revision + 1 } else { start };
-        self.watchers.insert(Watcher::new(&self.queue, watch_id, wish, start));
+        self.watchers.insert(Watcher::new(&self.queue, watch_id, filter, start));
         self.advance(watch_id, next, revision);
-        self.front.metrics.watchers.add(1);
+        self.context.metrics.watchers.add(1);
         self.queue.set_watchers(self.watchers.len());
     }
 
     fn permit(&self, key: &[u8], range_end: &[u8]) -> Result<(), Status> {
-        if !self.front.auth_status().enabled {
+        if !self.context.auth_status().enabled {
             return Ok(());
         }
         if let Some(status) = &self.call.unknown {
             return Err(status.clone());
         }
-        self.front.reader_by(&self.call.caller).permit(&[Need::Read(key, range_end)]).map_err(errors::of_read)
+        self.context
+            .reader_by(&self.call.caller)
+            .permit(&[Need::Read(key, range_end)])
+            .map_err(errors::of_read)
     }
 
     /// If users or roles have changed, looks up again what the client may see, and ends watchers of anything else (W6). Where the
     /// client is nobody any more the whole stream ends, as if the member had stopped: it comes back, says who it is, and goes on.
     fn renew_rights(&mut self) -> Result<(), Status> {
-        let now = self.front.auth_status();
+        let now = self.context.auth_status();
         if std::mem::replace(&mut self.rights, now) == now {
             return Ok(());
         }
         let mut lost = Vec::new();
         for watcher in self.watchers.iter() {
-            let (key, range_end) = bounds(&watcher.wish.target);
+            let (key, range_end) = bounds(&watcher.filter.target);
             match self.permit(key, range_end) {
                 Ok(()) => {}
                 Err(status) if status.code() == Code::PermissionDenied => {
@@ -138,7 +141,7 @@ impl Driver {
                 Err(status) => return Err(Status::unavailable(status.message())),
             }
         }
-        let revision = self.front.handle.revision();
+        let revision = self.context.handle.revision();
         for (watch_id, cancel_reason) in lost {
             self.forget(watch_id);
             self.queue.push(Frame { watch_id, revision, canceled: true, cancel_reason, ..Frame::default() });
@@ -172,29 +175,29 @@ impl Driver {
     fn go_live(&self, watcher: &Arc<Watcher>, next: Revision) {
         // Only then register: from that moment on the hub may note anew that the watcher lags.
         self.queue.caught_up(watcher.watch_id);
-        if !self.front.hub.register(watcher, next, self.rights.revision) {
+        if !self.context.hub.register(watcher, next, self.rights.revision) {
             self.queue.lag(watcher.watch_id, next);
         }
     }
 
     fn cancel(&mut self, watch_id: i64) {
         if self.forget(watch_id) {
-            let revision = self.front.handle.revision();
+            let revision = self.context.handle.revision();
             self.queue.push(Frame { watch_id, revision, canceled: true, ..Frame::default() });
         }
     }
 
     fn forget(&mut self, watch_id: i64) -> bool {
         let Some(watcher) = self.watchers.remove(watch_id) else { return false };
-        self.front.hub.unregister(&watcher);
+        self.context.hub.unregister(&watcher);
         self.queue.caught_up(watch_id);
         self.queue.set_watchers(self.watchers.len());
-        self.front.metrics.watchers.subtract(1);
+        self.context.metrics.watchers.subtract(1);
         true
     }
 
     fn tick(&self) {
-        self.front.hub.tick_progress(self.watchers.iter());
+        self.context.hub.tick_progress(self.watchers.iter());
     }
 
     /// Answers only if every watcher of the stream is live; else the client asks again.
@@ -203,10 +206,10 @@ impl Driver {
             return;
         }
         tokio::select! {
-            () = self.front.hub.reached(self.front.handle.revision()) => {}
-            () = self.front.stopped() => return,
+            () = self.context.hub.reached(self.context.handle.revision()) => {}
+            () = self.context.stopped() => return,
         }
-        self.front.hub.progress_of_all(&self.queue, self.watchers.iter());
+        self.context.hub.progress_of_all(&self.queue, self.watchers.iter());
     }
 
     /// Reads one page of history for all watchers that are behind.
@@ -220,12 +223,14 @@ impl Driver {
             }
             Err(EventsError::Read(error)) => return self.queue.end(Err(errors::of_read(error))),
         };
-        if self.front.auth_status() != self.rights {
+        if self.context.auth_status() != self.rights {
             return; // it may hold what the client may not see any more
         }
         behind.retain(|(watch_id, _)| self.watchers.get(*watch_id).is_some());
-        let wishes = behind.iter().filter_map(|(id, next)| Some((*id, *next, &self.watchers.get(*id)?.wish)));
-        self.queue.push_history(Replay::new(wishes, self.front.config.receive_bytes_max()).run(&page, upto));
+        let wishes =
+            behind.iter().filter_map(|(id, next)| Some((*id, *next, &self.watchers.get(*id)?.filter)));
+        self.queue
+            .push_history(Replay::new(wishes, self.context.config.receive_bytes_max()).run(&page, upto));
         for (watch_id, next) in behind {
             self.advance(watch_id, next.max(page.next), upto);
         }
@@ -240,13 +245,14 @@ impl Driver {
         from: Revision,
     ) -> Result<(Arc<Page>, Revision), EventsError> {
         let only = if let [(only, _)] = behind { self.watchers.get(*only) } else { None };
-        let (key, range_end) = only.map_or((ALL, ALL), |only| bounds(&only.wish.target));
-        let prev_kv = behind.iter().filter_map(|(id, _)| self.watchers.get(*id)).any(|it| it.wish.prev_kv);
-        let reader = self.front.own_reader().clone();
+        let (key, range_end) = only.map_or((ALL, ALL), |only| bounds(&only.filter.target));
+        let prev_kv = behind.iter().filter_map(|(id, _)| self.watchers.get(*id)).any(|it| it.filter.prev_kv);
+        let reader = self.context.own_reader().clone();
         let compacted = reader.compact_revision()?;
-        let place = Place { key: key.to_vec(), range_end: range_end.to_vec(), from, prev_kv, compacted };
-        let read = move |at: &Place, upto| reader.events(&at.key, &at.range_end, at.from, upto, PAGE_EVENTS);
-        self.front.pages.at(place, || self.front.handle.revision(), read).await
+        let place = PageKey { key: key.to_vec(), range_end: range_end.to_vec(), from, prev_kv, compacted };
+        let read =
+            move |at: &PageKey, upto| reader.events(&at.key, &at.range_end, at.from, upto, PAGE_EVENTS);
+        self.context.pages.at(place, || self.context.handle.revision(), read).await
     }
 
     /// This watcher needs nothing below `next`. Up to `upto` is history, whether the hub has been shown it or not.
@@ -273,16 +279,16 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        self.watchers.iter().for_each(|watcher| self.front.hub.unregister(watcher));
-        self.front.metrics.watchers.subtract(self.watchers.len() as u64);
+        self.watchers.iter().for_each(|watcher| self.context.hub.unregister(watcher));
+        self.context.metrics.watchers.subtract(self.watchers.len() as u64);
         self.queue.end(Err(Status::from(errors::STOPPED)));
     }
 }
 
 /// What a request asks for; the text of etcd's refusal if it makes no sense.
-fn wish(request: pb::WatchCreateRequest) -> Result<Wish, &'static str> {
+fn filter(request: pb::WatchCreateRequest) -> Result<WatchFilter, &'static str> {
     let filters = |filter: FilterType| request.filters.contains(&i32::from(filter));
-    Ok(Wish {
+    Ok(WatchFilter {
         target: target(&request.key, &request.range_end)?,
         no_put: filters(FilterType::Noput),
         no_delete: filters(FilterType::Nodelete),
@@ -325,9 +331,9 @@ fn reason(status: &Status) -> String {
 pub(crate) fn fuzzing(request: pb::WatchRequest) {
     let Some(RequestUnion::CreateRequest(request)) = request.request_union else { return };
     let (key, range_end) = (request.key.clone(), request.range_end.clone());
-    if let Ok(wish) = wish(request) {
+    if let Ok(filter) = filter(request) {
         let key = if key.is_empty() { ALL } else { &key[..] };
-        assert_eq!(bounds(&wish.target), (key, &range_end[..]));
+        assert_eq!(bounds(&filter.target), (key, &range_end[..]));
     }
 }
 

@@ -89,15 +89,15 @@ pub(super) fn announce_event(event: &Bytes, out: &mut Vec<u8>) {
 
 /// An event, encoded at most once with and once without the pair before it (W5).
 #[derive(Debug)]
-pub(super) struct Shared<'a> {
+pub(super) struct SharedEvent<'a> {
     event: &'a Event,
     plain: OnceCell<Bytes>,
     with_prev: OnceCell<Bytes>,
 }
 
-impl<'a> Shared<'a> {
-    pub(super) fn new(event: &'a Event) -> Shared<'a> {
-        Shared { event, plain: OnceCell::new(), with_prev: OnceCell::new() }
+impl<'a> SharedEvent<'a> {
+    pub(super) fn new(event: &'a Event) -> SharedEvent<'a> {
+        SharedEvent { event, plain: OnceCell::new(), with_prev: OnceCell::new() }
     }
 
     pub(super) fn event(&self) -> &'a Event {

@@ -1,4 +1,4 @@
-//! The node's one place where applied events meet live watchers.
+//! Matches applied events with live watchers.
 //!
 //! A watcher is *live* (registered here, W1 by being offered every revision in turn) or *lagging* (its stream's
 //! driver reads history for it). It becomes live under the lock that `publish` holds, at the revision after
@@ -9,10 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use kv::{AuthStatus, Revision, RevisionEvents};
 use tokio::sync::{Notify, watch};
 
-use super::frame::{Frame, Shared};
+use super::frame::{Frame, SharedEvent};
 use super::index::Index;
 use super::queue::Queue;
-use super::turns::Turns;
+use super::wakeups::Wakeups;
 use super::watcher::Watcher;
 
 /// See the module's description.
@@ -44,14 +44,14 @@ impl Hub {
     }
 
     /// Offers applied revisions, ascending, to the live watchers. If one was left out, everybody reads
-    /// history. Whoever sends what is new in a stream's queue is added to `turns`: the caller must wake them.
+    /// history. Whoever sends what is new in a stream's queue is added to `wakeups`: the caller must wake them.
     ///
     /// Takes revisions off the front until they come to `offers_max` events for a watcher; returns how many they came to.
     pub(crate) fn publish(
         &self,
         revisions: &mut &[RevisionEvents],
         offers_max: usize,
-        turns: &mut Turns,
+        wakeups: &mut Wakeups,
     ) -> usize {
         let mut registry = self.registry();
         let mut offers = 0;
@@ -64,7 +64,7 @@ impl Hub {
             if revision.revision > registry.published + 1 {
                 registry.demote_all();
             }
-            offers += registry.offer(revision, self.fragment_bytes, turns);
+            offers += registry.offer(revision, self.fragment_bytes, wakeups);
             registry.published = revision.revision;
         }
         self.published.send_replace(registry.published);
@@ -146,7 +146,7 @@ impl Hub {
         let registry = self.registry();
         let revision = registry.published;
         for watcher in watchers.filter(|watcher| watcher.is_live()) {
-            let due = watcher.wish.progress_notify && !watcher.take_sent();
+            let due = watcher.filter.progress_notify && !watcher.take_sent();
             if due && !watcher.starts_after(revision) {
                 watcher.queue.push(Frame { watch_id: watcher.watch_id, revision, ..Frame::default() });
             }
@@ -186,8 +186,8 @@ impl Registry {
     }
 
     /// Offers one revision to all who want it: to each in one response (W2). Returns how many events that was for all together.
-    fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, turns: &mut Turns) -> usize {
-        let events: Vec<Shared<'_>> = revision.events.iter().map(Shared::new).collect();
+    fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, wakeups: &mut Wakeups) -> usize {
+        let events: Vec<SharedEvent<'_>> = revision.events.iter().map(SharedEvent::new).collect();
         let mut wanted: Vec<(&Arc<Watcher>, usize)> = Vec::new();
         for (at, event) in events.iter().enumerate() {
             self.live.wanting(&event.event().kv.key, |watcher| wanted.push((watcher, at)));
@@ -204,7 +204,7 @@ impl Registry {
             }
             watchers += 1;
         }
-        turns.add(watchers, waiting);
+        wakeups.add(watchers, waiting);
         let offers = wanted.len();
         full.iter().for_each(|watcher| self.remove(watcher));
         offers

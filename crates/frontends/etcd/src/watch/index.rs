@@ -1,4 +1,4 @@
-//! Which watchers want a key (W5).
+//! Finds the watchers of a key (W5).
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

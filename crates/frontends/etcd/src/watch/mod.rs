@@ -17,29 +17,29 @@
 //! - W5  An event is matched by looking its key up, and encoded once for all who want it.
 //! - W6  Nobody is sent what was written after they lost the right to see it.
 
+mod chunks;
+mod dispatch;
 mod driver;
 mod frame;
 mod hub;
 mod index;
-mod notice;
-mod pages;
-mod pieces;
-mod pump;
+mod key_waiter;
+mod page_cache;
 mod queue;
 mod ranges;
 mod replay;
-mod roll;
 mod service;
 #[cfg(test)]
 mod tests;
-mod turns;
+mod wakeups;
 mod watcher;
+mod watcher_table;
 
+pub(crate) use dispatch::dispatch;
 #[cfg(feature = "fuzzing")]
 pub(crate) use driver::fuzzing as read_request;
 pub(crate) use hub::Hub;
-pub(crate) use notice::{Change, Notice};
-pub(crate) use pages::Pages;
-pub(crate) use pump::pump;
+pub(crate) use key_waiter::{Change, KeyWaiter};
+pub(crate) use page_cache::PageCache;
 pub(crate) use ranges::prefix_end;
 pub(crate) use service::watch;

@@ -1,4 +1,4 @@
-//! What waits to be sent on one watch stream, and which of its watchers are behind.
+//! The send queue of one watch stream, and the list of its lagging watchers.
 //!
 //! The hub puts live events in, the stream's driver everything else, the gRPC stream takes out. A full queue
 //! refuses live events: their watcher lags then, with the revision to go on from (W4).

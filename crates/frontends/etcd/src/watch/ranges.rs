@@ -1,4 +1,4 @@
-//! Ranges of keys, and which of many hold a key.
+//! Key ranges, and an interval tree that finds those containing a key.
 //!
 //! A treap ordered by first key, in which every node knows the furthest end below it: a lookup skips every
 //! subtree that ends before the key ("augmented tree", Cormen et al., *Introduction to Algorithms*, §14.3).

@@ -1,4 +1,4 @@
-//! History for several watchers from one reading of it.
+//! Replays history to several watchers from one read.
 
 use std::collections::BTreeSet;
 
@@ -6,37 +6,37 @@ use kv::Revision;
 
 use super::frame::Frame;
 use super::index::{Index, Member, Target};
-use super::pages::{Page, Recorded};
-use super::watcher::Wish;
+use super::page_cache::{HistoryEvent, Page};
+use super::watcher::WatchFilter;
 
 /// A response is closed at the end of a revision once its events take so many bytes.
 const RESPONSE_BYTES: usize = 1 << 20;
 
 /// Several watchers that read the same page.
 pub(super) struct Replay<'a> {
-    watchers: Vec<Reading<'a>>,
-    index: Index<Place<'a>>,
+    watchers: Vec<Cursor<'a>>,
+    index: Index<Position<'a>>,
     fragment_bytes: usize,
     done: Vec<Frame>,
 }
 
 /// Where in `watchers` one stands.
-struct Place<'a> {
+struct Position<'a> {
     at: usize,
-    wish: &'a Wish,
+    filter: &'a WatchFilter,
 }
 
-impl Member for Place<'_> {
+impl Member for Position<'_> {
     fn target(&self) -> &Target {
-        &self.wish.target
+        &self.filter.target
     }
     fn is(&self, other: &Self) -> bool {
         self.at == other.at
     }
 }
 
-struct Reading<'a> {
-    wish: &'a Wish,
+struct Cursor<'a> {
+    filter: &'a WatchFilter,
     /// Where it goes on.
     next: Revision,
     /// The response being filled.
@@ -47,15 +47,15 @@ struct Reading<'a> {
 impl<'a> Replay<'a> {
     /// `watchers` are ids, the revisions from which they read, and their wishes.
     pub(super) fn new(
-        watchers: impl Iterator<Item = (i64, Revision, &'a Wish)>,
+        watchers: impl Iterator<Item = (i64, Revision, &'a WatchFilter)>,
         fragment_bytes: usize,
     ) -> Replay<'a> {
         let mut replay =
             Replay { watchers: Vec::new(), index: Index::default(), fragment_bytes, done: Vec::new() };
-        for (watch_id, next, wish) in watchers {
-            replay.index.insert(Place { at: replay.watchers.len(), wish });
+        for (watch_id, next, filter) in watchers {
+            replay.index.insert(Position { at: replay.watchers.len(), filter });
             let open = Frame { watch_id, ..Frame::default() };
-            replay.watchers.push(Reading { wish, next, open, open_bytes: 0 });
+            replay.watchers.push(Cursor { filter, next, open, open_bytes: 0 });
         }
         replay
     }
@@ -75,14 +75,14 @@ impl<'a> Replay<'a> {
         self.done
     }
 
-    fn replay(&mut self, of_revision: &[Recorded]) {
+    fn replay(&mut self, of_revision: &[HistoryEvent]) {
         let mut touched = BTreeSet::new();
         for event in of_revision {
             let Replay { index, watchers, .. } = self;
-            index.wanting(&event.key, |Place { at, .. }| {
+            index.wanting(&event.key, |Position { at, .. }| {
                 let Some(watcher) = watchers.get_mut(*at) else { return };
-                if event.revision >= watcher.next && watcher.wish.admits(event.kind) {
-                    let encoded = event.encoded(watcher.wish.prev_kv);
+                if event.revision >= watcher.next && watcher.filter.accepts(event.kind) {
+                    let encoded = event.encoded(watcher.filter.prev_kv);
                     watcher.open_bytes += encoded.len();
                     watcher.open.events.push(encoded);
                     touched.insert(*at);
@@ -104,7 +104,7 @@ impl<'a> Replay<'a> {
         if frame.events.is_empty() {
             return;
         }
-        if watcher.wish.fragment {
+        if watcher.filter.fragment {
             self.done.extend(frame.fragments(self.fragment_bytes));
         } else {
             self.done.push(frame);

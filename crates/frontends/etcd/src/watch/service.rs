@@ -2,20 +2,23 @@
 
 use std::sync::Arc;
 
+use super::chunks::Chunks;
 use super::driver::Driver;
-use super::pieces::Pieces;
 use super::queue::Queue;
-use crate::front::Front;
-use crate::grpc::{self, Body, Inbound, Method};
+use crate::context::ServerContext;
+use crate::grpc::{self, Body, Method, RequestBody};
 
 /// Opens a watch stream.
-pub(crate) async fn watch(front: &Arc<Front>, request: http::Request<Inbound>) -> http::Response<Body> {
-    grpc::stream(front, Method::Watch, request, |call, requests, demands_leader| {
-        let queue = Queue::new(front.metrics.clone());
-        let driver = Driver::new(front.clone(), queue.clone(), call);
-        tokio::spawn(driver.run(requests, demands_leader));
-        let front = front.clone();
-        grpc::of_pieces(Pieces::new(queue.output(), move |revision| front.header(revision)))
+pub(crate) async fn watch(
+    context: &Arc<ServerContext>,
+    request: http::Request<RequestBody>,
+) -> http::Response<Body> {
+    grpc::stream(context, Method::Watch, request, |call, requests, requires_leader| {
+        let queue = Queue::new(context.metrics.clone());
+        let driver = Driver::new(context.clone(), queue.clone(), call);
+        tokio::spawn(driver.run(requests, requires_leader));
+        let context = context.clone();
+        grpc::of_chunks(Chunks::new(queue.output(), move |revision| context.header(revision)))
     })
     .await
 }

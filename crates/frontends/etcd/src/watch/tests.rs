@@ -13,9 +13,9 @@ use super::Hub;
 use super::frame::Frame;
 use super::index::Target;
 use super::queue::{Output, Queue};
-use super::roll::Roll;
-use super::turns::Turns;
-use super::watcher::{Watcher, Wish};
+use super::wakeups::Wakeups;
+use super::watcher::{WatchFilter, Watcher};
+use super::watcher_table::WatcherTable;
 use crate::metrics::Metrics;
 use crate::proto::mvccpb;
 
@@ -33,16 +33,23 @@ fn revision(revision: i64, keys: &[&str], value_bytes: usize) -> RevisionEvents 
     RevisionEvents { revision, events: keys.iter().map(event).collect() }
 }
 
-fn wish(target: Target) -> Wish {
-    Wish { target, no_put: false, no_delete: false, prev_kv: false, fragment: false, progress_notify: true }
+fn filter(target: Target) -> WatchFilter {
+    WatchFilter {
+        target,
+        no_put: false,
+        no_delete: false,
+        prev_kv: false,
+        fragment: false,
+        progress_notify: true,
+    }
 }
 
-fn key(key: &str) -> Wish {
-    wish(Target::Key(key.as_bytes().into()))
+fn key(key: &str) -> WatchFilter {
+    filter(Target::Key(key.as_bytes().into()))
 }
 
-fn everything() -> Wish {
-    wish(Target::below(Bytes::new()))
+fn everything() -> WatchFilter {
+    filter(Target::below(Bytes::new()))
 }
 
 /// A hub that has published revision 1, and a stream's queue.
@@ -52,15 +59,15 @@ fn stream() -> (Hub, Arc<Queue>, Output) {
 }
 
 /// A watcher that is live from revision `next` on.
-fn live(hub: &Hub, queue: &Arc<Queue>, watch_id: i64, wish: Wish, next: i64) -> Arc<Watcher> {
-    let watcher = Watcher::new(queue, watch_id, wish, 0);
+fn live(hub: &Hub, queue: &Arc<Queue>, watch_id: i64, filter: WatchFilter, next: i64) -> Arc<Watcher> {
+    let watcher = Watcher::new(queue, watch_id, filter, 0);
     assert!(hub.register(&watcher, next, 1));
     watcher
 }
 
 /// Nobody sleeps here yet.
 fn publish(hub: &Hub, mut revisions: &[RevisionEvents]) {
-    hub.publish(&mut revisions, usize::MAX, &mut Turns::default());
+    hub.publish(&mut revisions, usize::MAX, &mut Wakeups::default());
 }
 
 /// Everything that waits, as watch id and the events' revisions.
@@ -94,9 +101,9 @@ async fn publishing_ends_with_the_revision_that_makes_enough_offers_and_goes_on_
     live(&hub, &queue, 0, everything(), 2);
     let all = [revision(2, &["a", "b"], 1), revision(3, &["a", "b"], 1), revision(4, &["a"], 1)];
     let mut rest = &all[..];
-    assert_eq!((hub.publish(&mut rest, 3, &mut Turns::default()), rest.len()), (4, 1));
+    assert_eq!((hub.publish(&mut rest, 3, &mut Wakeups::default()), rest.len()), (4, 1));
     live(&hub, &queue, 1, key("a"), 4);
-    assert_eq!((hub.publish(&mut rest, 3, &mut Turns::default()), rest.len()), (2, 0));
+    assert_eq!((hub.publish(&mut rest, 3, &mut Wakeups::default()), rest.len()), (2, 0));
     let mut got = waiting(&queue, &mut output).await;
     got.sort();
     assert_eq!(got, [(0, vec![2, 2]), (0, vec![3, 3]), (0, vec![4]), (1, vec![4])]);
@@ -181,7 +188,7 @@ async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
     let (hub, queue, mut output) = stream();
     let watcher = live(&hub, &queue, 0, key("a"), 2);
     live(&hub, &queue, 1, key("b"), 2);
-    live(&hub, &queue, 2, Wish { fragment: true, ..key("c") }, 2);
+    live(&hub, &queue, 2, WatchFilter { fragment: true, ..key("c") }, 2);
     let mut numbers = 2..;
     let mut put = |keys: &[&str]| {
         keys.iter().zip(&mut numbers).for_each(|(key, number)| publish(&hub, &[revision(number, &[key], 1)]));
@@ -280,7 +287,7 @@ async fn watchers_of_one_key_come_and_go_by_themselves() {
 fn an_idle_watcher_takes_less_than_128_bytes() {
     const WATCHERS: i64 = 100_000;
     let (hub, queue, _output) = stream();
-    let mut all = Roll::default();
+    let mut all = WatcherTable::default();
     let used = allocation_counter::measure(|| {
         (0..WATCHERS)
             .for_each(|id| all.insert(live(&hub, &queue, id, key(&format!("/service/{id:010}")), 2)));

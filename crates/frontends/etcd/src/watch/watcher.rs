@@ -9,13 +9,13 @@ use std::task::Waker;
 
 use kv::{EventKind, Revision};
 
-use super::frame::Shared;
+use super::frame::SharedEvent;
 use super::index::{Member, Target};
 use super::queue::Queue;
 
 /// Which events a watcher wants, and how.
 #[derive(Clone, Debug)]
-pub(super) struct Wish {
+pub(super) struct WatchFilter {
     pub(super) target: Target,
     pub(super) no_put: bool,
     pub(super) no_delete: bool,
@@ -24,9 +24,9 @@ pub(super) struct Wish {
     pub(super) progress_notify: bool,
 }
 
-impl Wish {
+impl WatchFilter {
     /// Whether it wants this kind of event.
-    pub(super) fn admits(&self, kind: EventKind) -> bool {
+    pub(super) fn accepts(&self, kind: EventKind) -> bool {
         match kind {
             EventKind::Put => !self.no_put,
             EventKind::Delete => !self.no_delete,
@@ -39,7 +39,7 @@ impl Wish {
 pub(super) struct Watcher {
     pub(super) queue: Arc<Queue>,
     pub(super) watch_id: i64,
-    pub(super) wish: Wish,
+    pub(super) filter: WatchFilter,
     /// This and what follows is the hub's, and changes under its lock only. Events below are not for this watcher: it has had
     /// them, or starts later.
     next: AtomicI64,
@@ -52,11 +52,16 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// A watcher that the hub does not know yet. `start` is the revision it asks to start from; 0: from now on.
-    pub(super) fn new(queue: &Arc<Queue>, watch_id: i64, wish: Wish, start: Revision) -> Arc<Watcher> {
+    pub(super) fn new(
+        queue: &Arc<Queue>,
+        watch_id: i64,
+        filter: WatchFilter,
+        start: Revision,
+    ) -> Arc<Watcher> {
         Arc::new(Watcher {
             queue: queue.clone(),
             watch_id,
-            wish,
+            filter,
             next: AtomicI64::new(start),
             is_at_start: AtomicBool::new(start != 0),
             is_live: AtomicBool::new(false),
@@ -103,27 +108,27 @@ impl Watcher {
     pub(super) fn offer<'e>(
         &self,
         revision: Revision,
-        events: impl Iterator<Item = &'e Shared<'e>>,
+        events: impl Iterator<Item = &'e SharedEvent<'e>>,
         fragment_bytes: usize,
         waiting: &mut Vec<Waker>,
     ) -> bool {
         if revision < self.next.load(Ordering::Relaxed) {
             return true;
         }
-        let wish = &self.wish;
-        let mut wanted = events.filter(|event| wish.admits(event.event().kind)).peekable();
+        let filter = &self.filter;
+        let mut wanted = events.filter(|event| filter.accepts(event.event().kind)).peekable();
         if wanted.peek().is_none() {
             return true;
         }
         self.was_sent.store(true, Ordering::Relaxed);
-        let encoded = wanted.map(|event| event.encoded(wish.prev_kv));
-        self.queue.offer(self.watch_id, revision, encoded, wish.fragment.then_some(fragment_bytes), waiting)
+        let encoded = wanted.map(|event| event.encoded(filter.prev_kv));
+        self.queue.offer(self.watch_id, revision, encoded, filter.fragment.then_some(fragment_bytes), waiting)
     }
 }
 
 impl Member for Arc<Watcher> {
     fn target(&self) -> &Target {
-        &self.wish.target
+        &self.filter.target
     }
     fn is(&self, other: &Arc<Watcher>) -> bool {
         Arc::ptr_eq(self, other)

@@ -1,4 +1,4 @@
-//! Carries the node's applied events to the hub, and has them sent.
+//! The task that passes the node's applied events to the hub, and wakes the streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +7,8 @@ use node::Next;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::turns::{PAUSE, Turns};
-use crate::front::Front;
+use super::wakeups::{PAUSE, Wakeups};
+use crate::context::ServerContext;
 
 /// How long nothing may have come before it is checked whether the state moved on without events, as it does
 /// when a checkpoint is installed.
@@ -19,7 +19,7 @@ const QUIET: Duration = Duration::from_millis(500);
 const UNWATCHED: Duration = Duration::from_millis(20);
 
 /// Groups of events that are offered before any is sent.
-const GROUPS_AT_ONCE: usize = 64;
+const BATCHES_AT_ONCE: usize = 64;
 
 /// Events that are put into queues before other requests get a turn; those of one revision go in together, however many they are.
 const OFFERS_AT_ONCE: usize = 256;
@@ -28,50 +28,50 @@ const OFFERS_AT_ONCE: usize = 256;
 struct Stopped;
 
 /// Runs until the server or the node stops.
-pub(crate) async fn pump(front: Arc<Front>) {
+pub(crate) async fn dispatch(context: Arc<ServerContext>) {
     tokio::select! {
-        () = carry(&front) => {}
-        () = front.stopped() => {}
+        () = run(&context) => {}
+        () = context.stopped() => {}
     }
 }
 
-async fn carry(front: &Front) {
+async fn run(context: &ServerContext) {
     loop {
-        while timeout(UNWATCHED, front.hub.watched()).await.is_err() {
-            skip(front);
+        while timeout(UNWATCHED, context.hub.watched()).await.is_err() {
+            skip(context);
         }
         // First subscribe, then look: what comes after that revision comes through the subscription.
-        let events = front.handle.subscribe();
-        skip(front);
-        if deliver(front, events).await.is_err() {
+        let events = context.handle.subscribe();
+        skip(context);
+        if deliver(context, events).await.is_err() {
             return;
         }
     }
 }
 
 /// Returns when nobody watches any more, and all streams have had their turns.
-async fn deliver(front: &Front, mut events: node::Subscription) -> Result<(), Stopped> {
-    let mut turns = Turns::default();
-    while front.hub.is_watched() || !turns.is_empty() {
+async fn deliver(context: &ServerContext, mut events: node::Subscription) -> Result<(), Stopped> {
+    let mut wakeups = Wakeups::default();
+    while context.hub.is_watched() || !wakeups.is_empty() {
         let mut first = None;
-        if turns.is_empty() {
+        if wakeups.is_empty() {
             match timeout(QUIET, events.next()).await {
                 Ok(next) => first = Some(next.ok_or(Stopped)?),
                 Err(_quiet) => {
-                    front.hub.review(front.auth_status());
-                    skip(front);
+                    context.hub.review(context.auth_status());
+                    skip(context);
                 }
             }
-        } else if turns.are_paced() {
+        } else if wakeups.are_paced() {
             sleep(PAUSE).await;
         }
         // What came while streams had their turns goes out in one.
         let mut offers = 0;
-        for next in first.into_iter().chain(std::iter::from_fn(|| events.try_next()).take(GROUPS_AT_ONCE)) {
-            offer(front, next, &mut offers, &mut turns).await;
+        for next in first.into_iter().chain(std::iter::from_fn(|| events.try_next()).take(BATCHES_AT_ONCE)) {
+            offer(context, next, &mut offers, &mut wakeups).await;
         }
-        turns.call_next();
-        while turns.wake_some() {
+        wakeups.call_next();
+        while wakeups.wake_some() {
             yield_now().await;
         }
     }
@@ -79,21 +79,21 @@ async fn deliver(front: &Front, mut events: node::Subscription) -> Result<(), St
 }
 
 /// Puts events into queues. `offers` counts them since other requests last had a turn.
-async fn offer(front: &Front, next: Next, offers: &mut usize, turns: &mut Turns) {
+async fn offer(context: &ServerContext, next: Next, offers: &mut usize, wakeups: &mut Wakeups) {
     // What the events were written under is told before they come.
-    front.hub.review(front.auth_status());
-    let Next::Events(applied) = next else { return skip(front) };
+    context.hub.review(context.auth_status());
+    let Next::Events(applied) = next else { return skip(context) };
     let mut revisions = &applied.revisions[..];
     while !revisions.is_empty() {
         if *offers >= OFFERS_AT_ONCE {
             *offers = 0;
             yield_now().await;
         }
-        *offers += front.hub.publish(&mut revisions, OFFERS_AT_ONCE - *offers, turns);
+        *offers += context.hub.publish(&mut revisions, OFFERS_AT_ONCE - *offers, wakeups);
     }
 }
 
-fn skip(front: &Front) {
+fn skip(context: &ServerContext) {
     // The events up to this revision have been sent to us, or will never be.
-    front.hub.skip(front.handle.revision());
+    context.hub.skip(context.handle.revision());
 }

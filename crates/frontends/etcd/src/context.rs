@@ -1,4 +1,4 @@
-//! What every service works with: the node, the state, the settings, the counters and the watchers.
+//! The state that all services share: the node, the store, the settings, the metrics and the watchers.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,14 +15,14 @@ use crate::config::ServerConfig;
 use crate::errors;
 use crate::grpc::Call;
 use crate::limits;
-use crate::manner::Manner;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::quota::Quota;
-use crate::watch::{Hub, Pages};
+use crate::reply_mode::ReplyMode;
+use crate::watch::{Hub, PageCache};
 
 /// Shared by all connections of a server.
-pub(crate) struct Front {
+pub(crate) struct ServerContext {
     pub(crate) handle: Handle,
     reader: kv::Reader<StateEngine>,
     pub(crate) tokens: Tokens,
@@ -30,7 +30,7 @@ pub(crate) struct Front {
     pub(crate) config: ServerConfig,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hub: Arc<Hub>,
-    pub(crate) pages: Pages,
+    pub(crate) pages: PageCache,
     pub(crate) quota: Quota,
     pub(crate) admission: Admission,
     pub(crate) started: Instant,
@@ -38,18 +38,22 @@ pub(crate) struct Front {
     pub(crate) stopping: watch::Receiver<bool>,
 }
 
-/// Looks without a leader, an election timeout apart, that end a stream whose client demands one.
-const LEADERLESS_LOOKS_MAX: u32 = 3;
+/// Checks without a leader, an election timeout apart, that end a stream whose client requires one.
+const LEADERLESS_CHECKS_MAX: u32 = 3;
 
-impl Front {
-    pub(crate) fn new(handle: Handle, config: ServerConfig, stopping: watch::Receiver<bool>) -> Front {
-        Front {
+impl ServerContext {
+    pub(crate) fn new(
+        handle: Handle,
+        config: ServerConfig,
+        stopping: watch::Receiver<bool>,
+    ) -> ServerContext {
+        ServerContext {
             reader: handle.reader(),
             tokens: Tokens::new(config.auth_token_ttl, config.jwt.clone()),
             passwords: Passwords::new(config.bcrypt_cost),
             hub: Arc::new(Hub::new(handle.revision(), config.receive_bytes_max())),
             // As many as there are threads for clients: that leaves processors for everything else.
-            pages: Pages::new(tokio::runtime::Handle::current().metrics().num_workers()),
+            pages: PageCache::new(tokio::runtime::Handle::current().metrics().num_workers()),
             metrics: Arc::default(),
             quota: Quota::new(config.quota_bytes, handle.reader()),
             admission: Admission::new(&config),
@@ -60,22 +64,22 @@ impl Front {
         }
     }
 
-    /// Reads for somebody, who is refused what they may not see.
+    /// A reader that enforces the caller's permissions.
     pub(crate) fn reader_by(&self, caller: &kv::Caller) -> kv::Reader<StateEngine> {
         self.reader.by(caller.clone())
     }
 
-    /// Reads for the server itself. What it finds is not for clients to see.
+    /// A reader without permission checks. Its results must not reach clients.
     pub(crate) fn own_reader(&self) -> &kv::Reader<StateEngine> {
         &self.reader
     }
 
-    /// Whether users are told apart.
+    /// Whether authentication is on, and the auth revision.
     pub(crate) fn auth_status(&self) -> kv::AuthStatus {
         self.reader.auth_status()
     }
 
-    /// Everything that is wrong: what somebody has raised an alarm about, and this member's own quota.
+    /// The replicated alarms, and this member's own quota alarm.
     pub(crate) fn alarms(&self, caller: &kv::Caller) -> Result<Vec<Alarm>, Status> {
         let mut alarms = self.reader_by(caller).alarms().map_err(errors::of_read)?;
         let full = Alarm { kind: AlarmKind::NoSpace, member: self.handle.id().0 };
@@ -108,10 +112,10 @@ impl Front {
 
     /// Returns why a stream must end: the server stops, or (if that matters to the client) no leader was known
     /// for three election timeouts.
-    pub(crate) async fn interrupted(&self, demands_leader: bool) -> Status {
+    pub(crate) async fn interrupted(&self, requires_leader: bool) -> Status {
         tokio::select! {
             () = self.stopped() => errors::STOPPED.into(),
-            () = self.leader_lost(), if demands_leader => errors::NO_LEADER.into(),
+            () = self.leader_lost(), if requires_leader => errors::NO_LEADER.into(),
         }
     }
 
@@ -124,7 +128,7 @@ impl Front {
     async fn leader_lost(&self) {
         let mut looks = tokio::time::interval(self.config.election_timeout);
         let mut without = 0;
-        while without < LEADERLESS_LOOKS_MAX {
+        while without < LEADERLESS_CHECKS_MAX {
             looks.tick().await;
             without = if self.has_leader() { 0 } else { without + 1 };
         }
@@ -154,14 +158,14 @@ impl Front {
         let extra = extra_time(&command, self.reader.usage().bytes);
         let timeout = call.timeout(self.config.request_timeout() + extra);
         let proposal = |command: kv::Command| kv::Proposal {
-            nonce: call.manner.nonce(),
+            nonce: call.reply_mode.nonce(),
             ..command.by(call.caller.clone())
         };
-        let applied = if let Manner::Recalled(_) = call.manner {
+        let applied = if let ReplyMode::Recall(_) = call.reply_mode {
             Box::pin(self.handle.recall(&proposal(command), timeout)).await
         } else {
-            let turn = self.admission.admit(&self.reader, call, &command, timeout).await?;
-            self.handle.propose(proposal(command), timeout.saturating_sub(turn.waited)).await
+            let permit = self.admission.admit(&self.reader, call, &command, timeout).await?;
+            self.handle.propose(proposal(command), timeout.saturating_sub(permit.waited)).await
         };
         let applied = applied.map_err(|error| match error {
             node::ProposeError::Unknown => call.timed_out(errors::TIMED_OUT),
@@ -191,8 +195,8 @@ fn extra_time(command: &kv::Command, store_bytes: u64) -> Duration {
     }
 }
 
-/// The answer to a command is never of another command's kind.
-pub(crate) fn mismatched(response: &kv::Response) -> Status {
+/// The error for a response that does not match its command, which only a bug can cause.
+pub(crate) fn unexpected_response(response: &kv::Response) -> Status {
     tracing::error!(?response, "an answer of another command's kind");
     Status::internal("etcdserver: an answer of another command's kind")
 }

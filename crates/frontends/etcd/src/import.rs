@@ -1,21 +1,21 @@
-//! Our own service: what has happened elsewhere, written as it was there.
+//! The Import RPC, an extension of ours: writes another cluster's history with its original revisions.
 
 use kv::{Command, EventKind, ImportedChange, KeyValue};
 use tonic::Status;
 
-use crate::front::Front;
+use crate::context::ServerContext;
 use crate::grpc::Call;
 use crate::proto::{althingpb as pb, mvccpb};
 
 pub(crate) async fn import(
-    front: &Front,
+    context: &ServerContext,
     call: Call,
     request: pb::ImportRequest,
 ) -> Result<pb::ImportResponse, Status> {
     let changes = request.events.into_iter().map(change).collect();
     let command = Command::Import(kv::ImportRequest { changes, revision: request.revision });
-    let (_, revision) = front.propose(&call, command).await?;
-    Ok(pb::ImportResponse { header: Some(front.header(revision)) })
+    let (_, revision) = context.propose(&call, command).await?;
+    Ok(pb::ImportResponse { header: Some(context.header(revision)) })
 }
 
 fn change(event: mvccpb::Event) -> ImportedChange {

@@ -1,11 +1,11 @@
-//! When streams that have new events are woken to send them.
+//! Paces the waking of streams that have new events.
 //!
-//! Each sending takes a system call, however few events it has. So where events for many streams come faster than they can be sent, more
-//! haste would only take the thread from other requests:
+//! Each send costs a system call, however few events it carries. When events for many streams arrive faster than they can be sent, waking
+//! every stream at once would only starve other requests:
 //!
-//! - A revision that few watchers want is sent at once.
-//! - Streams of any other stand in line, and send a few at a time.
-//! - Once the line has gone round without getting empty, there are pauses in between. Events gather in the queues meanwhile.
+//! - A revision with few watchers is sent at once.
+//! - The streams of any other revision queue up, and send a few at a time.
+//! - If the queue is not empty after a full round, there are pauses between sends, in which events accumulate into larger responses.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -28,7 +28,7 @@ const GATHERED_MAX: usize = 128;
 
 /// See the module's description.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct Wakeups {
     due: VecDeque<Waker>,
     line: VecDeque<Waker>,
     /// Since the line was last empty: the longest that it was, and how many have left it.
@@ -38,7 +38,7 @@ pub(crate) struct Turns {
     offers: usize,
 }
 
-impl Turns {
+impl Wakeups {
     /// A revision was offered to so many `watchers`; these streams slept until now.
     pub(super) fn add(&mut self, watchers: usize, streams: Vec<Waker>) {
         if watchers <= FEW {
@@ -79,7 +79,7 @@ impl Turns {
 }
 
 /// Nobody else can wake them, not even to tell them that the server stops.
-impl Drop for Turns {
+impl Drop for Wakeups {
     fn drop(&mut self) {
         self.due.drain(..).chain(self.line.drain(..)).for_each(Waker::wake);
     }
@@ -113,22 +113,22 @@ mod tests {
             self.0.swap(0, Ordering::Relaxed)
         }
 
-        fn woken_next(&self, turns: &mut Turns) -> usize {
-            turns.call_next();
-            while turns.wake_some() {}
+        fn woken_next(&self, wakeups: &mut Wakeups) -> usize {
+            wakeups.call_next();
+            while wakeups.wake_some() {}
             self.woken()
         }
     }
 
     #[test]
     fn one_revision_reaches_any_number_of_streams_without_a_pause() {
-        let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
+        let (mut wakeups, streams) = <(Wakeups, Arc<Streams>)>::default();
         for _ in 0..3 {
-            turns.add(10_000, streams.asleep(10_000));
+            wakeups.add(10_000, streams.asleep(10_000));
             let mut woken = 0;
-            while !turns.is_empty() {
-                assert!(!turns.are_paced());
-                woken += streams.woken_next(&mut turns);
+            while !wakeups.is_empty() {
+                assert!(!wakeups.are_paced());
+                woken += streams.woken_next(&mut wakeups);
             }
             assert_eq!(woken, 10_000);
         }
@@ -136,30 +136,30 @@ mod tests {
 
     #[test]
     fn a_line_that_does_not_get_empty_is_paced_until_it_does_but_holds_up_nobody_else() {
-        let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
-        turns.add(100, streams.asleep(100));
+        let (mut wakeups, streams) = <(Wakeups, Arc<Streams>)>::default();
+        wakeups.add(100, streams.asleep(100));
         for _ in 0..=100 / STREAMS_AT_ONCE {
-            assert!(!turns.are_paced());
-            let woken = streams.woken_next(&mut turns);
-            turns.add(100, streams.asleep(woken));
+            assert!(!wakeups.are_paced());
+            let woken = streams.woken_next(&mut wakeups);
+            wakeups.add(100, streams.asleep(woken));
         }
-        assert!(turns.are_paced());
-        turns.add(FEW, streams.asleep(FEW));
-        assert_eq!(streams.woken_next(&mut turns), FEW + STREAMS_AT_ONCE);
-        while !turns.is_empty() {
-            streams.woken_next(&mut turns);
+        assert!(wakeups.are_paced());
+        wakeups.add(FEW, streams.asleep(FEW));
+        assert_eq!(streams.woken_next(&mut wakeups), FEW + STREAMS_AT_ONCE);
+        while !wakeups.is_empty() {
+            streams.woken_next(&mut wakeups);
         }
-        assert!(!turns.are_paced());
+        assert!(!wakeups.are_paced());
     }
 
     #[test]
     fn more_leave_the_line_at_once_where_it_is_long_or_much_has_come() {
         let next = |count, revisions| {
-            let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
-            turns.add(count, streams.asleep(count));
-            streams.woken_next(&mut turns);
-            (0..revisions).for_each(|_| turns.add(count, Vec::new()));
-            streams.woken_next(&mut turns)
+            let (mut wakeups, streams) = <(Wakeups, Arc<Streams>)>::default();
+            wakeups.add(count, streams.asleep(count));
+            streams.woken_next(&mut wakeups);
+            (0..revisions).for_each(|_| wakeups.add(count, Vec::new()));
+            streams.woken_next(&mut wakeups)
         };
         assert_eq!([next(1000, 0), next(25_600, 0), next(1000, 64)], [STREAMS_AT_ONCE, 100, 500]);
         assert!(next(1279, 0) * PAUSES_MAX >= 1279);
@@ -167,10 +167,10 @@ mod tests {
 
     #[test]
     fn nobody_is_left_asleep() {
-        let (mut turns, streams) = <(Turns, Arc<Streams>)>::default();
-        turns.add(1, streams.asleep(1));
-        turns.add(100, streams.asleep(100));
-        drop(turns);
+        let (mut wakeups, streams) = <(Wakeups, Arc<Streams>)>::default();
+        wakeups.add(1, streams.asleep(1));
+        wakeups.add(100, streams.asleep(100));
+        drop(wakeups);
         assert_eq!(streams.woken(), 101);
     }
 }

@@ -1,4 +1,4 @@
-//! Whether this member is well: `/health` for etcd's tools, `/livez` and `/readyz` for supervisors (`etcd-api.md` §4.11).
+//! Health checks: `/health` for etcd's tools, `/livez` and `/readyz` for supervisors (`etcd-api.md` §4.11).
 //!
 //! ```text
 //!   /livez                     restart it if this fails           /livez/serializable_read    one check alone
@@ -10,8 +10,8 @@ use kv::AlarmKind;
 use node::StateFault;
 
 use super::{JSON, TEXT, response};
-use crate::front::Front;
-use crate::grpc::{Body, Call, Inbound};
+use crate::context::ServerContext;
+use crate::grpc::{Body, Call, RequestBody};
 use crate::maintenance;
 
 /// One thing that can be wrong.
@@ -38,24 +38,24 @@ impl Check {
         }
     }
 
-    async fn run(self, front: &Front) -> Result<(), String> {
+    async fn run(self, context: &ServerContext) -> Result<(), String> {
         match self {
             Check::DataCorruption => {
-                if let Some(fault) = front.handle.state_fault() {
+                if let Some(fault) = context.handle.state_fault() {
                     return Err(fault.to_string());
                 }
                 let alarms =
-                    front.alarms(&kv::Caller::Server).map_err(|status| status.message().to_owned())?;
+                    context.alarms(&kv::Caller::Server).map_err(|status| status.message().to_owned())?;
                 let is_corrupt = alarms.iter().any(|alarm| alarm.kind == AlarmKind::Corrupt);
                 if is_corrupt { Err("alarm activated: CORRUPT".to_owned()) } else { Ok(()) }
             }
             Check::SerializableRead => {
-                front.own_reader().revision().map(drop).map_err(|error| error.to_string())
+                context.own_reader().revision().map(drop).map_err(|error| error.to_string())
             }
             Check::LinearizableRead => {
-                front.barrier(&Call::internal()).await.map_err(|status| status.message().to_owned())
+                context.barrier(&Call::internal()).await.map_err(|status| status.message().to_owned())
             }
-            Check::NonLearner if front.handle.is_learner() => Err("this member has no vote yet".to_owned()),
+            Check::NonLearner if context.handle.is_learner() => Err("this member has no vote yet".to_owned()),
             Check::NonLearner => Ok(()),
         }
     }
@@ -75,11 +75,15 @@ pub(super) fn checks(path: &str) -> Option<&'static [Check]> {
 }
 
 /// Does all `checks` but those that the query excludes.
-pub(super) async fn run(front: &Front, request: &Request<Inbound>, checks: &[Check]) -> Response<Body> {
+pub(super) async fn run(
+    context: &ServerContext,
+    request: &Request<RequestBody>,
+    checks: &[Check],
+) -> Response<Body> {
     let excluded: Vec<&str> = parameters(request, "exclude").collect();
     let (mut lines, mut is_well) = (String::new(), true);
     for check in checks.iter().filter(|check| !excluded.contains(&check.name())) {
-        match check.run(front).await {
+        match check.run(context).await {
             Ok(()) => lines += &format!("[+]{} ok\n", check.name()),
             Err(why) => {
                 lines += &format!("[-]{} failed: {why}\n", check.name());
@@ -87,7 +91,7 @@ pub(super) async fn run(front: &Front, request: &Request<Inbound>, checks: &[Che
             }
         }
     }
-    count(front, is_well);
+    count(context, is_well);
     if !is_well {
         return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, lines);
     }
@@ -96,9 +100,9 @@ pub(super) async fn run(front: &Front, request: &Request<Inbound>, checks: &[Che
 }
 
 /// `{"health":"true","reason":""}`, with status 503 if it is "false".
-pub(super) async fn health(front: &Front, request: &Request<Inbound>) -> Response<Body> {
-    let unhealthy = unhealthy(front, request).await;
-    count(front, unhealthy.is_none());
+pub(super) async fn health(context: &ServerContext, request: &Request<RequestBody>) -> Response<Body> {
+    let unhealthy = unhealthy(context, request).await;
+    count(context, unhealthy.is_none());
     match unhealthy {
         None => response(StatusCode::OK, JSON, r#"{"health":"true","reason":""}"#),
         Some(reason) => {
@@ -108,16 +112,16 @@ pub(super) async fn health(front: &Front, request: &Request<Inbound>) -> Respons
     }
 }
 
-async fn unhealthy(front: &Front, request: &Request<Inbound>) -> Option<String> {
+async fn unhealthy(context: &ServerContext, request: &Request<RequestBody>) -> Option<String> {
     let excluded: Vec<&str> = parameters(request, "exclude").collect();
     let is_serializable = parameters(request, "serializable").next() == Some("true");
     // The serializable check is a liveness probe: a restart would not cure damage, and would interrupt a rebuild.
-    match front.handle.state_fault().filter(|_| !is_serializable) {
+    match context.handle.state_fault().filter(|_| !is_serializable) {
         Some(StateFault::Damaged(_)) => return Some("STATE DAMAGED".to_owned()),
         Some(StateFault::Rebuilding) => return Some("STATE REBUILDING".to_owned()),
         None => {}
     }
-    let names = match front.alarms(&kv::Caller::Server) {
+    let names = match context.alarms(&kv::Caller::Server) {
         Ok(alarms) => alarms.into_iter().map(|alarm| maintenance::name(alarm.kind)),
         Err(status) => return Some(format!("RANGE ERROR:{}", status.message())),
     };
@@ -125,24 +129,27 @@ async fn unhealthy(front: &Front, request: &Request<Inbound>) -> Option<String> 
         return Some(format!("ALARM {alarm}"));
     }
     if is_serializable {
-        return Check::SerializableRead.run(front).await.err().map(|why| format!("RANGE ERROR:{why}"));
+        return Check::SerializableRead.run(context).await.err().map(|why| format!("RANGE ERROR:{why}"));
     }
-    if !front.has_leader() {
+    if !context.has_leader() {
         return Some("RAFT NO LEADER".to_owned());
     }
-    if let Some(waiting) = front.handle.waiting() {
+    if let Some(waiting) = context.handle.waiting() {
         return Some(crate::catch_up::reason(waiting));
     }
-    Check::LinearizableRead.run(front).await.err().map(|why| format!("RANGE ERROR:{why}"))
+    Check::LinearizableRead.run(context).await.err().map(|why| format!("RANGE ERROR:{why}"))
 }
 
-fn count(front: &Front, is_well: bool) {
-    let metrics = &front.metrics;
+fn count(context: &ServerContext, is_well: bool) {
+    let metrics = &context.metrics;
     if is_well { &metrics.health_successes } else { &metrics.health_failures }.add(1);
 }
 
 /// The values of a parameter of the query; of one without a value the empty one.
-pub(super) fn parameters<'r>(request: &'r Request<Inbound>, name: &'r str) -> impl Iterator<Item = &'r str> {
+pub(super) fn parameters<'r>(
+    request: &'r Request<RequestBody>,
+    name: &'r str,
+) -> impl Iterator<Item = &'r str> {
     let query = request.uri().query().unwrap_or_default();
     query.split('&').filter_map(move |parameter| match parameter.split_once('=') {
         Some((found, value)) => (found == name).then_some(value),

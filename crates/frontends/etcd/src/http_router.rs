@@ -1,4 +1,4 @@
-//! Plain HTTP, and which web pages may make browsers speak it here.
+//! Routes plain HTTP requests, after checking the Host header and the origin (CORS).
 //!
 //! ```text
 //!   Host known? ──no──▶ 421      (--host-whitelist; on https:// the certificate has settled it)
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 
 use crate::auth::Peer;
-use crate::front::Front;
-use crate::grpc::{Body, Inbound, in_words};
-use crate::{gateway, plain};
+use crate::context::ServerContext;
+use crate::grpc::{Body, RequestBody, http_response};
+use crate::{endpoints, gateway};
 
 /// Some names, or (`*`, or none at all, as in etcd) all there are.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,37 +27,37 @@ impl AllowList {
         AllowList(names.map(str::to_owned).collect())
     }
 
-    fn holds_all(&self) -> bool {
+    fn allows_all(&self) -> bool {
         self.0.is_empty() || self.0.contains("*")
     }
 
-    fn holds(&self, name: &str) -> bool {
-        self.holds_all() || self.0.contains(name)
+    fn allows(&self, name: &str) -> bool {
+        self.allows_all() || self.0.contains(name)
     }
 }
 
 /// Answers a request that is not gRPC.
-pub(crate) async fn answer(front: Arc<Front>, request: Request<Inbound>) -> Response<Body> {
+pub(crate) async fn answer(context: Arc<ServerContext>, request: Request<RequestBody>) -> Response<Body> {
     let is_secure = request.extensions().get::<Peer>().is_some_and(|peer| peer.is_secure);
     let host = host(request.uri(), request.headers());
-    if !is_secure && !front.config.hosts.holds(host) {
+    if !is_secure && !context.config.hosts.allows(host) {
         return misdirected(host);
     }
-    let leave = leave(&front.config.origins, request.headers());
+    let allowed_origin = allowed_origin(&context.config.origins, request.headers());
     // Browsers let every page open websockets, and leave it to the server to refuse.
     if let (None, Some(page), Some(_)) =
-        (&leave, request.headers().get(header::ORIGIN), request.headers().get(header::UPGRADE))
+        (&allowed_origin, request.headers().get(header::ORIGIN), request.headers().get(header::UPGRADE))
     {
         return forbidden(page);
     }
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
-    } else if gateway::is_ours(request.uri().path()) {
-        gateway::answer(front, request).await
+    } else if gateway::owns_path(request.uri().path()) {
+        gateway::answer(context, request).await
     } else {
-        plain::answer(&front, &request).await
+        endpoints::answer(&context, &request).await
     };
-    if let Some(origin) = leave {
+    if let Some(origin) = allowed_origin {
         for (name, value) in [
             (header::ACCESS_CONTROL_ALLOW_HEADERS, "accept, content-type, authorization"),
             (header::ACCESS_CONTROL_ALLOW_METHODS, "POST, GET, OPTIONS, PUT, DELETE"),
@@ -70,12 +70,12 @@ pub(crate) async fn answer(front: Arc<Front>, request: Request<Inbound>) -> Resp
 }
 
 /// Whose scripts may read the answer.
-fn leave(allowed: &AllowList, headers: &HeaderMap) -> Option<HeaderValue> {
-    if allowed.holds_all() {
+fn allowed_origin(allowed: &AllowList, headers: &HeaderMap) -> Option<HeaderValue> {
+    if allowed.allows_all() {
         return Some(HeaderValue::from_static("*"));
     }
     let origin = headers.get(header::ORIGIN)?;
-    allowed.holds(origin.to_str().ok()?).then(|| origin.clone())
+    allowed.allows(origin.to_str().ok()?).then(|| origin.clone())
 }
 
 /// By which name this server was addressed, without the port.
@@ -93,12 +93,12 @@ fn misdirected(host: &str) -> Response<Body> {
     let text = format!(
         "this server is not called {host:?}: use one of its names, or https://, or add the name to --host-whitelist\n"
     );
-    in_words(StatusCode::MISDIRECTED_REQUEST, "text/plain; charset=utf-8", Body::Plain(text.into()))
+    http_response(StatusCode::MISDIRECTED_REQUEST, "text/plain; charset=utf-8", Body::Plain(text.into()))
 }
 
 fn forbidden(page: &HeaderValue) -> Response<Body> {
     let text = format!("{page:?} may open no websocket here: add it to --cors\n");
-    in_words(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", Body::Plain(text.into()))
+    http_response(StatusCode::FORBIDDEN, "text/plain; charset=utf-8", Body::Plain(text.into()))
 }
 
 #[cfg(test)]
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn an_empty_list_holds_everything_as_in_etcd() {
-        assert!(AllowList::parse("").holds("x") && AllowList::parse("a,*").holds("x"));
+        assert!(AllowList::parse("").allows("x") && AllowList::parse("a,*").allows("x"));
         let some = AllowList::parse("a, b");
-        assert!(some.holds("b") && !some.holds("x") && !some.holds(""));
+        assert!(some.allows("b") && !some.allows("x") && !some.allows(""));
     }
 }

@@ -1,4 +1,4 @@
-//! Where the processor's time goes, as a file that `go tool pprof` reads.
+//! A CPU profile of this process, in the format that `go tool pprof` reads.
 //!
 //! A timer interrupts the process a hundred times a second of processor time; what was being done then is counted.
 //!

@@ -1,4 +1,4 @@
-//! What a request's body can be.
+//! Request bodies.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,23 +10,23 @@ use tokio::sync::mpsc;
 use tonic::Status;
 
 /// A request's body.
-pub(crate) enum Inbound {
+pub(crate) enum RequestBody {
     /// As a client sends it.
-    Wire(Incoming),
+    Network(Incoming),
     /// As the gateway has made it: gRPC messages with their prefixes.
-    Made(Bytes),
+    Buffered(Bytes),
     /// The same, one at a time.
-    Coming(mpsc::Receiver<Bytes>),
+    Channel(mpsc::Receiver<Bytes>),
 }
 
 /// What is left of a request whose body was taken.
-impl Default for Inbound {
-    fn default() -> Inbound {
-        Inbound::Made(Bytes::new())
+impl Default for RequestBody {
+    fn default() -> RequestBody {
+        RequestBody::Buffered(Bytes::new())
     }
 }
 
-impl http_body::Body for Inbound {
+impl http_body::Body for RequestBody {
     type Data = Bytes;
     type Error = Status;
 
@@ -35,21 +35,23 @@ impl http_body::Body for Inbound {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         match &mut *self {
-            Inbound::Wire(body) => {
+            RequestBody::Network(body) => {
                 let frame = Pin::new(body).poll_frame(cx);
                 frame.map_err(|error| Status::cancelled(error.to_string()))
             }
-            Inbound::Coming(messages) => messages.poll_recv(cx).map(|bytes| Some(Ok(Frame::data(bytes?)))),
-            Inbound::Made(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Inbound::Made(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
+            RequestBody::Channel(messages) => {
+                messages.poll_recv(cx).map(|bytes| Some(Ok(Frame::data(bytes?))))
+            }
+            RequestBody::Buffered(bytes) if bytes.is_empty() => Poll::Ready(None),
+            RequestBody::Buffered(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
-            Inbound::Wire(body) => body.is_end_stream(),
-            Inbound::Made(bytes) => bytes.is_empty(),
-            Inbound::Coming(_) => false,
+            RequestBody::Network(body) => body.is_end_stream(),
+            RequestBody::Buffered(bytes) => bytes.is_empty(),
+            RequestBody::Channel(_) => false,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! A stream that gathers small writes: one system call for all answers that are ready, not one for each.
+//! A stream that coalesces small writes: one system call for all responses that are ready.
 //!
 //! ```text
 //!   write, write, write ──▶ buffer ──flush──▶ back of the run queue once: others that are ready add theirs
@@ -16,13 +16,13 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// What is gathered at most.
-const GATHERED_BYTES_MAX: usize = 64 << 10;
+const BUFFER_BYTES_MAX: usize = 64 << 10;
 
 /// A buffer of up to this size is kept while there is nothing to write.
 const IDLE_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Debug)]
-pub(crate) struct GatheredIo<S> {
+pub(crate) struct CoalescingIo<S> {
     stream: S,
     buffer: Vec<u8>,
     /// How much of `buffer` is written.
@@ -31,9 +31,9 @@ pub(crate) struct GatheredIo<S> {
     yielded: bool,
 }
 
-impl<S: AsyncWrite + Unpin> GatheredIo<S> {
-    pub(crate) fn new(stream: S) -> GatheredIo<S> {
-        GatheredIo { stream, buffer: Vec::new(), written: 0, yielded: false }
+impl<S: AsyncWrite + Unpin> CoalescingIo<S> {
+    pub(crate) fn new(stream: S) -> CoalescingIo<S> {
+        CoalescingIo { stream, buffer: Vec::new(), written: 0, yielded: false }
     }
 
     fn poll_drain(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -51,7 +51,7 @@ impl<S: AsyncWrite + Unpin> GatheredIo<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for GatheredIo<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for CoalescingIo<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -61,11 +61,11 @@ impl<S: AsyncRead + Unpin> AsyncRead for GatheredIo<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for GatheredIo<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingIo<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        if self.buffer.len() + buf.len() > GATHERED_BYTES_MAX {
+        if self.buffer.len() + buf.len() > BUFFER_BYTES_MAX {
             ready!(self.poll_drain(cx))?;
-            if buf.len() > GATHERED_BYTES_MAX {
+            if buf.len() > BUFFER_BYTES_MAX {
                 return Pin::new(&mut self.stream).poll_write(cx, buf);
             }
         }
@@ -134,7 +134,7 @@ mod tests {
     #[tokio::test]
     async fn small_writes_become_one_and_arrive_in_order() {
         let (near, mut far) = duplex(1 << 20);
-        let mut io = GatheredIo::new(Counting(near, 0));
+        let mut io = CoalescingIo::new(Counting(near, 0));
         for number in 0..100_u8 {
             io.write_all(&[number; 300]).await.unwrap();
         }
@@ -148,7 +148,7 @@ mod tests {
     #[tokio::test]
     async fn more_than_the_buffer_or_the_peer_takes_arrives_whole() {
         let (near, mut far) = duplex(100);
-        let mut io = GatheredIo::new(near);
+        let mut io = CoalescingIo::new(near);
         let sent: Vec<u8> = (0..300_000_u32).map(|number| number as u8).collect();
         let expected = sent.clone();
         let writer = tokio::spawn(async move {
@@ -166,7 +166,7 @@ mod tests {
     #[tokio::test]
     async fn a_flush_lets_others_add_to_it_first() {
         let (near, mut far) = duplex(1 << 20);
-        let mut io = GatheredIo::new(Counting(near, 0));
+        let mut io = CoalescingIo::new(Counting(near, 0));
         let mut cx = Context::from_waker(std::task::Waker::noop());
         assert!(Pin::new(&mut io).poll_flush(&mut cx).is_ready(), "there is nothing to wait for");
         io.write_all(b"a").await.unwrap();

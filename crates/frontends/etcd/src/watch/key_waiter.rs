@@ -1,4 +1,4 @@
-//! Waiting for keys to change, inside the server.
+//! Lets a task inside the server wait for a key to change.
 
 use std::sync::Arc;
 
@@ -6,15 +6,15 @@ use bytes::Bytes;
 
 use super::index::Target;
 use super::queue::Queue;
-use super::watcher::{Watcher, Wish};
-use crate::front::Front;
+use super::watcher::{WatchFilter, Watcher};
+use crate::context::ServerContext;
 
 /// Wakes a task when a key is put, deleted or both.
 ///
 /// Make it first, then look at the state, then wait for `changed`, then look again: nothing is missed, and a
 /// wake-up without a change does no harm.
-pub(crate) struct Notice {
-    front: Arc<Front>,
+pub(crate) struct KeyWaiter {
+    context: Arc<ServerContext>,
     watcher: Arc<Watcher>,
 }
 
@@ -29,13 +29,13 @@ pub(crate) enum Change {
     Any,
 }
 
-impl Notice {
-    pub(crate) fn new(front: &Arc<Front>, key: Bytes, change: Change) -> Notice {
+impl KeyWaiter {
+    pub(crate) fn new(context: &Arc<ServerContext>, key: Bytes, change: Change) -> KeyWaiter {
         let target = match change {
             Change::PutBelow => Target::below(key),
             Change::Delete | Change::Any => Target::Key((*key).into()),
         };
-        let wish = Wish {
+        let filter = WatchFilter {
             target,
             no_put: change == Change::Delete,
             no_delete: change == Change::PutBelow,
@@ -43,9 +43,9 @@ impl Notice {
             fragment: false,
             progress_notify: false,
         };
-        let watcher = Watcher::new(&Queue::new(front.metrics.clone()), 0, wish, 0);
-        front.hub.register_now(&watcher);
-        Notice { front: front.clone(), watcher }
+        let watcher = Watcher::new(&Queue::new(context.metrics.clone()), 0, filter, 0);
+        context.hub.register_now(&watcher);
+        KeyWaiter { context: context.clone(), watcher }
     }
 
     /// Returns when something may have changed since this was made, or since `changed` last returned.
@@ -53,13 +53,13 @@ impl Notice {
         self.watcher.queue.filled().await;
         if self.watcher.queue.clear() {
             // It fell out of the hub: what happened meanwhile is what the caller looks for next.
-            self.front.hub.register_now(&self.watcher);
+            self.context.hub.register_now(&self.watcher);
         }
     }
 }
 
-impl Drop for Notice {
+impl Drop for KeyWaiter {
     fn drop(&mut self) {
-        self.front.hub.unregister(&self.watcher);
+        self.context.hub.unregister(&self.watcher);
     }
 }

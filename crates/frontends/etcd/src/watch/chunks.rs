@@ -1,11 +1,11 @@
-//! A stream's responses as bytes, made as fast as the client takes them.
+//! Encodes a stream's responses into chunks of bytes, as fast as the client reads them.
 //!
 //! ```text
-//!   │ head, small event, small event, head, small event │ large event, as all share it │ small event, head … │
+//!   │ head, small event, small event, head, small event │ large event, shared by all streams │ small event, head … │
 //! ```
 //!
-//! A piece has nothing to do with where responses begin. So a client that stops reading holds one small piece of its own, however large
-//! its response is, and an idle one holds none (W4).
+//! Chunks are not aligned with responses. So a client that stops reading holds one small chunk of its own, however large its response
+//! is, and an idle one holds none (W4).
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -26,7 +26,7 @@ const PIECE_BYTES: usize = 16 << 10;
 const ROOM_BYTES: usize = 4 << 10;
 
 /// See the module's description.
-pub(super) struct Pieces<Frames, Header> {
+pub(super) struct Chunks<Frames, Header> {
     frames: Frames,
     header: Header,
     /// What is left of the response that is begun.
@@ -35,9 +35,9 @@ pub(super) struct Pieces<Frames, Header> {
     next: Option<Result<Bytes, Status>>,
 }
 
-impl<Frames, Header: Fn(Revision) -> ResponseHeader> Pieces<Frames, Header> {
-    pub(super) fn new(frames: Frames, header: Header) -> Pieces<Frames, Header> {
-        Pieces { frames, header, events: Vec::new().into_iter(), next: None }
+impl<Frames, Header: Fn(Revision) -> ResponseHeader> Chunks<Frames, Header> {
+    pub(super) fn new(frames: Frames, header: Header) -> Chunks<Frames, Header> {
+        Chunks { frames, header, events: Vec::new().into_iter(), next: None }
     }
 
     fn begin(&mut self, frame: Frame, piece: &mut Vec<u8>) -> Result<(), Status> {
@@ -61,7 +61,7 @@ impl<Frames, Header: Fn(Revision) -> ResponseHeader> Pieces<Frames, Header> {
     }
 }
 
-impl<Frames, Header> Stream for Pieces<Frames, Header>
+impl<Frames, Header> Stream for Chunks<Frames, Header>
 where
     Frames: Stream<Item = Result<Frame, Status>> + Unpin,
     Header: Fn(Revision) -> ResponseHeader + Unpin,
@@ -119,7 +119,7 @@ mod tests {
 
     /// The pieces that can be had without waiting, where nothing comes after `frames`.
     fn ready(frames: Vec<Result<Frame, Status>>) -> Vec<Result<Bytes, Status>> {
-        let mut pieces = Pieces::new(tokio_stream::iter(frames).chain(tokio_stream::pending()), header);
+        let mut pieces = Chunks::new(tokio_stream::iter(frames).chain(tokio_stream::pending()), header);
         let mut cx = Context::from_waker(std::task::Waker::noop());
         let next = || match Pin::new(&mut pieces).poll_next(&mut cx) {
             Poll::Ready(piece) => piece,

@@ -1,4 +1,4 @@
-//! History in pages, which the streams that are behind share.
+//! A cache of pages of history, shared by the streams that lag.
 //!
 //! Watchers fall behind in crowds: all clients of a member that was restarted come back at once, and from about the same revision. So
 //! few pages are read at a time, however many streams wait for one, and a page that was read and encoded is kept for the next (W5).
@@ -24,14 +24,14 @@ const STEP: Revision = 256;
 
 /// See the module's description.
 #[derive(Debug)]
-pub(crate) struct Pages {
+pub(crate) struct PageCache {
     readers: Semaphore,
-    kept: Mutex<Cache<Place, Arc<Page>, PageWeight>>,
+    kept: Mutex<Cache<PageKey, Arc<Page>, PageWeight>>,
 }
 
 /// All that decides what stands in a page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Place {
+pub(super) struct PageKey {
     pub(super) key: Vec<u8>,
     pub(super) range_end: Vec<u8>,
     pub(super) from: Revision,
@@ -44,14 +44,14 @@ pub(super) struct Place {
 /// The events of whole revisions, ascending.
 #[derive(Debug)]
 pub(super) struct Page {
-    pub(super) events: Vec<Recorded>,
+    pub(super) events: Vec<HistoryEvent>,
     /// Where to go on.
     pub(super) next: Revision,
 }
 
 /// An event of history. It has its own copy of everything: a slice would keep a whole block of the engine.
 #[derive(Debug)]
-pub(super) struct Recorded {
+pub(super) struct HistoryEvent {
     pub(super) revision: Revision,
     pub(super) kind: EventKind,
     pub(super) key: Box<[u8]>,
@@ -63,28 +63,28 @@ pub(super) struct Recorded {
 #[derive(Clone, Debug)]
 struct PageWeight;
 
-impl Weighter<Place, Arc<Page>> for PageWeight {
-    fn weight(&self, place: &Place, page: &Arc<Page>) -> u64 {
-        let events = page.events.iter().map(|it| size_of::<Recorded>() + it.key.len() + it.encoded.len());
-        let place = size_of::<(Place, Page)>() + place.key.len() + place.range_end.len();
+impl Weighter<PageKey, Arc<Page>> for PageWeight {
+    fn weight(&self, place: &PageKey, page: &Arc<Page>) -> u64 {
+        let events = page.events.iter().map(|it| size_of::<HistoryEvent>() + it.key.len() + it.encoded.len());
+        let place = size_of::<(PageKey, Page)>() + place.key.len() + place.range_end.len();
         (place + events.sum::<usize>()) as u64
     }
 }
 
-impl Pages {
+impl PageCache {
     /// So many pages are read at a time.
-    pub(crate) fn new(readers: usize) -> Pages {
+    pub(crate) fn new(readers: usize) -> PageCache {
         let kept = Cache::with_weighter(KEPT_PAGES, KEPT_BYTES, PageWeight);
-        Pages { readers: Semaphore::new(readers), kept: Mutex::new(kept) }
+        PageCache { readers: Semaphore::new(readers), kept: Mutex::new(kept) }
     }
 
     /// The page at a place, and the `present` revision, which is none too early for it. If it is not kept, `read` is called on another
     /// thread, with the last revision that the page may have.
     pub(super) async fn at(
         &self,
-        place: Place,
+        place: PageKey,
         present: impl FnOnce() -> Revision,
-        read: impl FnOnce(&Place, Revision) -> Result<EventsPage, EventsError> + Send + 'static,
+        read: impl FnOnce(&PageKey, Revision) -> Result<EventsPage, EventsError> + Send + 'static,
     ) -> Result<(Arc<Page>, Revision), EventsError> {
         let _turn = self.readers.acquire().await.map_err(|_| stopping())?;
         // Only after the wait: who reads up to what was the present before it never catches up.
@@ -109,7 +109,7 @@ impl Pages {
         Ok((page, present))
     }
 
-    fn kept(&self) -> MutexGuard<'_, Cache<Place, Arc<Page>, PageWeight>> {
+    fn kept(&self) -> MutexGuard<'_, Cache<PageKey, Arc<Page>, PageWeight>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -121,16 +121,16 @@ fn stopping() -> EventsError {
 impl Page {
     fn new(read: &EventsPage, prev_kv: bool) -> Page {
         let events = read.events.iter().flat_map(|of_revision| {
-            of_revision.events.iter().map(|event| Recorded::new(of_revision.revision, event, prev_kv))
+            of_revision.events.iter().map(|event| HistoryEvent::new(of_revision.revision, event, prev_kv))
         });
         Page { events: events.collect(), next: read.next }
     }
 }
 
-impl Recorded {
-    fn new(revision: Revision, event: &Event, prev_kv: bool) -> Recorded {
+impl HistoryEvent {
+    fn new(revision: Revision, event: &Event, prev_kv: bool) -> HistoryEvent {
         let (encoded, plain_bytes) = encode(event, prev_kv);
-        Recorded { revision, kind: event.kind, key: event.kv.key[..].into(), encoded, plain_bytes }
+        HistoryEvent { revision, kind: event.kind, key: event.kv.key[..].into(), encoded, plain_bytes }
     }
 
     /// As an `mvccpb.Event`.
@@ -155,7 +155,7 @@ mod tests {
 
     /// Has a put in every revision, and counts how often it is read.
     struct History {
-        pages: Pages,
+        pages: PageCache,
         present: AtomicI64,
         reads: Arc<AtomicUsize>,
         value: Bytes,
@@ -164,16 +164,16 @@ mod tests {
     impl History {
         fn upto(present: Revision) -> History {
             History {
-                pages: Pages::new(1),
+                pages: PageCache::new(1),
                 present: present.into(),
                 reads: Arc::default(),
                 value: "v".into(),
             }
         }
 
-        async fn page(&self, place: Place) -> Arc<Page> {
+        async fn page(&self, place: PageKey) -> Arc<Page> {
             let (reads, value) = (self.reads.clone(), self.value.clone());
-            let read = move |place: &Place, upto: Revision| {
+            let read = move |place: &PageKey, upto: Revision| {
                 reads.fetch_add(1, Relaxed);
                 let next = (place.from + PAGE).min(upto + 1);
                 Ok(EventsPage { events: (place.from..next).map(|it| put(it, &value)).collect(), next })
@@ -209,8 +209,8 @@ mod tests {
         RevisionEvents { revision, events: vec![event] }
     }
 
-    fn from(from: Revision) -> Place {
-        Place { key: b"k".to_vec(), range_end: Vec::new(), from, prev_kv: false, compacted: 0 }
+    fn from(from: Revision) -> PageKey {
+        PageKey { key: b"k".to_vec(), range_end: Vec::new(), from, prev_kv: false, compacted: 0 }
     }
 
     /// W1, W5.
@@ -235,10 +235,10 @@ mod tests {
         let history = History::upto(STEP);
         let places = [
             from(1),
-            Place { key: b"l".to_vec(), ..from(1) },
-            Place { range_end: b"l".to_vec(), ..from(1) },
-            Place { prev_kv: true, ..from(1) },
-            Place { compacted: 1, ..from(1) },
+            PageKey { key: b"l".to_vec(), ..from(1) },
+            PageKey { range_end: b"l".to_vec(), ..from(1) },
+            PageKey { prev_kv: true, ..from(1) },
+            PageKey { compacted: 1, ..from(1) },
         ];
         for place in places {
             history.page(place.clone()).await;
@@ -273,7 +273,7 @@ mod tests {
 
     #[tokio::test]
     async fn one_encoding_serves_those_who_want_the_pair_before_and_those_who_do_not() {
-        let page = History::upto(5).page(Place { prev_kv: true, ..from(5) }).await;
+        let page = History::upto(5).page(PageKey { prev_kv: true, ..from(5) }).await;
         let [plain, whole] =
             [false, true].map(|prev_kv| mvccpb::Event::decode(page.events[0].encoded(prev_kv)).unwrap());
         assert_eq!(plain, mvccpb::Event { prev_kv: None, ..whole.clone() });

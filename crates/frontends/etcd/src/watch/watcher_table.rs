@@ -11,15 +11,15 @@ use super::watcher::Watcher;
 
 /// See the module's description.
 #[derive(Debug, Default)]
-pub(super) struct Roll {
+pub(super) struct WatcherTable {
     watchers: HashTable<Arc<Watcher>>,
     hashes: RandomState,
 }
 
-impl Roll {
+impl WatcherTable {
     /// Adds a watcher whose id is not in use.
     pub(super) fn insert(&mut self, watcher: Arc<Watcher>) {
-        let Roll { watchers, hashes } = self;
+        let WatcherTable { watchers, hashes } = self;
         watchers
             .insert_unique(hashes.hash_one(watcher.watch_id), watcher, |one| hashes.hash_one(one.watch_id));
     }

@@ -1,4 +1,4 @@
-//! Plain HTTP on the client port: health, version, metrics (`etcd-api.md` §4.11).
+//! The plain HTTP endpoints: health, version, metrics and debugging (`etcd-api.md` §4.11).
 
 mod debug;
 mod health;
@@ -8,8 +8,8 @@ use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
-use crate::front::Front;
-use crate::grpc::{Body, Inbound, in_words};
+use crate::context::ServerContext;
+use crate::grpc::{Body, RequestBody, http_response};
 use crate::metrics;
 use health::Check;
 
@@ -17,7 +17,7 @@ const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// What there is to get.
-enum Page {
+enum Endpoint {
     Health,
     Checks(&'static [Check]),
     Version,
@@ -27,7 +27,7 @@ enum Page {
 }
 
 /// Answers a request that is not gRPC.
-pub(crate) async fn answer(front: &Front, request: &Request<Inbound>) -> Response<Body> {
+pub(crate) async fn answer(context: &ServerContext, request: &Request<RequestBody>) -> Response<Body> {
     let path = request.uri().path();
     let Some(page) = find(path) else {
         return not_found(
@@ -39,35 +39,35 @@ pub(crate) async fn answer(front: &Front, request: &Request<Inbound>) -> Respons
         return response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "use GET\n");
     }
     // Who may see /debug depends on the authentication state, which may be an old one.
-    if let Some(waiting) = front.handle.waiting()
+    if let Some(waiting) = context.handle.waiting()
         && (path.starts_with("/debug/") || path.starts_with("/readyz"))
     {
         return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, crate::catch_up::reason(waiting) + "\n");
     }
     if path.starts_with("/debug/")
-        && let Some(refusal) = debug::refusal(front, request).await
+        && let Some(refusal) = debug::refusal(context, request).await
     {
         return refusal;
     }
     match page {
-        Page::Variables => debug::variables(front),
-        Page::Profile if front.config.enable_pprof => debug::profile(front, request).await,
-        Page::Profile => not_found(path, "profiles are taken where --enable-pprof is set"),
-        Page::Health => health::health(front, request).await,
-        Page::Checks(checks) => health::run(front, request, checks).await,
-        Page::Version => response(StatusCode::OK, JSON, version()),
-        Page::Metrics => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::page(front)),
+        Endpoint::Variables => debug::variables(context),
+        Endpoint::Profile if context.config.enable_pprof => debug::profile(context, request).await,
+        Endpoint::Profile => not_found(path, "profiles are taken where --enable-pprof is set"),
+        Endpoint::Health => health::health(context, request).await,
+        Endpoint::Checks(checks) => health::run(context, request, checks).await,
+        Endpoint::Version => response(StatusCode::OK, JSON, version()),
+        Endpoint::Metrics => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::page(context)),
     }
 }
 
-fn find(path: &str) -> Option<Page> {
+fn find(path: &str) -> Option<Endpoint> {
     Some(match path {
-        "/health" => Page::Health,
-        "/version" => Page::Version,
-        "/metrics" => Page::Metrics,
-        "/debug/vars" => Page::Variables,
-        "/debug/pprof/profile" => Page::Profile,
-        _ => Page::Checks(health::checks(path)?),
+        "/health" => Endpoint::Health,
+        "/version" => Endpoint::Version,
+        "/metrics" => Endpoint::Metrics,
+        "/debug/vars" => Endpoint::Variables,
+        "/debug/pprof/profile" => Endpoint::Profile,
+        _ => Endpoint::Checks(health::checks(path)?),
     })
 }
 
@@ -80,5 +80,5 @@ fn not_found(path: &str, hint: &str) -> Response<Body> {
 }
 
 fn response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Body> {
-    in_words(status, content_type, Body::Plain(body.into()))
+    http_response(status, content_type, Body::Plain(body.into()))
 }

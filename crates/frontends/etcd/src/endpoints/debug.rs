@@ -1,4 +1,4 @@
-//! What somebody looks at who wonders what this process does: `/debug/vars`, and with `--enable-pprof` a profile.
+//! The debugging endpoints: `/debug/vars`, and with `--enable-pprof` a CPU profile.
 //!
 //! They reveal the command line and cost processor time, so they take `root` while authentication is on, on every port.
 
@@ -8,8 +8,8 @@ use tonic::Code;
 
 use super::{JSON, TEXT, health::parameters, profile, response};
 use crate::config::ETCD_API_VERSION;
-use crate::front::Front;
-use crate::grpc::{Body, Inbound};
+use crate::context::ServerContext;
+use crate::grpc::{Body, RequestBody};
 use crate::{auth, metrics};
 
 /// Where programs of Go tell their variables; names are etcd's where it has the same.
@@ -41,8 +41,11 @@ struct Replication {
 }
 
 /// The answer to a request that may not see these pages; `None` if it may.
-pub(super) async fn refusal(front: &Front, request: &Request<Inbound>) -> Option<Response<Body>> {
-    let status = auth::admit_root(front, request).await.err()?;
+pub(super) async fn refusal(
+    context: &ServerContext,
+    request: &Request<RequestBody>,
+) -> Option<Response<Body>> {
+    let status = auth::admit_root(context, request).await.err()?;
     let code = match status.code() {
         // A request without credentials is an invalid argument in etcd's API.
         Code::InvalidArgument | Code::Unauthenticated => StatusCode::UNAUTHORIZED,
@@ -60,25 +63,25 @@ pub(super) async fn refusal(front: &Front, request: &Request<Inbound>) -> Option
     Some(response)
 }
 
-pub(super) fn variables(front: &Front) -> Response<Body> {
+pub(super) fn variables(context: &ServerContext) -> Response<Body> {
     let process = metrics::process().unwrap_or_default();
-    let status = front.handle.status();
+    let status = context.handle.status();
     let replication = &status.replication;
     let variables = Variables {
         cmdline: std::env::args().collect(),
         file_descriptor_limit: process.max_fds,
         replication: Replication {
-            id: format!("{:x}", front.handle.id().0),
+            id: format!("{:x}", context.handle.id().0),
             term: replication.epoch.number,
             commit: replication.committed.0,
             applied: replication.applied.0,
             lead: format!("{:x}", replication.leader.map_or(0, |leader| leader.0)),
             raft_state: format!("State{:?}", replication.role),
-            consensus: front.handle.protocol().to_string(),
+            consensus: context.handle.protocol().to_string(),
         },
         version: env!("CARGO_PKG_VERSION"),
         api_version: ETCD_API_VERSION,
-        uptime_seconds: front.started.elapsed().as_secs(),
+        uptime_seconds: context.started.elapsed().as_secs(),
         resident_memory_bytes: process.resident_bytes,
         cpu_seconds: process.cpu_seconds,
     };
@@ -86,14 +89,14 @@ pub(super) fn variables(front: &Front) -> Response<Body> {
 }
 
 /// `/debug/pprof/profile?seconds=30`, for `go tool pprof` and whatever else reads its files.
-pub(super) async fn profile(front: &Front, request: &Request<Inbound>) -> Response<Body> {
+pub(super) async fn profile(context: &ServerContext, request: &Request<RequestBody>) -> Response<Body> {
     let seconds = parameters(request, "seconds").next().map_or(Some(30), |text| text.parse().ok());
     let Some(seconds) = seconds.filter(|seconds| (1..=300).contains(seconds)) else {
         return response(StatusCode::BAD_REQUEST, TEXT, "seconds is a number from 1 to 300\n");
     };
     let taken = tokio::select! {
         taken = profile::take(seconds) => taken,
-        () = front.stopped() => Err("the server stops".to_owned()),
+        () = context.stopped() => Err("the server stops".to_owned()),
     };
     match taken {
         Ok(profile) => response(StatusCode::OK, "application/octet-stream", profile),
