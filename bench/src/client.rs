@@ -1,4 +1,4 @@
-//! The load: `althing bench` as a process of its own, its JSON read back.
+//! The load: `althing bench` or `stock-client` as a process of its own, its JSON read back.
 
 use std::fmt;
 use std::path::Path;
@@ -14,6 +14,8 @@ use crate::turns::{Extent, median};
 /// What asks one cluster.
 pub struct Client<'a> {
     binary: &'a Path,
+    /// What `binary` takes before the workload's name.
+    subcommand: &'static [&'static str],
     endpoints: String,
     /// The cluster's processes, whose CPU time and memory count.
     pids: Vec<u32>,
@@ -48,7 +50,12 @@ impl<'a> Client<'a> {
         let address = |at: &usize| format!("127.0.0.1:{}", cluster.nodes[*at].client_port);
         let endpoints: Vec<String> = nodes.iter().map(address).collect();
         let pids = (0..cluster.nodes.len()).filter_map(|index| cluster.pid(index)).collect();
-        Client { binary, endpoints: endpoints.join(","), pids, extent }
+        Client { binary, subcommand: &["--json", "bench"], endpoints: endpoints.join(","), pids, extent }
+    }
+
+    /// The same load, sent by the program `stock-client`.
+    pub fn through_stock_client(self, binary: &'a Path) -> Client<'a> {
+        Client { binary, subcommand: &[], ..self }
     }
 
     /// Writes every key once, which also warms the cluster up.
@@ -76,7 +83,9 @@ impl<'a> Client<'a> {
     fn run(&self, workload: &str, arguments: &[&str], clients: u32) -> anyhow::Result<Report> {
         let pids: Vec<String> = self.pids.iter().map(u32::to_string).collect();
         let output = Command::new(self.binary)
-            .args(["--endpoints", &self.endpoints, "--json", "bench", workload])
+            .args(["--endpoints", &self.endpoints])
+            .args(self.subcommand)
+            .arg(workload)
             .args(["--clients", &clients.to_string(), "--conns", &self.extent.conns.min(clients).to_string()])
             .args(["--key-space", &self.extent.keys.to_string()])
             .args(["--value-size", &self.extent.value_size.to_string()])

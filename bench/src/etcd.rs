@@ -3,7 +3,7 @@
 mod report;
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use e2e::cluster::{Cluster, free_ports, http_get};
@@ -20,6 +20,9 @@ pub struct Flags {
     /// Write the report to bench/results/NAME.md, too
     #[arg(long, value_name = "NAME")]
     save: Option<String>,
+    /// Send the load with `althing bench`, which is far lighter than the stock client, the etcd-client crate
+    #[arg(long)]
+    own_client: bool,
     #[command(flatten)]
     althing: AlthingArgs,
 }
@@ -54,13 +57,21 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     let extent = flags.extent.settled();
     let machine = machine::measure()?;
     println!("{machine}\n");
+    let stock_client = std::env::current_exe()?.with_file_name("stock-client");
+    let stock_client = (!flags.own_client).then_some(stock_client.as_path());
     let systems = [System::Etcd(tools::etcd()?), System::Althing(althing.clone())];
     let rounds = by_turns(&systems, extent.rounds, |system| {
         let cluster = system.prepare(&free_ports(althing.nodes())?)?.started()?;
-        measure(&althing, &cluster, &extent)
+        measure(&althing, stock_client, &cluster, &extent)
     })?;
-    let report =
-        report::markdown(&extent, &machine, &Figures::median(&rounds[0]), &Figures::median(&rounds[1]));
+    let client = if flags.own_client { "`althing bench`" } else { "the etcd-client crate" };
+    let report = report::markdown(
+        &extent,
+        &machine,
+        client,
+        &Figures::median(&rounds[0]),
+        &Figures::median(&rounds[1]),
+    );
     println!("\n{report}");
     if let Some(name) = &flags.save {
         println!("saved as {}", save(name, &report)?.display());
@@ -68,10 +79,22 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn measure(althing: &Althing, cluster: &Cluster, extent: &Extent) -> anyhow::Result<Figures> {
+fn measure(
+    althing: &Althing,
+    stock_client: Option<&Path>,
+    cluster: &Cluster,
+    extent: &Extent,
+) -> anyhow::Result<Figures> {
     let Extent { clients, .. } = *extent;
-    let client = Client::of(&althing.binary, cluster, extent);
-    let at = |node| Client::at(&[node], &althing.binary, cluster, extent);
+    let client_of = |nodes: &[usize]| {
+        let client = Client::at(nodes, &althing.binary, cluster, extent);
+        match stock_client {
+            Some(binary) => client.through_stock_client(binary),
+            None => client,
+        }
+    };
+    let client = client_of(&Vec::from_iter(0..cluster.nodes.len()));
+    let at = |node| client_of(&[node]);
     let fill = client.fill()?;
     let put = client.timed("put", &[], clients)?;
     let leader = leader(cluster)?;

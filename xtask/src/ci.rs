@@ -52,7 +52,7 @@ fn lints() -> anyhow::Result<()> {
     let clippy = |packages: &[&str]| {
         cargo(&[&["clippy", "--all-targets"], packages, &["--", "--deny", "warnings"]].concat())
     };
-    clippy(&["--workspace", "--exclude", "sim-consensus"])?;
+    clippy(&["--workspace", "--exclude", "sim-consensus", "--features", "stock-client/etcd-client"])?;
     clippy(&["--package", "sim-consensus"])?;
     command::run(Command::new("shellcheck").args(package::MAINTAINER_SCRIPTS))
 }

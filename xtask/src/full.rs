@@ -10,17 +10,13 @@ use crate::command::{self, Background, Profile};
 use crate::simulation::{self, SeedBudget};
 use crate::steps::Steps;
 use crate::tasks::{self, Simulator};
-use crate::{dev_cluster, package, released};
+use crate::{debian, dev_cluster, package, released};
 
 /// For the default protocol, more than ten times the median that the bug bank's most elusive bug needs.
 const SEEDS: SeedBudget = SeedBudget { default_protocol: 10_000, other_protocols: 4_000, byzantine: 1_000 };
 
 /// Seeds in one search for a planted bug, and searches for each bug.
 const BUGBANK_SEARCH: [&str; 2] = ["3000", "5"];
-
-/// What the client libraries' suites need from Debian.
-const CLIENT_PACKAGES: [&str; 4] =
-    ["python3-venv", "golang-go", "golang-etcd-server-dev", "protobuf-compiler"];
 
 /// One part of the full checks.
 #[derive(Clone, Copy, ValueEnum)]
@@ -47,6 +43,8 @@ pub enum Part {
     Plug,
     /// A rolling upgrade from the released version under load, and back
     Upgrade,
+    /// The failure and rebuild tests of a member, on the fallbacks for Linux-only calls
+    Portable,
     /// The seed budget of every protocol
     Seeds,
     /// A fresh search for every planted bug
@@ -85,16 +83,22 @@ impl Part {
                 suite(&["etcdctl", "--secure"])?;
                 suite(&["etcdctl", "--consensus", "pbft", "--proxied"])
             }
+            Part::Patroni => patroni(&[]),
             Part::Clients => install_client_tools().and_then(|()| suite(&["clients"])),
             Part::Differential
             | Part::Certificates
             | Part::Import
             | Part::Kubernetes
-            | Part::Patroni
             | Part::Alerts
             | Part::Members
             | Part::Plug => suite(&[&self.name()]),
             Part::Upgrade => suite(&["upgrade", "--released", &released::build()?.display().to_string()]),
+            Part::Portable => {
+                let tests = ["--test", "failures", "--test", "rebuild"];
+                command::cargo(
+                    &[&["test", "--package", "node", "--features", "os/portable"][..], &tests].concat(),
+                )
+            }
             Part::Seeds => seeds(),
             Part::Bugbank => command::run(Command::new(Simulator::build()?.bugbank).args(BUGBANK_SEARCH)),
             Part::Package => try_tarball(&package::run(None)?),
@@ -107,21 +111,15 @@ fn suite(arguments: &[&str]) -> anyhow::Result<()> {
     tasks::suite(Profile::Server, arguments)
 }
 
+fn patroni(arguments: &[&str]) -> anyhow::Result<()> {
+    debian::install(&["python3-venv"])?;
+    suite(&[&["patroni"], arguments].concat())
+}
+
 fn install_client_tools() -> anyhow::Result<()> {
-    let succeeds = |program: &str, arguments: &[&str]| {
-        Command::new(program).args(arguments).output().is_ok_and(|output| output.status.success())
-    };
-    let mut missing: Vec<&str> =
-        CLIENT_PACKAGES.into_iter().filter(|package| !succeeds("dpkg", &["--status", package])).collect();
-    // Debian's npm conflicts with the Node.js of other sources.
-    if !succeeds("npm", &["--version"]) {
-        missing.push("npm");
-    }
-    if missing.is_empty() {
-        return Ok(());
-    }
-    command::run(Command::new("apt-get").args(["update", "-qq"]))?;
-    command::run(Command::new("apt-get").args(["install", "-y", "-qq"]).args(missing))
+    debian::provide("npm", "npm")?;
+    debian::provide("protoc", "protobuf-compiler")?;
+    debian::install(&["python3-venv", "golang-go", "golang-etcd-server-dev"])
 }
 
 fn seeds() -> anyhow::Result<()> {
@@ -145,5 +143,5 @@ fn try_tarball(tarball: &Path) -> anyhow::Result<()> {
         ensure!(value == "hello\n", "the packaged cluster returned {value:?}");
         Ok(())
     })?;
-    suite(&["patroni", "--althing", &althing.display().to_string()])
+    patroni(&["--althing", &althing.display().to_string()])
 }

@@ -2,6 +2,7 @@
 
 mod ci;
 mod command;
+mod debian;
 mod deny;
 mod dev_cluster;
 mod dist;

@@ -6,6 +6,7 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 
 use crate::command::{Profile, root, run};
+use crate::debian;
 
 /// The suites of `e2e` that need no arguments, in the order in which `cargo xtask e2e` runs them.
 const E2E_SUITES: [&str; 13] = [
@@ -133,6 +134,10 @@ pub fn nemesis(arguments: &[String]) -> anyhow::Result<()> {
 /// A cluster does not start, a request fails, or the build fails.
 pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
     Profile::Release.build(&["--package", "althing", "--package", "bench"])?;
+    if what == "etcd" {
+        debian::provide("protoc", "protobuf-compiler")?;
+        Profile::Release.build(&["--package", "stock-client", "--features", "etcd-client"])?;
+    }
     // Where temporary files often are, in memory, a durable write costs nothing.
     let data = Profile::Release.dir().join("bench-data");
     std::fs::create_dir_all(&data)?;

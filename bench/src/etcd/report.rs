@@ -8,9 +8,15 @@ use crate::machine::Machine;
 use crate::turns::Extent;
 
 /// A report in Markdown.
-pub fn markdown(extent: &Extent, machine: &Machine, etcd: &Figures, althing: &Figures) -> String {
+pub fn markdown(
+    extent: &Extent,
+    machine: &Machine,
+    client: &str,
+    etcd: &Figures,
+    althing: &Figures,
+) -> String {
     let mut text = format!(
-        "Three nodes each on one machine, by turns: {machine}. {extent}.\n\n\
+        "Three nodes each on one machine, by turns: {machine}. {extent}. The client is {client}.\n\n\
          | figure | etcd 3.5 | Althing | Althing ÷ etcd |\n|---|---|---|---|\n"
     );
     let mut row = |name: &str, unit: &str, of: &dyn Fn(&Figures) -> f64| {
