@@ -11,10 +11,10 @@ use node::{MemberContext, MemberInfo};
 use tonic::Status;
 use types::{NodeId, Wire};
 
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::grpc::Call;
 use crate::limits;
 use crate::proto::etcdserverpb as pb;
 

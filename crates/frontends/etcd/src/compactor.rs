@@ -11,16 +11,8 @@ use std::time::Duration;
 use kv::{Caller, Command, Revision};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use crate::config::AutoCompaction;
 use crate::context::ServerContext;
-
-/// How much history is kept.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// What is younger than this.
-    Periodic(Duration),
-    /// So many revisions.
-    Revisions(u64),
-}
 
 /// The longest time between two compactions by age, and the time between two by number, as in etcd.
 const BY_AGE_EVERY_MAX: Duration = Duration::from_secs(3600);

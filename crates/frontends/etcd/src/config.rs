@@ -6,7 +6,9 @@ use std::time::Duration;
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 
-use crate::{AllowList, AutoCompaction, Jwt, Prefixes, Priority};
+use crate::admission::{Prefixes, Priority};
+use crate::allow_list::AllowList;
+use crate::login::Jwt;
 
 /// The version of etcd's API that this front-end implements; clients decide by it what they may ask.
 pub const ETCD_API_VERSION: &str = "3.5.17";
@@ -69,6 +71,15 @@ pub struct ServerConfig {
     pub certificates: Vec<(&'static str, Arc<Tls<ServerTls>>)>,
     /// How much history the cluster keeps by itself; `None`: all, until somebody compacts (`--auto-compaction-retention`).
     pub auto_compaction: Option<AutoCompaction>,
+}
+
+/// How much history is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AutoCompaction {
+    /// What is younger than this.
+    Periodic(Duration),
+    /// So many revisions.
+    Revisions(u64),
 }
 
 /// HTTP/2 pings from the server.

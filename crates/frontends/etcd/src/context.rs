@@ -6,20 +6,21 @@ use std::time::{Duration, Instant};
 
 use kv::{Alarm, AlarmKind};
 use node::{Handle, StateEngine};
-use tokio::sync::watch;
 use tonic::Status;
 
 use crate::admission::Admission;
-use crate::auth::{Passwords, Tokens};
+use crate::call::Call;
 use crate::config::ServerConfig;
 use crate::errors;
-use crate::grpc::Call;
 use crate::limits;
+use crate::login::{Passwords, Tokens};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::quota::Quota;
 use crate::reply_mode::ReplyMode;
-use crate::watch::{Hub, PageCache};
+use crate::shutdown::Shutdown;
+use crate::watch_hub::hub::Hub;
+use crate::watch_hub::page_cache::PageCache;
 
 /// Shared by all connections of a server.
 pub(crate) struct ServerContext {
@@ -34,19 +35,14 @@ pub(crate) struct ServerContext {
     pub(crate) quota: Quota,
     pub(crate) admission: Admission,
     pub(crate) started: Instant,
-    /// Becomes true when the server stops.
-    pub(crate) stopping: watch::Receiver<bool>,
+    pub(crate) shutdown: Shutdown,
 }
 
 /// Checks without a leader, an election timeout apart, that end a stream whose client requires one.
 const LEADERLESS_CHECKS_MAX: u32 = 3;
 
 impl ServerContext {
-    pub(crate) fn new(
-        handle: Handle,
-        config: ServerConfig,
-        stopping: watch::Receiver<bool>,
-    ) -> ServerContext {
+    pub(crate) fn new(handle: Handle, config: ServerConfig, shutdown: Shutdown) -> ServerContext {
         ServerContext {
             reader: handle.reader(),
             tokens: Tokens::new(config.auth_token_ttl, config.jwt.clone()),
@@ -58,7 +54,7 @@ impl ServerContext {
             quota: Quota::new(config.quota_bytes, handle.reader()),
             admission: Admission::new(&config),
             started: Instant::now(),
-            stopping,
+            shutdown,
             handle,
             config,
         }
@@ -121,8 +117,7 @@ impl ServerContext {
 
     /// Returns when the server stops.
     pub(crate) async fn stopped(&self) {
-        // A server that was dropped has stopped, too.
-        self.stopping.clone().wait_for(|stopping| *stopping).await.ok();
+        self.shutdown.requested().await;
     }
 
     async fn leader_lost(&self) {

@@ -7,8 +7,8 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::call::Call;
 use crate::context::ServerContext;
-use crate::grpc::Call;
 use crate::proto::health as pb;
 use pb::health_check_response::ServingStatus;
 

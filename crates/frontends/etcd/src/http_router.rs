@@ -6,35 +6,15 @@
 //!        └──▶ /v3/…  JSON gateway, or a page ──▶ with leave for scripts of the pages in --cors
 //! ```
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri, header};
 
+use crate::allow_list::AllowList;
 use crate::auth::Peer;
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody, http_response};
 use crate::{endpoints, gateway};
-
-/// Some names, or (`*`, or none at all, as in etcd) all there are.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AllowList(BTreeSet<String>);
-
-impl AllowList {
-    /// Reads a comma-separated list.
-    pub fn parse(text: &str) -> AllowList {
-        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-        AllowList(names.map(str::to_owned).collect())
-    }
-
-    fn allows_all(&self) -> bool {
-        self.0.is_empty() || self.0.contains("*")
-    }
-
-    fn allows(&self, name: &str) -> bool {
-        self.allows_all() || self.0.contains(name)
-    }
-}
 
 /// Answers a request that is not gRPC.
 pub(crate) async fn answer(context: Arc<ServerContext>, request: Request<RequestBody>) -> Response<Body> {
@@ -113,12 +93,5 @@ mod tests {
             assert_eq!(host(&Uri::from_static("/health"), &named(text)), expected);
         }
         assert_eq!(host(&Uri::from_static("http://a:1/health"), &HeaderMap::new()), "a");
-    }
-
-    #[test]
-    fn an_empty_list_holds_everything_as_in_etcd() {
-        assert!(AllowList::parse("").allows("x") && AllowList::parse("a,*").allows("x"));
-        let some = AllowList::parse("a, b");
-        assert!(some.allows("b") && !some.allows("x") && !some.allows(""));
     }
 }

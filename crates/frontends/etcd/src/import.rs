@@ -3,8 +3,8 @@
 use kv::{Command, EventKind, ImportedChange, KeyValue};
 use tonic::Status;
 
+use crate::call::Call;
 use crate::context::ServerContext;
-use crate::grpc::Call;
 use crate::proto::{althingpb as pb, mvccpb};
 
 pub(crate) async fn import(

@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use tonic::Status;
 
+use crate::call::Call;
 use crate::context::{ServerContext, unexpected_response};
 use crate::convert;
 use crate::errors;
-use crate::grpc::Call;
 use crate::long_range::{Measured, RangeReply};
 use crate::proto::etcdserverpb as pb;
 use crate::range_stream::is_in_order;

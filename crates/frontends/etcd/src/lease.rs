@@ -8,9 +8,11 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
+use crate::call::Call;
 use crate::context::{ServerContext, unexpected_response};
 use crate::errors;
-use crate::grpc::{self, Body, Call, Method, RequestBody};
+use crate::grpc::{self, Body, RequestBody};
+use crate::method::Method;
 use crate::proto::etcdserverpb as pb;
 
 /// Renewals of one stream that may be under way, or wait for its client.

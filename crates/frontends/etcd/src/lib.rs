@@ -1,7 +1,7 @@
 //! The etcd v3 gRPC front-end: bytes to commands and back, with etcd's codes and texts.
 //!
 //! ```text
-//!   socket ─▶ HTTP/1 or HTTP/2 ─┬─▶ plain:  /health /version /metrics
+//!   socket ─▶ HTTP/1 or HTTP/2 ─┬─▶ endpoints: /health /version /metrics
 //!                               └─▶ router ─▶ KV, Lease, Lock, Election, … ─▶ node::Handle, kv::Reader
 //!                                         └─▶ Watch ◀── hub ◀── pump ◀── node's applied events
 //! ```
@@ -17,8 +17,10 @@
 //! Not here: what requests mean (`kv`), how they are replicated (`node`).
 
 mod admission;
+mod allow_list;
 mod auth;
 mod authority_io;
+mod call;
 mod catch_up;
 mod cluster;
 mod coalescing_io;
@@ -42,8 +44,10 @@ mod kv_service;
 mod lease;
 mod limits;
 mod listener;
+mod login;
 mod long_range;
 mod maintenance;
+mod method;
 mod metrics;
 pub mod proto;
 mod quota;
@@ -53,16 +57,17 @@ mod reflection;
 mod reply_mode;
 mod router;
 mod server;
+mod shutdown;
 mod snapshot;
 mod watch;
+mod watch_hub;
 
 pub use admission::{PrefixError, Prefixes, Priority};
-pub use auth::{Jwt, JwtError};
-pub use compactor::AutoCompaction;
-pub use config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION, Keepalive, ServerConfig};
+pub use allow_list::AllowList;
+pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, Keepalive, ServerConfig};
 pub use dial::{connect, probe_tls};
-pub use gateway::API_DESCRIPTION;
-pub use http_router::AllowList;
 pub use listener::{Listener, Offer};
+pub use login::{Jwt, JwtError};
+pub use proto::API_DESCRIPTION;
 pub use reply_mode::ReplyMode;
 pub use server::Server;

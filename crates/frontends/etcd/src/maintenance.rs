@@ -8,10 +8,10 @@ use node::MemberInfo;
 use tonic::Status;
 use types::NodeId;
 
+use crate::call::Call;
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
 use crate::context::ServerContext;
 use crate::errors::{self, NO_LEADER};
-use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;

@@ -3,6 +3,9 @@
 //! `bytes` fields share the memory of the message that they came in.
 #![allow(missing_docs, clippy::all, clippy::unwrap_used)]
 
+/// Every service and message of etcd's API, as an encoded `FileDescriptorSet`, with field names as etcd spells them.
+pub const API_DESCRIPTION: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gateway.bin"));
+
 /// The store's pairs and events.
 pub mod mvccpb {
     tonic::include_proto!("mvccpb");

@@ -6,15 +6,15 @@
 //! The files shrink later: when a client asks for a defragmentation, or when a compaction leaves them larger than the quota and mostly
 //! garbage.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use node::DefragmentError;
+use node::{DefragmentError, Handle};
 use tokio::sync::{Notify, oneshot};
 use tonic::Status;
 
-use crate::context::ServerContext;
 use crate::errors;
+use crate::shutdown::Shutdown;
 
 /// How often the size is checked for the log, and for work to do. Writes check it themselves.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
@@ -84,19 +84,21 @@ impl Quota {
 }
 
 /// Counts, defragments and logs until the server stops.
-pub(crate) async fn monitor(context: Arc<ServerContext>) {
-    let mut monitor = Monitor { context: &context, was_exceeded: false, defragmented_at: -1 };
+pub(crate) async fn monitor(quota: &Quota, handle: &Handle, shutdown: &Shutdown) {
+    let mut monitor = Monitor { quota, handle, shutdown, was_exceeded: false, defragmented_at: -1 };
     let work = async {
         loop {
             monitor.step().await;
-            tokio::time::timeout(CHECK_EVERY, context.quota.wake.notified()).await.ok();
+            tokio::time::timeout(CHECK_EVERY, quota.wake.notified()).await.ok();
         }
     };
-    tokio::select! { () = work => {}, () = context.stopped() => {} }
+    tokio::select! { () = work => {}, () = shutdown.requested() => {} }
 }
 
 struct Monitor<'a> {
-    context: &'a ServerContext,
+    quota: &'a Quota,
+    handle: &'a Handle,
+    shutdown: &'a Shutdown,
     was_exceeded: bool,
     /// The compacted revision at the last defragmentation: another one would free nothing more.
     defragmented_at: kv::Revision,
@@ -104,7 +106,7 @@ struct Monitor<'a> {
 
 impl Monitor<'_> {
     async fn step(&mut self) {
-        let quota = &self.context.quota;
+        let quota = self.quota;
         let waiting = quota.take_waiting();
         // A count reads the whole state, so a store that is far from its quota does without.
         let usage = quota.reader.measure_usage();
@@ -123,17 +125,17 @@ impl Monitor<'_> {
     }
 
     async fn count(&self) {
-        let (reader, stopping) = (self.context.quota.reader.clone(), self.context.stopping.clone());
-        let counting = tokio::task::spawn_blocking(move || reader.count_usage(|| !*stopping.borrow()));
+        let (reader, shutdown) = (self.quota.reader.clone(), self.shutdown.clone());
+        let counting = tokio::task::spawn_blocking(move || reader.count_usage(|| !shutdown.is_requested()));
         if let Ok(Err(error)) = counting.await {
             tracing::warn!(%error, "cannot count the size of the store; its quota is not enforced until then");
             tokio::time::sleep(COUNT_RETRY_AFTER).await;
         }
-        self.context.quota.counted.notify_waiters();
+        self.quota.counted.notify_waiters();
     }
 
     fn log_change(&mut self) {
-        let quota = &self.context.quota;
+        let quota = self.quota;
         let (size_bytes, quota_bytes) = (quota.reader.usage().bytes, quota.bytes_max);
         let is_exceeded = quota.is_exceeded();
         match (std::mem::replace(&mut self.was_exceeded, is_exceeded), is_exceeded) {
@@ -149,12 +151,12 @@ impl Monitor<'_> {
 
     /// Whether the files are larger than the quota, and mostly garbage.
     fn is_bloated(&self) -> bool {
-        let status = self.context.handle.status();
-        status.disk_bytes > self.context.quota.bytes_max.max(2 * status.size_bytes)
+        let status = self.handle.status();
+        status.disk_bytes > self.quota.bytes_max.max(2 * status.size_bytes)
     }
 
     async fn defragment(&self) -> Result<(), DefragmentError> {
-        let handle = &self.context.handle;
+        let handle = self.handle;
         let before_bytes = handle.status().disk_bytes;
         let outcome = handle.defragment().await;
         let after_bytes = handle.status().disk_bytes;

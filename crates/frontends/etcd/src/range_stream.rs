@@ -12,10 +12,10 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
 use crate::reply_mode::ReplyMode;
 

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use http::{Request, Response};
 use tonic_reflection::server::Builder;
 
-use crate::API_DESCRIPTION;
 use crate::context::ServerContext;
-use crate::grpc::{Body, Method, RequestBody, generated};
+use crate::grpc::{Body, RequestBody, generated};
+use crate::method::Method;
+use crate::proto::API_DESCRIPTION;
 
 pub(crate) async fn answer(
     context: &Arc<ServerContext>,

@@ -6,7 +6,8 @@ use http::{Request, Response};
 use tonic::Status;
 
 use crate::context::ServerContext;
-use crate::grpc::{self, Body, Kind, Method, RequestBody, server_stream, unary};
+use crate::grpc::{Body, RequestBody, server_stream, unary};
+use crate::method::{Kind, Method};
 use crate::proto::etcdserverpb as pb;
 use crate::recipes::{election, lock};
 use crate::{
@@ -156,7 +157,7 @@ fn unknown(path: &str) -> Status {
 }
 
 fn is_known_service(service: &str) -> bool {
-    grpc::Method::ALL.iter().any(|method| method.describe().0 == service)
+    Method::ALL.iter().any(|method| method.describe().0 == service)
 }
 
 #[cfg(test)]

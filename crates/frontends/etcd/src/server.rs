@@ -30,6 +30,7 @@ use crate::grpc::{Body, RequestBody, http_response};
 use crate::guarded_io::GuardedIo;
 use crate::listener::{Accepted, Listener, Offer};
 use crate::router::route;
+use crate::shutdown::Shutdown;
 use crate::watch::dispatch;
 use crate::{endpoints, gateway, http_router, quota};
 
@@ -64,11 +65,20 @@ impl Server {
         config.certificates.extend(shown.map(|tls| ("client", tls)));
         let events_to_count = handle.subscribe();
         let stopping = watch::Sender::new(false);
-        let context = Arc::new(ServerContext::new(handle, config, stopping.subscribe()));
+        let context = Arc::new(ServerContext::new(handle, config, Shutdown(stopping.subscribe())));
         let mut tasks = JoinSet::new();
         tasks.spawn(dispatch(context.clone()));
-        tasks.spawn(quota::monitor(context.clone()));
-        tasks.spawn(admission::count(context.clone(), events_to_count));
+        tasks.spawn({
+            let context = context.clone();
+            async move { quota::monitor(&context.quota, &context.handle, &context.shutdown).await }
+        });
+        tasks.spawn({
+            let context = context.clone();
+            async move {
+                let (quotas, reader) = (&context.admission.quotas, context.own_reader());
+                admission::count(quotas, reader, events_to_count, &context.shutdown).await;
+            }
+        });
         tasks.spawn(auto_compact(context.clone()));
         for listener in listeners {
             tasks.spawn(accept(context.clone(), listener));

@@ -25,11 +25,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::auth::permission_message;
+use crate::call::Call;
 use crate::config::ETCD_API_VERSION;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::{authpb, leasepb};
 

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use node::Counter;
+use metrics::Counter;
 use tokio::sync::oneshot;
 
 use super::fair_queue::{FairQueue, Flow, Waiter};

@@ -24,9 +24,9 @@ use kv::{Caller, Command, Need, needs_of};
 use node::StateEngine;
 use tonic::Status;
 
+use crate::call::Call;
 use crate::config::ServerConfig;
 use crate::errors;
-use crate::grpc::Call;
 use limiter::{Limiter, Permit};
 use quotas::Quotas;
 

@@ -3,7 +3,6 @@
 //! Each member counts for itself, from one scan and the events after it, and refuses its own clients' writes. So writes in flight can
 //! exceed a quota, and a delete makes room only after a moment. Nothing is refused before the first scan has finished.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
@@ -12,9 +11,9 @@ use kv::{Command, Event, PutRequest, RangeRequest, ReadError, RequestOp, Revisio
 use node::{Next, StateEngine, Subscription};
 use tonic::Status;
 
-use super::Prefixes;
-use crate::context::ServerContext;
+use super::prefixes::Prefixes;
 use crate::errors;
+use crate::shutdown::Shutdown;
 
 /// Bytes of pairs that are read at a time to be counted.
 const PAGE_BYTES: usize = 1 << 20;
@@ -110,26 +109,29 @@ impl Quota {
 }
 
 /// Keeps the count until the server or the node stops.
-pub(crate) async fn count(context: Arc<ServerContext>, mut events: Subscription) {
-    if context.admission.quotas.0.is_empty() {
+pub(crate) async fn count(quotas: &Quotas, reader: &Reader, mut events: Subscription, shutdown: &Shutdown) {
+    if quotas.0.is_empty() {
         return;
     }
     let counting = async {
         // Once more from the beginning, whenever changes were missed.
-        while let Some(missed) = count_from_now(&context, &mut events).await.transpose() {
+        while let Some(missed) = count_from_now(&quotas.0, reader, &mut events).await.transpose() {
             if let Err(error) = missed {
                 tracing::warn!(%error, "cannot count what is below prefixes with a quota; trying again");
                 tokio::time::sleep(AGAIN_AFTER).await;
             }
         }
     };
-    tokio::select! { () = counting => {}, () = context.stopped() => {} }
+    tokio::select! { () = counting => {}, () = shutdown.requested() => {} }
 }
 
 /// Returns when changes were missed; `None` if there will be no more.
-async fn count_from_now(context: &ServerContext, events: &mut Subscription) -> Result<Option<()>, ReadError> {
-    let quotas = &context.admission.quotas.0;
-    let listings = quotas.iter().map(|quota| list(context, quota)).collect::<Result<Vec<_>, _>>()?;
+async fn count_from_now(
+    quotas: &[Quota],
+    reader: &Reader,
+    events: &mut Subscription,
+) -> Result<Option<()>, ReadError> {
+    let listings = quotas.iter().map(|quota| list(reader, quota)).collect::<Result<Vec<_>, _>>()?;
     let mut counts: Vec<Count> =
         listings.iter().map(|listing| Count { upto: listing.revision(), changed: 0 }).collect();
     let mut looking = tokio::task::spawn_blocking(|| {
@@ -159,9 +161,9 @@ async fn count_from_now(context: &ServerContext, events: &mut Subscription) -> R
 }
 
 /// Everything below a prefix, as it is now.
-fn list(context: &ServerContext, quota: &Quota) -> Result<Listing, ReadError> {
+fn list(reader: &Reader, quota: &Quota) -> Result<Listing, ReadError> {
     let (key, range_end) = below(&quota.prefix);
-    context.own_reader().list(RangeRequest { key, range_end, ..RangeRequest::default() })
+    reader.list(RangeRequest { key, range_end, ..RangeRequest::default() })
 }
 
 /// The range of all keys that begin with a prefix, as a request says it.

@@ -1,6 +1,6 @@
 //! The access level that each RPC requires. Permissions on keys are checked by the store (`kv::needs_of`).
 
-use crate::grpc::Method;
+use crate::method::Method;
 
 /// Who may call an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

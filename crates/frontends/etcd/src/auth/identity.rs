@@ -7,11 +7,12 @@ use http::{Extensions, HeaderMap, Request};
 use kv::{Caller, Need};
 use tonic::{Code, Status};
 
-use super::tokens::Bearer;
-use super::{AccessLevel, access_level};
+use super::access::{AccessLevel, access_level};
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::grpc::{Call, Method};
+use crate::login::Bearer;
+use crate::method::Method;
 
 /// Who is at the other end of a connection; an extension of each of its requests.
 #[derive(Clone, Debug)]

@@ -13,16 +13,9 @@
 //! Not here: users, roles and their permissions (`kv`).
 
 mod access;
-mod elliptic;
 mod identity;
-mod jwt;
-mod passwords;
 mod service;
-mod tokens;
 
 pub(crate) use access::{AccessLevel, access_level};
 pub(crate) use identity::{Peer, admit, admit_root};
-pub use jwt::{Jwt, JwtError};
-pub(crate) use passwords::Passwords;
 pub(crate) use service::*;
-pub(crate) use tokens::Tokens;

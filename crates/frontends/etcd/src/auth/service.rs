@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr};
 use kv::{AuthChange, Permission, PermissionKind, ROOT, Secret};
 use tonic::Status;
 
-use super::{passwords, tokens::Bearer};
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::grpc::Call;
+use crate::login::{self, Bearer};
 use crate::proto::{authpb, etcdserverpb as pb};
 use authpb::permission::Type;
 
@@ -80,7 +80,7 @@ pub(crate) async fn user_add(
     let password = match has_password {
         // Whoever moves users from one cluster to another knows no passwords.
         true if request.password.is_empty() && !request.hashed_password.is_empty() => {
-            Some(passwords::hashed(&request.hashed_password)?)
+            Some(login::hashed(&request.hashed_password)?)
         }
         true => Some(context.passwords.hash(request.password).await?),
         false => None,

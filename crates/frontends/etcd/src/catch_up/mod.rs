@@ -12,7 +12,7 @@ pub(crate) use handshake::hold_handshake;
 
 use crate::context::ServerContext;
 use crate::errors;
-use crate::grpc::Method;
+use crate::method::Method;
 
 /// Waits until the member may answer `method`.
 ///

@@ -6,7 +6,8 @@ use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde::Serialize;
 use tonic::Code;
 
-use super::{JSON, TEXT, health::parameters, profile, response};
+use super::message::{JSON, TEXT, parameters, response};
+use super::profile;
 use crate::config::ETCD_API_VERSION;
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody};

@@ -9,9 +9,10 @@ use http::{Request, Response, StatusCode};
 use kv::AlarmKind;
 use node::StateFault;
 
-use super::{JSON, TEXT, response};
+use super::message::{JSON, TEXT, parameters, response};
+use crate::call::Call;
 use crate::context::ServerContext;
-use crate::grpc::{Body, Call, RequestBody};
+use crate::grpc::{Body, RequestBody};
 use crate::maintenance;
 
 /// One thing that can be wrong.
@@ -143,16 +144,4 @@ async fn unhealthy(context: &ServerContext, request: &Request<RequestBody>) -> O
 fn count(context: &ServerContext, is_well: bool) {
     let metrics = &context.metrics;
     if is_well { &metrics.health_successes } else { &metrics.health_failures }.add(1);
-}
-
-/// The values of a parameter of the query; of one without a value the empty one.
-pub(super) fn parameters<'r>(
-    request: &'r Request<RequestBody>,
-    name: &'r str,
-) -> impl Iterator<Item = &'r str> {
-    let query = request.uri().query().unwrap_or_default();
-    query.split('&').filter_map(move |parameter| match parameter.split_once('=') {
-        Some((found, value)) => (found == name).then_some(value),
-        None => (parameter == name).then_some(""),
-    })
 }

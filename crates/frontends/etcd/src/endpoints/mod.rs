@@ -2,19 +2,18 @@
 
 mod debug;
 mod health;
+mod message;
+mod metrics;
 mod profile;
 
-use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
 
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
 use crate::context::ServerContext;
-use crate::grpc::{Body, RequestBody, http_response};
-use crate::metrics;
+use crate::grpc::{Body, RequestBody};
+use crate::metrics::CONTENT_TYPE;
 use health::Check;
-
-const JSON: &str = "application/json";
-const TEXT: &str = "text/plain; charset=utf-8";
+use message::{JSON, TEXT, response};
 
 /// What there is to get.
 enum Endpoint {
@@ -56,7 +55,7 @@ pub(crate) async fn answer(context: &ServerContext, request: &Request<RequestBod
         Endpoint::Health => health::health(context, request).await,
         Endpoint::Checks(checks) => health::run(context, request, checks).await,
         Endpoint::Version => response(StatusCode::OK, JSON, version()),
-        Endpoint::Metrics => response(StatusCode::OK, metrics::CONTENT_TYPE, metrics::page(context)),
+        Endpoint::Metrics => response(StatusCode::OK, CONTENT_TYPE, metrics::page(context)),
     }
 }
 
@@ -77,8 +76,4 @@ fn version() -> String {
 
 fn not_found(path: &str, hint: &str) -> Response<Body> {
     response(StatusCode::NOT_FOUND, TEXT, format!("{path} is not here: {hint}\n"))
-}
-
-fn response(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response<Body> {
-    http_response(status, content_type, Body::Plain(body.into()))
 }

@@ -5,7 +5,7 @@ use http::StatusCode;
 use serde::Serialize;
 use tonic::{Code, Status};
 
-use crate::grpc::Kind;
+use crate::method::Kind;
 
 #[derive(Serialize)]
 struct Failure<'a, E> {

@@ -9,10 +9,8 @@ use serde_json::Value;
 use tonic::Status;
 
 use super::lenient::normalize;
-use crate::grpc::Method;
-
-/// Every service and message of etcd's API, as an encoded `FileDescriptorSet`, with field names as etcd spells them.
-pub const API_DESCRIPTION: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gateway.bin"));
+use crate::method::Method;
+use crate::proto::API_DESCRIPTION;
 
 static API: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(API_DESCRIPTION).expect("the build has written it"));

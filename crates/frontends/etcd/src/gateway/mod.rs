@@ -23,12 +23,12 @@ use http_body_util::BodyExt;
 use tonic::{Code, Status};
 
 use errors::{error, error_of, http_status};
-pub use json::API_DESCRIPTION;
 use json::Translator;
 use lines::Lines;
 
 use crate::context::ServerContext;
-use crate::grpc::{Body, Kind, Method, RequestBody, http_response};
+use crate::grpc::{Body, RequestBody, http_response};
+use crate::method::{Kind, Method};
 use crate::router;
 
 /// Whether a path belongs to the gateway.

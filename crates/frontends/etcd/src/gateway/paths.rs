@@ -1,6 +1,6 @@
 //! Maps the gateway's paths to RPCs.
 
-use crate::grpc::Method;
+use crate::method::Method;
 
 /// The rest of a path that belongs to the gateway. `/v3beta/` is the prefix of etcd 3.3, which later versions still serve.
 pub(super) fn without_prefix(path: &str) -> Option<&str> {

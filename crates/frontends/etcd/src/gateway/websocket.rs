@@ -27,7 +27,8 @@ use super::errors::{error, error_of};
 use super::json::Translator;
 use super::{call, json_len_max, plain};
 use crate::context::ServerContext;
-use crate::grpc::{Body, Kind, Method, RequestBody};
+use crate::grpc::{Body, RequestBody};
+use crate::method::{Kind, Method};
 
 /// What is read of a connection in one go.
 const READ_BYTES: usize = 4 << 10;

@@ -15,8 +15,8 @@ use tonic::codec::{BufferSettings, EncodeBody, SingleMessageCompressionOverride}
 use tonic::{Code, Status};
 use tonic_prost::ProstCodec;
 
-use super::Method;
 use crate::context::ServerContext;
+use crate::method::Method;
 
 /// A response's body.
 #[derive(Default)]

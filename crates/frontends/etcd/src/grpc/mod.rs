@@ -11,12 +11,10 @@
 mod body;
 mod compression;
 mod frame;
-mod method;
 mod request_body;
 
 use std::convert::Infallible;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,105 +29,21 @@ use tonic_prost::ProstCodec;
 
 pub(crate) use body::{Body, chunked_message, http_response, of_chunks, of_messages};
 pub(crate) use frame::encode_beginning;
-pub(crate) use method::{Kind, Method};
 pub(crate) use request_body::RequestBody;
 #[cfg(feature = "fuzzing")]
 pub(crate) use {compression::inflate, frame::read as read_message};
 
 use crate::auth::{self, Peer};
+use crate::call::Call;
 use crate::catch_up::hold_request;
 use crate::context::ServerContext;
 use crate::errors;
+use crate::method::Method;
 use crate::reply_mode::ReplyMode;
 
 /// An import takes a revision in one request, and one small range delete at the source makes a revision of any size. This
 /// is half of what a frame between peers may hold.
 const IMPORT_BYTES_MAX: usize = 32 << 20;
-
-/// What a call's headers and size say, apart from its message.
-#[derive(Clone, Debug)]
-pub(crate) struct Call {
-    /// When the client stops waiting.
-    pub(crate) deadline: Option<Instant>,
-    /// Bytes of the request message.
-    pub(crate) message_bytes: usize,
-    /// How it wants to be answered.
-    pub(crate) reply_mode: ReplyMode,
-    /// On whose behalf.
-    pub(crate) caller: Caller,
-    /// Why it is not known on whose: of streams that tell it themselves.
-    pub(crate) unknown: Option<Status>,
-    /// From where.
-    pub(crate) peer: Option<SocketAddr>,
-}
-
-impl Call {
-    /// A call that the server makes on its own.
-    pub(crate) fn internal() -> Call {
-        Call {
-            deadline: None,
-            message_bytes: 0,
-            reply_mode: ReplyMode::Local,
-            caller: Caller::Server,
-            unknown: None,
-            peer: None,
-        }
-    }
-
-    /// What a request's head says, once its sender has been let in.
-    async fn admit(
-        context: &ServerContext,
-        method: Method,
-        headers: &HeaderMap,
-        extensions: &Extensions,
-    ) -> Result<Call, Status> {
-        context.metrics.clients.count(method.describe().2, headers);
-        check_leader(context, headers)?;
-        if context.handle.waiting().is_some() {
-            // Boxed, so that the future of every call stays small.
-            Box::pin(hold_request(context, method)).await?;
-        }
-        let (caller, unknown) = match auth::admit(context, method, headers, extensions).await {
-            Ok(caller) => (caller, None),
-            Err(status) if auth::access_level(method) == auth::AccessLevel::Stream => {
-                (Caller::Nobody, Some(status))
-            }
-            Err(status) => return Err(status),
-        };
-        Ok(Call {
-            deadline: deadline(headers),
-            message_bytes: 0,
-            reply_mode: ReplyMode::read(headers)?,
-            caller,
-            unknown,
-            peer: extensions.get::<Peer>().map(|peer| peer.address),
-        })
-    }
-
-    /// How long to work on it: `usual`, or until the client's own deadline.
-    pub(crate) fn timeout(&self, usual: Duration) -> Duration {
-        match self.deadline {
-            None => usual,
-            Some(deadline) => usual.min(deadline.saturating_duration_since(Instant::now())),
-        }
-    }
-
-    /// Returns when the client stops waiting.
-    pub(crate) async fn expired(&self) {
-        match self.deadline {
-            Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-            None => std::future::pending().await,
-        }
-    }
-
-    /// The refusal of a call that ran out of time: the client's own deadline, or ours.
-    pub(crate) fn timed_out(&self, ours: errors::Refusal) -> Status {
-        match self.deadline {
-            Some(deadline) if deadline <= Instant::now() => errors::DEADLINE_EXCEEDED.into(),
-            _ => ours.into(),
-        }
-    }
-}
 
 /// What a unary call can be answered with: any message, and what makes itself into one.
 pub(crate) trait Reply {
@@ -144,6 +58,36 @@ impl<M: Message> Reply for M {
     fn into_body(self) -> Result<Body, Status> {
         frame::encode(&self).map(Body::Message)
     }
+}
+
+/// Checks that the member serves and that the caller may use the RPC, and reads the call's metadata.
+async fn admit(
+    context: &ServerContext,
+    method: Method,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Call, Status> {
+    context.metrics.clients.count(method.describe().2, headers);
+    check_leader(context, headers)?;
+    if context.handle.waiting().is_some() {
+        // Boxed, so that the future of every call stays small.
+        Box::pin(hold_request(context, method)).await?;
+    }
+    let (caller, auth_error) = match auth::admit(context, method, headers, extensions).await {
+        Ok(caller) => (caller, None),
+        Err(status) if auth::access_level(method) == auth::AccessLevel::Stream => {
+            (Caller::Nobody, Some(status))
+        }
+        Err(status) => return Err(status),
+    };
+    Ok(Call {
+        deadline: deadline(headers),
+        message_bytes: 0,
+        reply_mode: ReplyMode::read(headers)?,
+        caller,
+        auth_error,
+        peer: extensions.get::<Peer>().map(|peer| peer.address),
+    })
 }
 
 /// Answers one unary call.
@@ -197,7 +141,7 @@ pub(crate) async fn stream<Req: Message + Default + 'static>(
 ) -> http::Response<Body> {
     let started = context.metrics.rpc_started(method);
     let (head, body) = request.into_parts();
-    let call = match Call::admit(context, method, &head.headers, &head.extensions).await {
+    let call = match admit(context, method, &head.headers, &head.extensions).await {
         Ok(call) => call,
         Err(status) => {
             context.metrics.rpc_handled(method, status.code(), started);
@@ -246,7 +190,7 @@ where
 {
     let started = context.metrics.rpc_started(method);
     let (head, body) = request.into_parts();
-    if let Err(status) = Call::admit(context, method, &head.headers, &head.extensions).await {
+    if let Err(status) = admit(context, method, &head.headers, &head.extensions).await {
         context.metrics.rpc_handled(method, status.code(), started);
         return status.into_http();
     }
@@ -273,7 +217,7 @@ async fn receive<Req: Message + Default>(
     method: Method,
     request: &mut http::Request<RequestBody>,
 ) -> Result<(Call, Req), Status> {
-    let call = Call::admit(context, method, request.headers(), request.extensions()).await?;
+    let call = admit(context, method, request.headers(), request.extensions()).await?;
     let bytes_max = match method {
         Method::Import => context.config.receive_bytes_max().max(IMPORT_BYTES_MAX),
         _ => context.config.receive_bytes_max(),

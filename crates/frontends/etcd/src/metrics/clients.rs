@@ -4,9 +4,9 @@
 //! told apart: 3.0.0 to 3.7.63.
 
 use http::HeaderMap;
-use node::Counter;
+use metrics::Counter;
 
-use crate::grpc::Kind;
+use crate::method::Kind;
 
 const MINORS: usize = 8;
 const PATCHES: usize = 64;
@@ -37,7 +37,7 @@ impl Clients {
     }
 
     /// What was counted: kind, version, requests.
-    pub(super) fn counted(&self) -> impl Iterator<Item = (&'static str, String, u64)> {
+    pub(crate) fn counted(&self) -> impl Iterator<Item = (&'static str, String, u64)> {
         let kinds = [("unary", &self.unary), ("stream", &self.streams)];
         kinds.into_iter().flat_map(|(kind, Versions(counters))| {
             let counted = counters.iter().enumerate().filter(|(_, counter)| counter.get() > 0);

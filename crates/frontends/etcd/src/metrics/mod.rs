@@ -5,29 +5,28 @@
 //! (`etcd-metrics.md`).
 
 mod clients;
-mod page;
 mod process;
 mod text;
 
 use std::time::{Duration, Instant};
 
-use node::{Counter, Histogram};
+use metrics::{Counter, Histogram};
 use tonic::Code;
 
-use crate::grpc::Method;
+use crate::method::Method;
 use clients::Clients;
 
-pub(crate) use page::{CONTENT_TYPE, page};
 #[cfg(feature = "fuzzing")]
 pub(crate) use process::fuzzing as read_process;
 pub(crate) use process::read as process;
+pub(crate) use text::{CONTENT_TYPE, Text};
 
 /// gRPC's status codes, 0 to 16.
-const CODES: usize = 17;
+pub(crate) const CODES: usize = 17;
 
 /// Upper bounds of the histogram of RPC durations: Prometheus' defaults, and three below for a store whose
 /// usual answer takes less than a millisecond.
-const HANDLING_BOUNDS: [Duration; 14] = [
+pub(crate) const HANDLING_BOUNDS: [Duration; 14] = [
     Duration::from_micros(500),
     Duration::from_micros(1000),
     Duration::from_micros(2500),
@@ -46,19 +45,19 @@ const HANDLING_BOUNDS: [Duration; 14] = [
 
 /// One RPC's counters.
 #[derive(Debug, Default)]
-struct Rpc {
-    started: Counter,
-    handled: [Counter; CODES],
+pub(crate) struct Rpc {
+    pub(crate) started: Counter,
+    pub(crate) handled: [Counter; CODES],
     /// Not cumulative; the last one counts what is above every bound.
-    took: [Counter; HANDLING_BOUNDS.len() + 1],
-    took_nanos: Counter,
+    pub(crate) took: [Counter; HANDLING_BOUNDS.len() + 1],
+    pub(crate) took_nanos: Counter,
 }
 
 /// Everything that this front-end counts.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     /// By the method's number.
-    rpcs: Vec<Rpc>,
+    pub(crate) rpcs: Vec<Rpc>,
     /// Which versions of etcd's API they were made for.
     pub(crate) clients: Clients,
     /// How long the store takes to read for clients, once it may: refused, and answered.
@@ -118,7 +117,7 @@ impl Metrics {
 }
 
 /// A code as grpc-go spells it in the label `grpc_code`.
-fn code_label(code: usize) -> &'static str {
+pub(crate) fn code_label(code: usize) -> &'static str {
     const LABELS: [&str; CODES] = [
         "OK",
         "Canceled",

@@ -8,10 +8,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::{created_at, delete, enter, first, leader, single, txn, wait_turn};
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::grpc::Call;
 use crate::proto::v3electionpb as pb;
 use crate::watch::{Change, KeyWaiter};
 

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tonic::Status;
 
 use super::{enter, single, wait_turn};
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::grpc::Call;
 use crate::proto::v3lockpb as pb;
 
 /// Answers when the caller holds the lock.

@@ -18,10 +18,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tonic::Status;
 
+use crate::call::Call;
 use crate::context::{ServerContext, unexpected_response};
 use crate::errors;
-use crate::grpc::Call;
-use crate::watch::{Change, KeyWaiter, prefix_end};
+use crate::watch::{Change, KeyWaiter};
+use crate::watch_hub::ranges::prefix_end;
 
 /// The lease of who brings none, in seconds.
 const SESSION_TTL_SECONDS: i64 = 60;

@@ -15,9 +15,9 @@ use kv::Revision;
 use tokio_stream::Stream;
 use tonic::Status;
 
-use super::frame::{Frame, announce_event};
 use crate::grpc;
 use crate::proto::etcdserverpb::ResponseHeader;
+use crate::watch_hub::frame::{Frame, announce_event};
 
 /// A piece that is made for one stream, at most: what a frame of HTTP/2 holds with every client.
 const PIECE_BYTES: usize = 16 << 10;

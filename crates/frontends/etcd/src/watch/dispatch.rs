@@ -7,8 +7,8 @@ use node::Next;
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::wakeups::{PAUSE, Wakeups};
 use crate::context::ServerContext;
+use crate::watch_hub::wakeups::{PAUSE, Wakeups};
 
 /// How long nothing may have come before it is checked whether the state moved on without events, as it does
 /// when a checkpoint is installed.

@@ -6,18 +6,18 @@ use bytes::Bytes;
 use kv::{AuthStatus, EventsError, Need, Revision};
 use tonic::{Code, Status, Streaming};
 
-use super::frame::Frame;
-use super::index::Target;
-use super::page_cache::{Page, PageKey};
-use super::queue::Queue;
-use super::ranges::{End, KeyRange};
 use super::replay::Replay;
-use super::watcher::{WatchFilter, Watcher};
-use super::watcher_table::WatcherTable;
+use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::grpc::Call;
 use crate::proto::etcdserverpb as pb;
+use crate::watch_hub::frame::Frame;
+use crate::watch_hub::index::Target;
+use crate::watch_hub::page_cache::{Page, PageKey};
+use crate::watch_hub::queue::Queue;
+use crate::watch_hub::ranges::{End, KeyRange};
+use crate::watch_hub::watcher::{WatchFilter, Watcher};
+use crate::watch_hub::watcher_table::WatcherTable;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 
@@ -114,7 +114,7 @@ impl Driver {
         if !self.context.auth_status().enabled {
             return Ok(());
         }
-        if let Some(status) = &self.call.unknown {
+        if let Some(status) = &self.call.auth_error {
             return Err(status.clone());
         }
         self.context

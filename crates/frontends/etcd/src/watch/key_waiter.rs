@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::index::Target;
-use super::queue::Queue;
-use super::watcher::{WatchFilter, Watcher};
 use crate::context::ServerContext;
+use crate::watch_hub::index::Target;
+use crate::watch_hub::queue::Queue;
+use crate::watch_hub::watcher::{WatchFilter, Watcher};
 
 /// Wakes a task when a key is put, deleted or both.
 ///

@@ -7,6 +7,8 @@
 //!                              └───────────┘ (the stream's driver)
 //! ```
 //!
+//! The hub, the queues and the index are in `watch_hub`; this module is the RPC and its tasks.
+//!
 //! Promises, quoted by number in comments and tests:
 //!
 //! - W1  A watcher gets every event of its range from its start revision on, once, in revision order.
@@ -20,26 +22,12 @@
 mod chunks;
 mod dispatch;
 mod driver;
-mod frame;
-mod hub;
-mod index;
 mod key_waiter;
-mod page_cache;
-mod queue;
-mod ranges;
 mod replay;
 mod service;
-#[cfg(test)]
-mod tests;
-mod wakeups;
-mod watcher;
-mod watcher_table;
 
 pub(crate) use dispatch::dispatch;
 #[cfg(feature = "fuzzing")]
 pub(crate) use driver::fuzzing as read_request;
-pub(crate) use hub::Hub;
 pub(crate) use key_waiter::{Change, KeyWaiter};
-pub(crate) use page_cache::PageCache;
-pub(crate) use ranges::prefix_end;
 pub(crate) use service::watch;

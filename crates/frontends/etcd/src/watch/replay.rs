@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use kv::Revision;
 
-use super::frame::Frame;
-use super::index::{Index, Member, Target};
-use super::page_cache::{HistoryEvent, Page};
-use super::watcher::WatchFilter;
+use crate::watch_hub::frame::Frame;
+use crate::watch_hub::index::{Index, Member, Target};
+use crate::watch_hub::page_cache::{HistoryEvent, Page};
+use crate::watch_hub::watcher::WatchFilter;
 
 /// A response is closed at the end of a revision once its events take so many bytes.
 const RESPONSE_BYTES: usize = 1 << 20;

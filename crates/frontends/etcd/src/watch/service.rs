@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use super::chunks::Chunks;
 use super::driver::Driver;
-use super::queue::Queue;
 use crate::context::ServerContext;
-use crate::grpc::{self, Body, Method, RequestBody};
+use crate::grpc::{self, Body, RequestBody};
+use crate::method::Method;
+use crate::watch_hub::queue::Queue;
 
 /// Opens a watch stream.
 pub(crate) async fn watch(

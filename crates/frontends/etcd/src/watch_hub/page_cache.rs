@@ -31,30 +31,30 @@ pub(crate) struct PageCache {
 
 /// All that decides what stands in a page.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct PageKey {
-    pub(super) key: Vec<u8>,
-    pub(super) range_end: Vec<u8>,
-    pub(super) from: Revision,
+pub(crate) struct PageKey {
+    pub(crate) key: Vec<u8>,
+    pub(crate) range_end: Vec<u8>,
+    pub(crate) from: Revision,
     /// Whether anybody wants the pairs before the changes.
-    pub(super) prev_kv: bool,
+    pub(crate) prev_kv: bool,
     /// The store's compacted revision: nobody is given what was read before a compaction.
-    pub(super) compacted: Revision,
+    pub(crate) compacted: Revision,
 }
 
 /// The events of whole revisions, ascending.
 #[derive(Debug)]
-pub(super) struct Page {
-    pub(super) events: Vec<HistoryEvent>,
+pub(crate) struct Page {
+    pub(crate) events: Vec<HistoryEvent>,
     /// Where to go on.
-    pub(super) next: Revision,
+    pub(crate) next: Revision,
 }
 
 /// An event of history. It has its own copy of everything: a slice would keep a whole block of the engine.
 #[derive(Debug)]
-pub(super) struct HistoryEvent {
-    pub(super) revision: Revision,
-    pub(super) kind: EventKind,
-    pub(super) key: Box<[u8]>,
+pub(crate) struct HistoryEvent {
+    pub(crate) revision: Revision,
+    pub(crate) kind: EventKind,
+    pub(crate) key: Box<[u8]>,
     encoded: Bytes,
     /// How much of `encoded` is without the pair before the change, which is the last field.
     plain_bytes: usize,
@@ -80,7 +80,7 @@ impl PageCache {
 
     /// The page at a place, and the `present` revision, which is none too early for it. If it is not kept, `read` is called on another
     /// thread, with the last revision that the page may have.
-    pub(super) async fn at(
+    pub(crate) async fn at(
         &self,
         place: PageKey,
         present: impl FnOnce() -> Revision,
@@ -134,7 +134,7 @@ impl HistoryEvent {
     }
 
     /// As an `mvccpb.Event`.
-    pub(super) fn encoded(&self, prev_kv: bool) -> Bytes {
+    pub(crate) fn encoded(&self, prev_kv: bool) -> Bytes {
         if prev_kv { self.encoded.clone() } else { self.encoded.slice(..self.plain_bytes) }
     }
 }

@@ -11,21 +11,21 @@ use super::ranges::{End, KeyRange, RangeMap, prefix_end};
 
 /// What a watcher watches.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(crate) enum Target {
     Key(Box<[u8]>),
     Range(Box<KeyRange>),
 }
 
 impl Target {
     /// Every key that begins with `prefix`.
-    pub(super) fn below(prefix: Bytes) -> Target {
+    pub(crate) fn below(prefix: Bytes) -> Target {
         let end = prefix_end(&prefix).map_or(End::Never, End::Before);
         Target::Range(Box::new(KeyRange { start: prefix, end }))
     }
 }
 
 /// Something that watches.
-pub(super) trait Member {
+pub(crate) trait Member {
     /// What it watches. It never changes.
     fn target(&self) -> &Target;
     /// Whether both are the same one.
@@ -34,7 +34,7 @@ pub(super) trait Member {
 
 /// Members by what they watch.
 #[derive(Debug)]
-pub(super) struct Index<M> {
+pub(crate) struct Index<M> {
     /// One for each key that is watched. The key itself is kept by the member alone.
     keys: HashTable<M>,
     /// The others that watch the same key: nearly always none.
@@ -55,11 +55,11 @@ impl<M> Default for Index<M> {
 }
 
 impl<M: Member> Index<M> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.keys.is_empty() && self.ranges.is_empty()
     }
 
-    pub(super) fn insert(&mut self, member: M) {
+    pub(crate) fn insert(&mut self, member: M) {
         let Index { keys, others, hashes, ranges } = self;
         let place = match member.target() {
             Target::Range(range) => {
@@ -78,7 +78,7 @@ impl<M: Member> Index<M> {
         }
     }
 
-    pub(super) fn remove(&mut self, member: &M) {
+    pub(crate) fn remove(&mut self, member: &M) {
         let Index { keys, others, hashes, ranges } = self;
         let key = match member.target() {
             Target::Range(range) => return ranges.remove(range, |other| member.is(other)),
@@ -102,7 +102,7 @@ impl<M: Member> Index<M> {
     }
 
     /// Calls `found` with every member that wants `key`.
-    pub(super) fn wanting<'a>(&'a self, key: &[u8], mut found: impl FnMut(&'a M)) {
+    pub(crate) fn wanting<'a>(&'a self, key: &[u8], mut found: impl FnMut(&'a M)) {
         if let Some(one) = self.keys.find(self.hashes.hash_one(key), |one| key_of(one) == key) {
             found(one);
             self.others.get(key).into_iter().flatten().for_each(&mut found);
@@ -111,7 +111,7 @@ impl<M: Member> Index<M> {
     }
 
     /// Gives every member back.
-    pub(super) fn dissolve(self, mut each: impl FnMut(M)) {
+    pub(crate) fn dissolve(self, mut each: impl FnMut(M)) {
         self.keys.into_iter().for_each(&mut each);
         self.others.into_values().flatten().for_each(&mut each);
         self.ranges.dissolve(&mut each);

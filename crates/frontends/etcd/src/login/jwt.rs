@@ -13,8 +13,8 @@ use jsonwebtoken::{
 };
 use serde::{Deserialize, Serialize};
 
+use super::bearer::Bearer;
 use super::elliptic::{self, Es512};
-use super::tokens::Bearer;
 
 /// What tokens are signed with, and how long they are good. Unlike others they end on time, however much they are used.
 #[derive(Clone, Debug)]

@@ -4,20 +4,18 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use consensus::Role;
-use node::{HistogramSnapshot, PeerMetrics};
+use metrics::HistogramSnapshot;
+use node::PeerMetrics;
 use types::NodeId;
 
-use super::text::Text;
-use super::{CODES, HANDLING_BOUNDS, Metrics, code_label, process};
 use crate::admission::{Admission, Quota};
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
 use crate::context::ServerContext;
-use crate::grpc::Method;
-
-pub(crate) use super::text::CONTENT_TYPE;
+use crate::method::Method;
+use crate::metrics::{CODES, HANDLING_BOUNDS, Metrics, Text, code_label, process};
 
 /// Everything that there is to tell, as Prometheus reads it.
-pub(crate) fn page(context: &ServerContext) -> String {
+pub(super) fn page(context: &ServerContext) -> String {
     let mut text = Text::default();
     server(&mut text, context);
     admission(&mut text, context);
@@ -497,7 +495,7 @@ fn rpcs(text: &mut Text, metrics: &Metrics) {
 }
 
 fn process_figures(text: &mut Text) {
-    let Some(process) = process::read() else { return };
+    let Some(process) = process() else { return };
     text.gauge("process_resident_memory_bytes", "Resident memory in bytes.", process.resident_bytes);
     text.gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", process.virtual_bytes);
     text.family("process_cpu_seconds_total", "counter", "Processor time in seconds.");

@@ -16,6 +16,7 @@ use hmac::{Hmac, KeyInit, Mac};
 use quick_cache::sync::Cache;
 use sha2::Sha256;
 
+use super::bearer::Bearer;
 use super::jwt::Jwt;
 
 /// Tokens that a member remembers to have seen.
@@ -23,14 +24,6 @@ const REMEMBERED_MAX: usize = 100_000;
 
 /// Bytes before the name: the auth revision, when it was made, and a random number.
 const HEAD_LEN: usize = 24;
-
-/// Whose a token is.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Bearer {
-    pub(crate) name: Arc<str>,
-    /// The auth revision at which they showed their password.
-    pub(crate) revision: u64,
-}
 
 /// Makes tokens, and knows them again.
 #[derive(Debug)]

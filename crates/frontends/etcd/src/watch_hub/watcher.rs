@@ -15,18 +15,18 @@ use super::queue::Queue;
 
 /// Which events a watcher wants, and how.
 #[derive(Clone, Debug)]
-pub(super) struct WatchFilter {
-    pub(super) target: Target,
-    pub(super) no_put: bool,
-    pub(super) no_delete: bool,
-    pub(super) prev_kv: bool,
-    pub(super) fragment: bool,
-    pub(super) progress_notify: bool,
+pub(crate) struct WatchFilter {
+    pub(crate) target: Target,
+    pub(crate) no_put: bool,
+    pub(crate) no_delete: bool,
+    pub(crate) prev_kv: bool,
+    pub(crate) fragment: bool,
+    pub(crate) progress_notify: bool,
 }
 
 impl WatchFilter {
     /// Whether it wants this kind of event.
-    pub(super) fn accepts(&self, kind: EventKind) -> bool {
+    pub(crate) fn accepts(&self, kind: EventKind) -> bool {
         match kind {
             EventKind::Put => !self.no_put,
             EventKind::Delete => !self.no_delete,
@@ -36,10 +36,10 @@ impl WatchFilter {
 
 /// See the module's description.
 #[derive(Debug)]
-pub(super) struct Watcher {
-    pub(super) queue: Arc<Queue>,
-    pub(super) watch_id: i64,
-    pub(super) filter: WatchFilter,
+pub(crate) struct Watcher {
+    pub(crate) queue: Arc<Queue>,
+    pub(crate) watch_id: i64,
+    pub(crate) filter: WatchFilter,
     /// This and what follows is the hub's, and changes under its lock only. Events below are not for this watcher: it has had
     /// them, or starts later.
     next: AtomicI64,
@@ -52,7 +52,7 @@ pub(super) struct Watcher {
 
 impl Watcher {
     /// A watcher that the hub does not know yet. `start` is the revision it asks to start from; 0: from now on.
-    pub(super) fn new(
+    pub(crate) fn new(
         queue: &Arc<Queue>,
         watch_id: i64,
         filter: WatchFilter,
@@ -69,12 +69,12 @@ impl Watcher {
         })
     }
 
-    pub(super) fn is_live(&self) -> bool {
+    pub(crate) fn is_live(&self) -> bool {
         self.is_live.load(Ordering::Relaxed)
     }
 
     /// It is offered every event from revision `next` on.
-    pub(super) fn begin(&self, next: Revision) {
+    pub(crate) fn begin(&self, next: Revision) {
         if self.next.swap(next, Ordering::Relaxed) != next {
             self.is_at_start.store(false, Ordering::Relaxed);
         }
@@ -83,29 +83,29 @@ impl Watcher {
     }
 
     /// Whether the revision that it asked to start from is later than `published`.
-    pub(super) fn starts_after(&self, published: Revision) -> bool {
+    pub(crate) fn starts_after(&self, published: Revision) -> bool {
         self.is_at_start.load(Ordering::Relaxed) && self.next.load(Ordering::Relaxed) > published
     }
 
     /// It is offered nothing more. Returns whether it was.
-    pub(super) fn end(&self) -> bool {
+    pub(crate) fn end(&self) -> bool {
         self.is_live.swap(false, Ordering::Relaxed)
     }
 
     /// Events up to `published` were offered, and those after it are not: it reads history from where it is.
-    pub(super) fn fall_behind(&self, published: Revision) {
+    pub(crate) fn fall_behind(&self, published: Revision) {
         self.end();
         self.queue.lag(self.watch_id, self.next.load(Ordering::Relaxed).max(published + 1));
     }
 
     /// Whether it was sent something since this was last asked.
-    pub(super) fn take_sent(&self) -> bool {
+    pub(crate) fn take_sent(&self) -> bool {
         self.was_sent.swap(false, Ordering::Relaxed)
     }
 
     /// Offers those `events` of a revision that are of its keys. Returns whether the queue took what it wants of them. Who sends
     /// them is added to `waiting`.
-    pub(super) fn offer<'e>(
+    pub(crate) fn offer<'e>(
         &self,
         revision: Revision,
         events: impl Iterator<Item = &'e SharedEvent<'e>>,

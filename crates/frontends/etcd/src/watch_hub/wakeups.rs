@@ -18,7 +18,7 @@ const FEW: usize = 16;
 const STREAMS_AT_ONCE: usize = 4;
 
 /// The shortest that the runtime knows.
-pub(super) const PAUSE: Duration = Duration::from_millis(1);
+pub(crate) const PAUSE: Duration = Duration::from_millis(1);
 
 /// Pauses while the line goes round once, at most.
 const PAUSES_MAX: usize = 256;
@@ -40,7 +40,7 @@ pub(crate) struct Wakeups {
 
 impl Wakeups {
     /// A revision was offered to so many `watchers`; these streams slept until now.
-    pub(super) fn add(&mut self, watchers: usize, streams: Vec<Waker>) {
+    pub(crate) fn add(&mut self, watchers: usize, streams: Vec<Waker>) {
         if watchers <= FEW {
             return self.due.extend(streams);
         }
@@ -49,17 +49,17 @@ impl Wakeups {
         self.offers += watchers;
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.due.is_empty() && self.line.is_empty()
     }
 
     /// Whether the next in line wait for a [`PAUSE`].
-    pub(super) fn are_paced(&self) -> bool {
+    pub(crate) fn are_paced(&self) -> bool {
         self.left > self.longest
     }
 
     /// The next in line are due.
-    pub(super) fn call_next(&mut self) {
+    pub(crate) fn call_next(&mut self) {
         let next = STREAMS_AT_ONCE.max(self.longest.div_ceil(PAUSES_MAX)).max(self.offers / GATHERED_MAX);
         let next = next.min(self.line.len());
         self.due.extend(self.line.drain(..next));
@@ -71,7 +71,7 @@ impl Wakeups {
     }
 
     /// Wakes some that are due. Returns whether they were so many that other requests should go first now.
-    pub(super) fn wake_some(&mut self) -> bool {
+    pub(crate) fn wake_some(&mut self) -> bool {
         let some = self.due.len().min(STREAMS_AT_ONCE);
         self.due.drain(..some).for_each(Waker::wake);
         some == STREAMS_AT_ONCE

@@ -9,8 +9,8 @@ use kv::{AuthStatus, Event, EventKind, KeyValue, RevisionEvents};
 use prost::Message;
 use tokio_stream::StreamExt;
 
-use super::Hub;
 use super::frame::Frame;
+use super::hub::Hub;
 use super::index::Target;
 use super::queue::{Output, Queue};
 use super::wakeups::Wakeups;

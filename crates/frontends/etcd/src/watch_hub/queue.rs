@@ -31,11 +31,11 @@ const JOINED_BYTES: usize = 32 << 10;
 
 /// See the module's description.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     state: Mutex<State>,
     /// Tells the driver that there is room again, that history is taken, that a watcher lags, or that the client is gone.
-    pub(super) changed: Notify,
-    pub(super) metrics: Arc<Metrics>,
+    pub(crate) changed: Notify,
+    pub(crate) metrics: Arc<Metrics>,
 }
 
 #[derive(Debug, Default)]
@@ -113,13 +113,13 @@ impl State {
 }
 
 impl Queue {
-    pub(super) fn new(metrics: Arc<Metrics>) -> Arc<Queue> {
+    pub(crate) fn new(metrics: Arc<Metrics>) -> Arc<Queue> {
         metrics.watch_streams.add(1);
         Arc::new(Queue { state: Mutex::default(), changed: Notify::new(), metrics })
     }
 
     /// Puts in what does not wait for room: there is at most one for each request that was taken.
-    pub(super) fn push(&self, frame: Frame) {
+    pub(crate) fn push(&self, frame: Frame) {
         self.metrics.events_sent.add(frame.events.len() as u64);
         if let Some(waker) = self.state().push(frame) {
             waker.wake();
@@ -127,7 +127,7 @@ impl Queue {
     }
 
     /// Puts in the responses of a page of history.
-    pub(super) fn push_history(&self, frames: Vec<Frame>) {
+    pub(crate) fn push_history(&self, frames: Vec<Frame>) {
         for frame in frames {
             self.push(frame);
             let mut state = self.state();
@@ -136,14 +136,14 @@ impl Queue {
     }
 
     /// Whether a watcher is behind, and the client has begun with all history that was read for it (W4).
-    pub(super) fn wants_history(&self) -> bool {
+    pub(crate) fn wants_history(&self) -> bool {
         let state = self.state();
         !state.lagging.is_empty() && state.history == 0 && state.has_room()
     }
 
     /// Puts in a watcher's live events of one revision, in fragments of `fragment_bytes` if it wants any; if there is no room the
     /// watcher lags from there on. Returns whether they were taken. Who sends them is added to `waiting`, and left asleep.
-    pub(super) fn offer(
+    pub(crate) fn offer(
         &self,
         watch_id: i64,
         revision: Revision,
@@ -170,7 +170,7 @@ impl Queue {
     }
 
     /// Notes that a watcher must read history from revision `next` on.
-    pub(super) fn lag(&self, watch_id: i64, next: Revision) {
+    pub(crate) fn lag(&self, watch_id: i64, next: Revision) {
         self.mark_lagging(&mut self.state(), watch_id, next);
     }
 
@@ -185,31 +185,31 @@ impl Queue {
     }
 
     /// A watcher is no longer behind, or no longer there.
-    pub(super) fn caught_up(&self, watch_id: i64) {
+    pub(crate) fn caught_up(&self, watch_id: i64) {
         if self.state().lagging.remove(&watch_id).is_some() {
             self.metrics.slow_watchers.subtract(1);
         }
     }
 
     /// Where each watcher that is behind goes on.
-    pub(super) fn lagging(&self) -> BTreeMap<i64, Revision> {
+    pub(crate) fn lagging(&self) -> BTreeMap<i64, Revision> {
         self.state().lagging.clone()
     }
 
-    pub(super) fn has_lagging(&self) -> bool {
+    pub(crate) fn has_lagging(&self) -> bool {
         !self.state().lagging.is_empty()
     }
 
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.state().has_room()
     }
 
-    pub(super) fn set_watchers(&self, watchers: usize) {
+    pub(crate) fn set_watchers(&self, watchers: usize) {
         self.state().watchers = watchers;
     }
 
     /// Ends the stream after what waits.
-    pub(super) fn end(&self, result: Result<(), Status>) {
+    pub(crate) fn end(&self, result: Result<(), Status>) {
         let mut state = self.state();
         state.end.get_or_insert(result);
         if let Some(waker) = state.waker.take() {
@@ -218,13 +218,13 @@ impl Queue {
     }
 
     /// Whether the client is gone.
-    pub(super) fn is_abandoned(&self) -> bool {
+    pub(crate) fn is_abandoned(&self) -> bool {
         self.state().abandoned
     }
 
     /// Takes everything out, for those who only want to know that something happened. Returns whether the
     /// hub had given up on a watcher.
-    pub(super) fn clear(&self) -> bool {
+    pub(crate) fn clear(&self) -> bool {
         let mut state = self.state();
         state.frames.clear();
         (state.responses, state.bytes, state.history) = (0, 0, 0);
@@ -234,12 +234,12 @@ impl Queue {
     }
 
     /// What the client is sent.
-    pub(super) fn output(self: Arc<Queue>) -> Output {
+    pub(crate) fn output(self: Arc<Queue>) -> Output {
         Output { queue: self }
     }
 
     /// Becomes ready when there is something in the queue.
-    pub(super) async fn filled(&self) {
+    pub(crate) async fn filled(&self) {
         std::future::poll_fn(|cx| {
             let mut state = self.state();
             if !state.frames.is_empty() || !state.lagging.is_empty() || state.end.is_some() {
@@ -266,7 +266,7 @@ impl Drop for Queue {
 
 /// The taking end of a queue; dropping it tells the driver that the client is gone.
 #[derive(Debug)]
-pub(super) struct Output {
+pub(crate) struct Output {
     queue: Arc<Queue>,
 }
 

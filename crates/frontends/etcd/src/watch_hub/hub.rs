@@ -82,7 +82,7 @@ impl Hub {
     }
 
     /// If users or roles have changed, it is looked up what everybody may see before they are offered more (W6).
-    pub(super) fn review(&self, now: AuthStatus) {
+    pub(crate) fn review(&self, now: AuthStatus) {
         let mut registry = self.registry();
         if now.enabled && now.revision > registry.rights {
             registry.rights = now.revision;
@@ -91,19 +91,19 @@ impl Hub {
     }
 
     /// Whether there is a live watcher.
-    pub(super) fn is_watched(&self) -> bool {
+    pub(crate) fn is_watched(&self) -> bool {
         !self.registry().live.is_empty()
     }
 
     /// Returns while there is a live watcher, or as soon as one comes.
-    pub(super) async fn watched(&self) {
+    pub(crate) async fn watched(&self) {
         while !self.is_watched() {
             self.first_came.notified().await;
         }
     }
 
     /// Waits until every event up to `revision` has been offered.
-    pub(super) async fn reached(&self, revision: Revision) {
+    pub(crate) async fn reached(&self, revision: Revision) {
         // The sender lives as long as the hub, so waiting cannot fail.
         self.published.subscribe().wait_for(|published| *published >= revision).await.ok();
     }
@@ -111,7 +111,7 @@ impl Hub {
     /// Makes a watcher live from revision `next` on. Returns `false` if events from there on have been offered
     /// already, so that it must read history first; or if users or roles have changed since the `rights`th time, as of which it may
     /// see them.
-    pub(super) fn register(&self, watcher: &Arc<Watcher>, next: Revision, rights: u64) -> bool {
+    pub(crate) fn register(&self, watcher: &Arc<Watcher>, next: Revision, rights: u64) -> bool {
         let mut registry = self.registry();
         let is_ahead = next > registry.published && rights >= registry.rights;
         if is_ahead {
@@ -121,7 +121,7 @@ impl Hub {
     }
 
     /// Makes a watcher live for everything that is published from now on.
-    pub(super) fn register_now(&self, watcher: &Arc<Watcher>) {
+    pub(crate) fn register_now(&self, watcher: &Arc<Watcher>) {
         let mut registry = self.registry();
         let next = registry.published + 1;
         self.add(&mut registry, watcher, next);
@@ -136,13 +136,13 @@ impl Hub {
     }
 
     /// Forgets a watcher.
-    pub(super) fn unregister(&self, watcher: &Arc<Watcher>) {
+    pub(crate) fn unregister(&self, watcher: &Arc<Watcher>) {
         self.registry().remove(watcher);
     }
 
     /// Tells these watchers how far they are, if they are live, want it, and were not sent anything since the
     /// last time. (W3: under the lock, everything published is in their queue.)
-    pub(super) fn tick_progress<'a>(&self, watchers: impl Iterator<Item = &'a Arc<Watcher>>) {
+    pub(crate) fn tick_progress<'a>(&self, watchers: impl Iterator<Item = &'a Arc<Watcher>>) {
         let registry = self.registry();
         let revision = registry.published;
         for watcher in watchers.filter(|watcher| watcher.is_live()) {
@@ -154,7 +154,7 @@ impl Hub {
     }
 
     /// Tells a stream how far all its watchers are, if all are live and none starts in the future (W3).
-    pub(super) fn progress_of_all<'a>(
+    pub(crate) fn progress_of_all<'a>(
         &self,
         queue: &Queue,
         mut watchers: impl Iterator<Item = &'a Arc<Watcher>>,

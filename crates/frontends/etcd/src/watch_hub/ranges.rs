@@ -47,7 +47,7 @@ impl End {
 
 /// Members of many ranges, several to a range if need be.
 #[derive(Debug)]
-pub(super) struct RangeMap<M> {
+pub(crate) struct RangeMap<M> {
     root: Tree<M>,
     /// Draws the treap's priorities.
     rng: types::Rng,
@@ -74,11 +74,11 @@ impl<M> Default for RangeMap<M> {
 }
 
 impl<M> RangeMap<M> {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.root.is_none()
     }
 
-    pub(super) fn insert(&mut self, range: KeyRange, member: M) {
+    pub(crate) fn insert(&mut self, range: KeyRange, member: M) {
         if let Some(node) = find(&mut self.root, &range) {
             node.members.push(member);
             return;
@@ -90,7 +90,7 @@ impl<M> RangeMap<M> {
         self.root = merge(merge(left, Some(Box::new(node))), right);
     }
 
-    pub(super) fn remove(&mut self, range: &KeyRange, is_it: impl Fn(&M) -> bool) {
+    pub(crate) fn remove(&mut self, range: &KeyRange, is_it: impl Fn(&M) -> bool) {
         let Some(node) = find(&mut self.root, range) else { return };
         if let Some(at) = node.members.iter().position(is_it) {
             node.members.swap_remove(at);
@@ -101,12 +101,12 @@ impl<M> RangeMap<M> {
     }
 
     /// Calls `found` with every member whose range holds `key`.
-    pub(super) fn holding<'a>(&'a self, key: &[u8], found: &mut impl FnMut(&'a M)) {
+    pub(crate) fn holding<'a>(&'a self, key: &[u8], found: &mut impl FnMut(&'a M)) {
         visit(&self.root, key, found);
     }
 
     /// Gives every member back.
-    pub(super) fn dissolve(self, each: &mut impl FnMut(M)) {
+    pub(crate) fn dissolve(self, each: &mut impl FnMut(M)) {
         dissolve(self.root, each);
     }
 }

@@ -16,31 +16,31 @@ const EVENTS_FIELD: u32 = 11;
 /// A response: `head` without its `events` and with nothing but the revision in its header.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Frame {
-    pub(super) watch_id: i64,
+    pub(crate) watch_id: i64,
     /// The header's revision.
-    pub(super) revision: Revision,
-    pub(super) created: bool,
-    pub(super) canceled: bool,
-    pub(super) compact_revision: Revision,
-    pub(super) cancel_reason: String,
-    pub(super) fragment: bool,
+    pub(crate) revision: Revision,
+    pub(crate) created: bool,
+    pub(crate) canceled: bool,
+    pub(crate) compact_revision: Revision,
+    pub(crate) cancel_reason: String,
+    pub(crate) fragment: bool,
     /// Encoded `mvccpb.Event`s.
-    pub(super) events: Vec<Bytes>,
+    pub(crate) events: Vec<Bytes>,
 }
 
 impl Frame {
     /// Events of a watcher.
-    pub(super) fn of_events(watch_id: i64, revision: Revision, events: Vec<Bytes>) -> Frame {
+    pub(crate) fn of_events(watch_id: i64, revision: Revision, events: Vec<Bytes>) -> Frame {
         Frame { watch_id, revision, events, ..Frame::default() }
     }
 
     /// Bytes that the events take on the wire.
-    pub(super) fn event_bytes(&self) -> usize {
+    pub(crate) fn event_bytes(&self) -> usize {
         self.events.iter().map(on_the_wire).sum()
     }
 
     /// The response without its events, and those.
-    pub(super) fn into_parts(self, header: pb::ResponseHeader) -> (pb::WatchResponse, Vec<Bytes>) {
+    pub(crate) fn into_parts(self, header: pb::ResponseHeader) -> (pb::WatchResponse, Vec<Bytes>) {
         let head = pb::WatchResponse {
             header: Some(header),
             watch_id: self.watch_id,
@@ -56,7 +56,7 @@ impl Frame {
 
     /// Splits a response whose events take `bytes_max` or more. No part is empty; all but the last are
     /// marked as fragments.
-    pub(super) fn fragments(mut self, bytes_max: usize) -> Vec<Frame> {
+    pub(crate) fn fragments(mut self, bytes_max: usize) -> Vec<Frame> {
         let events = std::mem::take(&mut self.events);
         let mut parts = vec![self.clone()];
         let mut bytes = 0;
@@ -77,34 +77,34 @@ impl Frame {
 }
 
 /// Bytes that an event takes in a response.
-pub(super) fn on_the_wire(event: &Bytes) -> usize {
+pub(crate) fn on_the_wire(event: &Bytes) -> usize {
     key_len(EVENTS_FIELD) + encoded_len_varint(event.len() as u64) + event.len()
 }
 
 /// Writes what stands before an event in a response.
-pub(super) fn announce_event(event: &Bytes, out: &mut Vec<u8>) {
+pub(crate) fn announce_event(event: &Bytes, out: &mut Vec<u8>) {
     encode_key(EVENTS_FIELD, WireType::LengthDelimited, out);
     encode_varint(event.len() as u64, out);
 }
 
 /// An event, encoded at most once with and once without the pair before it (W5).
 #[derive(Debug)]
-pub(super) struct SharedEvent<'a> {
+pub(crate) struct SharedEvent<'a> {
     event: &'a Event,
     plain: OnceCell<Bytes>,
     with_prev: OnceCell<Bytes>,
 }
 
 impl<'a> SharedEvent<'a> {
-    pub(super) fn new(event: &'a Event) -> SharedEvent<'a> {
+    pub(crate) fn new(event: &'a Event) -> SharedEvent<'a> {
         SharedEvent { event, plain: OnceCell::new(), with_prev: OnceCell::new() }
     }
 
-    pub(super) fn event(&self) -> &'a Event {
+    pub(crate) fn event(&self) -> &'a Event {
         self.event
     }
 
-    pub(super) fn encoded(&self, prev_kv: bool) -> Bytes {
+    pub(crate) fn encoded(&self, prev_kv: bool) -> Bytes {
         if prev_kv && self.event.prev_kv.is_some() {
             self.with_prev.get_or_init(|| encode(self.event, true).0).clone()
         } else {
@@ -114,7 +114,7 @@ impl<'a> SharedEvent<'a> {
 }
 
 /// As an `mvccpb.Event`, and how many of its bytes stand before `prev_kv`.
-pub(super) fn encode(event: &Event, prev_kv: bool) -> (Bytes, usize) {
+pub(crate) fn encode(event: &Event, prev_kv: bool) -> (Bytes, usize) {
     let kind = match event.kind {
         EventKind::Put => mvccpb::event::EventType::Put,
         EventKind::Delete => mvccpb::event::EventType::Delete,

@@ -1,0 +1,35 @@
+//! Lists of allowed hosts and origins.
+
+use std::collections::BTreeSet;
+
+/// Some names, or (`*`, or none at all, as in etcd) all there are.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AllowList(BTreeSet<String>);
+
+impl AllowList {
+    /// Reads a comma-separated list.
+    pub fn parse(text: &str) -> AllowList {
+        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
+        AllowList(names.map(str::to_owned).collect())
+    }
+
+    pub(crate) fn allows_all(&self) -> bool {
+        self.0.is_empty() || self.0.contains("*")
+    }
+
+    pub(crate) fn allows(&self, name: &str) -> bool {
+        self.allows_all() || self.0.contains(name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_list_holds_everything_as_in_etcd() {
+        assert!(AllowList::parse("").allows("x") && AllowList::parse("a,*").allows("x"));
+        let some = AllowList::parse("a, b");
+        assert!(some.allows("b") && !some.allows("x") && !some.allows(""));
+    }
+}
