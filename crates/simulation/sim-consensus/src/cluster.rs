@@ -13,12 +13,11 @@ use std::time::Duration;
 
 use checker::{ClientId, Outcome};
 use consensus::{Consensus, Role};
-use sim_kernel::Scenario;
-use sim_kernel::Violation;
 use sim_kernel::network::Network;
 use sim_kernel::queue::Queue;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::{ByzantineNode, Schedule, Target};
+use sim_kernel::{Scenario, Violation};
 use trace::{Details, Kind, OpId, Recorder, Stamp};
 use types::{Buggify, NodeId, Time, buggify};
 
@@ -40,11 +39,11 @@ pub(crate) use liveness::{check_healed, heal_node};
 pub(crate) struct Cluster<P: Consensus> {
     pub(crate) shared: Shared,
     pub(crate) nodes: BTreeMap<NodeId, Node<P>>,
-    /// The machines of Byzantine members. Whatever looks for nodes, clients and faults too, finds the honest ones only.
+    /// The machines of Byzantine members. They are not in `nodes`, so clients and faults reach only honest nodes.
     pub(crate) twins: BTreeMap<NodeId, Twin<P>>,
     pub(crate) options: Options,
     schedule: Schedule,
-    /// Whether clients go on asking and faults go on happening.
+    /// Whether clients still send requests and faults still begin.
     pub(crate) in_fault_phase: bool,
 }
 

@@ -278,7 +278,7 @@ impl<P: Consensus> Node<P> {
         Ok(())
     }
 
-    /// Whether bits of its disk have ever flipped. Damage may lie there unseen for a long time, so such a node
+    /// Whether bits of its disk have ever flipped. Damage may stay undetected for a long time, so such a node
     /// is never counted on again.
     pub(crate) fn was_rotten(&self) -> bool {
         self.at_risk || self.rot > 0 || self.disk_is_lost || self.is_harmed()

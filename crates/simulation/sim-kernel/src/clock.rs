@@ -5,11 +5,11 @@ use types::Time;
 /// What a process reads as time since it started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Clock {
-    /// At this simulated time
+    /// The simulated time at which the drift last changed.
     since: Time,
-    /// it showed this,
+    /// The clock's reading at `since`.
     shown: Time,
-    /// and since then it has gained this many parts per million.
+    /// The drift since then, in parts per million.
     drift_ppm: i64,
 }
 
@@ -21,25 +21,25 @@ impl Clock {
         Clock { since: now, shown: Time(0), drift_ppm }
     }
 
-    /// What it shows.
+    /// The clock's reading at the simulated time `now`.
     pub fn mono(&self, now: Time) -> Time {
         let passed = u128::from(now.0.saturating_sub(self.since.0));
         Time(self.shown.0.saturating_add((passed * self.rate() / MILLION) as u64))
     }
 
-    /// When it will show `mono`; not before `since`.
+    /// The simulated time at which the clock reads `mono`; never before the last change of drift.
     pub fn when(&self, mono: Time) -> Time {
         let ahead = u128::from(mono.0.saturating_sub(self.shown.0));
         let passed = u64::try_from((ahead * MILLION).div_ceil(self.rate())).unwrap_or(u64::MAX);
         Time(self.since.0.saturating_add(passed))
     }
 
-    /// From now on it runs at another speed.
+    /// Changes the drift from `now` on, without a jump.
     pub fn set_drift(&mut self, now: Time, drift_ppm: i64) {
         *self = Clock { since: now, shown: self.mono(now), drift_ppm };
     }
 
-    /// What it gains in a million; at least 1, so that it never stands still.
+    /// Ticks per million simulated nanoseconds; at least 1, so that the clock never stops.
     fn rate(&self) -> u128 {
         u128::try_from(1_000_000_i64.saturating_add(self.drift_ppm)).unwrap_or(0).max(1)
     }

@@ -26,7 +26,7 @@ pub struct NetworkProfile {
     pub delay_max: Duration,
 }
 
-/// All links, and the faults that stand on them.
+/// All links, and their active faults.
 #[derive(Debug)]
 pub struct Network {
     seed: u64,
@@ -42,12 +42,12 @@ struct Effect {
     what: Disturbance,
 }
 
-/// What a fault does to the links it stands on.
+/// What a fault does to its links.
 #[derive(Clone, Copy, Debug)]
 pub enum Disturbance {
     /// Everything is lost.
     Cut,
-    /// Everything is held back until then.
+    /// Messages are delayed until this time.
     Clog(Time),
     /// A degraded network.
     Storm(NetworkProfile),
@@ -62,7 +62,7 @@ pub struct Fate {
     pub again: Option<Time>,
 }
 
-/// Messages of one link within one bucket are told apart by their count.
+/// Messages of one link within one bucket are distinguished by their sequence number.
 const BUCKET: Duration = Duration::from_millis(1);
 
 impl Network {
@@ -71,7 +71,7 @@ impl Network {
         Network { seed, base, effects: BTreeMap::new(), bucket: BTreeMap::new() }
     }
 
-    /// Puts a disturbance on some links, under the number of its fault.
+    /// Starts a disturbance on `links`. `fault` identifies it for [`clear`](Network::clear).
     pub fn disturb(&mut self, fault: u64, links: BTreeSet<Link>, what: Disturbance) {
         self.effects.insert(fault, Effect { links, what });
     }
@@ -92,14 +92,14 @@ impl Network {
         }
     }
 
-    /// Whether a message on its way over this link is lost now.
+    /// Whether the link is cut, so that a message in flight is lost.
     pub fn is_cut(&self, link: Link) -> bool {
         self.effects
             .values()
             .any(|effect| matches!(effect.what, Disturbance::Cut) && effect.links.contains(&link))
     }
 
-    /// Decides about a message that leaves now.
+    /// Draws the fate of a message that is sent now.
     pub fn send(&mut self, now: Time, link: Link) -> Fate {
         let mut profile = self.base;
         let mut held_until = now;
@@ -139,7 +139,7 @@ impl NetworkProfile {
         delay_max: Duration::from_micros(500),
     };
 
-    /// Most messages take little longer than the shortest way; some take up to the longest.
+    /// Most delays are close to the minimum; some reach the maximum.
     fn delay(&self, rng: &mut Rng) -> Duration {
         let spread = self.delay_max.saturating_sub(self.delay_min).as_micros() as u64;
         let spread = if rng.below(8) == 0 { spread } else { spread / 8 };

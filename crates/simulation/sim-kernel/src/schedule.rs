@@ -35,7 +35,7 @@ pub use text::ScheduleError;
 /// [`FromStr`](std::str::FromStr).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
-    /// What every message meets, always.
+    /// The network outside of faults.
     pub net: NetworkProfile,
     /// Nodes that are Byzantine for the whole run. The simulator ignores those beyond what the protocol tolerates.
     pub byzantine_nodes: Vec<ByzantineNode>,
@@ -82,9 +82,9 @@ pub enum Fault {
         /// What goes wrong with what.
         armed: Armed,
     },
-    /// `pause WHO`: the process stands still, its clocks go on.
+    /// `pause WHO`: the process is paused; its clocks keep running.
     Pause {
-        /// Who stands still.
+        /// The node to pause.
         who: Target,
     },
     /// `cut SHAPE`: messages are lost between some nodes.
@@ -101,7 +101,7 @@ pub enum Fault {
     Storm {
         /// Between whom.
         shape: Shape,
-        /// What messages meet there.
+        /// The network on those links.
         net: NetworkProfile,
     },
     /// `reset SHAPE`: connections break, and whoever was to hear over them is told so. It happens at once, and lasts no
@@ -110,7 +110,7 @@ pub enum Fault {
         /// Between whom.
         shape: Shape,
     },
-    /// `poison WHO`: a node proposes bytes that are no command, as a front-end with a bug would. It happens at once, and
+    /// `poison WHO`: a node proposes a malformed command, as a front-end with a bug would. It happens at once, and
     /// lasts no longer.
     Poison {
         /// Who proposes it.
@@ -191,20 +191,20 @@ pub enum MemberChange {
     AddLearner,
     /// A learner becomes a voter: `promote`.
     Promote,
-    /// Goes: `remove`.
+    /// Leaves the cluster: `remove`.
     Remove,
-    /// Is known by another description: `describe`.
+    /// Gets a new description: `describe`.
     Describe,
     /// A learner takes a voter's place, in one step: `replace-nOLD`.
     Replace(NodeId),
 }
 
-/// Whom a fault hits; found out when it begins.
+/// The nodes that a fault hits, resolved when it begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Target {
     /// This node: `n1`.
     Node(NodeId),
-    /// Whoever leads in the highest epoch: `leader`. Nobody if nobody does.
+    /// The leader of the highest epoch, if there is one: `leader`.
     Leader,
     /// The running node that follows the leader in the order of ids: `follower`.
     Follower,

@@ -47,9 +47,9 @@ pub struct Tried {
     pub runs: u64,
     /// What was tried: `fewer faults`.
     pub what: &'static str,
-    /// Whether it still breaks the promise, and is the one to go on from.
+    /// Whether it fails the same check, so that shrinking continues from it.
     pub kept: bool,
-    /// Faults of the least failing schedule so far.
+    /// The number of faults in the smallest failing schedule so far.
     pub faults: u64,
 }
 
@@ -78,7 +78,7 @@ struct Shrinker<'a, F> {
     watch: &'a mut dyn FnMut(&Tried),
 }
 
-/// Faults are not made shorter than this: what is left is a moment.
+/// Faults are not shortened below this.
 const MOMENT: Duration = Duration::from_millis(1);
 
 impl<F: AsRef<Violation>> Shrinker<'_, F> {
@@ -195,12 +195,12 @@ impl<F: AsRef<Violation>> Shrinker<'_, F> {
     }
 }
 
-/// The text of a schedule knows no less than a microsecond.
+/// Rounds down to microseconds, the resolution of a schedule's text.
 fn halve(time: &mut Duration) {
     *time = Duration::from_micros(u64::try_from(time.as_micros() / 2).unwrap_or(u64::MAX));
 }
 
-/// The same kind of fault with less to it, the simplest first.
+/// Simpler variants of a fault, the simplest first.
 fn simpler(fault: &Fault) -> Vec<Fault> {
     match fault {
         Fault::Crash { who, point, rot } => {

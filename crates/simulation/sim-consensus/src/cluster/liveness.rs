@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use checker::{Call, ClientId, Level, Outcome};
 use consensus::Consensus;
-use sim_kernel::Scenario;
-use sim_kernel::Violation;
 use sim_kernel::network::Disturbance;
 use sim_kernel::random::{self, Purpose};
+use sim_kernel::{Scenario, Violation};
 use trace::OpId;
 use types::{Buggify, NodeId, Time};
 

@@ -14,23 +14,23 @@ use super::profile::ScheduleParameters;
 use super::text::{Span, node, number, pairs, share, span};
 use crate::random::{self, Purpose};
 
-/// A member that is played by twins, two instances of the real core with its name and keys. What is left out of its text is
-/// zero: it does not happen.
+/// A member that is played by twins, two instances of the real core with its name and keys. A parameter that the text omits
+/// is zero, which switches that behaviour off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ByzantineNode {
     /// The node.
     pub who: NodeId,
-    /// So long each twin talks to the same part of the others; then the parts are drawn anew.
+    /// How long each twin talks to the same subset of peers before the subsets are drawn again.
     pub parts: Duration,
-    /// Kinds of messages that a twin keeps from one of the others, or does not hear, while the parts last.
+    /// The share of message kinds that a twin neither sends to a peer nor receives from it during one such period.
     pub withheld_ppm: u32,
-    /// Messages after which an old one, its own or another's, goes to somebody.
+    /// The share of messages after which an old message is replayed to a random peer.
     pub replayed_ppm: u32,
-    /// Messages whose bytes are changed.
+    /// The share of messages that are corrupted.
     pub forged_ppm: u32,
-    /// After about so long, a twin starts again from what its disk once held, or from nothing, or asks for nonsense.
+    /// The mean time until a twin restarts from an old or empty disk, or proposes a malformed command.
     pub forgets: Duration,
-    /// The second twin's wall clock is so many milliseconds ahead.
+    /// How far the second twin's wall clock is ahead.
     pub clock_ms: i64,
 }
 
@@ -78,7 +78,7 @@ impl ByzantineNode {
         }
     }
 
-    /// The same with one thing less, the simplest first.
+    /// Variants with fewer behaviours, the simplest first.
     pub(crate) fn simpler(&self) -> Vec<ByzantineNode> {
         let less = [
             ByzantineNode {

@@ -44,7 +44,7 @@ struct Draw<'a> {
 }
 
 impl Draw<'_> {
-    /// One fault, or a row of faults that belong together.
+    /// One fault, or a series of faults that belong together.
     fn next(&mut self) -> Vec<Timed> {
         let FaultProfile { crash, blackout, rot, pause, cut, clog, storm, slow, clock, churn, .. } =
             self.parameters.profile;
@@ -109,7 +109,7 @@ impl Draw<'_> {
         Fault::Crash { who: self.target(), point: CrashPoint::Now, rot }
     }
 
-    /// A disk that goes wrong, and where that takes a restart to be met, a crash.
+    /// A disk fault, followed by a crash if only recovery would read the affected data.
     fn disk(&mut self) -> Vec<Timed> {
         let FaultProfile { disk_faults, disk_acts, .. } = &self.parameters.profile;
         let pairs = disk_faults.iter().flat_map(|fault| disk_acts.iter().map(|act| (*fault, *act)));
@@ -139,7 +139,7 @@ impl Draw<'_> {
         }
     }
 
-    /// One wish, or a spare node that comes and takes somebody's place.
+    /// One membership change, or two that replace a member with a spare node.
     fn members(&mut self) -> Vec<Timed> {
         let ScheduleParameters { nodes, spares, .. } = *self.parameters;
         let anybody = |rng: &mut Rng| NodeId(rng.between(1, nodes + spares));
@@ -214,7 +214,7 @@ impl Draw<'_> {
         row.collect()
     }
 
-    /// Leaders that come and go while each is heard by a few only, so that logs part and meet again.
+    /// Short-lived leaders that each reach few nodes, so that logs diverge and must be reconciled.
     fn churn(&mut self) -> Vec<Timed> {
         let election = self.parameters.election;
         let mut row = Vec::new();

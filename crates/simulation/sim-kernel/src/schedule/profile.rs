@@ -29,10 +29,10 @@ pub struct ScheduleParameters {
     pub drift_ppm: u64,
 }
 
-/// What goes wrong. Weights are relative, 0 switches a class off.
+/// The relative weight of each class of fault; 0 switches a class off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FaultProfile {
-    /// What every message meets.
+    /// The network between faults.
     pub net: NetworkProfile,
     /// Mean time between faults.
     pub gap: Duration,
@@ -46,13 +46,13 @@ pub struct FaultProfile {
     pub rot: u32,
     /// A node loses its disk.
     pub wipe: u32,
-    /// Disks refuse, lie and lose power at the effects that `disk_acts` and `disk_faults` leave.
+    /// A disk operation in `disk_acts` suffers a fault in `disk_faults`.
     pub disk: u32,
-    /// What goes wrong with disks in this run,
+    /// The disk faults that are enabled.
     pub disk_faults: Vec<DiskFault>,
-    /// and with which of their effects.
+    /// The disk operations that can suffer them.
     pub disk_acts: Vec<Act>,
-    /// A node stands still.
+    /// A process is paused.
     pub pause: u32,
     /// Links are cut.
     pub cut: u32,
@@ -64,9 +64,9 @@ pub struct FaultProfile {
     pub slow: u32,
     /// Wall clocks jump, and monotonic ones change their speed.
     pub clock: u32,
-    /// A row of short-lived leaders, each reaching only a few others: what unfinished replication needs.
+    /// A series of short-lived leaders that each reach few nodes, which leaves entries partly replicated.
     pub churn: u32,
-    /// A row of elections whose voters die as soon as they have voted.
+    /// A series of elections whose voters crash right after voting.
     pub split_vote: u32,
     /// The operator changes the membership.
     pub member: u32,
@@ -74,7 +74,7 @@ pub struct FaultProfile {
     pub transfer: u32,
     /// Connections break.
     pub reset: u32,
-    /// Somebody proposes what is no command.
+    /// A node proposes a malformed command.
     pub poison: u32,
     /// The number of Byzantine members (a count, not a weight).
     pub byzantine_nodes: u64,
@@ -142,7 +142,7 @@ impl FaultProfile {
     }
 }
 
-/// Each with an even chance.
+/// A random subset: each element is kept with probability one half.
 fn some_of<T: Copy>(all: &[T], rng: &mut Rng) -> Vec<T> {
     all.iter().copied().filter(|_| rng.below(2) == 0).collect()
 }
