@@ -53,6 +53,6 @@ pub fn grpc_request(data: &[u8]) {
 /// Files of `/proc`.
 pub fn proc_files(data: &[u8]) {
     if let Ok(text) = std::str::from_utf8(data) {
-        etcd::fuzzing::process(text);
+        os::Usage::parse(text, text, text, 100);
     }
 }

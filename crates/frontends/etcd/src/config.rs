@@ -3,12 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use serving::admission::{Prefixes, Priority};
+use serving::http::{AllowList, Keepalive};
+use serving::login::Jwt;
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
-
-use crate::admission::{Prefixes, Priority};
-use crate::allow_list::AllowList;
-use crate::login::Jwt;
 
 /// The version of etcd's API that this front-end implements; clients decide by it what they may ask.
 pub const ETCD_API_VERSION: &str = "3.5.17";
@@ -82,15 +81,6 @@ pub enum AutoCompaction {
     Revisions(u64),
 }
 
-/// HTTP/2 pings from the server.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Keepalive {
-    /// How long a connection is silent before it is pinged (`--grpc-keepalive-interval`).
-    pub interval: Duration,
-    /// How long the answer may take before the connection is closed (`--grpc-keepalive-timeout`).
-    pub timeout: Duration,
-}
-
 impl Default for ServerConfig {
     fn default() -> Self {
         ServerConfig {
@@ -125,6 +115,17 @@ impl Default for ServerConfig {
 }
 
 impl ServerConfig {
+    /// The settings of each HTTP connection.
+    pub(crate) fn http(&self) -> serving::http::Settings {
+        serving::http::Settings {
+            max_concurrent_streams: self.max_concurrent_streams,
+            keepalive: self.keepalive,
+            ping_interval_min: self.ping_interval_min,
+            handshake_timeout: self.handshake_timeout,
+            header_timeout: self.header_timeout,
+        }
+    }
+
     /// How long a request may take: disk and network, and two elections.
     pub(crate) fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + 2 * self.election_timeout

@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 
 use kv::{Alarm, AlarmKind};
 use node::{Handle, StateEngine};
+use serving::Shutdown;
+use serving::login::{Passwords, Tokens};
 use tonic::Status;
 
 use crate::admission::Admission;
@@ -13,12 +15,10 @@ use crate::call::Call;
 use crate::config::ServerConfig;
 use crate::errors;
 use crate::limits;
-use crate::login::{Passwords, Tokens};
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::quota::Quota;
 use crate::reply_mode::ReplyMode;
-use crate::shutdown::Shutdown;
 use crate::watch_hub::hub::Hub;
 use crate::watch_hub::page_cache::PageCache;
 

@@ -3,6 +3,7 @@
 //! Client libraries of etcd recognise an error by its *text*, so these strings are part of the API
 //! (`rpctypes` in etcd's source). One table, nothing assembled elsewhere.
 
+use serving::login::PasswordError;
 use tonic::{Code, Status};
 
 /// A refusal with etcd's code and text.
@@ -276,6 +277,17 @@ pub(crate) fn prefix_full(prefix: &[u8]) -> Status {
 /// An RPC that this version does not carry out.
 pub(crate) fn unsupported(what: &str) -> Status {
     Status::unimplemented(format!("etcdserver: not supported by this version of Althing: {what}"))
+}
+
+/// The status for a password that was not hashed or checked.
+pub(crate) fn of_password(error: PasswordError) -> Status {
+    match error {
+        PasswordError::TooLong => PASSWORD_TOO_LONG,
+        PasswordError::Throttled => TOO_MANY_REQUESTS,
+        PasswordError::InvalidHash => NO_HASH,
+        PasswordError::Stopped => STOPPED,
+    }
+    .into()
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use kv::{Command, RangeRequest};
 use prost::Message;
 
 use crate::proto::{etcdserverpb as pb, health, v3electionpb, v3lockpb};
-use crate::{convert, grpc, metrics, watch};
+use crate::{convert, grpc, watch};
 
 /// Bytes that the message of a unary request may have in [`body`].
 pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
@@ -61,11 +61,6 @@ pub fn timeout(text: &str) {
         assert!(timeout.as_secs() <= 99_999_999 * 3600);
         assert!(text.len() <= 9);
     }
-}
-
-/// What `/proc` says about this process is read or not.
-pub fn process(text: &str) {
-    metrics::read_process(text);
 }
 
 /// A request decodes to a message that encodes to what decodes to itself again; what it comes to, for requests

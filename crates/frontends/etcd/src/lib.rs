@@ -14,21 +14,17 @@
 //! - E3  Bytes from clients are decoded in place and never trusted: whatever comes, the answer is a status.
 //! - E4  No client is answered from the state before the member has caught up after its start (`catch_up`).
 //!
-//! Not here: what requests mean (`kv`), how they are replicated (`node`).
+//! Not here: what requests mean (`kv`), how they are replicated (`node`), and sockets, TLS and login (`serving`).
 
 mod admission;
-mod allow_list;
 mod auth;
-mod authority_io;
 mod call;
 mod catch_up;
 mod cluster;
-mod coalescing_io;
 mod compactor;
 mod config;
 mod context;
 mod convert;
-mod counted_io;
 mod dial;
 mod endpoints;
 mod errors;
@@ -36,7 +32,6 @@ mod errors;
 pub mod fuzzing;
 mod gateway;
 mod grpc;
-mod guarded_io;
 mod health;
 mod http_router;
 mod import;
@@ -44,7 +39,6 @@ mod kv_service;
 mod lease;
 mod limits;
 mod listener;
-mod login;
 mod long_range;
 mod maintenance;
 mod method;
@@ -57,17 +51,17 @@ mod reflection;
 mod reply_mode;
 mod router;
 mod server;
-mod shutdown;
 mod snapshot;
 mod watch;
 mod watch_hub;
 
-pub use admission::{PrefixError, Prefixes, Priority};
-pub use allow_list::AllowList;
-pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, Keepalive, ServerConfig};
+pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ServerConfig};
 pub use dial::{connect, probe_tls};
 pub use listener::{Listener, Offer};
-pub use login::{Jwt, JwtError};
 pub use proto::API_DESCRIPTION;
 pub use reply_mode::ReplyMode;
 pub use server::Server;
+// The types of `ServerConfig`'s fields.
+pub use serving::admission::{PrefixError, Prefixes, Priority};
+pub use serving::http::{AllowList, Keepalive};
+pub use serving::login::{Jwt, JwtError};

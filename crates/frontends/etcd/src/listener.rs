@@ -1,27 +1,14 @@
-//! The sockets that clients connect to.
+//! A client socket, and which of the APIs are served on it.
 
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use tls::Tls;
 use tls::rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
-/// Clients of a Unix socket have no address; they are on this machine.
-const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
-
-/// The first byte of a TLS connection: a handshake record (RFC 8446 §5.1).
-const TLS_HANDSHAKE: u8 = 22;
-
-/// A socket that clients connect to, the certificates for it, if it speaks TLS, and what is answered there.
+/// A socket for [`Server::serve`](crate::Server::serve). Converted from a TCP or Unix listener, it serves everything without TLS.
 #[derive(Debug)]
 pub struct Listener {
-    pub(crate) socket: Socket,
-    pub(crate) tls: Option<Arc<Tls<ServerConfig>>>,
-    /// Whether clients may leave TLS out although there are certificates.
-    pub(crate) allows_plaintext: bool,
+    pub(crate) socket: serving::Listener,
     pub(crate) offer: Offer,
 }
 
@@ -41,13 +28,14 @@ pub enum Offer {
 impl Listener {
     /// A socket on which everything is encrypted.
     pub fn encrypted(socket: impl Into<Listener>, tls: Arc<Tls<ServerConfig>>) -> Listener {
-        Listener { tls: Some(tls), ..socket.into() }
+        let Listener { socket, offer } = socket.into();
+        Listener { socket: serving::Listener::encrypted(socket, tls), offer }
     }
 
     /// Serves clients without TLS too, on a TCP socket that is listed as both `http://` and `https://`.
     #[must_use]
     pub fn allowing_plaintext(self) -> Listener {
-        Listener { allows_plaintext: true, ..self }
+        Listener { socket: self.socket.allowing_plaintext(), ..self }
     }
 
     /// Limits what is answered.
@@ -61,77 +49,10 @@ impl Listener {
     pub fn for_metrics(self) -> Listener {
         self.offering(Offer::Metrics)
     }
-
-    fn plaintext(socket: Socket) -> Listener {
-        Listener { socket, tls: None, allows_plaintext: false, offer: Offer::Everything }
-    }
 }
 
-impl From<TcpListener> for Listener {
-    /// Without TLS.
-    fn from(socket: TcpListener) -> Listener {
-        Listener::plaintext(Socket::Tcp(socket))
-    }
-}
-
-impl From<UnixListener> for Listener {
-    /// Without TLS.
-    fn from(socket: UnixListener) -> Listener {
-        Listener::plaintext(Socket::Unix(socket))
-    }
-}
-
-#[derive(Debug)]
-pub(crate) enum Socket {
-    Tcp(TcpListener),
-    Unix(UnixListener),
-}
-
-impl Socket {
-    pub(crate) async fn accept(&self) -> io::Result<(Accepted, SocketAddr)> {
-        Ok(match self {
-            Socket::Tcp(listener) => {
-                let (stream, mut address) = listener.accept().await?;
-                // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
-                address.set_ip(address.ip().to_canonical());
-                (Accepted::Tcp(stream), address)
-            }
-            Socket::Unix(listener) => (Accepted::Unix(listener.accept().await?.0), UNIX_CLIENT),
-        })
-    }
-}
-
-/// A connection from which nothing has been read yet.
-#[derive(Debug)]
-pub(crate) enum Accepted {
-    Tcp(TcpStream),
-    Unix(UnixStream),
-}
-
-/// A connection of either kind. Boxed, so that the HTTP server is not compiled once more for Unix sockets.
-pub(crate) type Stream = Box<dyn Io>;
-
-pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug {}
-
-impl Io for TcpStream {}
-impl Io for UnixStream {}
-
-impl Accepted {
-    /// Waits for the first byte, and returns whether it begins something other than TLS.
-    pub(crate) async fn is_plaintext(&self) -> io::Result<bool> {
-        let Accepted::Tcp(stream) = self else { return Ok(false) };
-        let mut first = [0];
-        stream.peek(&mut first).await?;
-        Ok(first != [TLS_HANDSHAKE])
-    }
-
-    pub(crate) fn into_stream(self) -> io::Result<Stream> {
-        Ok(match self {
-            Accepted::Tcp(stream) => {
-                stream.set_nodelay(true)?;
-                Box::new(stream)
-            }
-            Accepted::Unix(stream) => Box::new(stream),
-        })
+impl<S: Into<serving::Listener>> From<S> for Listener {
+    fn from(socket: S) -> Listener {
+        Listener { socket: socket.into(), offer: Offer::Everything }
     }
 }

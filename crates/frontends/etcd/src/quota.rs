@@ -10,11 +10,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use node::{DefragmentError, Handle};
+use serving::Shutdown;
 use tokio::sync::{Notify, oneshot};
 use tonic::Status;
 
 use crate::errors;
-use crate::shutdown::Shutdown;
 
 /// How often the size is checked for the log, and for work to do. Writes check it themselves.
 const CHECK_EVERY: Duration = Duration::from_millis(500);

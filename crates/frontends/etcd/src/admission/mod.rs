@@ -10,28 +10,21 @@
 //!
 //! Not here: reads. Linearizable reads share one round of messages, and need no permit.
 
-mod fair_queue;
-mod limiter;
-mod prefixes;
 mod quotas;
-mod window;
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use kv::{Caller, Command, Need, needs_of};
 use node::StateEngine;
+use serving::admission::{Limiter, Permit, Prefixes, Priority, Tenant};
 use tonic::Status;
 
 use crate::call::Call;
 use crate::config::ServerConfig;
 use crate::errors;
-use limiter::{Limiter, Permit};
 use quotas::Quotas;
 
-pub use fair_queue::Priority;
-pub use prefixes::{PrefixError, Prefixes};
 pub(crate) use quotas::{Quota, count};
 
 /// See the module's description.
@@ -40,17 +33,6 @@ pub(crate) struct Admission {
     priorities: Prefixes<Priority>,
     pub(crate) quotas: Quotas,
     pub(crate) limiter: Arc<Limiter>,
-}
-
-/// Who a write is accounted to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Tenant {
-    /// The server itself.
-    Server,
-    /// A user.
-    User(Arc<str>),
-    /// A client's address, if it is not authenticated.
-    Address(Option<IpAddr>),
 }
 
 /// A write of so many bytes counts as one more.
@@ -78,7 +60,7 @@ impl Admission {
     ) -> Result<Permit, Status> {
         self.quotas.check(reader, command)?;
         let cost = 1 + call.message_bytes as u64 / BYTES_PER_COST;
-        let flow = || (Tenant::of(call), self.priority(command));
+        let flow = || (tenant(call), self.priority(command));
         let permit = self.limiter.acquire(cost, flow, timeout).await;
         permit.ok_or_else(|| errors::TOO_MANY_REQUESTS.into())
     }
@@ -108,13 +90,11 @@ impl Admission {
     }
 }
 
-impl Tenant {
-    fn of(call: &Call) -> Tenant {
-        match &call.caller {
-            Caller::Server => Tenant::Server,
-            Caller::User { name, .. } => Tenant::User(name.clone()),
-            Caller::Nobody => Tenant::Address(call.peer.map(|peer| peer.ip())),
-        }
+fn tenant(call: &Call) -> Tenant {
+    match &call.caller {
+        Caller::Server => Tenant::Server,
+        Caller::User { name, .. } => Tenant::User(name.clone()),
+        Caller::Nobody => Tenant::Address(call.peer.map(|peer| peer.ip())),
     }
 }
 

@@ -9,11 +9,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use kv::{Command, Event, PutRequest, RangeRequest, ReadError, RequestOp, Revision, TxnRequest};
 use node::{Next, StateEngine, Subscription};
+use serving::Shutdown;
+use serving::admission::Prefixes;
 use tonic::Status;
 
-use super::prefixes::Prefixes;
 use crate::errors;
-use crate::shutdown::Shutdown;
 
 /// Bytes of pairs that are read at a time to be counted.
 const PAGE_BYTES: usize = 1 << 20;

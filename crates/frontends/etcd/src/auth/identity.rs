@@ -1,28 +1,16 @@
 //! Identifies the caller from a token or a client certificate, and checks its access level.
 
-use std::net::SocketAddr;
-use std::sync::Arc;
-
 use http::{Extensions, HeaderMap, Request};
 use kv::{Caller, Need};
+use serving::Peer;
+use serving::login::Bearer;
 use tonic::{Code, Status};
 
 use super::access::{AccessLevel, access_level};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::login::Bearer;
 use crate::method::Method;
-
-/// Who is at the other end of a connection; an extension of each of its requests.
-#[derive(Clone, Debug)]
-pub(crate) struct Peer {
-    pub(crate) address: SocketAddr,
-    /// Whether it knows by a certificate whom it speaks to.
-    pub(crate) is_secure: bool,
-    /// The common name of the certificate that it showed, if it had to show one.
-    pub(crate) common_name: Option<Arc<str>>,
-}
 
 /// Identifies the caller and checks its access level (AccessChecked).
 pub(crate) async fn admit(

@@ -3,12 +3,12 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use kv::{AuthChange, Permission, PermissionKind, ROOT, Secret};
+use serving::login::{self, Bearer};
 use tonic::Status;
 
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::login::{self, Bearer};
 use crate::proto::{authpb, etcdserverpb as pb};
 use authpb::permission::Type;
 
@@ -80,9 +80,9 @@ pub(crate) async fn user_add(
     let password = match has_password {
         // Whoever moves users from one cluster to another knows no passwords.
         true if request.password.is_empty() && !request.hashed_password.is_empty() => {
-            Some(login::hashed(&request.hashed_password)?)
+            Some(Secret(login::decode_hash(&request.hashed_password).map_err(errors::of_password)?))
         }
-        true => Some(context.passwords.hash(request.password).await?),
+        true => Some(Secret(context.passwords.hash(request.password).await.map_err(errors::of_password)?)),
         false => None,
     };
     let header = change(context, &call, AuthChange::UserAdd { name: request.name, password }).await?;
@@ -94,7 +94,7 @@ pub(crate) async fn user_change_password(
     call: Call,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-    let password = context.passwords.hash(request.password).await?;
+    let password = Secret(context.passwords.hash(request.password).await.map_err(errors::of_password)?);
     let header =
         change(context, &call, AuthChange::UserChangePassword { name: request.name, password }).await?;
     Ok(pb::AuthUserChangePasswordResponse { header })
@@ -123,9 +123,14 @@ pub(crate) async fn authenticate(
         return Err(errors::AUTH_NOT_ENABLED.into());
     }
     let user = context.own_reader().user(&request.name).map_err(errors::of_read)?;
-    let hash = user.and_then(|user| user.password);
+    let hash = user.and_then(|user| user.password).map(|Secret(hash)| hash);
     let from = call.peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
-    if !context.passwords.check(from, &request.name, request.password, hash).await? {
+    if !context
+        .passwords
+        .check(from, &request.name, request.password, hash)
+        .await
+        .map_err(errors::of_password)?
+    {
         tracing::info!(target: "audit", %from, user = request.name, "a wrong name or password");
         return Err(errors::AUTH_FAILED.into());
     }

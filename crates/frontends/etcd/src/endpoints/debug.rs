@@ -4,14 +4,15 @@
 
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde::Serialize;
+use serving::http::query_values;
+use serving::{process, profile};
 use tonic::Code;
 
-use super::message::{JSON, TEXT, parameters, response};
-use super::profile;
+use super::response::{JSON, TEXT, response};
+use crate::auth;
 use crate::config::ETCD_API_VERSION;
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody};
-use crate::{auth, metrics};
 
 /// Where programs of Go tell their variables; names are etcd's where it has the same.
 #[derive(Serialize)]
@@ -65,7 +66,7 @@ pub(super) async fn refusal(
 }
 
 pub(super) fn variables(context: &ServerContext) -> Response<Body> {
-    let process = metrics::process().unwrap_or_default();
+    let process = process::read().unwrap_or_default();
     let status = context.handle.status();
     let replication = &status.replication;
     let variables = Variables {
@@ -91,7 +92,7 @@ pub(super) fn variables(context: &ServerContext) -> Response<Body> {
 
 /// `/debug/pprof/profile?seconds=30`, for `go tool pprof` and whatever else reads its files.
 pub(super) async fn profile(context: &ServerContext, request: &Request<RequestBody>) -> Response<Body> {
-    let seconds = parameters(request, "seconds").next().map_or(Some(30), |text| text.parse().ok());
+    let seconds = query_values(request, "seconds").next().map_or(Some(30), |text| text.parse().ok());
     let Some(seconds) = seconds.filter(|seconds| (1..=300).contains(seconds)) else {
         return response(StatusCode::BAD_REQUEST, TEXT, "seconds is a number from 1 to 300\n");
     };

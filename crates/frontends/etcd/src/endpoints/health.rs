@@ -8,8 +8,9 @@
 use http::{Request, Response, StatusCode};
 use kv::AlarmKind;
 use node::StateFault;
+use serving::http::query_values;
 
-use super::message::{JSON, TEXT, parameters, response};
+use super::response::{JSON, TEXT, response};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody};
@@ -81,7 +82,7 @@ pub(super) async fn run(
     request: &Request<RequestBody>,
     checks: &[Check],
 ) -> Response<Body> {
-    let excluded: Vec<&str> = parameters(request, "exclude").collect();
+    let excluded: Vec<&str> = query_values(request, "exclude").collect();
     let (mut lines, mut is_well) = (String::new(), true);
     for check in checks.iter().filter(|check| !excluded.contains(&check.name())) {
         match check.run(context).await {
@@ -96,7 +97,7 @@ pub(super) async fn run(
     if !is_well {
         return response(StatusCode::SERVICE_UNAVAILABLE, TEXT, lines);
     }
-    let is_verbose = parameters(request, "verbose").next().is_some();
+    let is_verbose = query_values(request, "verbose").next().is_some();
     response(StatusCode::OK, TEXT, if is_verbose { lines + "ok\n" } else { "ok\n".to_owned() })
 }
 
@@ -114,8 +115,8 @@ pub(super) async fn health(context: &ServerContext, request: &Request<RequestBod
 }
 
 async fn unhealthy(context: &ServerContext, request: &Request<RequestBody>) -> Option<String> {
-    let excluded: Vec<&str> = parameters(request, "exclude").collect();
-    let is_serializable = parameters(request, "serializable").next() == Some("true");
+    let excluded: Vec<&str> = query_values(request, "exclude").collect();
+    let is_serializable = query_values(request, "serializable").next() == Some("true");
     // The serializable check is a liveness probe: a restart would not cure damage, and would interrupt a rebuild.
     match context.handle.state_fault().filter(|_| !is_serializable) {
         Some(StateFault::Damaged(_)) => return Some("STATE DAMAGED".to_owned()),

@@ -6,13 +6,14 @@ use std::time::{Duration, SystemTime};
 use consensus::Role;
 use metrics::HistogramSnapshot;
 use node::PeerMetrics;
+use serving::prometheus::{Text, quoted};
 use types::NodeId;
 
 use crate::admission::{Admission, Quota};
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
 use crate::context::ServerContext;
 use crate::method::Method;
-use crate::metrics::{CODES, HANDLING_BOUNDS, Metrics, Text, code_label, process};
+use crate::metrics::{CODES, HANDLING_BOUNDS, Metrics, code_label};
 
 /// Everything that there is to tell, as Prometheus reads it.
 pub(super) fn page(context: &ServerContext) -> String {
@@ -26,7 +27,7 @@ pub(super) fn page(context: &ServerContext) -> String {
     clients(&mut text, &context.metrics);
     peers(&mut text, context);
     rpcs(&mut text, &context.metrics);
-    process_figures(&mut text);
+    serving::process::write_metrics(&mut text);
     text.finish()
 }
 
@@ -133,11 +134,6 @@ fn admission(text: &mut Text, context: &ServerContext) {
     let help = "Bytes of keys and values that live below a prefix with a quota.";
     family("althing_prefix_bytes", help, Quota::used_bytes);
     family("althing_prefix_quota_bytes", "How many may.", |quota| quota.bytes_max);
-}
-
-/// A label's value as the format wants it.
-fn quoted(value: &str) -> String {
-    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }
 
 /// Who this member is, and how it stands.
@@ -362,12 +358,12 @@ fn clients(text: &mut Text, metrics: &Metrics) {
     text.counter(
         "etcd_network_client_grpc_sent_bytes_total",
         "Bytes sent to clients.",
-        metrics.sent_bytes.get(),
+        metrics.traffic.sent_bytes.get(),
     );
     text.counter(
         "etcd_network_client_grpc_received_bytes_total",
         "Bytes received from clients.",
-        metrics.received_bytes.get(),
+        metrics.traffic.received_bytes.get(),
     );
     let name = "etcd_server_client_requests_total";
     text.family(name, "counter", "Requests, by the version of the API that their clients were made for.");
@@ -492,21 +488,4 @@ fn rpcs(text: &mut Text, metrics: &Metrics) {
         let sum = Duration::from_nanos(rpc.took_nanos.get()).as_secs_f64();
         text.histogram(name, labels, buckets, total, sum);
     }
-}
-
-fn process_figures(text: &mut Text) {
-    let Some(process) = process() else { return };
-    text.gauge("process_resident_memory_bytes", "Resident memory in bytes.", process.resident_bytes);
-    text.gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", process.virtual_bytes);
-    text.family("process_cpu_seconds_total", "counter", "Processor time in seconds.");
-    text.sample("process_cpu_seconds_total", "", process.cpu_seconds);
-    text.gauge(
-        "process_start_time_seconds",
-        "When the process began, in seconds since 1970.",
-        process.started_at_seconds,
-    );
-    text.gauge("process_open_fds", "Open file descriptors.", process.open_fds);
-    text.gauge("process_max_fds", "The most file descriptors allowed.", process.max_fds);
-    text.gauge("os_fd_used", "Open file descriptors.", process.open_fds);
-    text.gauge("os_fd_limit", "The most file descriptors allowed.", process.max_fds);
 }

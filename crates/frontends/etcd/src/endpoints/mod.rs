@@ -2,18 +2,17 @@
 
 mod debug;
 mod health;
-mod message;
 mod metrics;
-mod profile;
+mod response;
 
 use http::{Method, Request, Response, StatusCode};
+use serving::prometheus::CONTENT_TYPE;
 
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody};
-use crate::metrics::CONTENT_TYPE;
 use health::Check;
-use message::{JSON, TEXT, response};
+use response::{JSON, TEXT, response};
 
 /// What there is to get.
 enum Endpoint {

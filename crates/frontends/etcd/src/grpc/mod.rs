@@ -21,6 +21,7 @@ use std::time::{Duration, Instant};
 use http::{Extensions, HeaderMap};
 use kv::Caller;
 use prost::Message;
+use serving::Peer;
 use tokio_stream::Stream;
 use tonic::codec::{BufferSettings, CompressionEncoding};
 use tonic::codegen::Service;
@@ -33,7 +34,7 @@ pub(crate) use request_body::RequestBody;
 #[cfg(feature = "fuzzing")]
 pub(crate) use {compression::inflate, frame::read as read_message};
 
-use crate::auth::{self, Peer};
+use crate::auth;
 use crate::call::Call;
 use crate::catch_up::hold_request;
 use crate::context::ServerContext;

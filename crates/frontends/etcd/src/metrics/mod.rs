@@ -5,21 +5,16 @@
 //! (`etcd-metrics.md`).
 
 mod clients;
-mod process;
-mod text;
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use metrics::{Counter, Histogram};
+use serving::Traffic;
 use tonic::Code;
 
 use crate::method::Method;
 use clients::Clients;
-
-#[cfg(feature = "fuzzing")]
-pub(crate) use process::fuzzing as read_process;
-pub(crate) use process::read as process;
-pub(crate) use text::{CONTENT_TYPE, Text};
 
 /// gRPC's status codes, 0 to 16.
 pub(crate) const CODES: usize = 17;
@@ -67,8 +62,7 @@ pub(crate) struct Metrics {
     /// How long it takes until a client has a snapshot.
     pub(crate) snapshots: Histogram<17, 10_000_000>,
     /// Bytes written to clients' connections, and read from them.
-    pub(crate) sent_bytes: Counter,
-    pub(crate) received_bytes: Counter,
+    pub(crate) traffic: Arc<Traffic>,
     pub(crate) watch_streams: Counter,
     pub(crate) watchers: Counter,
     /// Watchers that read history because they are behind.
@@ -87,8 +81,7 @@ impl Default for Metrics {
             reads: Default::default(),
             hashes: Default::default(),
             snapshots: Histogram::default(),
-            sent_bytes: Counter::default(),
-            received_bytes: Counter::default(),
+            traffic: Arc::default(),
             watch_streams: Counter::default(),
             watchers: Counter::default(),
             slow_watchers: Counter::default(),

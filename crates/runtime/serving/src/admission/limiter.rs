@@ -17,10 +17,10 @@ const WAITING_MAX: usize = 16_384;
 
 /// Grants [`Permit`]s for writes.
 #[derive(Debug, Default)]
-pub(crate) struct Limiter {
+pub struct Limiter {
     state: Mutex<State>,
     /// Writes that got no permit.
-    pub(crate) refused: Counter,
+    pub refused: Counter,
 }
 
 #[derive(Debug, Default)]
@@ -41,19 +41,19 @@ impl State {
 
 /// Allows one write, which counts as in flight until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Permit {
+pub struct Permit {
     limiter: Arc<Limiter>,
     /// 0 once it is released.
     cost: u64,
     /// How long the write was queued.
-    pub(crate) waited: Duration,
+    pub waited: Duration,
     /// When it was granted, if the member was unloaded then.
     sample_start: Option<Instant>,
 }
 
 impl Limiter {
     /// Waits up to `timeout` for a permit; `None` if the member is overloaded. `flow` is only called under load. Cancel safe.
-    pub(super) async fn acquire(
+    pub async fn acquire(
         self: &Arc<Limiter>,
         cost: u64,
         flow: impl FnOnce() -> Flow,
@@ -93,7 +93,7 @@ impl Limiter {
     }
 
     /// The number of queued writes.
-    pub(crate) fn waiting(&self) -> usize {
+    pub fn waiting(&self) -> usize {
         self.lock().queue.len()
     }
 

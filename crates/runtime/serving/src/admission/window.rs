@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::Tenant;
+use super::tenant::Tenant;
 
 /// The lowest limit, in units of cost: a busy member answers this much in a few milliseconds.
 pub(super) const COST_MIN: u64 = 128;

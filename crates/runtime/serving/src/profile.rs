@@ -82,8 +82,8 @@ struct Function {
     filename: i64,
 }
 
-/// Counts for so many seconds. There can be one at a time.
-pub(super) async fn take(seconds: u64) -> Result<Vec<u8>, String> {
+/// Samples the process for `seconds`, and returns the gzipped profile. Only one can be taken at a time.
+pub async fn take(seconds: u64) -> Result<Vec<u8>, String> {
     let profiler = ProfilerGuardBuilder::default().frequency(FREQUENCY).blocklist(&UNINTERRUPTED).build();
     let profiler = profiler.map_err(|error| error.to_string())?;
     tokio::time::sleep(Duration::from_secs(seconds)).await;

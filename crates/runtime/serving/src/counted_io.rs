@@ -5,25 +5,34 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use metrics::Counter;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::listener::Stream;
-use crate::metrics::Metrics;
+
+/// Bytes on the wire of a server's client connections, TLS included.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    /// Written to clients.
+    pub sent_bytes: Counter,
+    /// Read from clients.
+    pub received_bytes: Counter,
+}
 
 #[derive(Debug)]
 pub(crate) struct CountedIo {
     stream: Stream,
-    metrics: Arc<Metrics>,
+    traffic: Arc<Traffic>,
 }
 
 impl CountedIo {
-    pub(crate) fn new(stream: Stream, metrics: Arc<Metrics>) -> CountedIo {
-        CountedIo { stream, metrics }
+    pub(crate) fn new(stream: Stream, traffic: Arc<Traffic>) -> CountedIo {
+        CountedIo { stream, traffic }
     }
 
     fn sent(&self, result: io::Result<usize>) -> Poll<io::Result<usize>> {
         if let Ok(bytes) = result {
-            self.metrics.sent_bytes.add(bytes as u64);
+            self.traffic.sent_bytes.add(bytes as u64);
         }
         Poll::Ready(result)
     }
@@ -37,7 +46,7 @@ impl AsyncRead for CountedIo {
     ) -> Poll<io::Result<()>> {
         let before = buf.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
-        self.metrics.received_bytes.add((buf.filled().len() - before) as u64);
+        self.traffic.received_bytes.add((buf.filled().len() - before) as u64);
         Poll::Ready(Ok(()))
     }
 }

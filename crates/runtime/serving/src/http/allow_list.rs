@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-/// Some names, or (`*`, or none at all, as in etcd) all there are.
+/// A set of allowed names. As in etcd, `*` or an empty list allows all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllowList(BTreeSet<String>);
 

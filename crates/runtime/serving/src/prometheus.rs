@@ -3,23 +3,23 @@
 use std::fmt::{Display, Write};
 
 /// The content type of what [`Text`] writes.
-pub(crate) const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub const CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// A page being written.
 #[derive(Debug, Default)]
-pub(crate) struct Text {
+pub struct Text {
     out: String,
 }
 
 impl Text {
     /// Begins a family: its help and type lines.
-    pub(crate) fn family(&mut self, name: &str, kind: &str, help: &str) {
+    pub fn family(&mut self, name: &str, kind: &str, help: &str) {
         self.line(format_args!("# HELP {name} {help}"));
         self.line(format_args!("# TYPE {name} {kind}"));
     }
 
     /// One sample. `labels` is what stands between the braces, or empty.
-    pub(crate) fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
+    pub fn sample(&mut self, name: &str, labels: &str, value: impl Display) {
         if labels.is_empty() {
             self.line(format_args!("{name} {value}"));
         } else {
@@ -28,19 +28,19 @@ impl Text {
     }
 
     /// A counter with one sample.
-    pub(crate) fn counter(&mut self, name: &str, help: &str, value: u64) {
+    pub fn counter(&mut self, name: &str, help: &str, value: u64) {
         self.family(name, "counter", help);
         self.sample(name, "", value);
     }
 
     /// A gauge with one sample.
-    pub(crate) fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+    pub fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
         self.family(name, "gauge", help);
         self.sample(name, "", value);
     }
 
     /// The samples of one histogram; `buckets` are cumulative counts with their upper bounds in seconds.
-    pub(crate) fn histogram(
+    pub fn histogram(
         &mut self,
         name: &str,
         labels: &str,
@@ -58,13 +58,18 @@ impl Text {
     }
 
     /// The page.
-    pub(crate) fn finish(self) -> String {
+    pub fn finish(self) -> String {
         self.out
     }
 
     fn line(&mut self, line: std::fmt::Arguments<'_>) {
         writeln!(self.out, "{line}").expect("a String takes everything");
     }
+}
+
+/// Quotes and escapes a label's value.
+pub fn quoted(value: &str) -> String {
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n"))
 }
 
 #[cfg(test)]

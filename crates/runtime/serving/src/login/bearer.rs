@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 /// The user that a token was issued to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Bearer {
-    pub(crate) name: Arc<str>,
+pub struct Bearer {
+    /// The user's name.
+    pub name: Arc<str>,
     /// The auth revision at which the user logged in.
-    pub(crate) revision: u64,
+    pub revision: u64,
 }

@@ -3,12 +3,8 @@
 //! Its state may be older than what it served before, permissions included, so nothing is answered from it. A request waits for
 //! the member, and is refused without effect if that takes too long. Health checks and metrics are answered at once.
 
-mod handshake;
-
 use consensus::Waiting;
 use tonic::Status;
-
-pub(crate) use handshake::hold_handshake;
 
 use crate::context::ServerContext;
 use crate::errors;

@@ -25,9 +25,9 @@ const REMEMBERED_MAX: usize = 100_000;
 /// Bytes before the name: the auth revision, when it was made, and a random number.
 const HEAD_LEN: usize = 24;
 
-/// Makes tokens, and knows them again.
+/// Issues and verifies tokens.
 #[derive(Debug)]
-pub(crate) struct Tokens {
+pub struct Tokens {
     ttl: Duration,
     /// How they are signed, if not with the cluster's secret.
     jwt: Option<Jwt>,
@@ -45,27 +45,28 @@ struct Seen {
 }
 
 impl Tokens {
-    pub(crate) fn new(ttl: Duration, jwt: Option<Jwt>) -> Tokens {
+    /// Tokens expire `ttl` after their last use; with `jwt`, they are JSON web tokens instead.
+    pub fn new(ttl: Duration, jwt: Option<Jwt>) -> Tokens {
         Tokens { ttl, jwt, born: Instant::now(), seen: Cache::new(REMEMBERED_MAX) }
     }
 
     /// A new token for a user; `None` if this member has nothing to sign with.
-    pub(crate) fn issue(&self, secret: &[u8], bearer: &Bearer) -> Option<String> {
+    pub fn issue(&self, secret: &[u8], bearer: &Bearer) -> Option<String> {
         match &self.jwt {
             Some(jwt) => jwt.issue(bearer),
             None => Some(issue(secret, bearer)),
         }
     }
 
-    /// Whose token it is, if it was used here of late and its bearer looked up at this auth revision.
-    pub(crate) fn recall(&self, token: &str, revision: u64) -> Option<Bearer> {
+    /// The token's user from the cache, if it has not expired and the user was looked up at this auth revision.
+    pub fn recall(&self, token: &str, revision: u64) -> Option<Bearer> {
         let seen = self.seen.get(token)?;
         let is_current = seen.looked_up_at.load(Ordering::Relaxed) == revision;
         (is_current && self.touch(&seen)).then(|| seen.bearer.clone())
     }
 
-    /// Whose token it is, by its signature and its age, and how long it is good from now.
-    pub(crate) fn verify(&self, secret: &[u8], token: &str) -> Option<(Bearer, Duration)> {
+    /// Checks a token's signature and age. Returns its user and its remaining lifetime.
+    pub fn verify(&self, secret: &[u8], token: &str) -> Option<(Bearer, Duration)> {
         if let Some(seen) = self.seen.get(token) {
             let left = seen.good_until.load(Ordering::Relaxed).saturating_sub(self.now());
             return self.touch(&seen).then(|| (seen.bearer.clone(), Duration::from_millis(left)));
@@ -78,7 +79,7 @@ impl Tokens {
     }
 
     /// Remembers that the token's bearer was found at this auth revision.
-    pub(crate) fn remember(&self, token: &str, (bearer, left): &(Bearer, Duration), revision: u64) {
+    pub fn remember(&self, token: &str, (bearer, left): &(Bearer, Duration), revision: u64) {
         let good_until = (self.now() + left.as_millis() as u64).into();
         let seen = Seen { bearer: bearer.clone(), good_until, looked_up_at: revision.into() };
         self.seen.insert(token.into(), Arc::new(seen));
@@ -108,7 +109,7 @@ fn issue(secret: &[u8], bearer: &Bearer) -> String {
     format!("{body}.{signature}")
 }
 
-/// Whose token it is, and how old.
+/// The token's user and age, if its signature is valid.
 fn verify(secret: &[u8], token: &str) -> Option<(Bearer, Duration)> {
     let (body, signature) = token.split_once('.')?;
     signing(secret, body).verify_slice(&URL_SAFE_NO_PAD.decode(signature).ok()?).ok()?;

@@ -9,14 +9,14 @@ pub struct Prefixes<T>(
     Vec<(Bytes, T)>,
 );
 
-/// What in a list of prefixes cannot be.
+/// Why a list of prefixes is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PrefixError {
-    /// A part has another form, or a value that means nothing.
-    #[error("{0:?} is not what it should be")]
+    /// A part is not `PREFIX=VALUE`, or its value is invalid.
+    #[error("{0:?} is not PREFIX=VALUE with a valid value")]
     Invalid(String),
     /// A prefix has two values.
-    #[error("{0:?} is there twice")]
+    #[error("{0:?} repeats a prefix")]
     Duplicate(String),
 }
 
@@ -49,12 +49,12 @@ impl<T> Prefixes<T> {
     }
 
     /// The value of the longest prefix that a key begins with.
-    pub(super) fn of(&self, key: &[u8]) -> Option<&T> {
+    pub fn of(&self, key: &[u8]) -> Option<&T> {
         self.iter().find(|(prefix, _)| key.starts_with(prefix)).map(|(_, value)| value)
     }
 
-    /// All of them.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &T)> {
+    /// All prefixes and their values, the longest first.
+    pub fn iter(&self) -> impl Iterator<Item = (&Bytes, &T)> {
         self.0.iter().map(|(prefix, value)| (prefix, value))
     }
 }

@@ -6,7 +6,7 @@ mod jwt;
 mod passwords;
 mod tokens;
 
-pub(crate) use bearer::Bearer;
+pub use bearer::Bearer;
 pub use jwt::{Jwt, JwtError};
-pub(crate) use passwords::{Passwords, hashed};
-pub(crate) use tokens::Tokens;
+pub use passwords::{PasswordError, Passwords, decode_hash};
+pub use tokens::Tokens;

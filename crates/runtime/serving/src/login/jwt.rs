@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::bearer::Bearer;
 use super::elliptic::{self, Es512};
 
-/// What tokens are signed with, and how long they are good. Unlike others they end on time, however much they are used.
+/// The keys and lifetime of JSON web tokens. Using such a token does not extend its life.
 #[derive(Clone, Debug)]
 pub struct Jwt {
     keys: Keys,
@@ -29,7 +29,7 @@ enum Keys {
     Other { method: Algorithm, private: Option<EncodingKey>, public: DecodingKey },
 }
 
-/// Why tokens cannot be signed or known like this.
+/// Why the signing method or the keys cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum JwtError {
     /// There is no such method.

@@ -7,13 +7,9 @@ use std::time::{Duration, Instant};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use kv::Secret;
 use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 use tokio::sync::Semaphore;
-use tonic::Status;
-
-use crate::errors;
 
 /// Hashes that are computed at a time; others wait, and the rest of the server goes on.
 const AT_ONCE: usize = 2;
@@ -26,9 +22,26 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// Names and addresses whose failures are remembered.
 const REMEMBERED_MAX: usize = 10_000;
 
-/// See the module's description.
+/// Why a password was not hashed or checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PasswordError {
+    /// bcrypt would truncate it.
+    #[error("the password is too long")]
+    TooLong,
+    /// This user has failed to log in from this address too often, and must wait.
+    #[error("too many failed logins")]
+    Throttled,
+    /// A hashed password is not bcrypt's text in base64.
+    #[error("the password hash is invalid")]
+    InvalidHash,
+    /// The runtime is shutting down.
+    #[error("the server is stopping")]
+    Stopped,
+}
+
+/// Hashes and checks passwords with bcrypt.
 #[derive(Debug)]
-pub(crate) struct Passwords {
+pub struct Passwords {
     cost: u32,
     workers: Semaphore,
     /// By address and digest of the name: anybody may send names of megabytes.
@@ -43,34 +56,34 @@ struct Failures {
 
 impl Passwords {
     /// `cost` is bcrypt's: each step doubles the time.
-    pub(crate) fn new(cost: u32) -> Passwords {
+    pub fn new(cost: u32) -> Passwords {
         Passwords { cost, workers: Semaphore::new(AT_ONCE), failures: Cache::new(REMEMBERED_MAX) }
     }
 
     /// Hashes a new password.
-    pub(crate) async fn hash(&self, password: String) -> Result<Secret, Status> {
+    pub async fn hash(&self, password: String) -> Result<Bytes, PasswordError> {
         let cost = self.cost;
-        let hashed = self.work(move || bcrypt::non_truncating_hash(password, cost)).await?;
-        hashed.map(|hash| Secret(Bytes::from(hash))).map_err(|_| errors::PASSWORD_TOO_LONG.into())
+        let hash = self.work(move || bcrypt::non_truncating_hash(password, cost)).await?;
+        hash.map(Bytes::from).map_err(|_| PasswordError::TooLong)
     }
 
-    /// Whether `password` is the one whose hash is given. Without a hash it never is, but that takes as long, so that
-    /// nobody learns who exists.
-    pub(crate) async fn check(
+    /// Whether `password` matches `hash`. Without a hash the answer is no, but takes as long, so that timing does not reveal
+    /// which users exist.
+    pub async fn check(
         &self,
         from: IpAddr,
         name: &str,
         password: String,
-        hash: Option<Secret>,
-    ) -> Result<bool, Status> {
+        hash: Option<Bytes>,
+    ) -> Result<bool, PasswordError> {
         let who = (from, Sha256::digest(name).into());
         if self.failures.get(&who).is_some_and(|failures| failures.last.elapsed() < pause(failures.count)) {
-            return Err(errors::TOO_MANY_REQUESTS.into());
+            return Err(PasswordError::Throttled);
         }
         let cost = self.cost;
         let is_right = self
             .work(move || match hash {
-                Some(Secret(hash)) => std::str::from_utf8(&hash)
+                Some(hash) => std::str::from_utf8(&hash)
                     .is_ok_and(|hash| bcrypt::verify(password, hash).unwrap_or(false)),
                 None => bcrypt::hash(password, cost).is_err(),
             })
@@ -84,17 +97,20 @@ impl Passwords {
         Ok(is_right)
     }
 
-    async fn work<T: Send + 'static>(&self, job: impl FnOnce() -> T + Send + 'static) -> Result<T, Status> {
-        let _turn = self.workers.acquire().await.map_err(|_| errors::STOPPED)?;
-        tokio::task::spawn_blocking(job).await.map_err(|_| errors::STOPPED.into())
+    async fn work<T: Send + 'static>(
+        &self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, PasswordError> {
+        let _turn = self.workers.acquire().await.map_err(|_| PasswordError::Stopped)?;
+        tokio::task::spawn_blocking(job).await.map_err(|_| PasswordError::Stopped)
     }
 }
 
-/// A password that somebody else has hashed, as etcd writes it: bcrypt's text in base64.
-pub(crate) fn hashed(text: &str) -> Result<Secret, Status> {
+/// Decodes a password that is already hashed, as etcd writes it: bcrypt's text in base64.
+pub fn decode_hash(text: &str) -> Result<Bytes, PasswordError> {
     let hash = BASE64_STANDARD.decode(text).ok().and_then(|hash| String::from_utf8(hash).ok());
     let hash = hash.filter(|hash| bcrypt::HashParts::from_str(hash).is_ok());
-    hash.map(|hash| Secret(Bytes::from(hash))).ok_or_else(|| errors::NO_HASH.into())
+    hash.map(Bytes::from).ok_or(PasswordError::InvalidHash)
 }
 
 /// How long to wait after so many failures in a row.
@@ -120,12 +136,12 @@ mod tests {
             let hash = Some(hash.clone());
             let password = password.to_owned();
             let passwords = &passwords;
-            async move { passwords.check(from, "ann", password, hash).await.map_err(|status| status.code()) }
+            async move { passwords.check(from, "ann", password, hash).await }
         };
         for _ in 0..FREE_FAILURES {
             assert_eq!(check(HERE, "wrong").await, Ok(false));
         }
-        assert_eq!(check(HERE, "right").await, Err(tonic::Code::ResourceExhausted));
+        assert_eq!(check(HERE, "right").await, Err(PasswordError::Throttled));
         assert_eq!(check(there, "right").await, Ok(true));
         assert_eq!([4, 5, 6, 7, 99].map(pause).map(|pause| pause.as_millis()), [0, 250, 500, 1000, 30_000]);
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-use crate::context::ServerContext;
+use crate::shutdown::Shutdown;
 
 /// RFC 9113 §3.4 and §4.1.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -26,18 +26,21 @@ const READ_AHEAD_BYTES_MAX: usize = 4 << 10;
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
 /// A stream that first returns the bytes that were read ahead from it.
-pub(crate) struct Rewound<S> {
+pub struct Rewound<S> {
     unread: Bytes,
     stream: S,
 }
 
-/// Returns the connection once the member serves or a request has begun; `None` if it is to be closed.
-pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(
-    context: &ServerContext,
+/// Holds a connection until `ready` resolves to true or a request begins. With no `ready` it is not held.
+///
+/// Returns `None` if the connection is to be closed.
+pub async fn hold_handshake<S: AsyncRead + Unpin>(
     mut stream: S,
+    ready: Option<impl Future<Output = bool>>,
+    shutdown: &Shutdown,
 ) -> Option<Rewound<S>> {
     let mut read = BytesMut::new();
-    if context.handle.waiting().is_some() {
+    if let Some(ready) = ready {
         let request_begun = async {
             while is_only_handshake(&read) {
                 stream.read_buf(&mut read).await.ok().filter(|count| *count > 0)?;
@@ -46,9 +49,9 @@ pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(
         };
         tokio::select! {
             begun = request_begun => begun?,
-            is_ready = context.handle.wait_ready() => is_ready.then_some(())?,
+            is_ready = ready => is_ready.then_some(())?,
             () = tokio::time::sleep(HOLD_MAX) => return None,
-            () = context.stopped() => return None,
+            () = shutdown.requested() => return None,
         }
     }
     Some(Rewound { unread: read.freeze(), stream })

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::str::FromStr;
 use std::time::Instant;
 
-use super::Tenant;
+use super::tenant::Tenant;
 
 /// A flow's share of the permits while others are waiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +54,7 @@ impl Priority {
 }
 
 /// Waiters of one flow are served in order of arrival.
-pub(super) type Flow = (Tenant, Priority);
+pub type Flow = (Tenant, Priority);
 
 #[derive(Debug)]
 pub(super) struct Waiter<T> {

@@ -1,0 +1,17 @@
+//! Admission control: limits the writes in flight at a member, and shares that limit fairly among tenants.
+//!
+//! Invariants:
+//! - BoundedWait     A tenant with few writes waits for a bounded number of others' writes, however many they have queued.
+//! - EarlyRefusal    A write that could not be served in time is refused at once, and has no effect.
+//! - WorkConserving  No write waits while there is room.
+
+mod fair_queue;
+mod limiter;
+mod prefixes;
+mod tenant;
+mod window;
+
+pub use fair_queue::{Flow, Priority, UnknownPriority};
+pub use limiter::{Limiter, Permit};
+pub use prefixes::{PrefixError, Prefixes};
+pub use tenant::Tenant;

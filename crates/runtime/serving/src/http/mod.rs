@@ -1,0 +1,24 @@
+//! HTTP for front-ends: the server for one connection, and the checks that come before routing.
+
+mod allow_list;
+mod authority_io;
+mod cors;
+mod guarded_io;
+mod handshake;
+mod server;
+
+use http::Request;
+
+pub use allow_list::AllowList;
+pub use cors::{Cors, Rejection};
+pub use handshake::{Rewound, hold_handshake};
+pub use server::{Keepalive, Settings, serve};
+
+/// The values of a query parameter, not percent-decoded. A parameter without `=` has the empty value.
+pub fn query_values<'r, B>(request: &'r Request<B>, name: &'r str) -> impl Iterator<Item = &'r str> {
+    let query = request.uri().query().unwrap_or_default();
+    query.split('&').filter_map(move |parameter| match parameter.split_once('=') {
+        Some((found, value)) => (found == name).then_some(value),
+        None => (parameter == name).then_some(""),
+    })
+}

@@ -1,0 +1,120 @@
+//! Serves HTTP/1 and HTTP/2 on one connection.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{Request, Response};
+use hyper::body::{Body, Incoming};
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+use super::authority_io::AuthorityIo;
+use super::guarded_io::GuardedIo;
+use crate::coalescing_io::CoalescingIo;
+use crate::connection::Peer;
+use crate::shutdown::Shutdown;
+
+/// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
+/// One request of the largest size and its neighbours fit.
+const STREAM_WINDOW_BYTES: u32 = 2 << 20;
+const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
+
+/// The limits and timeouts of an HTTP connection.
+#[derive(Clone, Copy, Debug)]
+pub struct Settings {
+    /// The most concurrent HTTP/2 streams.
+    pub max_concurrent_streams: u32,
+    /// When silent HTTP/2 clients are pinged and dropped; `None`: never.
+    pub keepalive: Option<Keepalive>,
+    /// The shortest time between a client's pings; `None`: no limit.
+    pub ping_interval_min: Option<Duration>,
+    /// How long a client may take to show which HTTP version it speaks.
+    pub handshake_timeout: Duration,
+    /// How long an HTTP/1 client may take to send the headers of a request.
+    pub header_timeout: Duration,
+}
+
+/// HTTP/2 pings from the server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keepalive {
+    /// How long a connection is silent before it is pinged (`--grpc-keepalive-interval`).
+    pub interval: Duration,
+    /// How long the answer may take before the connection is closed (`--grpc-keepalive-timeout`).
+    pub timeout: Duration,
+}
+
+/// Passes each request to `route`, with the [`Peer`] as an extension, until the connection ends. After `shutdown`, the requests in
+/// flight are still answered.
+pub async fn serve<F, B>(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    peer: Peer,
+    settings: Settings,
+    shutdown: &Shutdown,
+    route: impl Fn(Request<Incoming>) -> F,
+) where
+    F: Future<Output = Result<Response<B>, Infallible>> + Send + 'static,
+    B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Send + 'static,
+{
+    let stream = GuardedIo::new(stream, settings.handshake_timeout, settings.ping_interval_min);
+    let io = TokioIo::new(CoalescingIo::new(AuthorityIo::new(stream)));
+    let builder = builder(&settings);
+    let service = service_fn(|mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer.clone());
+        route(request)
+    });
+    let connection = builder.serve_connection_with_upgrades(io, service);
+    tokio::pin!(connection);
+    let result = tokio::select! {
+        result = connection.as_mut() => result,
+        () = shutdown.requested() => {
+            connection.as_mut().graceful_shutdown();
+            connection.await
+        }
+    };
+    if let Err(error) = result {
+        report(peer.address, &*error);
+    }
+}
+
+fn builder(settings: &Settings) -> auto::Builder<TokioExecutor> {
+    let mut builder = auto::Builder::new(TokioExecutor::new());
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .auto_date_header(false)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .max_concurrent_streams(settings.max_concurrent_streams);
+    if let Some(keepalive) = settings.keepalive {
+        builder.http2().keep_alive_interval(keepalive.interval).keep_alive_timeout(keepalive.timeout);
+    }
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(settings.header_timeout);
+    builder
+}
+
+/// Logs a connection that ended with an error; at debug level if the client just disconnected.
+fn report(peer: SocketAddr, error: &(dyn std::error::Error + 'static)) {
+    let mut causes = vec![error.to_string()];
+    let mut source = error.source();
+    while let Some(cause) = source {
+        causes.push(cause.to_string());
+        source = cause.source();
+    }
+    let reason = causes.join(": ");
+    let went_away = error.downcast_ref::<hyper::Error>().is_some_and(is_ordinary)
+        || error.source().is_some_and(|cause| cause.is::<std::io::Error>())
+        || error.downcast_ref::<std::io::Error>().is_some();
+    if went_away {
+        tracing::debug!(%peer, reason, "a client went away");
+    } else {
+        tracing::warn!(%peer, reason, "closed a client connection that spoke neither gRPC nor HTTP");
+    }
+}
+
+fn is_ordinary(error: &hyper::Error) -> bool {
+    error.is_incomplete_message() || error.is_canceled() || error.is_closed() || error.is_timeout()
+}

@@ -1,0 +1,28 @@
+//! What every front-end needs to serve clients: listeners, TLS, HTTP, login, admission control and the metrics format.
+//!
+//! ```text
+//!   Listener ──accept──▶ TLS, if any ──▶ a front-end's Handler ─┬─▶ its own wire protocol
+//!                                                               └─▶ http::serve ──▶ its routes
+//! ```
+//!
+//! A front-end runs its [`Acceptor`]s and background work as [`Tasks`]. It identifies clients with [`login`], and takes a permit from
+//! [`admission`] for each write. Handlers are type parameters, so a request costs no dynamic dispatch here.
+//!
+//! Not here: any wire protocol above HTTP, the table of users, and the node.
+
+pub mod admission;
+mod coalescing_io;
+mod connection;
+mod counted_io;
+pub mod http;
+mod listener;
+pub mod login;
+pub mod process;
+pub mod profile;
+pub mod prometheus;
+mod shutdown;
+
+pub use connection::{Acceptor, Handler, Peer};
+pub use counted_io::Traffic;
+pub use listener::Listener;
+pub use shutdown::{Shutdown, Tasks};

@@ -1,0 +1,116 @@
+//! The sockets that clients connect to.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use tls::Tls;
+use tls::rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+
+/// Clients of a Unix socket have no address; they are on this machine.
+const UNIX_CLIENT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
+
+/// The first byte of a TLS connection: a handshake record (RFC 8446 §5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
+/// A socket that clients connect to, and its certificates if it uses TLS.
+#[derive(Debug)]
+pub struct Listener {
+    pub(crate) socket: Socket,
+    pub(crate) tls: Option<Arc<Tls<ServerConfig>>>,
+    /// Whether clients may leave TLS out although there are certificates.
+    pub(crate) allows_plaintext: bool,
+}
+
+impl Listener {
+    /// A socket on which everything is encrypted.
+    pub fn encrypted(socket: impl Into<Listener>, tls: Arc<Tls<ServerConfig>>) -> Listener {
+        Listener { tls: Some(tls), ..socket.into() }
+    }
+
+    /// Serves clients without TLS too, on a TCP socket that is listed as both `http://` and `https://`.
+    #[must_use]
+    pub fn allowing_plaintext(self) -> Listener {
+        Listener { allows_plaintext: true, ..self }
+    }
+
+    /// The certificates that clients are shown.
+    pub fn tls(&self) -> Option<&Arc<Tls<ServerConfig>>> {
+        self.tls.as_ref()
+    }
+
+    fn plaintext(socket: Socket) -> Listener {
+        Listener { socket, tls: None, allows_plaintext: false }
+    }
+}
+
+impl From<TcpListener> for Listener {
+    /// Without TLS.
+    fn from(socket: TcpListener) -> Listener {
+        Listener::plaintext(Socket::Tcp(socket))
+    }
+}
+
+impl From<UnixListener> for Listener {
+    /// Without TLS.
+    fn from(socket: UnixListener) -> Listener {
+        Listener::plaintext(Socket::Unix(socket))
+    }
+}
+
+#[derive(Debug)]
+pub(crate) enum Socket {
+    Tcp(TcpListener),
+    Unix(UnixListener),
+}
+
+impl Socket {
+    pub(crate) async fn accept(&self) -> io::Result<(Accepted, SocketAddr)> {
+        Ok(match self {
+            Socket::Tcp(listener) => {
+                let (stream, mut address) = listener.accept().await?;
+                // A dual-stack socket reports IPv4 clients as `::ffff:a.b.c.d`.
+                address.set_ip(address.ip().to_canonical());
+                (Accepted::Tcp(stream), address)
+            }
+            Socket::Unix(listener) => (Accepted::Unix(listener.accept().await?.0), UNIX_CLIENT),
+        })
+    }
+}
+
+/// A connection from which nothing has been read yet.
+#[derive(Debug)]
+pub(crate) enum Accepted {
+    Tcp(TcpStream),
+    Unix(UnixStream),
+}
+
+/// A connection of either kind. Boxed, so that the HTTP server is not compiled once more for Unix sockets.
+pub(crate) type Stream = Box<dyn Io>;
+
+pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug {}
+
+impl Io for TcpStream {}
+impl Io for UnixStream {}
+
+impl Accepted {
+    /// Waits for the first byte, and returns whether it begins something other than TLS.
+    pub(crate) async fn is_plaintext(&self) -> io::Result<bool> {
+        let Accepted::Tcp(stream) = self else { return Ok(false) };
+        let mut first = [0];
+        stream.peek(&mut first).await?;
+        Ok(first != [TLS_HANDSHAKE])
+    }
+
+    pub(crate) fn into_stream(self) -> io::Result<Stream> {
+        Ok(match self {
+            Accepted::Tcp(stream) => {
+                stream.set_nodelay(true)?;
+                Box::new(stream)
+            }
+            Accepted::Unix(stream) => Box::new(stream),
+        })
+    }
+}
