@@ -13,25 +13,7 @@ use types::{Reader, Wire, WireError};
 
 use crate::layout::{META, undecodable};
 use crate::store::Store;
-use crate::{Command, KvError, RequestOp, TxnRequest};
-
-/// What is wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum AlarmKind {
-    /// There is no room for more.
-    NoSpace,
-    /// It holds something else than others, and nobody can tell who is right.
-    Corrupt,
-}
-
-/// Something is wrong with a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Alarm {
-    /// What.
-    pub kind: AlarmKind,
-    /// The member's id.
-    pub member: u64,
-}
+use crate::{Alarm, AlarmKind, Command, KvError, RequestOp, TxnRequest};
 
 /// Which kinds of alarms there are now, whosever they are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

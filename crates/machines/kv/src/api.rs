@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::{Alarm, AuthChange, AuthError};
+use crate::{AuthChange, AuthError};
 
 /// A lease's id; 0 means "no lease".
 pub type LeaseId = i64;
@@ -442,4 +442,31 @@ pub enum KvError {
     /// The command's bytes are not a command: a proposer of another version, or damage.
     #[error("the command cannot be decoded")]
     Undecodable,
+}
+
+/// All changes of one revision, in order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RevisionEvents {
+    /// The revision.
+    pub revision: Revision,
+    /// Its events: at least one, but where imported history ends with a revision that nothing is left of.
+    pub events: Vec<Event>,
+}
+
+/// The kinds of alarm.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum AlarmKind {
+    /// The store is full.
+    NoSpace,
+    /// The member's state has diverged, and it is not known which replica is right.
+    Corrupt,
+}
+
+/// An alarm about one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Alarm {
+    /// Its kind.
+    pub kind: AlarmKind,
+    /// The member's id.
+    pub member: u64,
 }

@@ -13,8 +13,8 @@ use crate::layout::{
 };
 use crate::lease;
 use crate::range::latest;
-use crate::reader::Snapshot;
 use crate::record::{Change, OldPair, Pair};
+use crate::snapshot::Snapshot;
 use crate::{AuthStatus, EventKind, ImportedChange, KeyValue, LeaseId, Permission, Revision, User};
 
 /// See the module's description. What it reads is not removed from the engine's files as long as it lives.

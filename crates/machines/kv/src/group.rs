@@ -5,11 +5,12 @@ use storage::{EngineError, View, WriteBatch};
 use types::{Batch, Epoch, Slot, Wire, buggify};
 
 use crate::alarm;
+use crate::api::RevisionEvents;
 use crate::arena::Arena;
 use crate::auth::{self, Guard, RightsCache};
 use crate::layout::{LATEST, MEMBERS, MEMBERSHIP_KEY, META, META_KEY, member_key};
 use crate::lease;
-use crate::machine::{ApplyOutput, Content, Executed, LeaseChange, Outcome, RevisionEvents};
+use crate::machine::{ApplyOutput, Content, Executed, LeaseChange, Outcome};
 use crate::meta::Meta;
 use crate::session::{Admission, Sessions};
 use crate::store::Store;

@@ -9,7 +9,16 @@ use crate::layout::{REVISIONS, VERSIONS, parse_revision_key, revision_key, undec
 use crate::range::latest;
 use crate::record::{Change, OldPair, Pair};
 use crate::store::Store;
-use crate::{Event, EventKind, EventsPage, KeyRange, KeyValue, Revision, RevisionEvents};
+use crate::{Event, EventKind, KeyRange, KeyValue, Revision, RevisionEvents};
+
+/// A stretch of history; whole revisions only.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct EventsPage {
+    /// Matching events, ascending; revisions without any are left out.
+    pub events: Vec<RevisionEvents>,
+    /// Where to go on: everything below has been looked at. `upto + 1` when the page completes the stretch.
+    pub next: Revision,
+}
 
 /// Changes looked at for one page, so that a narrow watch over a long history does not hog its thread.
 const CHANGES_PER_PAGE: usize = 10_000;

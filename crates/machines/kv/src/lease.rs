@@ -13,18 +13,15 @@ use crate::layout::{
 use crate::range::latest;
 use crate::store::Store;
 use crate::write::{Fallible, Writer};
-use crate::{KvError, LeaseId, LeaseInfo};
+use crate::{KvError, LeaseId};
 
-/// The longest time to live that etcd grants, in seconds (`lease.MaxLeaseTTL`).
-pub const LEASE_TTL_MAX_SECONDS: i64 = 9_000_000_000;
-
-/// Checks what does not depend on the state.
-pub(crate) fn validate_grant(id: LeaseId, ttl_seconds: i64) -> Result<(), KvError> {
-    match (id, ttl_seconds) {
-        (0, _) => Err(KvError::LeaseNotFound),
-        (_, ttl) if ttl > LEASE_TTL_MAX_SECONDS => Err(KvError::LeaseTtlTooLarge),
-        _ => Ok(()),
-    }
+/// A lease and its keys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LeaseInfo {
+    /// Its time to live in seconds, as granted.
+    pub ttl_seconds: i64,
+    /// The keys attached to it, sorted.
+    pub keys: Vec<Bytes>,
 }
 
 /// Creates a lease.

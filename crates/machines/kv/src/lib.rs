@@ -31,42 +31,47 @@ mod key_range;
 mod layout;
 mod lease;
 mod lessor;
+mod limits;
 mod listing;
 mod machine;
 mod meta;
 mod proposal;
 mod range;
+mod read_error;
 mod reader;
 mod record;
 mod session;
+mod snapshot;
 mod store;
 mod sweep;
 mod txn;
 mod usage;
+mod users;
 mod validate;
 mod varint;
 mod write;
 
-pub use alarm::{Alarm, AlarmKind, takes_space};
+pub use alarm::takes_space;
 pub use api::*;
-pub use auth::{
-    AuthChange, AuthError, AuthStatus, Caller, Need, Permission, PermissionKind, ROOT, Secret, User,
-    needs_of, needs_of_range, needs_of_txn,
-};
+pub use auth::{Need, needs_of, needs_of_range, needs_of_txn};
 pub use backup::{Backup, NumberedChange};
 pub use checkpoint::{
     CheckpointError, CheckpointSummary, CheckpointWriter, ChunkVerifier, InstallError, StagedChunks,
 };
 pub use hash::KvHash;
+pub use history::EventsPage;
 pub use key_range::KeyRange;
 pub use layout::SPACES;
-pub use lease::LEASE_TTL_MAX_SECONDS;
+pub use lease::LeaseInfo;
 pub use lessor::Lessor;
+pub use limits::{KEY_LEN_MAX, LEASE_TTL_MAX_SECONDS, NAME_LEN_MAX};
 pub use listing::{Listing, Page};
-pub use machine::{ApplyOutput, Content, Executed, Kv, LeaseChange, OpenKvError, Outcome, RevisionEvents};
+pub use machine::{ApplyOutput, Content, Executed, Kv, LeaseChange, OpenKvError, Outcome};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use proposal::Proposal;
-pub use reader::{EventsError, EventsPage, LeaseInfo, ReadError, Reader};
+pub use read_error::{EventsError, ReadError};
+pub use reader::Reader;
 pub use usage::Usage;
-pub use validate::{KEY_LEN_MAX, NAME_LEN_MAX, is_read_only, validate, validate_range, validate_txn};
+pub use users::{AuthChange, AuthError, AuthStatus, Caller, Permission, PermissionKind, ROOT, Secret, User};
+pub use validate::{is_read_only, validate, validate_range, validate_txn};

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use storage::{Engine, EngineError};
 
 use crate::range::{Lazy, visit_at};
-use crate::reader::Snapshot;
+use crate::snapshot::Snapshot;
 use crate::{KeyRange, KeyValue, RangeRequest, RangeResponse, ReadError, Reader, Revision};
 
 /// See the module's description. Clones read the same pairs.

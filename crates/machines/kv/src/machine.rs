@@ -27,7 +27,8 @@ use crate::session::Sessions;
 use crate::store::Store;
 use crate::sweep;
 use crate::{
-    CheckpointWriter, Event, InstallError, KvError, LeaseId, Reader, Response, Revision, StagedChunks,
+    CheckpointWriter, InstallError, KvError, LeaseId, Reader, Response, Revision, RevisionEvents,
+    StagedChunks,
 };
 
 /// The replicated store on an engine.
@@ -110,15 +111,6 @@ pub enum Outcome {
     SessionMissing,
     /// Number 0: the session is open now.
     SessionOpened,
-}
-
-/// All changes of one revision, in order.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RevisionEvents {
-    /// The revision.
-    pub revision: Revision,
-    /// Its events: at least one, but where imported history ends with a revision that nothing is left of.
-    pub events: Vec<Event>,
 }
 
 /// A lease came or went.

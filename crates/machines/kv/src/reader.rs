@@ -12,13 +12,15 @@ use crate::alarm::{self, Raised};
 use crate::auth::{self, Guard, RightsCache};
 use crate::layout::{MEMBERS, MEMBERSHIP_KEY, META, undecodable};
 use crate::meta::Meta;
+use crate::snapshot::Snapshot;
 use crate::store::Store;
 use crate::usage::{Meter, Usage};
 use crate::write::Writer;
 use crate::{
-    Alarm, AuthStatus, Backup, Caller, KeyRange, KvError, KvHash, LeaseId, Listing, Member, Need, Permission,
-    RangeRequest, RangeResponse, Revision, RevisionEvents, Secret, TxnRequest, TxnResponse, User, checkpoint,
-    hash, history, is_read_only, lease, needs_of_range, needs_of_txn, range, txn,
+    Alarm, AuthStatus, Backup, Caller, EventsError, EventsPage, KeyRange, KvError, KvHash, LeaseId,
+    LeaseInfo, Listing, Member, Need, Permission, RangeRequest, RangeResponse, ReadError, Revision, Secret,
+    TxnRequest, TxnResponse, User, checkpoint, hash, history, is_read_only, lease, needs_of_range,
+    needs_of_txn, range, txn,
 };
 
 /// Reads the store. Every call sees one consistent revision: the latest applied one.
@@ -41,60 +43,6 @@ struct Shared<E: Engine> {
     auth: AtomicU64,
     meter: Meter,
     buggify: Buggify,
-}
-
-/// One consistent state.
-pub(crate) struct Snapshot<V> {
-    pub meta: Meta,
-    pub store: Store<V>,
-}
-
-/// Why a read failed.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The request is refused.
-    #[error(transparent)]
-    Kv(#[from] KvError),
-    /// The engine failed.
-    #[error("cannot read the state")]
-    Engine(#[from] EngineError),
-    /// A crash interrupted the installation of a checkpoint, and another is awaited.
-    #[error("the state is incomplete and waits for a checkpoint")]
-    Incomplete,
-}
-
-/// Why history could not be read.
-#[derive(Debug, thiserror::Error)]
-pub enum EventsError {
-    /// `from` is below the compacted revision.
-    #[error("revision {compacted} and above are kept, {asked} was asked for")]
-    Compacted {
-        /// The first revision asked for.
-        asked: Revision,
-        /// The compacted revision.
-        compacted: Revision,
-    },
-    /// As for other reads.
-    #[error(transparent)]
-    Read(#[from] ReadError),
-}
-
-/// A stretch of history; whole revisions only.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EventsPage {
-    /// Matching events, ascending; revisions without any are left out.
-    pub events: Vec<RevisionEvents>,
-    /// Where to go on: everything below has been looked at. `upto + 1` when the page completes the stretch.
-    pub next: Revision,
-}
-
-/// A lease and its keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LeaseInfo {
-    /// Its time to live in seconds, as granted.
-    pub ttl_seconds: i64,
-    /// The keys attached to it, sorted.
-    pub keys: Vec<Bytes>,
 }
 
 impl<E: Engine> fmt::Debug for Reader<E> {

@@ -8,21 +8,13 @@ use std::ops::Bound;
 
 use bytes::Bytes;
 
-use crate::auth::validate_change;
 use crate::intervals::Intervals;
-use crate::lease::validate_grant;
+use crate::limits::{KEY_LEN_MAX, LEASE_TTL_MAX_SECONDS, NAME_LEN_MAX};
+use crate::users::{AuthChange, AuthError, Permission};
 use crate::{
-    Command, DeleteRangeRequest, EventKind, ImportRequest, KeyRange, KvError, PutRequest, RangeRequest,
-    RequestOp, Revision, TxnRequest,
+    Command, DeleteRangeRequest, EventKind, ImportRequest, KeyRange, KvError, LeaseId, PutRequest,
+    RangeRequest, RequestOp, Revision, TxnRequest,
 };
-
-/// The longest key, in bytes: an escaped key with a revision behind it must fit the 65,000 bytes that our
-/// engines take. (etcd's only bound is the size of the request.)
-pub const KEY_LEN_MAX: usize = 32_000;
-
-/// The longest name of a user or role, in bytes: its row's key is one byte longer. Lowering it would make members of different
-/// versions diverge.
-pub const NAME_LEN_MAX: usize = storage::KEY_LEN_MAX - 1;
 
 /// The highest revision that can be imported: there must be room for what follows.
 const IMPORTED_REVISION_MAX: Revision = 1 << 62;
@@ -116,7 +108,7 @@ fn validate_import(ImportRequest { changes, revision }: &ImportRequest) -> Resul
     Ok(())
 }
 
-pub(crate) fn validate_keys(key: &[u8], range_end: &[u8]) -> Result<(), KvError> {
+fn validate_keys(key: &[u8], range_end: &[u8]) -> Result<(), KvError> {
     if key.is_empty() {
         return Err(KvError::EmptyKey);
     }
@@ -197,5 +189,35 @@ impl Footprint {
     fn add(&mut self, other: Footprint) {
         self.puts.extend(other.puts);
         self.deletes.add_all(other.deletes);
+    }
+}
+
+/// Checks a lease grant.
+fn validate_grant(id: LeaseId, ttl_seconds: i64) -> Result<(), KvError> {
+    match (id, ttl_seconds) {
+        (0, _) => Err(KvError::LeaseNotFound),
+        (_, ttl) if ttl > LEASE_TTL_MAX_SECONDS => Err(KvError::LeaseTtlTooLarge),
+        _ => Ok(()),
+    }
+}
+
+/// Checks what does not depend on the state.
+fn validate_change(change: &AuthChange) -> Result<(), KvError> {
+    let named = |name: &str, empty: AuthError| match name.len() {
+        0 => Err(empty.into()),
+        1..=NAME_LEN_MAX => Ok(()),
+        _ => Err(KvError::NameTooLong),
+    };
+    match change {
+        AuthChange::UserAdd { name, .. } => named(name, AuthError::UserEmpty),
+        AuthChange::RoleAdd { name } => named(name, AuthError::RoleEmpty),
+        AuthChange::RoleGrantPermission { permission: Permission { key, range_end, .. }, .. } => {
+            match KeyRange::new(key, range_end) {
+                KeyRange::Empty => Err(AuthError::InvalidManagement.into()),
+                _ if key.is_empty() => Err(AuthError::InvalidManagement.into()),
+                _ => validate_keys(key, range_end),
+            }
+        }
+        _ => Ok(()),
     }
 }

@@ -3,33 +3,10 @@
 use storage::{EngineError, View};
 
 use super::rows::{put_role, put_user, role, user, users};
-use super::{AuthChange, AuthError, AuthStatus, Permission, ROOT, User};
 use crate::layout::{AUTH, ROLE, TOKEN_SECRET_KEY, USER, named_key};
 use crate::store::Store;
-use crate::validate::validate_keys;
+use crate::users::{AuthChange, AuthError, AuthStatus, Permission, ROOT, User};
 use crate::write::Fallible;
-use crate::{KeyRange, KvError, NAME_LEN_MAX};
-
-/// Checks what does not depend on the state.
-pub(crate) fn validate_change(change: &AuthChange) -> Result<(), KvError> {
-    let named = |name: &str, empty: AuthError| match name.len() {
-        0 => Err(empty.into()),
-        1..=NAME_LEN_MAX => Ok(()),
-        _ => Err(KvError::NameTooLong),
-    };
-    match change {
-        AuthChange::UserAdd { name, .. } => named(name, AuthError::UserEmpty),
-        AuthChange::RoleAdd { name } => named(name, AuthError::RoleEmpty),
-        AuthChange::RoleGrantPermission { permission: Permission { key, range_end, .. }, .. } => {
-            match KeyRange::new(key, range_end) {
-                KeyRange::Empty => Err(AuthError::InvalidManagement.into()),
-                _ if key.is_empty() => Err(AuthError::InvalidManagement.into()),
-                _ => validate_keys(key, range_end),
-            }
-        }
-        _ => Ok(()),
-    }
-}
 
 /// Makes a change. Each that changes something is a revision of its own, but for the one that turns the checks on.
 pub(crate) fn change<V: View>(

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use types::{Reader, Wire, WireError};
 
-use super::{AuthChange, Permission, Secret};
+use crate::users::{AuthChange, Permission, Secret};
 
 impl Wire for AuthChange {
     fn encode(&self, out: &mut Vec<u8>) {

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use storage::{EngineError, View};
 
+use super::Need;
 use super::rights::{Rights, RightsCache};
-use super::{AuthError, AuthStatus, Caller, Need};
 use crate::intervals::Intervals;
 use crate::lease::attached;
 use crate::store::Store;
+use crate::users::{AuthError, AuthStatus, Caller};
 use crate::write::Fallible;
 use crate::{KeyRange, KvError, LeaseId};
 

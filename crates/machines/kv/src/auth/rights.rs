@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use storage::{EngineError, View};
 
 use super::rows::{role, user};
-use super::{AuthStatus, PermissionKind, ROOT};
 use crate::KeyRange;
 use crate::intervals::Intervals;
 use crate::store::Store;
+use crate::users::{AuthStatus, PermissionKind, ROOT};
 
 /// Everything that a user may do.
 #[derive(Debug, Default)]

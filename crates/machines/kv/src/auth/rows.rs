@@ -4,10 +4,10 @@ use bytes::Bytes;
 use storage::{EngineError, View};
 use types::{Reader, Wire, WireError};
 
-use super::{Permission, PermissionKind, Secret, User};
 use crate::NAME_LEN_MAX;
 use crate::layout::{AUTH, ROLE, TOKEN_SECRET_KEY, USER, named_bounds, named_key, undecodable};
 use crate::store::Store;
+use crate::users::{Permission, PermissionKind, Secret, User};
 
 pub(crate) fn user<V: View>(store: &Store<V>, name: &str) -> Result<Option<User>, EngineError> {
     row(store, USER, name)?.map(|row| decode(row, "user")).transpose()
