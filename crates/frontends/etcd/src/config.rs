@@ -42,16 +42,16 @@ pub struct ServerConfig {
     /// The cluster's election timeout: bounds how long a request waits for a leader, and how short a lease
     /// may be.
     pub election_timeout: Duration,
-    /// How often an idle watcher that asked for it is told how far it is
+    /// The interval of progress notifications to idle watchers that asked for them
     /// (`--watch-progress-notify-interval`).
     pub watch_progress_interval: Duration,
     /// The quota of the store in bytes, for `Status` and metrics; 0 if there is none.
     pub quota_bytes: u64,
-    /// The same for what lives below prefixes, in bytes of keys and values (`--prefix-quotas`).
+    /// Quotas by prefix, in bytes of keys and values (`--prefix-quotas`).
     pub prefix_quotas: Prefixes<u64>,
-    /// Whose writes come first when many wait (`--prefix-priorities`).
+    /// The priority of queued writes, by prefix (`--prefix-priorities`).
     pub prefix_priorities: Prefixes<Priority>,
-    /// How long a token is good after it was last used (`--auth-token-ttl`).
+    /// How long a token is valid after its last use (`--auth-token-ttl`).
     pub auth_token_ttl: Duration,
     /// JSON web tokens instead of the cluster's own (`--auth-token`).
     pub jwt: Option<Jwt>,
@@ -59,16 +59,15 @@ pub struct ServerConfig {
     pub bcrypt_cost: u32,
     /// Whether the common name of a certificate that a client shows is its user (`--client-cert-auth`).
     pub certificates_name_users: bool,
-    /// The pages whose scripts may speak to this server, by their origin (`--cors`).
+    /// The origins whose scripts may call this server (`--cors`).
     pub origins: AllowList,
-    /// By which names it may be addressed on plain HTTP (`--host-whitelist`).
+    /// The host names that are accepted without TLS (`--host-whitelist`).
     pub hosts: AllowList,
-    /// Whether whoever asks gets a profile of the process (`--enable-pprof`).
+    /// Whether CPU profiles are served (`--enable-pprof`).
     pub enable_pprof: bool,
-    /// What is shown, and where; metrics tell until when it is good. [`Server::serve`](crate::Server::serve) adds what clients
-    /// are shown.
+    /// The certificates whose expiry `/metrics` reports, by port. [`Server::serve`](crate::Server::serve) adds the client port's.
     pub certificates: Vec<(&'static str, Arc<Tls<ServerTls>>)>,
-    /// How much history the cluster keeps by itself; `None`: all, until somebody compacts (`--auto-compaction-retention`).
+    /// How much history is kept; `None`: all, until a client compacts (`--auto-compaction-retention`).
     pub auto_compaction: Option<AutoCompaction>,
 }
 

@@ -57,7 +57,7 @@ mod watch_hub;
 
 pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ServerConfig};
 pub use dial::{connect, probe_tls};
-pub use listener::{Listener, Offer};
+pub use listener::{Listener, ListenerKind};
 pub use proto::API_DESCRIPTION;
 pub use reply_mode::ReplyMode;
 pub use server::Server;

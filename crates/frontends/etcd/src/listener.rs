@@ -9,12 +9,12 @@ use tls::rustls::ServerConfig;
 #[derive(Debug)]
 pub struct Listener {
     pub(crate) socket: serving::Listener,
-    pub(crate) offer: Offer,
+    pub(crate) kind: ListenerKind,
 }
 
-/// What is answered on a socket.
+/// Which APIs a socket serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Offer {
+pub enum ListenerKind {
     /// gRPC and HTTP.
     Everything,
     /// gRPC alone.
@@ -28,8 +28,8 @@ pub enum Offer {
 impl Listener {
     /// A socket on which everything is encrypted.
     pub fn encrypted(socket: impl Into<Listener>, tls: Arc<Tls<ServerConfig>>) -> Listener {
-        let Listener { socket, offer } = socket.into();
-        Listener { socket: serving::Listener::encrypted(socket, tls), offer }
+        let Listener { socket, kind } = socket.into();
+        Listener { socket: serving::Listener::encrypted(socket, tls), kind }
     }
 
     /// Serves clients without TLS too, on a TCP socket that is listed as both `http://` and `https://`.
@@ -38,21 +38,21 @@ impl Listener {
         Listener { socket: self.socket.allowing_plaintext(), ..self }
     }
 
-    /// Limits what is answered.
+    /// Limits the APIs that are served.
     #[must_use]
-    pub fn offering(self, offer: Offer) -> Listener {
-        Listener { offer, ..self }
+    pub fn with_kind(self, kind: ListenerKind) -> Listener {
+        Listener { kind, ..self }
     }
 
     /// Only health, version and metrics are answered there.
     #[must_use]
     pub fn for_metrics(self) -> Listener {
-        self.offering(Offer::Metrics)
+        self.with_kind(ListenerKind::Metrics)
     }
 }
 
 impl<S: Into<serving::Listener>> From<S> for Listener {
     fn from(socket: S) -> Listener {
-        Listener { socket: socket.into(), offer: Offer::Everything }
+        Listener { socket: socket.into(), kind: ListenerKind::Everything }
     }
 }

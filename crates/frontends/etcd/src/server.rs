@@ -14,7 +14,7 @@ use crate::compactor::auto_compact;
 use crate::config::ServerConfig;
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody, http_response};
-use crate::listener::{Listener, Offer};
+use crate::listener::{Listener, ListenerKind};
 use crate::router::route;
 use crate::watch::dispatch;
 use crate::{admission, endpoints, gateway, http_router, quota};
@@ -61,8 +61,8 @@ impl Server {
             traffic: context.metrics.traffic.clone(),
             shutdown: tasks.shutdown(),
         };
-        for Listener { socket, offer } in listeners {
-            tasks.spawn(acceptor.clone().run(socket, Connection { context: context.clone(), offer }));
+        for Listener { socket, kind } in listeners {
+            tasks.spawn(acceptor.clone().run(socket, Connection { context: context.clone(), kind }));
         }
         Server { tasks }
     }
@@ -78,12 +78,12 @@ impl Server {
 #[derive(Clone)]
 struct Connection {
     context: Arc<ServerContext>,
-    offer: Offer,
+    kind: ListenerKind,
 }
 
 impl Handler for Connection {
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
-        let Connection { context, offer } = self;
+        let Connection { context, kind } = self;
         let ready = context.handle.waiting().map(|_| context.handle.wait_ready());
         let Some(stream) = hold_handshake(stream, ready, &context.shutdown).await else { return };
         serving::http::serve(stream, peer, context.config.http(), &context.shutdown, |request| {
@@ -91,11 +91,11 @@ impl Handler for Connection {
             let mut request = request.map(RequestBody::Network);
             // Boxed, because hyper moves it several times before it runs.
             Box::pin(async move {
-                Ok::<_, Infallible>(match offer {
-                    Offer::Everything | Offer::Grpc if is_grpc(&request) => {
+                Ok::<_, Infallible>(match kind {
+                    ListenerKind::Everything | ListenerKind::Grpc if is_grpc(&request) => {
                         route(&context, &mut request).await
                     }
-                    _ => Box::pin(answer_http(context, request, offer)).await,
+                    _ => Box::pin(answer_http(context, request, kind)).await,
                 })
             })
         })
@@ -114,14 +114,14 @@ fn is_grpc(request: &Request<RequestBody>) -> bool {
 async fn answer_http(
     context: Arc<ServerContext>,
     request: Request<RequestBody>,
-    offer: Offer,
+    kind: ListenerKind,
 ) -> Response<Body> {
     let refusal = |status, text: &'static str| {
         http_response(status, "text/plain; charset=utf-8", Body::Plain(text.into()))
     };
-    match offer {
-        Offer::Metrics => endpoints::answer(&context, &request).await,
-        Offer::Grpc => refusal(
+    match kind {
+        ListenerKind::Metrics => endpoints::answer(&context, &request).await,
+        ListenerKind::Grpc => refusal(
             StatusCode::UNSUPPORTED_MEDIA_TYPE,
             "only gRPC is served here; HTTP is served on --listen-client-http-urls\n",
         ),
@@ -129,6 +129,6 @@ async fn answer_http(
         _ if !context.config.enable_gateway && gateway::owns_path(request.uri().path()) => {
             refusal(StatusCode::NOT_FOUND, "the JSON gateway is turned off by --enable-grpc-gateway=false\n")
         }
-        Offer::Everything | Offer::Http => http_router::answer(context, request).await,
+        ListenerKind::Everything | ListenerKind::Http => http_router::answer(context, request).await,
     }
 }

@@ -50,7 +50,6 @@ mod sweeps;
 mod waiters;
 mod write_batcher;
 
-pub use ::metrics::{Counter, Histogram, HistogramSnapshot};
 pub use cluster::{Cluster, ClusterError, InitialMember, added_member_id, cluster_id, member_id};
 pub use config::{Config, Storage, check_peer_urls};
 pub use disk::{OpenDiskError, StateEngine, StateView};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use consensus_dispatch::{ProtocolName, UnknownProtocol};
-use etcd::{Offer, ServerConfig};
+use etcd::{ListenerKind, ServerConfig};
 
 use super::api;
 use super::certificates::{self, Certificates, DialingIdentity};
@@ -37,7 +37,7 @@ pub struct Config {
     /// Where the log and the state live.
     pub data_dir: PathBuf,
     /// Where clients are listened for, and what is answered there.
-    pub listen_client: Vec<(Url, Offer)>,
+    pub listen_client: Vec<(Url, ListenerKind)>,
     /// What clients are told.
     pub advertise_client: Vec<Url>,
     /// Where peers are listened for.
@@ -149,11 +149,14 @@ fn check_addresses(settings: &Settings) -> Result<(), Failure> {
     Ok(())
 }
 
-fn client_listeners(settings: &Settings) -> Result<Vec<(Url, Offer)>, Failure> {
-    let main = if settings.value(HTTP_URLS).is_some() { Offer::Grpc } else { Offer::Everything };
+fn client_listeners(settings: &Settings) -> Result<Vec<(Url, ListenerKind)>, Failure> {
+    let main =
+        if settings.value(HTTP_URLS).is_some() { ListenerKind::Grpc } else { ListenerKind::Everything };
     let mut listeners = Vec::new();
-    for (name, offer) in [(CLIENT_URLS, main), (HTTP_URLS, Offer::Http), (METRICS_URLS, Offer::Metrics)] {
-        listeners.extend(urls(settings, name)?.into_iter().map(|url| (url, offer)));
+    for (name, kind) in
+        [(CLIENT_URLS, main), (HTTP_URLS, ListenerKind::Http), (METRICS_URLS, ListenerKind::Metrics)]
+    {
+        listeners.extend(urls(settings, name)?.into_iter().map(|url| (url, kind)));
     }
     Ok(listeners)
 }
@@ -195,7 +198,7 @@ mod tests {
         let config = config(&[("name", "solo")]).unwrap();
         assert_eq!(config.data_dir.to_str(), Some("solo.althing"));
         assert_eq!(config.members.all["solo"][0].to_string(), "http://localhost:2380");
-        assert_eq!(config.listen_client, [(config.advertise_client[0].clone(), Offer::Everything)]);
+        assert_eq!(config.listen_client, [(config.advertise_client[0].clone(), ListenerKind::Everything)]);
         assert_eq!(config.consensus, None);
     }
 
@@ -209,8 +212,8 @@ mod tests {
     #[test]
     fn http_listeners_take_http_from_the_client_listeners() {
         let config = config(&[(HTTP_URLS, "http://h:1"), (METRICS_URLS, "http://h:2")]).unwrap();
-        let offers: Vec<_> = config.listen_client.iter().map(|(_, offer)| *offer).collect();
-        assert_eq!(offers, [Offer::Grpc, Offer::Http, Offer::Metrics]);
+        let kinds: Vec<_> = config.listen_client.iter().map(|(_, kind)| *kind).collect();
+        assert_eq!(kinds, [ListenerKind::Grpc, ListenerKind::Http, ListenerKind::Metrics]);
         assert_eq!(config.advertise_client.len(), 1);
     }
 

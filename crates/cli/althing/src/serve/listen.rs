@@ -7,7 +7,7 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd::{Listener, Offer};
+use etcd::{Listener, ListenerKind};
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 
@@ -38,13 +38,13 @@ pub fn bind(config: &Config) -> Result<(Vec<Listener>, SocketFiles), Failure> {
         let is_shared = matches!(url.address, Address::Tcp { .. }) && !url.address.is_ephemeral();
         is_shared && config.listen_client.iter().any(|(other, _)| *other == twin)
     };
-    let finish = |socket: Listener, url: &Url, offer: Offer| {
+    let finish = |socket: Listener, url: &Url, kind: ListenerKind| {
         let listener = match tls.clone().filter(|_| url.is_secure) {
             Some(tls) if is_listed_as(url, false) => Listener::encrypted(socket, tls).allowing_plaintext(),
             Some(tls) => Listener::encrypted(socket, tls),
             None => socket,
         };
-        listener.offering(offer)
+        listener.with_kind(kind)
     };
     // An address that is listed as both http:// and https:// is one socket.
     let wanted = config.listen_client.iter().filter(|(url, _)| url.is_secure || !is_listed_as(url, true));
@@ -55,17 +55,17 @@ pub fn bind(config: &Config) -> Result<(Vec<Listener>, SocketFiles), Failure> {
     let sockets = node::bind_tcp(&authorities, config.reuse_port)
         .map_err(|error| refusal(&tcp[error.index].0, &error.source))?;
     let mut listeners = Vec::new();
-    for ((url, offer), sockets) in tcp.into_iter().zip(sockets) {
+    for ((url, kind), sockets) in tcp.into_iter().zip(sockets) {
         for socket in sockets {
-            listeners.push(finish(register_tcp(socket).map_err(|error| refusal(url, &error))?, url, *offer));
+            listeners.push(finish(register_tcp(socket).map_err(|error| refusal(url, &error))?, url, *kind));
         }
     }
     let mut files = SocketFiles::default();
-    for (url, offer) in unix {
+    for (url, kind) in unix {
         let path = PathBuf::from(url.address.to_string());
         let socket = bind_unix(&path).and_then(register_unix).map_err(|error| refusal(url, &error))?;
         files.0.push(path);
-        listeners.push(finish(socket, url, *offer));
+        listeners.push(finish(socket, url, *kind));
     }
     Ok((listeners, files))
 }

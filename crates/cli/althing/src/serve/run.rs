@@ -14,7 +14,7 @@ use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::{ETCD_API_VERSION, Listener, Offer, Server, ServerConfig};
+use etcd::{ETCD_API_VERSION, Listener, ListenerKind, Server, ServerConfig};
 use node::{Cluster, Node, NodeError, PeerTls, StartError, Storage};
 use report::escape::shell_word;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -158,7 +158,7 @@ fn removed(error: &dyn std::fmt::Display, config: &Config) -> Failure {
 }
 
 fn announce(config: &Config) {
-    for (url, _) in config.listen_client.iter().filter(|(_, offer)| *offer != Offer::Metrics) {
+    for (url, _) in config.listen_client.iter().filter(|(_, kind)| *kind != ListenerKind::Metrics) {
         tracing::info!(name = config.members.name, address = %url.address, "ready to serve client requests");
     }
     notify::tell("READY=1");
