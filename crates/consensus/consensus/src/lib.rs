@@ -12,6 +12,7 @@ mod admin;
 mod config;
 #[cfg(feature = "conformance")]
 pub mod conformance;
+mod fault_model;
 mod keys;
 mod membership;
 mod pacing;
@@ -21,14 +22,15 @@ mod submitter;
 
 pub use admin::AdminRequest;
 pub use config::Config;
+pub use fault_model::FaultModel;
 pub use keys::{KeyError, Keys, Signature};
 pub use membership::{Change, ChangeRefusal, Member, Membership, Standing};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use protocol::{Action, Dest, GateQueue, Input, Lane, Out, Protocol, Recovered, StoreOp, WriteSeq};
 pub use replication::{
-    Capabilities, CheckpointMeta, CommittedEntry, Consensus, Entry, EntryKind, Event, Extra, FaultModel,
-    ReadLevel, ReconfigureMode, Refusal, Request, Role, Status, Token, TransferId,
+    Capabilities, CheckpointMeta, CommittedEntry, Consensus, Entry, EntryKind, Event, Extra, ReadLevel,
+    ReconfigureMode, Refusal, Request, Role, Status, Token, TransferId,
 };
 pub use restart_gate::{RestartGate, Waiting};
 pub use submitter::{Outcome, SubmitRequest, Submitter, SubmitterConfig};

@@ -163,7 +163,7 @@ pub trait Core:
                 self.on_installed(transfer, installed, out);
             }
             Input::Request(request) => {
-                self.stir(now, crate::quiesce::is_wish(&request));
+                self.stir(now, crate::replica::quiesce::is_wish(&request));
                 self.on_request(now, request, out);
             }
         }

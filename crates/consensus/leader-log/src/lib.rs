@@ -53,43 +53,27 @@
 #[macro_use]
 mod planted;
 
-mod append;
-mod commit;
 mod configurations;
 mod core;
-mod election_timer;
-mod handover;
-mod incarnations;
-mod install;
-mod invariants;
-mod lease;
 mod log;
 mod message;
-mod progress;
-mod propose;
 mod protocol;
-mod quiesce;
-mod read;
-mod reconfigure;
 mod record;
-mod recovery;
 mod replica;
-mod replicate;
-mod transfer;
 mod writes;
 
-pub use append::Following;
 pub use configurations::Configurations;
 pub use core::Core;
-pub use election_timer::ElectionTimer;
 pub use log::Log;
 pub use message::{Common, NUMBER_MAX, OWN_TAGS, is_sensible_log};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
-pub use progress::Progress;
 pub use protocol::CAPABILITIES;
 pub use record::{HardState, Integrity, Record, Stamp};
-pub use recovery::Salvage;
 pub use replica::Replica;
-pub use replicate::Leading;
+pub use replica::append::Following;
+pub use replica::election_timer::ElectionTimer;
+pub use replica::progress::Progress;
+pub use replica::recovery::Salvage;
+pub use replica::replicate::Leading;
 pub use writes::Writes;

@@ -1,4 +1,23 @@
 //! One replica as far as every protocol knows it.
+//!
+//! Each child module implements one part of [`Replica`], next to the state that only this part needs.
+
+pub(crate) mod append;
+mod commit;
+pub(crate) mod election_timer;
+mod handover;
+mod incarnations;
+mod install;
+mod invariants;
+mod lease;
+pub(crate) mod progress;
+mod propose;
+pub(crate) mod quiesce;
+mod read;
+mod reconfigure;
+pub(crate) mod recovery;
+pub(crate) mod replicate;
+mod transfer;
 
 use std::sync::Arc;
 
@@ -8,12 +27,12 @@ use consensus::{
 };
 use types::{Command, Epoch, NodeId, Now, Rng, Slot, Time, WallTime};
 
-use crate::append::Following;
+use self::append::Following;
+use self::election_timer::ElectionTimer;
+use self::recovery::Repair;
+use self::replicate::Leading;
 use crate::configurations::Configurations;
-use crate::election_timer::ElectionTimer;
 use crate::log::Log;
-use crate::recovery::Repair;
-use crate::replicate::Leading;
 use crate::writes::Writes;
 use crate::{Common, Core, HardState, Integrity, Stamp};
 

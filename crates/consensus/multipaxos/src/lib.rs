@@ -45,17 +45,11 @@
 //! Lamport, "The Part-Time Parliament" (1998) and "Paxos Made Simple" (2001); Chandra, Griesemer and Redstone, "Paxos Made
 //! Live" (2007); Ng, Haridi and Carbone, "Omni-Paxos" (EuroSys'23) for leaders that are connected to a quorum.
 
-mod accept;
-mod choose;
-mod invariants;
 mod message;
 mod multipaxos;
 #[cfg(feature = "planted")]
 mod planted;
-mod pre_vote;
-mod prepare;
 mod record;
-mod recovery;
 
 pub use consensus::Config;
 pub use message::Message;

@@ -1,4 +1,13 @@
 //! One Multi-Paxos replica: what it adds to [`Replica`], and which handler takes which message.
+//!
+//! Each child module implements one part of [`MultiPaxos`], next to the state that only this part needs.
+
+mod accept;
+mod choose;
+mod invariants;
+mod pre_vote;
+mod prepare;
+mod recovery;
 
 use std::collections::BTreeMap;
 
@@ -6,9 +15,9 @@ use consensus::{CommittedEntry, Config, Out, Recovered, Role, TransferId};
 use leader_log::{Core, HardState, Record, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot};
 
-use crate::accept::Accepted;
-use crate::choose::Ahead;
-use crate::pre_vote::Campaign;
+use self::accept::Accepted;
+use self::choose::Ahead;
+use self::pre_vote::Campaign;
 use crate::record::is_blank;
 use crate::{Message, Meta};
 

@@ -43,30 +43,18 @@ mod planted;
 #[macro_use]
 mod wire;
 
-mod ask;
 mod cell;
-mod checkpoint;
 mod config;
 mod digest;
-mod execute;
-mod invariants;
 #[cfg(any(test, feature = "liars"))]
 pub mod liars;
 mod message;
-mod order;
-mod outbox;
 mod pbft;
 mod pool;
 mod proof;
 mod record;
-mod recovery;
 mod request;
-mod state;
 mod statement;
-mod status;
-mod transfer;
-mod view_change;
-mod writes;
 
 pub use config::Config;
 pub use consensus::{Keys, Signature};

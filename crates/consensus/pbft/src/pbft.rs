@@ -1,4 +1,19 @@
 //! One replica: its state, and which handler takes which input.
+//!
+//! Each child module implements one part of [`Pbft`], next to the state that only this part needs.
+
+mod ask;
+mod checkpoint;
+mod execute;
+mod invariants;
+mod order;
+mod outbox;
+pub(crate) mod recovery;
+mod state;
+mod status;
+mod transfer;
+mod view_change;
+mod writes;
 
 use std::collections::BTreeMap;
 
@@ -9,19 +24,19 @@ use consensus::{
 use std::hash::Hash;
 use types::{Epoch, Fingerprinter, NodeId, Now, Rng, SessionId, Slot, Time, WallTime};
 
+use self::checkpoint::Word;
+use self::execute::epoch_of;
+use self::order::FIRST;
+use self::outbox::Outbox;
+use self::state::States;
+use self::status::Peers;
+use self::transfer::Fetching;
+use self::view_change::Views;
+use self::writes::Writes;
 use crate::cell::Cells;
-use crate::checkpoint::Word;
-use crate::execute::epoch_of;
 use crate::message::Body;
-use crate::order::FIRST;
-use crate::outbox::Outbox;
 use crate::pool::Pool;
 use crate::request::{founding, null};
-use crate::state::States;
-use crate::status::Peers;
-use crate::transfer::Fetching;
-use crate::view_change::Views;
-use crate::writes::Writes;
 use crate::{Config, Digest, Memory, Message, Meta, Record};
 
 /// One replica.
@@ -172,7 +187,7 @@ impl Consensus for Pbft {
     }
 
     fn numbered(incarnation: u64) -> Meta {
-        crate::recovery::fresh(incarnation)
+        self::recovery::fresh(incarnation)
     }
 
     fn incarnation(&self) -> u64 {

@@ -36,14 +36,10 @@
 //! # Source
 //! Liskov and Cowling, "Viewstamped Replication Revisited" (2012).
 
-mod invariants;
 mod message;
-mod new_view;
 #[cfg(feature = "planted")]
 mod planted;
 mod record;
-mod state_transfer;
-mod view_change;
 mod vsr;
 
 pub use consensus::Config;

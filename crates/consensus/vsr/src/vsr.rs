@@ -1,11 +1,18 @@
 //! One VSR replica: what it adds to [`Replica`], and which handler takes which message.
+//!
+//! Each child module implements one part of [`Vsr`], next to the state that only this part needs.
+
+mod invariants;
+mod new_view;
+mod state_transfer;
+mod view_change;
 
 use consensus::{Config, Out, Recovered, Role};
 use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot, SlotState};
 
-use crate::new_view::NewView;
-use crate::view_change::ViewChange;
+use self::new_view::NewView;
+use self::view_change::ViewChange;
 use crate::{Message, Meta};
 
 /// One replica. Its epoch is the view, which names its primary.

@@ -48,14 +48,10 @@
 //! Junqueira, Reed and Serafini, "Zab: High-performance broadcast for primary-backup systems", DSN'11; Medeiros,
 //! "ZooKeeper's atomic broadcast protocol: theory and practice", 2012, for the election.
 
-mod discovery;
-mod election;
-mod invariants;
 mod message;
 #[cfg(feature = "planted")]
 mod planted;
 mod record;
-mod synchronisation;
 mod zab;
 
 pub use consensus::Config;

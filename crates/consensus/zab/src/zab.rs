@@ -1,10 +1,17 @@
 //! One ZAB replica: what it adds to [`Replica`], and which handler takes which message.
+//!
+//! Each child module implements one part of [`Zab`], next to the state that only this part needs.
+
+mod discovery;
+mod election;
+mod invariants;
+mod synchronisation;
 
 use consensus::{Config, Out, Recovered, Role};
 use leader_log::{Core, HardState, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot};
 
-use crate::election::Campaign;
+use self::election::Campaign;
 use crate::{Acceptor, Message, Meta};
 
 /// One replica.

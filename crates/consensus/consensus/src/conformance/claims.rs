@@ -1,7 +1,7 @@
 //! The list of all claims, and what each is about.
 
-use super::Lab;
 use super::refusals::what_is_not_declared_is_refused;
+use super::{Check, Lab};
 use crate::{Capabilities, Consensus, Extra, FaultModel, ReadLevel};
 
 /// Makes a test of each claim about a protocol: `consensus::conformance_suite!(crate::Raft);`.
@@ -175,9 +175,6 @@ pub struct Claim {
     /// What it says, as the name of a function.
     pub name: &'static str,
 }
-
-/// The function that makes a claim.
-pub type Check<P> = fn(&Lab<P>);
 
 /// What claims are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -89,8 +89,11 @@ impl<P: Consensus> Lab<P> {
     }
 }
 
+/// The function that makes a claim.
+pub type Check<P> = fn(&Lab<P>);
+
 /// Whether a claim fails where every replica suffers from a bug: what proves the claim.
 #[cfg(feature = "planted")]
-pub fn notices<P: Consensus>(claim: super::Check<P>, bug: types::Bug) -> bool {
+pub fn notices<P: Consensus>(claim: Check<P>, bug: types::Bug) -> bool {
     std::panic::catch_unwind(|| claim(&Lab::planted(bug))).is_err()
 }

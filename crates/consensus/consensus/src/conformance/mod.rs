@@ -38,13 +38,13 @@ pub mod weather;
 
 use types::NodeId;
 
-pub use claims::{CLAIMS, Check, Claim, Topic, check};
+pub use claims::{CLAIMS, Claim, Topic, check};
 pub use client::{TIMEOUT, command, command_of};
 pub use disk::Disk;
 pub use judge::Judge;
-pub use lab::Lab;
 #[cfg(feature = "planted")]
 pub use lab::notices;
+pub use lab::{Check, Lab};
 pub use machine::{Held, Machine, batch, encode, n};
 pub use world::{Inspector, Witness, World};
 
