@@ -248,7 +248,7 @@ mod tests {
         facts.machine.disk = Some(disk(20));
         says(&facts, "disk: fsync in /data takes 20.0ms (median), 20.0ms (p99): every write waits for it");
         facts.machine.disk.as_mut().unwrap().syncs[99] = Duration::from_millis(300);
-        says(&facts, "until then --election-timeout 3000 or more");
+        says(&facts, "until then, --election-timeout 3000 or more");
         facts.election_timeout = Duration::from_secs(5);
         assert!(!wrongs(&findings(&facts)).contains("cause elections"));
         let mut facts = healthy();

@@ -225,7 +225,9 @@ mod tests {
         );
         assert!(why(&[(PEER_URLS, "http://localhost:2379")]).contains("is in both"));
         assert!(why(&[(METRICS_URLS, "https://localhost:2379")]).contains("is in both"));
-        assert!(why(&[(PEER_URLS, "unix://s:0")]).contains("--listen-peer-urls: members cannot reach"));
+        assert!(
+            why(&[(PEER_URLS, "unix://s:0")]).contains("--listen-peer-urls: unix://s:0 cannot be a peer URL")
+        );
         assert!(why(&[("initial-cluster-state", "old")]).contains("neither new nor existing"));
     }
 }

@@ -103,7 +103,7 @@ mod tests {
         assert!(why("paseto").contains("--auth-token: \"paseto\" is neither simple nor jwt"));
         assert!(why("jwt").contains("needs a sign-method"));
         assert!(why("jwt,sign-method=RS256,ttl=0").contains("not a duration of at least a second"));
-        assert!(why("jwt,key=x").contains("\"key=x\" is no option"));
+        assert!(why("jwt,key=x").contains("\"key=x\" is not a jwt option"));
         let missing = options("jwt,sign-method=RS256,priv-key=/nowhere").unwrap().unwrap();
         assert!(missing.ready().unwrap_err().to_string().contains("cannot read /nowhere"));
         let keyless = options("jwt,sign-method=RS256").unwrap().unwrap();

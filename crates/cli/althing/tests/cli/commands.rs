@@ -66,7 +66,7 @@ fn a_lease_takes_its_keys_with_it() {
     server.client(&["put", "leased", "1", "--lease", id]);
     assert!(server.client(&["lease", "list"]).contains(id));
     assert!(server.client(&["lease", "show", id]).contains("leased"));
-    assert!(server.client(&["lease", "keep-alive", "--once", id]).contains("has 100 s again"));
+    assert!(server.client(&["lease", "keep-alive", "--once", id]).contains("renewed for 100 s"));
     server.client(&["lease", "revoke", id]);
     server.client_failure(&["get", "leased"]);
     assert!(server.client_failure(&["lease", "show", id]).contains("does not exist or has expired"));

@@ -50,7 +50,7 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
     assert_eq!(nodes.len(), 3, "{:#?}", dev.said());
     kill_process(nodes[1], Signal::KILL).unwrap();
     dev.wait_for_line("n2 killed by signal 9; restarting it in 2 s");
-    dev.wait_for_line("n2 started again");
+    dev.wait_for_line("n2 restarted");
     let second = format!("127.0.0.1:{}", port + 20_000);
     wait_for("n2 to serve", || {
         let output = crate::process::run(&["--endpoints", &second, "get", "greeting"]);
