@@ -11,6 +11,7 @@ use super::data_dir::DataDir;
 use super::file;
 use super::settings::Settings;
 use super::url::Url;
+use crate::client::ClientArgs;
 use crate::failure::Failure;
 
 /// A configuration file's settings make a configuration or are refused.
@@ -33,7 +34,7 @@ pub fn flags(text: &str) {
     let variables = variables.iter().filter_map(|line| line.split_once('='));
     let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let words = ["althing", "serve"].into_iter().chain(arguments).map(OsString::from);
-    let command = ServeArgs::augment_args(Command::new("serve"));
+    let command = ServeArgs::augment_args(Command::new("serve")).args(ClientArgs::options());
     let Ok(matches) = command.try_get_matches_from(command_line(words).into_iter().skip(1)) else {
         return;
     };
