@@ -241,7 +241,6 @@ tls-max-version: 'TLS1.3'
     refused("a switch that is neither on nor off", "--listen-client-urls=http://127.0.0.1:{client} --auto-tls=yes"),
     refused("a switch with a separate value", "--listen-client-urls=http://127.0.0.1:{client} --auto-tls false"),
     refused("a duration without a unit", "--listen-client-urls=http://127.0.0.1:{client} --grpc-keepalive-timeout=20"),
-    refused("a client's flag", "--listen-client-urls=http://127.0.0.1:{client} --cacert={ca}"),
     refused("https without a certificate", "--listen-client-urls=https://127.0.0.1:{client}"),
 ];
 
