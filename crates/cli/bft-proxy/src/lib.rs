@@ -1,4 +1,4 @@
-//! Stands between any etcd client and replicas that may lie: it answers what `f + 1` of them say.
+//! A proxy between etcd clients and a Byzantine cluster: it returns the reply on which `f + 1` replicas agree.
 //!
 //! ```text
 //!                        ┌── "order this" ──────────────▶ one replica   ─┐

@@ -1,4 +1,4 @@
-//! Practical Byzantine Fault Tolerance: `3f + 1` replicas agree although `f` of them lie, with no I/O.
+//! Practical Byzantine Fault Tolerance: `3f + 1` replicas agree although `f` of them are Byzantine, with no I/O.
 //!
 //! ```text
 //!            ┌── PRE-PREPARE ─▶ PREPARE ══▶ COMMIT ══▶ executed, in order

@@ -111,14 +111,14 @@ fn ask_all(config: &Config, own: NodeId, known: &Mutex<Membership>) -> Result<()
             }
         }
         if differing.is_empty() {
-            tracing::info!("all founders know each other's keys");
+            tracing::info!("all initial members know each other's keys");
             return Ok(());
         }
         if Instant::now() > deadline {
             return Err(StartError::KeyExchange { missing: differing.join(", ") });
         }
         if std::mem::take(&mut is_first) {
-            tracing::info!("waiting for the keys of the other founders: {}", differing.join(", "));
+            tracing::info!("waiting for the keys of the other initial members: {}", differing.join(", "));
         }
         std::thread::sleep(PAUSE);
     }

@@ -480,10 +480,10 @@ impl<P: Driven> CoreThread<P> {
                 let founders: Vec<u64> = membership.voters().map(|node| node.0).collect();
                 tracing::warn!(
                     ?founders,
-                    "the cluster is new: nothing is committed until every one of its founders has been heard"
+                    "the cluster is new: nothing is committed until all initial members are connected"
                 );
             } else {
-                tracing::info!("every founder of the cluster has been heard");
+                tracing::info!("all initial members are connected");
             }
         }
         let is_learner = membership.standing(self.shared.id) == Some(Standing::Learner);

@@ -1,4 +1,4 @@
-//! Certificates: what one side of a connection shows, whom it believes, and how both change while it serves.
+//! TLS configuration: the certificate to present, how to verify the peer, and reloading of both while serving.
 //!
 //! ```text
 //!   files ──load──▶ configurations of rustls, for who accepts and for who dials

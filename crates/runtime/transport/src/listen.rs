@@ -183,7 +183,7 @@ impl<D: Deliver> Acceptor<D> {
             Ok(conduit) => conduit,
             Err(error) => {
                 self.greetings.fetch_sub(1, Ordering::Relaxed);
-                return tracing::error!("peers cannot be spoken to in secret: {error}");
+                return tracing::error!("cannot set up TLS for peers: {error}");
             }
         };
         let stream = &mut stream;

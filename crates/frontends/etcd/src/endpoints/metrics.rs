@@ -174,7 +174,7 @@ fn members(text: &mut Text, context: &ServerContext) {
     );
     text.gauge(
         "althing_clock_timestamp_seconds",
-        "This machine's clock, to be compared with that of whoever reads it.",
+        "This machine's clock, for comparison with the scraper's.",
         seconds_since_1970(SystemTime::now()),
     );
     let name = "althing_certificate_expiry_timestamp_seconds";
@@ -196,7 +196,7 @@ fn leases(text: &mut Text, context: &ServerContext) {
     text.counter("etcd_debugging_lease_granted_total", "Leases granted, by whichever member.", ttls.count);
     text.counter(
         "etcd_debugging_lease_revoked_total",
-        "Leases revoked, by whoever or because they ran out.",
+        "Leases revoked by a client or by expiry.",
         node.leases_revoked.get(),
     );
     text.counter(
