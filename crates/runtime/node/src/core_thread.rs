@@ -21,6 +21,8 @@
 //!   with the next batch, at the latest with the apply thread's report. Control frames never wait.
 
 mod commit_times;
+mod outputs;
+mod requests;
 #[cfg(test)]
 mod tests;
 mod waiting_log;
@@ -31,26 +33,26 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use consensus::{
-    Action, AdminRequest, CommittedEntry, Event, GateQueue, Input, Membership, Out, Outcome, ReadLevel,
-    Request, RestartGate, Role, Standing, Status, SubmitRequest, Submitter, Waiting, WriteSeq,
+    Event, GateQueue, Input, Membership, Out, Outcome, Request, RestartGate, Role, Standing, Status,
+    Submitter, Waiting, WriteSeq,
 };
 use tokio::sync::oneshot;
-use transport::{Outbox, Peers, protocol_frame};
+use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
 
 use self::commit_times::CommitTimes;
+use self::requests::Write;
 use self::waiting_log::WaitingLog;
 use crate::combining_lock::{CombiningLock, Worker};
 use crate::driven::Driven;
 use crate::inline_apply::InlineCheck;
 use crate::inputs::{
-    AdminReply, AppliedReport, ApplyInput, ClientInput, CommandOutcome, CoreInput, DiskInput, HeldFrame,
-    Mailboxes, NOT_LEADER, OwnOutcome, Question, WriteReply,
+    AppliedReport, ApplyInput, CommandOutcome, CoreInput, DiskInput, Mailboxes, OwnOutcome, WriteReply,
 };
 use crate::mailbox::BlockingBudget;
-use crate::replies::{AdminError, ProposeError, ReadError};
-use crate::shared::{Clock, Shared};
-use crate::waiters::{AdminWaiter, Ended, ReadReply, ReadWaiter, Waiters, answer_question, refuse_read};
+use crate::replies::ProposeError;
+use crate::shared::Shared;
+use crate::waiters::{Ended, ReadReply, Waiters};
 use crate::write_batcher::WriteBatcher;
 
 /// The core thread's state.
@@ -104,16 +106,6 @@ pub(crate) struct CoreThread<P: Driven> {
     /// Of whoever runs the batch.
     budget: BlockingBudget,
 }
-
-/// A command, until when it is tried, and who hears of it.
-struct Write {
-    body: Bytes,
-    deadline: Time,
-    reply: WriteReply,
-}
-
-/// Commands of this node's clients that may be outstanding; beyond this they are told to try again.
-const WRITES_OUTSTANDING_MAX: usize = 16_384;
 
 /// Bytes of entries that may wait to be applied before peers' bulk connections are paused, and when to resume.
 const APPLYING_BYTES_MAX: u64 = 32 << 20;
@@ -229,72 +221,6 @@ impl<P: Driven> CoreThread<P> {
         self.core.step(now, input, &mut self.out);
     }
 
-    fn client(&mut self, now: Now, input: ClientInput) {
-        match input {
-            ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),
-            ClientInput::Read { timeout, reply } => self.read(now, timeout, ReadReply::Client(reply)),
-            ClientInput::Question(ask) => self.question(now, ask),
-            ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
-            ClientInput::Drain { drained } => {
-                self.draining = true;
-                self.drained = Some(drained);
-            }
-        }
-    }
-
-    fn write(&mut self, now: Now, body: Bytes, timeout: Duration, reply: WriteReply) {
-        let is_full = self.writes() >= WRITES_OUTSTANDING_MAX;
-        let deadline = now.mono + timeout;
-        match reply {
-            WriteReply::Client(reply) if is_full || self.draining => {
-                let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
-                drop(reply.send(Err(error))); // a client that went away misses nothing
-            }
-            WriteReply::Client(_) => self.write_batcher.add(now.mono, Write { body, deadline, reply }),
-            // The node's own do not wait: a timer's command must be where it can be abandoned (T5).
-            _ => Write { body, deadline, reply }.submit(
-                now,
-                self.shared.clock,
-                &mut self.submitter,
-                &mut self.waiters,
-            ),
-        }
-    }
-
-    /// How many commands have no answer yet.
-    fn writes(&self) -> usize {
-        self.waiters.writes() + self.write_batcher.len()
-    }
-
-    fn read(&mut self, now: Now, timeout: Duration, reply: ReadReply) {
-        if self.draining {
-            return refuse_read(reply, ReadError::Stopped, &self.peers);
-        }
-        let deadline = now.mono + timeout;
-        let level = if self.lease_reads { ReadLevel::Lease } else { ReadLevel::ReadIndex };
-        let ticket = self.submitter.submit(now.mono, SubmitRequest::Read(level), deadline);
-        self.waiters.add_read(ticket, ReadWaiter { deadline, reply });
-    }
-
-    fn admin(&mut self, now: Now, admin: AdminRequest, timeout: Duration, reply: AdminReply) {
-        if self.draining {
-            reply.send(Err(AdminError::Stopped)).ok(); // a client that went away misses nothing
-            return;
-        }
-        let deadline = now.mono + timeout;
-        let ticket = self.submitter.submit(now.mono, SubmitRequest::Admin(admin), deadline);
-        self.waiters.add_admin(ticket, AdminWaiter { deadline, reply });
-    }
-
-    /// Only the leader goes on to ask itself.
-    fn question(&mut self, now: Now, ask: Question) {
-        if self.was_leading {
-            self.read(now, ask.timeout, ReadReply::Question(ask));
-        } else {
-            answer_question(ask.reply, NOT_LEADER.into(), &self.peers);
-        }
-    }
-
     fn on_durable(&mut self, now: Now, upto: WriteSeq) {
         self.apply.extend(self.apply_gated.open(upto));
         self.step(now, Input::Durable { upto });
@@ -405,91 +331,6 @@ impl<P: Driven> CoreThread<P> {
         for ticket in self.waiters.forget_timer_writes((role == Role::Leader).then_some(epoch)) {
             self.submitter.abandon(ticket);
         }
-    }
-
-    /// T2.
-    fn dispatch(&mut self, now: Now) {
-        let mut actions = std::mem::take(&mut self.out.actions);
-        for action in actions.drain(..) {
-            self.action(action);
-        }
-        self.out.actions = actions; // keeps its memory
-        let are_clients_first = self.is_about_to_answer();
-        self.pass_on(now);
-        if are_clients_first {
-            self.outbox.flush_control();
-        } else {
-            self.outbox.flush();
-        }
-        if !self.disk.is_empty() {
-            self.mailboxes.disk.pass(self.disk.drain(..), self.budget);
-        }
-    }
-
-    /// T6. With work for the disk there are new entries, which peers should have at once.
-    fn is_about_to_answer(&self) -> bool {
-        let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
-        self.was_leading
-            && self.budget == BlockingBudget::Medium
-            && self.waiters.writes() > 0
-            && self.disk.is_empty()
-            && *first == self.applied.next()
-            && (self.can_apply_inline)(&self.apply)
-    }
-
-    fn pass_on(&mut self, now: Now) {
-        if self.apply.is_empty() {
-            return;
-        }
-        self.commit_times.note(now.mono, &self.apply);
-        if self.budget == BlockingBudget::Medium && !(self.can_apply_inline)(&self.apply) {
-            self.mailboxes.apply.post_all(self.apply.drain(..));
-        } else {
-            self.mailboxes.apply.pass(self.apply.drain(..), self.budget);
-        }
-    }
-
-    fn action(&mut self, action: Action<P>) {
-        match action {
-            Action::Persist { seq, ops } => self.disk.push(DiskInput::Write { seq, ops }),
-            Action::ReadLog { first, last, bytes_max } => {
-                self.disk.push(DiskInput::Read { first, last, bytes_max });
-            }
-            Action::Send { to, message, after, lane } => {
-                let frame = protocol_frame(&message);
-                if after <= self.gated.durable() {
-                    self.outbox.push(&to, lane, &frame);
-                } else {
-                    self.disk.push(DiskInput::Send { after, frame: HeldFrame { to, lane, bytes: frame } });
-                }
-            }
-            Action::Event { event: Event::Committed { first, entries }, after } => {
-                self.count_applying(&entries);
-                self.pass_to_apply(ApplyInput::Committed { first, entries }, after);
-            }
-            Action::Event { event, after } if is_for_checkpoints(&event) => {
-                self.pass_to_apply(ApplyInput::Checkpoint(event), after);
-            }
-            Action::Event { event, after } => {
-                if let Some(event) = self.gated.admit(after, event) {
-                    self.event(&event);
-                }
-            }
-        }
-    }
-
-    fn count_applying(&mut self, entries: &[CommittedEntry]) {
-        self.applying_bytes += entries.iter().map(|entry| entry.entry.payload.len() as u64).sum::<u64>();
-        if !self.applying_paused && self.applying_bytes > APPLYING_BYTES_MAX {
-            self.applying_paused = true;
-            self.mailboxes.core.pause(true);
-        }
-    }
-
-    /// T3.
-    fn pass_to_apply(&mut self, input: ApplyInput, after: WriteSeq) {
-        self.apply_gate = self.apply_gate.max(after);
-        self.apply.extend(self.apply_gated.admit(self.apply_gate, input));
     }
 
     fn event(&mut self, event: &Event) {
@@ -632,23 +473,4 @@ impl<P: Driven> Worker for CoreThread<P> {
     fn end(self) {
         self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
     }
-}
-
-impl Write {
-    fn submit(self, now: Now, clock: Clock, submitter: &mut Submitter, waiters: &mut Waiters) {
-        let ticket = submitter.submit(now.mono, SubmitRequest::Write(self.body), self.deadline);
-        waiters.add_write(ticket, self.reply, clock.tick(now.mono));
-    }
-}
-
-/// Whether an event is about a checkpoint: the apply thread's business.
-fn is_for_checkpoints(event: &Event) -> bool {
-    matches!(
-        event,
-        Event::TakeCheckpoint { .. }
-            | Event::ReadChunk { .. }
-            | Event::CloseTransfer { .. }
-            | Event::StageChunk { .. }
-            | Event::InstallCheckpoint { .. }
-    )
 }

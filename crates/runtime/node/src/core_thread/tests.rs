@@ -1,7 +1,8 @@
 //! Tests the core thread against a scripted core.
 
 use consensus::{
-    Capabilities, Consensus, Entry, FaultModel, Input, Protocol, Recovered, Status, SubmitterConfig, WriteSeq,
+    Action, Capabilities, Consensus, Entry, FaultModel, Input, Protocol, Recovered, Status, SubmitterConfig,
+    WriteSeq,
 };
 use consensus_dispatch::ProtocolNumber;
 use transport::{Hello, LinkEvents, PeersConfig, Purpose, Roster, UNSIGNED};
@@ -10,6 +11,7 @@ use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 use super::*;
 use crate::inline_apply::can_apply_inline;
 use crate::inline_apply::tests::{committed, put};
+use crate::inputs::ClientInput;
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
 use crate::shared::Clock;

@@ -1,0 +1,109 @@
+//! Sends a batch's outputs to the apply thread, the peers and the disk, in the order that T2, T3 and T6 require.
+
+use consensus::{Action, CommittedEntry, Event, WriteSeq};
+use transport::protocol_frame;
+use types::Now;
+
+use super::{APPLYING_BYTES_MAX, CoreThread};
+use crate::driven::Driven;
+use crate::inputs::{ApplyInput, DiskInput, HeldFrame};
+use crate::mailbox::BlockingBudget;
+
+impl<P: Driven> CoreThread<P> {
+    /// T2.
+    pub(super) fn dispatch(&mut self, now: Now) {
+        let mut actions = std::mem::take(&mut self.out.actions);
+        for action in actions.drain(..) {
+            self.action(action);
+        }
+        self.out.actions = actions; // keeps its memory
+        let are_clients_first = self.is_about_to_answer();
+        self.pass_on(now);
+        if are_clients_first {
+            self.outbox.flush_control();
+        } else {
+            self.outbox.flush();
+        }
+        if !self.disk.is_empty() {
+            self.mailboxes.disk.pass(self.disk.drain(..), self.budget);
+        }
+    }
+
+    /// T6. With work for the disk there are new entries, which peers should have at once.
+    pub(super) fn is_about_to_answer(&self) -> bool {
+        let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
+        self.was_leading
+            && self.budget == BlockingBudget::Medium
+            && self.waiters.writes() > 0
+            && self.disk.is_empty()
+            && *first == self.applied.next()
+            && (self.can_apply_inline)(&self.apply)
+    }
+
+    pub(super) fn pass_on(&mut self, now: Now) {
+        if self.apply.is_empty() {
+            return;
+        }
+        self.commit_times.note(now.mono, &self.apply);
+        if self.budget == BlockingBudget::Medium && !(self.can_apply_inline)(&self.apply) {
+            self.mailboxes.apply.post_all(self.apply.drain(..));
+        } else {
+            self.mailboxes.apply.pass(self.apply.drain(..), self.budget);
+        }
+    }
+
+    fn action(&mut self, action: Action<P>) {
+        match action {
+            Action::Persist { seq, ops } => self.disk.push(DiskInput::Write { seq, ops }),
+            Action::ReadLog { first, last, bytes_max } => {
+                self.disk.push(DiskInput::Read { first, last, bytes_max });
+            }
+            Action::Send { to, message, after, lane } => {
+                let frame = protocol_frame(&message);
+                if after <= self.gated.durable() {
+                    self.outbox.push(&to, lane, &frame);
+                } else {
+                    self.disk.push(DiskInput::Send { after, frame: HeldFrame { to, lane, bytes: frame } });
+                }
+            }
+            Action::Event { event: Event::Committed { first, entries }, after } => {
+                self.count_applying(&entries);
+                self.pass_to_apply(ApplyInput::Committed { first, entries }, after);
+            }
+            Action::Event { event, after } if is_for_checkpoints(&event) => {
+                self.pass_to_apply(ApplyInput::Checkpoint(event), after);
+            }
+            Action::Event { event, after } => {
+                if let Some(event) = self.gated.admit(after, event) {
+                    self.event(&event);
+                }
+            }
+        }
+    }
+
+    fn count_applying(&mut self, entries: &[CommittedEntry]) {
+        self.applying_bytes += entries.iter().map(|entry| entry.entry.payload.len() as u64).sum::<u64>();
+        if !self.applying_paused && self.applying_bytes > APPLYING_BYTES_MAX {
+            self.applying_paused = true;
+            self.mailboxes.core.pause(true);
+        }
+    }
+
+    /// T3.
+    pub(super) fn pass_to_apply(&mut self, input: ApplyInput, after: WriteSeq) {
+        self.apply_gate = self.apply_gate.max(after);
+        self.apply.extend(self.apply_gated.admit(self.apply_gate, input));
+    }
+}
+
+/// Whether an event is about a checkpoint: the apply thread's business.
+fn is_for_checkpoints(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::TakeCheckpoint { .. }
+            | Event::ReadChunk { .. }
+            | Event::CloseTransfer { .. }
+            | Event::StageChunk { .. }
+            | Event::InstallCheckpoint { .. }
+    )
+}

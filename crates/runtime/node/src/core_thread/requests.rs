@@ -1,0 +1,99 @@
+//! Admits clients' writes, reads and administrative requests, and hands them to the submitter.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use consensus::{AdminRequest, ReadLevel, SubmitRequest, Submitter};
+use types::{Now, Time};
+
+use super::CoreThread;
+use crate::driven::Driven;
+use crate::inputs::{AdminReply, ClientInput, NOT_LEADER, Question, WriteReply};
+use crate::replies::{AdminError, ProposeError, ReadError};
+use crate::shared::Clock;
+use crate::waiters::{AdminWaiter, ReadReply, ReadWaiter, Waiters, answer_question, refuse_read};
+
+/// Commands of this node's clients that may be outstanding; beyond this they are told to try again.
+const WRITES_OUTSTANDING_MAX: usize = 16_384;
+
+/// A command, until when it is tried, and who hears of it.
+pub(super) struct Write {
+    body: Bytes,
+    deadline: Time,
+    reply: WriteReply,
+}
+
+impl Write {
+    pub(super) fn submit(self, now: Now, clock: Clock, submitter: &mut Submitter, waiters: &mut Waiters) {
+        let ticket = submitter.submit(now.mono, SubmitRequest::Write(self.body), self.deadline);
+        waiters.add_write(ticket, self.reply, clock.tick(now.mono));
+    }
+}
+
+impl<P: Driven> CoreThread<P> {
+    pub(super) fn client(&mut self, now: Now, input: ClientInput) {
+        match input {
+            ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),
+            ClientInput::Read { timeout, reply } => self.read(now, timeout, ReadReply::Client(reply)),
+            ClientInput::Question(ask) => self.question(now, ask),
+            ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
+            ClientInput::Drain { drained } => {
+                self.draining = true;
+                self.drained = Some(drained);
+            }
+        }
+    }
+
+    pub(super) fn write(&mut self, now: Now, body: Bytes, timeout: Duration, reply: WriteReply) {
+        let is_full = self.writes() >= WRITES_OUTSTANDING_MAX;
+        let deadline = now.mono + timeout;
+        match reply {
+            WriteReply::Client(reply) if is_full || self.draining => {
+                let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
+                drop(reply.send(Err(error))); // a client that went away misses nothing
+            }
+            WriteReply::Client(_) => self.write_batcher.add(now.mono, Write { body, deadline, reply }),
+            // The node's own do not wait: a timer's command must be where it can be abandoned (T5).
+            _ => Write { body, deadline, reply }.submit(
+                now,
+                self.shared.clock,
+                &mut self.submitter,
+                &mut self.waiters,
+            ),
+        }
+    }
+
+    /// How many commands have no answer yet.
+    pub(super) fn writes(&self) -> usize {
+        self.waiters.writes() + self.write_batcher.len()
+    }
+
+    fn read(&mut self, now: Now, timeout: Duration, reply: ReadReply) {
+        if self.draining {
+            return refuse_read(reply, ReadError::Stopped, &self.peers);
+        }
+        let deadline = now.mono + timeout;
+        let level = if self.lease_reads { ReadLevel::Lease } else { ReadLevel::ReadIndex };
+        let ticket = self.submitter.submit(now.mono, SubmitRequest::Read(level), deadline);
+        self.waiters.add_read(ticket, ReadWaiter { deadline, reply });
+    }
+
+    fn admin(&mut self, now: Now, admin: AdminRequest, timeout: Duration, reply: AdminReply) {
+        if self.draining {
+            reply.send(Err(AdminError::Stopped)).ok(); // a client that went away misses nothing
+            return;
+        }
+        let deadline = now.mono + timeout;
+        let ticket = self.submitter.submit(now.mono, SubmitRequest::Admin(admin), deadline);
+        self.waiters.add_admin(ticket, AdminWaiter { deadline, reply });
+    }
+
+    /// Only the leader goes on to ask itself.
+    pub(super) fn question(&mut self, now: Now, ask: Question) {
+        if self.was_leading {
+            self.read(now, ask.timeout, ReadReply::Question(ask));
+        } else {
+            answer_question(ask.reply, NOT_LEADER.into(), &self.peers);
+        }
+    }
+}
