@@ -13,6 +13,7 @@ mod ensemble;
 mod environment;
 mod eventual;
 mod gossip;
+mod leaderless;
 mod options;
 mod pow;
 mod replicated;

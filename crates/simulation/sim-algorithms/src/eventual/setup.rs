@@ -10,6 +10,8 @@ use sim_kernel::schedule::{
 };
 use types::{NodeId, Rng, Time};
 
+use crate::leaderless::leaderless_faults;
+
 pub(super) const FAULT_PHASE: Duration = Duration::from_secs(6);
 /// The core's background interval. All times are far shorter than a server's, so that a run has few events.
 pub(super) const INTERVAL: Duration = Duration::from_millis(400);
@@ -66,19 +68,7 @@ impl fmt::Display for Setup {
 pub(crate) fn schedule(seed: u64, nodes: u64) -> Schedule {
     let mut rng = random::rng(seed, Purpose::Setup, [2, 0, 0]);
     let drawn = FaultProfile::draw(&mut rng, INTERVAL, seed);
-    let profile = FaultProfile {
-        gap: drawn.gap * 2,
-        rot: 0,
-        wipe: 0,
-        disk: 0,
-        churn: 0,
-        split_vote: 0,
-        member: 0,
-        transfer: 0,
-        reset: 0,
-        poison: 0,
-        ..drawn
-    };
+    let profile = leaderless_faults(FaultProfile { gap: drawn.gap * 2, ..drawn });
     let parameters = ScheduleParameters {
         profile,
         nodes,

@@ -11,6 +11,7 @@ use swim::Config;
 use types::{NodeId, Rng, Time};
 
 use super::{Gossip, SMALL_GROUP_MAX};
+use crate::leaderless::leaderless_faults;
 use crate::simulation::{PERMANENT, System};
 
 /// In a large group, one node in this many crashes for good, one pauses, and one is slow.
@@ -29,20 +30,7 @@ pub(crate) fn schedule(seed: u64, nodes: u64) -> Schedule {
 fn small_group(rng: &mut Rng, seed: u64, nodes: u64) -> Schedule {
     let scale = Config::LAN.period * 3;
     let drawn = FaultProfile::draw(rng, scale, seed);
-    let profile = FaultProfile {
-        gap: drawn.gap * 12,
-        rot: 0,
-        wipe: 0,
-        disk: 0,
-        clock: 0,
-        churn: 0,
-        split_vote: 0,
-        member: 0,
-        transfer: 0,
-        reset: 0,
-        poison: 0,
-        ..drawn
-    };
+    let profile = leaderless_faults(FaultProfile { gap: drawn.gap * 12, clock: 0, ..drawn });
     let parameters = ScheduleParameters {
         profile,
         nodes,

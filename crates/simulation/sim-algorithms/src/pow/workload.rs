@@ -11,6 +11,7 @@ use types::{NodeId, Rng, WallTime};
 use super::{Env, HONEST_PHASE, INTERVAL, Mining, Pow, Share, Timer, events};
 use crate::Options;
 use crate::environment::index;
+use crate::leaderless::leaderless_faults;
 
 /// The hash power of all miners together: the difficulty at which they find one block in an interval.
 pub(super) const HASHES_PER_INTERVAL: u64 = 128;
@@ -37,20 +38,7 @@ pub(crate) fn schedule(options: &Options, seed: u64, nodes: u64) -> Schedule {
     }
     let scale = INTERVAL * 3;
     let drawn = FaultProfile::draw(&mut rng, scale, seed);
-    let profile = FaultProfile {
-        gap: drawn.gap * 12,
-        rot: 0,
-        wipe: 0,
-        disk: 0,
-        clock: 0,
-        churn: 0,
-        split_vote: 0,
-        member: 0,
-        transfer: 0,
-        reset: 0,
-        poison: 0,
-        ..drawn
-    };
+    let profile = leaderless_faults(FaultProfile { gap: drawn.gap * 12, clock: 0, ..drawn });
     let parameters = ScheduleParameters {
         profile,
         nodes,
