@@ -794,9 +794,9 @@ tests:
         values: '0+2x15'
       - series: 'althing_zookeeper_unavailable_total{job="althing", instance="a", keyspace="zookeeper"}'
         values: '0+1x15'
-      - series: 'althing_zookeeper_memory_bytes{job="althing", instance="a", keyspace="zookeeper"}'
+      - series: 'althing_group_size_bytes{job="althing", instance="a", keyspace="zookeeper", shard="0"}'
         values: '96x15'
-      - series: 'althing_zookeeper_quota_bytes{job="althing", instance="a", keyspace="zookeeper"}'
+      - series: 'althing_group_quota_bytes{job="althing", instance="a", keyspace="zookeeper", shard="0"}'
         values: '100x15'
     promql_expr_test:
       - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
@@ -809,5 +809,5 @@ tests:
             value: 1
           - labels: '{alertname="AlthingZooKeeperUnavailable", severity="warning"}'
             value: 1
-          - labels: '{alertname="AlthingZooKeeperNearlyFull", severity="critical"}'
+          - labels: '{alertname="AlthingKeyspaceNearlyFull", severity="critical"}'
             value: 1

@@ -418,7 +418,7 @@ groups:
         annotations:
           summary: "Keyspace {{ $labels.keyspace }} uses {{ $value | humanizePercentage }} of its quota; writes are refused above it."
           runbook: >-
-            Delete unneeded keys. In an etcd keyspace, then run `althing compact REVISION --keyspace NAME`.
+            Delete unneeded keys or znodes. In an etcd keyspace, then run `althing compact REVISION --keyspace NAME`.
 
       - alert: AlthingRedisOutOfMemory
         expr: rate(althing_redis_oom_errors_total{job=~".*(althing|etcd).*"}[5m]) > 0
@@ -524,16 +524,6 @@ groups:
           summary: "{{ $labels.instance }} keeps closing ZooKeeper connections because their writes fail."
           runbook: >-
             Run `althing doctor`: the keyspace has no leader, or this member cannot reach it.
-
-      - alert: AlthingZooKeeperNearlyFull
-        expr: althing_zookeeper_memory_bytes{job=~".*(althing|etcd).*"} / althing_zookeeper_quota_bytes > 0.95
-        for: 10m
-        labels:
-          severity: critical
-        annotations:
-          summary: "Keyspace {{ $labels.keyspace }} uses {{ $value | humanizePercentage }} of its quota; writes are refused above it."
-          runbook: >-
-            Delete unneeded znodes, with `deleteall PATH` in zkCli.sh.
 
   - name: althing-anomalies
     rules:
