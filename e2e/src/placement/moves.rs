@@ -138,11 +138,14 @@ fn repair(althing: &Althing, fleet: &mut Fleet) -> anyhow::Result<()> {
     repair
         .args(["repair-quorum", "--i-accept-data-loss", "--data-dir"])
         .arg(&fleet.cluster.nodes[ADMIN].data_dir);
-    tools::run(&mut repair)?;
+    let report = tools::run(&mut repair)?;
     fleet.restart(&[ADMIN])?;
     let admin = fleet.althing(ADMIN);
     for keyspace in [EVENTS, SECOND] {
-        if kept.iter().any(|stored| stored == keyspace) {
+        let is_kept = kept.iter().any(|stored| stored == keyspace);
+        let is_named = report.contains(&format!("keyspace {keyspace}: all of it would be lost"));
+        ensure!(is_named != is_kept, "the survivor has {kept:?}, and repair-quorum said:\n{report}");
+        if is_kept {
             has_all_keys(fleet, keyspace)?;
         } else {
             let read = admin.run(&format!("get key0 --keyspace {keyspace}"));

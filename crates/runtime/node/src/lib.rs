@@ -70,7 +70,7 @@ pub use metrics::Metrics;
 pub use net::{BindError, bind_tcp};
 pub use node::Node;
 pub use rebuild::StateFault;
-pub use repair::{OfflineMember, RepairError, Survey};
+pub use repair::{OfflineContents, OfflineMember, RepairError, Survey};
 pub use replica_hosts::ReplicaHosts;
 pub use replies::{AdminError, IncompleteState, ProposeError, ReadError};
 pub use shared::Notice;

@@ -21,8 +21,9 @@ use consensus_dispatch::ProtocolNumber;
 use disk::{KeyedLog, RealDisk};
 use encryption::{KeyError, Keyring, key_of_directory};
 use leader_log::Record;
+use state_machine::StateMachine;
 use storage::{LogOp, LogOptions, Recovery};
-use types::{Epoch, NodeId, Slot, SlotState, Wire};
+use types::{Batch, Epoch, NodeId, Slot, SlotState, Wire};
 
 use crate::binding::Binding;
 use crate::errors::{StartError, with_sources};
@@ -108,12 +109,22 @@ pub struct OfflineMember {
     beginning: Beginning,
 }
 
+/// What a stopped member's machine would hold after a repair.
+pub struct OfflineContents<M: StateMachine> {
+    /// The state on disk, which may lag behind the log.
+    pub state: M::Reader,
+    /// The commands in the log that the state lacks, in order.
+    pub unapplied: Vec<Batch>,
+}
+
 /// The part of a log that can be kept.
 struct Kept {
     last: Slot,
     last_epoch: Epoch,
     /// The latest membership in it.
     membership: Option<Membership>,
+    /// Its commands above the state.
+    unapplied: Vec<Batch>,
     damaged: u64,
     clearing: Option<LogOp>,
 }
@@ -129,6 +140,18 @@ impl OfflineMember {
         binding: impl Binding,
         keys: Option<&Keyring>,
     ) -> Result<OfflineMember, RepairError> {
+        OfflineMember::inspect(directory, binding, keys).map(|(member, _)| member)
+    }
+
+    /// As [`open`](OfflineMember::open), for a caller that also reads the machine's data.
+    ///
+    /// # Errors
+    /// As for [`open`](OfflineMember::open).
+    pub fn inspect<B: Binding>(
+        directory: &Path,
+        binding: B,
+        keys: Option<&Keyring>,
+    ) -> Result<(OfflineMember, OfflineContents<B::Machine>), RepairError> {
         let path = directory.display().to_string();
         let member = directory.join("member");
         let no_member = || RepairError::NoMember { path: path.clone() };
@@ -146,7 +169,8 @@ impl OfflineMember {
                 .map_err(|error| log_failure(error, &identity, directory))?;
         let mut opener = Opener::new(binding, state_key.map(Keyring::from));
         let state = opener.open(Some(&state_path)).map_err(|error| error.at(directory))?;
-        OfflineMember::examine(identity, rules, log, recovery, state)
+        let (member, unapplied) = OfflineMember::examine(identity, rules, log, recovery, state)?;
+        Ok((member, OfflineContents { state: opener.reader.expect("the state was opened"), unapplied }))
     }
 
     fn examine(
@@ -155,7 +179,7 @@ impl OfflineMember {
         log: KeyedLog<RealDisk>,
         recovery: Recovery,
         state: State,
-    ) -> Result<OfflineMember, RepairError> {
+    ) -> Result<(OfflineMember, Vec<Batch>), RepairError> {
         let AppliedMembers { membership: in_state, published } = state.members.ok_or(RepairError::NoState)?;
         let (applied, epoch) = state.applied;
         let meta = recovery.meta.clone();
@@ -175,7 +199,8 @@ impl OfflineMember {
             damaged: kept.damaged,
         };
         let beginning = (rules.begin)(meta, kept.last_epoch);
-        Ok(OfflineMember { identity, log, membership, survey, clearing: kept.clearing, beginning })
+        let member = OfflineMember { identity, log, membership, survey, clearing: kept.clearing, beginning };
+        Ok((member, kept.unapplied))
     }
 
     /// What the data holds.
@@ -219,11 +244,21 @@ fn keep(
     }
     let ended = first.plus(recovery.records.len() as u64).prev();
     let above: Vec<_> = recovery.records.into_iter().skip(applied.next().above(first) as usize).collect();
-    let mut kept = Kept { last: applied, last_epoch, membership: None, damaged: 0, clearing: None };
+    let mut kept = Kept {
+        last: applied,
+        last_epoch,
+        membership: None,
+        unapplied: Vec::new(),
+        damaged: 0,
+        clearing: None,
+    };
     for record in above.iter().cloned().map_while(SlotState::ok) {
         match Record::from_bytes(record) {
             Ok(Record { epoch, entry }) if epoch >= kept.last_epoch || !is_ordered => {
                 kept.membership = entry.membership().or(kept.membership);
+                if entry.kind == EntryKind::Commands {
+                    kept.unapplied.extend(Batch::from_bytes(entry.payload).ok());
+                }
                 kept.last_epoch = epoch.max(kept.last_epoch);
                 kept.last = kept.last.next();
             }

@@ -137,7 +137,7 @@ impl Keyspaces {
         let mut known: Vec<_> = self.0.settings.models.iter().map(|model| model.name()).collect();
         known.extend(self.0.settings.check_ring.map(|_| EVENTUAL));
         if !known.contains(&spec.model.as_str()) {
-            return invalid(format!("unknown model {:?}: use {}", spec.model, known.join(" or ")));
+            return invalid(format!("unknown model {:?}: use one of {}", spec.model, known.join(", ")));
         }
         if spec.name == SYSTEM && spec.model != ETCD {
             return invalid(format!("keyspace {SYSTEM:?} must have the model {ETCD}"));

@@ -20,6 +20,10 @@ const LABEL: &str = "keyspace";
 /// A group whose files are in a data directory.
 #[derive(Debug)]
 pub struct StoredGroup {
+    /// Its id.
+    pub id: GroupId,
+    /// As [`Replica::serial`].
+    pub serial: u32,
     /// Its directory.
     pub path: PathBuf,
     /// The name of its keyspace.
@@ -33,17 +37,17 @@ pub struct StoredGroup {
 /// # Errors
 /// The directory or a label cannot be read.
 pub fn stored_groups(data_dir: &Path) -> io::Result<Vec<StoredGroup>> {
-    let read = |path: PathBuf| {
+    let read = |ReplicaDirectory { group: id, serial, path }| {
         let file = path.join(LABEL);
         let failed =
             |why: &dyn std::fmt::Display| io::Error::other(format!("cannot read {}: {why}", file.display()));
         let label = fs::read_to_string(&file).map_err(|error| failed(&error))?;
         let (keyspace, model) =
             label.trim_end().split_once('\n').ok_or_else(|| failed(&"it needs two lines"))?;
-        Ok(StoredGroup { path, keyspace: keyspace.to_owned(), model: model.to_owned() })
+        Ok(StoredGroup { id, serial, path, keyspace: keyspace.to_owned(), model: model.to_owned() })
     };
-    let paths = replica_directories(data_dir)?.into_iter().map(|directory| directory.path);
-    paths.filter(|path| node::holds_member(path)).map(read).collect()
+    let directories = replica_directories(data_dir)?.into_iter();
+    directories.filter(|directory| node::holds_member(&directory.path)).map(read).collect()
 }
 
 /// The directory of one replica.

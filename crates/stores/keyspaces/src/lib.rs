@@ -26,6 +26,7 @@ mod placement;
 mod reconciler;
 mod runner;
 mod status;
+mod survivor;
 mod upgrade;
 
 pub use catalog::{
@@ -41,3 +42,4 @@ pub use locate::{LocatedKeyspace, ShardLocation};
 pub use model::{ETCD, EtcdModel, Model, QUOTA_OPTION, RESTORING_OPTION, Started, quota_bytes};
 pub use observe::is_voter;
 pub use runner::Runner;
+pub use survivor::Survivor;

@@ -18,14 +18,22 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
             groups.entry(group.name()).or_default().push((member, group));
         }
     }
-    // A placed shard whose hosts are all down has no replica to speak for it.
-    for PlacedShard { keyspace, shard, .. } in facts.placement.iter().flat_map(|placement| &placement.shards)
+    // A placed shard whose hosts are all down or gone has no replica to speak for it.
+    let mut findings = Vec::new();
+    for PlacedShard { keyspace, shard, hosts } in
+        facts.placement.iter().flat_map(|placement| &placement.shards)
     {
         let group =
             GroupStatus { keyspace: keyspace.clone(), shard: *shard as u64, ..GroupStatus::default() };
-        groups.entry(group.name()).or_default();
+        if hosts.is_empty() {
+            let what = format!("{}: all of its replicas were lost in a repair-quorum", group.name());
+            findings.push(Finding::wrong(ABOUT, what, "delete the keyspace, and restore it from a backup"));
+        } else {
+            groups.entry(group.name()).or_default();
+        }
     }
-    groups.iter().flat_map(|(name, replicas)| of_group(facts, name, replicas)).collect()
+    findings.extend(groups.iter().flat_map(|(name, replicas)| of_group(facts, name, replicas)));
+    findings
 }
 
 fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> Vec<Finding> {
@@ -69,7 +77,10 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
         group.quota_bytes > 0 && group.size_bytes as f64 > group.quota_bytes as f64 * QUOTA_USED_MAX
     };
     if let Some(full) = replicas.iter().map(|(_, group)| *group).find(is_nearly_full) {
-        let remedy = format!("delete keys, then althing compact REVISION --keyspace {}", full.keyspace);
+        let remedy = format!(
+            "delete keys; if its model is etcd, then althing compact REVISION --keyspace {}",
+            full.keyspace
+        );
         wrong(format!("uses {} of {}", size(full.size_bytes), size(full.quota_bytes)), &remedy);
     }
     if findings.is_empty() {
@@ -128,6 +139,7 @@ mod tests {
         assert_eq!(wrongs(&findings(&placed_on(&[2], &[2]))), "");
         says(&placed_on(&[2, 3], &[2]), "events: 1 of 2 replicas are up");
         says(&placed_on(&[2], &[]), "events: no leader");
+        says(&placed_on(&[], &[]), "events: all of its replicas were lost");
     }
 
     #[test]
