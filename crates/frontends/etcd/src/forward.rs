@@ -6,15 +6,14 @@ use forwarding::{ForwardError, Forwarder, Upstreams};
 use futures_util::StreamExt;
 use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Frame;
-use http_body_util::{BodyExt, BodyStream, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use keyspaces::GroupId;
-use serving::Shutdown;
 use tonic::Status;
 
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody, http_response};
 use crate::method::{Kind, Method};
-use crate::{errors, http_router, router};
+use crate::{errors, gateway, http_router, router};
 
 /// The protocol of tunnels that lead to a keyspace's etcd API.
 pub(crate) const PROTOCOL: &str = "etcd";
@@ -42,13 +41,12 @@ impl Remote<'_> {
             return router::route(self.default, &mut request).await;
         }
         let is_stream = method.is_some_and(|method| method.describe().2 != Kind::Unary);
-        let shutdown = is_stream.then(|| self.default.shutdown.clone());
         match self.forwarder.send_shared(upstreams, self.group, PROTOCOL, outgoing(request)).await {
             // A status without messages must stay a single frame.
             Ok(response) if response.headers().contains_key(Status::GRPC_STATUS) => {
                 response.map(|_| Body::Empty)
             }
-            Ok(response) => response.map(|body| messages(body, shutdown)),
+            Ok(response) => response.map(|body| messages(self.until_stopped(body, is_stream))),
             Err(ForwardError::NoHost) => Status::from(errors::NO_LEADER).into_http(),
             Err(ForwardError::Lost) => Status::unavailable(CONNECTION_LOST).into_http(),
         }
@@ -61,11 +59,13 @@ impl Remote<'_> {
             Err(rejection) => return http_router::rejected(rejection),
         };
         let path = request.uri().path();
+        let is_stream = gateway::is_stream(path);
         let mut response = if path == "/metrics" || path.starts_with("/debug/") {
             plain(StatusCode::NOT_FOUND, "this member has no replica of the keyspace to describe")
         } else {
             match self.forwarder.send(self.group, PROTOCOL, outgoing(request)).await {
                 Ok(response) => response.map(|body| {
+                    let body = self.until_stopped(body, is_stream);
                     Body::Other(Box::pin(body.map_err(|_| Status::unavailable(CONNECTION_LOST))))
                 }),
                 Err(error @ ForwardError::NoHost) => plain(StatusCode::SERVICE_UNAVAILABLE, error),
@@ -75,22 +75,31 @@ impl Remote<'_> {
         cors.apply(response.headers_mut());
         response
     }
+
+    /// Breaks a stream off when this member stops. Other responses end by themselves.
+    fn until_stopped(&self, body: serving::http::Body, is_stream: bool) -> serving::http::Body {
+        if !is_stream {
+            return body;
+        }
+        let state = (body, self.default.shutdown.clone());
+        let frames = futures_util::stream::unfold(state, async |(mut body, shutdown)| {
+            let frame = tokio::select! {
+                frame = body.frame() => frame?,
+                () = shutdown.requested() => Err(std::io::Error::other("this member is stopping")),
+            };
+            Some((frame, (body, shutdown)))
+        });
+        StreamBody::new(frames.fuse()).boxed_unsync()
+    }
 }
 
-/// The host's messages. If they break off, or at `shutdown`, they end with a status after which clients resume their watches and leases.
-fn messages(body: serving::http::Body, shutdown: Option<Shutdown>) -> Body {
-    let stopped = async move {
-        match shutdown {
-            Some(shutdown) => shutdown.requested().await,
-            None => std::future::pending().await,
-        }
-    };
-    let frames = Box::pin(BodyStream::new(body).take_until(stopped));
-    let frames = futures_util::stream::unfold(Some(frames), async |frames| {
-        let mut frames = frames?;
-        Some(match frames.next().await {
+/// The host's messages. If they break off, they end with a status after which clients resume their watches and leases.
+fn messages(body: serving::http::Body) -> Body {
+    let frames = futures_util::stream::unfold(Some(body), async |body| {
+        let mut body = body?;
+        Some(match body.frame().await {
             Some(Ok(frame)) if frame.is_trailers() => (Ok(frame), None),
-            Some(Ok(frame)) => (Ok(frame), Some(frames)),
+            Some(Ok(frame)) => (Ok(frame), Some(body)),
             Some(Err(_)) | None => (lost_trailers().map(Frame::trailers), None),
         })
     });

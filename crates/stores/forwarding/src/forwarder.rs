@@ -211,7 +211,10 @@ impl Forwarder {
         let mut hosts = hosts_of(&catalog, group);
         hosts.retain(|host| *host != me);
         hosts.shuffle(&mut rand::rng());
-        hosts.sort_by_key(|host| (!self.host.is_connected(*host), catalog.zone(*host) != catalog.zone(me)));
+        hosts.sort_by_cached_key(|&host| {
+            let is_far = catalog.zone(host) != catalog.zone(me);
+            (!self.host.is_connected(host), !self.keyspaces.is_responsive(host), is_far)
+        });
         hosts
     }
 

@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use keyspaces::GroupId;
+use service_kit::Host;
 use serving::http::Body;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -17,6 +18,7 @@ use types::NodeId;
 
 use crate::forwarder::{CONNECT_TIMEOUT, ForwardError, Forwarder, splice};
 use crate::origin::Origin;
+use crate::request_body::{AbortGuard, abortable};
 use crate::tunnel::Tunnel;
 
 /// The protocol of tunnels that lead to the APIs of a host's client port.
@@ -47,8 +49,8 @@ impl Forwarder {
     ) -> Result<Response<Body>, ForwardError> {
         let (_, tunnel) = self.connect(group, protocol, &Origin::of(&request)).await?;
         match request.version() {
-            Version::HTTP_2 => answer(handshake(tunnel).await?.send_request(request).await),
-            _ => send_http1(tunnel, request).await,
+            Version::HTTP_2 => send_http2(handshake(tunnel).await?, request).await,
+            _ => send_http1(&self.host, tunnel, request).await,
         }
     }
 
@@ -70,7 +72,7 @@ impl Forwarder {
         let upstream = upstreams.0.lock().await.entry(group).or_default().clone();
         let mut open = timeout(CONNECT_TIMEOUT, upstream.lock()).await.map_err(|_| ForwardError::NoHost)?;
         let is_usable = |host: NodeId| self.is_host(host, group) && self.host.is_connected(host);
-        let mut sender = match &*open {
+        let sender = match &*open {
             Some((host, sender)) if !sender.is_closed() && is_usable(*host) => sender.clone(),
             _ => {
                 let (host, tunnel) = self.connect(group, protocol, &origin).await?;
@@ -80,7 +82,7 @@ impl Forwarder {
             }
         };
         drop(open);
-        answer(sender.send_request(request).await)
+        send_http2(sender, request).await
     }
 }
 
@@ -94,15 +96,29 @@ async fn handshake(tunnel: Tunnel) -> Result<http2::SendRequest<Body>, ForwardEr
     Ok(sender)
 }
 
-async fn send_http1(tunnel: Tunnel, mut request: Request<Body>) -> Result<Response<Body>, ForwardError> {
+async fn send_http2(
+    mut sender: http2::SendRequest<Body>,
+    request: Request<Body>,
+) -> Result<Response<Body>, ForwardError> {
+    let (request, guard) = abortable(request);
+    answer(sender.send_request(request).await, guard)
+}
+
+/// A websocket is relayed until this `member` stops.
+async fn send_http1(
+    member: &Host,
+    tunnel: Tunnel,
+    request: Request<Body>,
+) -> Result<Response<Body>, ForwardError> {
+    let (mut request, guard) = abortable(request);
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(tunnel)).await.map_err(|_| ForwardError::NoHost)?;
     tokio::spawn(connection.with_upgrades());
     let client = hyper::upgrade::on(&mut request);
-    let mut response = answer(sender.send_request(request).await)?;
+    let mut response = answer(sender.send_request(request).await, guard)?;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let server = hyper::upgrade::on(&mut response);
-        tokio::spawn(async move {
+        member.spawn(async move {
             if let Ok((client, server)) = tokio::try_join!(client, server) {
                 splice(TokioIo::new(client), TokioIo::new(server)).await;
             }
@@ -111,10 +127,47 @@ async fn send_http1(tunnel: Tunnel, mut request: Request<Body>) -> Result<Respon
     Ok(response)
 }
 
-fn answer(response: hyper::Result<Response<Incoming>>) -> Result<Response<Body>, ForwardError> {
+/// The response's body holds the `guard` of the request's.
+fn answer(
+    response: hyper::Result<Response<Incoming>>,
+    guard: AbortGuard,
+) -> Result<Response<Body>, ForwardError> {
     let response = response.map_err(|error| {
         tracing::debug!("a forwarded request failed: {error}");
         ForwardError::Lost
     })?;
-    Ok(response.map(|body| body.map_err(io::Error::other).boxed_unsync()))
+    let convert = move |error| {
+        let _held = &guard;
+        io::Error::other(error)
+    };
+    Ok(response.map(|body| body.map_err(convert).boxed_unsync()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::convert::Infallible;
+
+    use futures_util::stream::pending;
+    use http_body_util::StreamBody;
+    use hyper::service::service_fn;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_tunnel_closes_after_its_last_response_even_if_the_client_still_sends() {
+        let ((near_input, far_output), (far_input, near_output)) =
+            (tokio::io::duplex(1 << 16), tokio::io::duplex(1 << 16));
+        let echo = service_fn(async |request: Request<Incoming>| {
+            Ok::<_, Infallible>(Response::new(request.into_body()))
+        });
+        let host = hyper::server::conn::http2::Builder::new(TokioExecutor::new())
+            .serve_connection(TokioIo::new(tokio::io::join(far_input, far_output)), echo);
+        let client = async {
+            let sender = handshake(tokio::io::join(near_input, near_output)).await.unwrap();
+            let watch = Request::post("http://host/watch").body(StreamBody::new(pending()).boxed_unsync());
+            drop(send_http2(sender, watch.unwrap()).await.unwrap());
+        };
+        let closed = timeout(std::time::Duration::from_secs(60), async { tokio::join!(host, client) });
+        assert!(closed.await.is_ok(), "the host's connection stays open");
+    }
 }

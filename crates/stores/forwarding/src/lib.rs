@@ -17,6 +17,7 @@ mod carrier;
 mod forwarder;
 mod http_client;
 mod origin;
+mod request_body;
 mod routes;
 mod tunnel;
 mod users;

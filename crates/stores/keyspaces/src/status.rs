@@ -76,6 +76,10 @@ impl Reports {
         self.by_member.get(&member).filter(|report| now - report.received < self.silence_max())
     }
 
+    fn is_responsive(&self, member: NodeId, now: Instant) -> bool {
+        self.by_member.get(&member).is_some_and(|report| now - report.received < self.election_timeout)
+    }
+
     /// Whether a member that has not been heard from must be down.
     fn has_listened_long(&self, now: Instant) -> bool {
         self.listening_since.is_some_and(|since| now - since >= self.silence_max())
@@ -105,6 +109,12 @@ impl Reports {
 }
 
 impl Keyspaces {
+    /// Whether another member was heard from within the last election timeout. One that hangs or has lost power keeps its connections
+    /// open, so requests should go to a responsive one first.
+    pub fn is_responsive(&self, member: NodeId) -> bool {
+        self.reports().is_responsive(member, Instant::now())
+    }
+
     /// The `members` that are not known to be down.
     pub(crate) fn live(&self, members: &[Member]) -> BTreeSet<NodeId> {
         let (reports, now) = (self.reports(), Instant::now());
@@ -229,6 +239,16 @@ mod tests {
         reports.record(NodeId(3), status(1, None), start + 2 * SECOND);
         let leaders = [2, 3, 4].map(|seconds| reports.leader(GROUP, start + seconds * SECOND));
         assert_eq!(leaders, [Some(NodeId(1)), Some(NodeId(2)), None]);
+    }
+
+    #[test]
+    fn a_silent_member_is_unresponsive_before_it_counts_as_down() {
+        let (mut reports, start) = (Reports::new(SECOND), Instant::now());
+        reports.record(NodeId(1), status(1, None), start);
+        assert!(reports.is_responsive(NodeId(1), start + SECOND / 2));
+        assert!(!reports.is_responsive(NodeId(1), start + SECOND));
+        assert!(reports.recent(NodeId(1), start + SECOND).is_some());
+        assert!(!reports.is_responsive(NodeId(2), start));
     }
 
     #[test]

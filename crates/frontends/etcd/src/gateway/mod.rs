@@ -36,6 +36,11 @@ pub(crate) fn owns_path(path: &str) -> bool {
     paths::without_prefix(path).is_some()
 }
 
+/// Whether a path is that of a streaming RPC, such as a watch.
+pub(crate) fn is_stream(path: &str) -> bool {
+    paths::method(path).is_some_and(|method| method.describe().2 != Kind::Unary)
+}
+
 /// Answers one request.
 pub(crate) async fn answer(context: Arc<ServerContext>, request: Request<RequestBody>) -> Response<Body> {
     let method = paths::method(request.uri().path());
