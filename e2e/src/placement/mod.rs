@@ -6,6 +6,8 @@ mod growth;
 mod moves;
 mod redis_load;
 mod smoke;
+mod stopping;
+mod transactions;
 
 use crate::tools::Althing;
 
@@ -27,6 +29,10 @@ enum Part {
     Growth,
     /// Replicas leave a member and return across crashes; leaders, standbys, a dead member's replacement, and repair-quorum
     Moves,
+    /// A member that stops ends the watches that it forwards
+    Stopping,
+    /// Transactions over keyspaces that the coordinator does not host, while members are killed and drained
+    Transactions,
 }
 
 /// # Errors
@@ -37,5 +43,7 @@ pub fn run(althing: &Althing, options: &PlacementOptions) -> anyhow::Result<()> 
         Part::Forwarding => forwarding::run(althing),
         Part::Growth => growth::run(althing),
         Part::Moves => moves::run(althing),
+        Part::Stopping => stopping::run(althing),
+        Part::Transactions => transactions::run(althing),
     })
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use crate::api::message::{Call, Head, Reply, unknown_outcome};
 use crate::leader::Leader;
-use crate::{api, gauges};
+use crate::{api, gauges, keyspace};
 
 const PREFIX: &str = "/althing/v1/";
 
@@ -32,6 +32,7 @@ impl Coordinator {
     /// Starts the background work, which waits until `system` exists. Finished records are kept for `retention`.
     pub fn start(host: &Host, retention: Duration) -> Arc<Coordinator> {
         let coordinator = Arc::new(Coordinator { leader: Leader::new(host.clone(), retention) });
+        keyspace::serve_peers(host);
         host.spawn(coordinator.clone().work());
         coordinator
     }

@@ -18,22 +18,16 @@ pub struct Branches {
 }
 
 impl Host {
-    /// The branches of a keyspace that a client has named.
+    /// The branches in this member's replica of a keyspace that a client has named.
     ///
     /// # Errors
-    /// As [`keyspace`](Host::keyspace), or the cluster version has not been raised, or the keyspace is not on every member.
+    /// As [`keyspace`](Host::keyspace), or the cluster version has not been raised.
     pub fn branches(&self, keyspace: &str) -> Result<Branches, ApiError> {
         let version = self.keyspace(DEFAULT)?.reader().cluster_version().map_err(StoreError::from)?;
         if version < BRANCHES_SINCE {
             return Err(ApiError::unavailable(
                 "transactions need the keyspace \"system\": run `althing keyspace create system`",
             ));
-        }
-        // Whichever member coordinates after a failover must be able to finish the branch.
-        if self.is_placed(keyspace) {
-            return Err(ApiError::invalid(format_args!(
-                "keyspace {keyspace:?} was created with --replicas, and transactions can use only keyspaces that are on every member"
-            )));
         }
         Ok(Branches { store: self.keyspace(keyspace)? })
     }
@@ -43,6 +37,16 @@ impl Branches {
     /// The keyspace.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// Tells the keyspace from an earlier or later one of the same name. All of its replicas agree on it.
+    pub fn instance(&self) -> u64 {
+        self.store.handle().cluster_id()
+    }
+
+    /// Whether the replica has caught up after its start.
+    pub fn is_caught_up(&self) -> bool {
+        self.store.handle().waiting().is_none()
     }
 
     /// Refuses a branch that touches so many keys, or so many bytes of keys and values.
@@ -72,12 +76,15 @@ impl Branches {
         Ok(self.store.reader().prepared_branches().into_iter().map(|(id, at)| (id, age(at.0))).collect())
     }
 
-    /// Removes the record of how a branch ended, for all branches that `is_settled`.
-    pub async fn forget(&self, is_settled: impl Fn(&BranchId) -> bool) -> Result<(), StoreError> {
+    /// The branches that have ended and are not forgotten, as this member has applied them.
+    pub async fn ended(&self) -> Result<Vec<BranchId>, StoreError> {
         let reader = self.store.reader();
         let ended = tokio::task::spawn_blocking(move || reader.ended_branches()).await;
-        let mut settled = ended.map_err(|error| StoreError::Unavailable(error.to_string()))??;
-        settled.retain(is_settled);
+        Ok(ended.map_err(|error| StoreError::Unavailable(error.to_string()))??)
+    }
+
+    /// Removes the record of how these branches ended.
+    pub async fn forget(&self, settled: &[BranchId]) -> Result<(), StoreError> {
         for ids in settled.chunks(TXN_OPS_MAX) {
             propose(&self.store, BranchCommand::Forget(ids.to_vec())).await?;
         }

@@ -7,6 +7,7 @@ use http::{Request, StatusCode};
 use kv_store::{Handle, MemberInfo};
 use serving::login::{Passwords, Tokens};
 use serving::{Peer, Shutdown};
+use types::NodeId;
 
 use crate::error::ApiError;
 use crate::outbound::Outbound;
@@ -35,9 +36,9 @@ pub trait Directory: Send + Sync + 'static {
         false
     }
 
-    /// Whether the keyspace runs on some members only.
-    fn is_placed(&self, _name: &str) -> bool {
-        false
+    /// The members that serve an etcd keyspace that runs on some members only, in the order in which to ask them. `None` for any other name.
+    fn hosts(&self, _name: &str) -> Option<Vec<NodeId>> {
+        None
     }
 
     /// The keyspace's own quota in bytes, if it has one.
@@ -98,11 +99,16 @@ impl Host {
         })
     }
 
-    /// The names that [`keyspace`](Host::keyspace) takes on every member.
+    /// The etcd keyspaces that clients may name, whether or not this member hosts them.
     pub fn keyspace_names(&self) -> Vec<String> {
         let mut others = self.0.directory.names();
-        others.retain(|name| name != DEFAULT && name != SYSTEM && !self.is_placed(name));
+        others.retain(|name| name != DEFAULT && name != SYSTEM);
         [DEFAULT.to_owned()].into_iter().chain(others).collect()
+    }
+
+    /// As [`Directory::hosts`].
+    pub fn hosts_of(&self, keyspace: &str) -> Option<Vec<NodeId>> {
+        (keyspace != DEFAULT).then(|| self.0.directory.hosts(keyspace))?
     }
 
     /// The keyspace for the services' own rows.
@@ -178,10 +184,6 @@ impl Host {
                 () = shutdown.requested() => {}
             }
         });
-    }
-
-    pub(crate) fn is_placed(&self, keyspace: &str) -> bool {
-        self.0.directory.is_placed(keyspace)
     }
 
     pub(crate) fn default_store(&self) -> &Store {

@@ -6,7 +6,7 @@ use dashboard::Dashboard;
 use etcd::{Inspector, Server, ServerConfig};
 use eventual_store::Stores;
 use forwarding::Forwarder;
-use keyspaces::{ETCD, Keyspaces, Model, RESTORING_OPTION, SYSTEM};
+use keyspaces::{ETCD, Keyspace, Keyspaces, Model, RESTORING_OPTION, SYSTEM};
 use kv_store::Handle;
 use monitor::Monitor;
 use registry::Registry;
@@ -14,6 +14,7 @@ use service_kit::{AllowList, Directory, Host, HostSettings, Outbound, StoreLimit
 use serving::http::RouteTable;
 use serving::login::{Passwords, Tokens};
 use serving::{Acceptor, Shutdown, Tasks};
+use types::NodeId;
 
 use super::built_in::{self, BuiltIn, Services};
 use super::config::Config;
@@ -215,8 +216,16 @@ impl Directory for EtcdKeyspaces {
         self.0.model_of(name).is_some_and(|model| model == ETCD)
     }
 
-    fn is_placed(&self, name: &str) -> bool {
-        self.0.catalog().keyspace(name).is_some_and(|keyspace| keyspace.replicas.is_some())
+    fn hosts(&self, name: &str) -> Option<Vec<NodeId>> {
+        let is_placed = |keyspace: &Keyspace| keyspace.model == ETCD && keyspace.is_placed();
+        let Some(located) = self.0.locate(name) else {
+            // It has no hosts until it is ready.
+            return self.0.stored_catalog().ok()?.1.keyspace(name).is_some_and(is_placed).then(Vec::new);
+        };
+        let shard = located.shards.first().filter(|_| is_placed(&located.keyspace))?;
+        let mut hosts = shard.hosts.clone();
+        hosts.sort_by_cached_key(|&host| (!self.0.is_responsive(host), Some(host) != shard.leader));
+        Some(hosts)
     }
 
     fn quota_bytes(&self, name: &str) -> Option<u64> {

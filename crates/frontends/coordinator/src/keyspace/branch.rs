@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use atomic_commit::Outcome;
 use bytes::Bytes;
-use kv::{BranchRead, BranchState, BranchWrite, KeyValue, Need, Prepare};
+use kv::{BranchRead, BranchState, BranchWrite, Need, Prepare};
 use serde_json::{Value, json};
-use service_kit::{Branches, Store};
 
-use super::errors::of_store;
+use super::client::Client;
 use super::lock_table::Mode;
 use super::locks::BranchLocks;
+use super::request::Found;
 use crate::operation::{Action, Concurrency, KeyAction};
 use crate::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
 use crate::xid::Xid;
@@ -20,13 +20,11 @@ const READ_BYTES_MAX: usize = 16 << 20;
 
 /// See the module's description.
 pub(super) struct KeyspaceBranch {
-    branches: Branches,
-    /// The keyspace, with the caller's rights.
-    store: Store,
+    client: Client,
     start: BranchStart,
     locks: BranchLocks,
     /// What the first read of each key found. Later reads see the same.
-    reads: BTreeMap<Bytes, Option<KeyValue>>,
+    reads: BTreeMap<Bytes, Option<Found>>,
     /// `None` deletes.
     writes: BTreeMap<Bytes, Option<Bytes>>,
     /// Of the keys and values that `prepare` will send.
@@ -46,12 +44,10 @@ enum Vote {
 }
 
 impl KeyspaceBranch {
-    pub(super) fn new(branches: Branches, start: BranchStart, locks: BranchLocks) -> KeyspaceBranch {
-        let store = branches.store().by(&start.caller);
+    pub(super) fn new(client: Client, start: BranchStart, locks: BranchLocks) -> KeyspaceBranch {
         let (reads, writes) = Default::default();
         KeyspaceBranch {
-            branches,
-            store,
+            client,
             start,
             locks,
             reads,
@@ -99,7 +95,7 @@ impl KeyspaceBranch {
         if !self.reads.contains_key(&key) {
             self.grow(key.len())?;
             self.touch(&key, Mode::Shared).await?;
-            let found = self.store.get(key.clone()).await.map_err(of_store)?;
+            let found = self.client.read(&self.start.caller, key.clone()).await?;
             self.read_bytes += found.as_ref().map_or(0, |pair| pair.value.len());
             if self.read_bytes > READ_BYTES_MAX {
                 let message =
@@ -123,7 +119,7 @@ impl KeyspaceBranch {
     /// Counts one more read or write, unless the branch gets too large.
     fn grow(&mut self, bytes: usize) -> Result<(), BranchError> {
         self.bytes += bytes;
-        self.branches.check_size(self.reads.len() + self.writes.len() + 1, self.bytes).map_err(of_store)
+        self.client.check_size(self.reads.len() + self.writes.len() + 1, self.bytes)
     }
 
     /// Rights come first: a user must not lock what they may not use.
@@ -132,11 +128,7 @@ impl KeyspaceBranch {
             Mode::Shared => Need::Read(key, &[]),
             Mode::Exclusive => Need::Write(key, &[]),
         };
-        if self.store.permit(&[need]).is_err() {
-            // This member may not have heard of a new right yet.
-            self.store.barrier().await.map_err(of_store)?;
-            self.store.permit(&[need]).map_err(of_store)?;
-        }
+        self.client.permit(&self.start.caller, need).await?;
         match self.start.concurrency {
             Concurrency::Optimistic => Ok(()),
             Concurrency::Pessimistic | Concurrency::Timestamp => self.locks.acquire(key, mode).await,
@@ -152,7 +144,7 @@ impl KeyspaceBranch {
             self.locks.acquire(key, mode).await?;
         }
         self.vote = Vote::Unknown;
-        let state = self.branches.prepare(self.to_prepare(), &self.start.caller).await.map_err(of_store)?;
+        let state = self.client.prepare(&self.start.caller, self.to_prepare()).await?;
         self.vote = if state == BranchState::Prepared { Vote::Prepared } else { Vote::NotPrepared };
         match state {
             BranchState::Prepared => Ok(()),
@@ -173,9 +165,9 @@ impl KeyspaceBranch {
     }
 
     fn to_prepare(&self) -> Prepare {
-        let read = |(key, found): (&Bytes, &Option<KeyValue>)| BranchRead {
+        let read = |(key, found): (&Bytes, &Option<Found>)| BranchRead {
             key: key.clone(),
-            revision: found.as_ref().map_or(0, |pair| pair.mod_revision),
+            revision: found.as_ref().map_or(0, |pair| pair.revision),
         };
         let write =
             |(key, value): (&Bytes, &Option<Bytes>)| BranchWrite { key: key.clone(), value: value.clone() };
@@ -214,7 +206,7 @@ impl Branch for KeyspaceBranch {
         Box::pin(async move {
             let ending = match self.vote {
                 Vote::NotPrepared => Ok(Ending::RolledBack),
-                vote => finish(&self.branches, &self.start.xid, decision, vote == Vote::Prepared).await,
+                vote => finish(&self.client, &self.start.xid, decision, vote == Vote::Prepared).await,
             };
             drop(self); // only now may the next holder of its keys go on
             ending
@@ -224,13 +216,13 @@ impl Branch for KeyspaceBranch {
 
 /// Ends a branch in the keyspace.
 pub(super) async fn finish(
-    branches: &Branches,
+    client: &Client,
     xid: &Xid,
     decision: Outcome,
     was_prepared: bool,
 ) -> Result<Ending, BranchError> {
     let commits = decision == Outcome::Commit;
-    Ok(match branches.finish(xid.to_string().into(), commits).await.map_err(of_store)? {
+    Ok(match client.finish(xid.to_string().into(), commits).await? {
         BranchState::Committed => Ending::Committed,
         BranchState::RolledBack => Ending::RolledBack,
         _ if commits || was_prepared => Ending::Unknown,

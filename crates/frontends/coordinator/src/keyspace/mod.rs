@@ -8,23 +8,31 @@
 //!
 //! Serializability rests on the replicated step alone: when the last branch has voted, all reads are current and all keys are held.
 //! The concurrency modes only choose when the locks in this process are taken, and so who waits and who aborts (`lock_table.rs`).
+//! The coordinator need not have a replica of the keyspace (`client.rs`).
 
 mod branch;
+mod client;
 mod errors;
 mod lock_table;
 mod locks;
+mod request;
+mod serve;
 #[cfg(test)]
 mod tests;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomic_commit::{Outcome, Protocol};
 use kv::BranchId;
 use service_kit::{ApiError, Host};
 
 use self::branch::KeyspaceBranch;
+use self::client::Client;
 use self::errors::{of_api, of_store};
 use self::locks::Locks;
+use self::request::Waiting;
+pub use self::serve::serve_peers;
 use crate::operation::Action;
 use crate::participant::{
     Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Participant, Prepared,
@@ -52,9 +60,9 @@ impl Keyspaces {
     /// One keyspace. The participant looks it up again at each use, so it may be kept.
     ///
     /// # Errors
-    /// There is none of that name, or it does not run in this member yet.
+    /// There is none of that name, or it is starting.
     pub fn participant(&self, name: &str) -> Result<Arc<dyn Participant>, ApiError> {
-        self.host.branches(name)?;
+        Client::open(&self.host, name.into())?;
         Ok(Arc::new(Keyspace { all: self.clone(), name: name.into() }))
     }
 }
@@ -65,8 +73,8 @@ struct Keyspace {
 }
 
 impl Keyspace {
-    fn branches(&self) -> Result<service_kit::Branches, BranchError> {
-        self.all.host.branches(&self.name).map_err(of_api)
+    fn client(&self) -> Result<Client, BranchError> {
+        Client::open(&self.all.host, self.name.clone()).map_err(of_api)
     }
 }
 
@@ -87,31 +95,30 @@ impl Participant for Keyspace {
 
     fn begin<'a>(&'a self, start: &'a BranchStart) -> Answer<'a, Box<dyn Branch>> {
         Box::pin(async move {
-            let branches = self.branches()?;
+            let client = self.client()?;
             let locks = self.all.locks.join(start, self.name.clone());
-            Ok(Box::new(KeyspaceBranch::new(branches, start.clone(), locks)) as Box<dyn Branch>)
+            Ok(Box::new(KeyspaceBranch::new(client, start.clone(), locks)) as Box<dyn Branch>)
         })
     }
 
     fn finish<'a>(&'a self, branch: &'a InDoubt, decision: Outcome) -> Answer<'a, Ending> {
-        Box::pin(async move {
-            branch::finish(&self.branches()?, &branch.xid, decision, branch.was_prepared).await
-        })
+        Box::pin(
+            async move { branch::finish(&self.client()?, &branch.xid, decision, branch.was_prepared).await },
+        )
     }
 
     fn prepared(&self) -> Answer<'_, Vec<Prepared>> {
         Box::pin(async move {
-            let prepared = self.branches()?.prepared().await.map_err(of_store)?;
-            Ok(prepared
-                .into_iter()
-                .filter_map(|(id, age)| Some(Prepared { xid: xid_of(&id)?, age: Some(age) }))
-                .collect())
+            let listed = |Waiting { id, age_ms }| {
+                Some(Prepared { xid: xid_of(&id)?, age: Some(Duration::from_millis(age_ms)) })
+            };
+            Ok(self.client()?.prepared().await?.into_iter().filter_map(listed).collect())
         })
     }
 
     fn clean_up<'a>(&'a self, is_settled: &'a (dyn Fn(&Xid) -> bool + Sync)) -> Answer<'a, ()> {
         let is_settled = move |id: &BranchId| xid_of(id).is_some_and(|xid| is_settled(&xid));
-        Box::pin(async move { self.branches()?.forget(is_settled).await.map_err(of_store) })
+        Box::pin(async move { self.client()?.forget(is_settled).await })
     }
 }
 

@@ -48,7 +48,7 @@ impl Driven {
         let Driven { keyspaces: Keyspaces { host, locks }, start, branches } = self;
         let begin = || {
             KeyspaceBranch::new(
-                host.branches(keyspace).unwrap(),
+                Client::open(host, keyspace.into()).unwrap(),
                 start.clone(),
                 locks.join(start, keyspace.into()),
             )
