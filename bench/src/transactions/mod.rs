@@ -24,8 +24,10 @@ const COORDINATED: &str = "through Althing";
 
 /// The least share of the hand-driven throughput.
 const RATIO_MIN: f64 = 0.4;
-/// The most that memory may grow over ten times as many transactions.
-const GROWTH_MAX: f64 = 1.25;
+/// The storage engine's caches, which are bounded, have filled after this many transactions.
+const CACHES_FULL_AFTER: u64 = 35_000;
+/// The most that the median heap may grow between the first and the second half of the samples taken from then on.
+const GROWTH_MAX: f64 = 1.05;
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -76,13 +78,18 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         if multiple > 1 {
             bench.transfer(COORDINATED, so_far)?;
         }
-        heaps.push(bench.largest_heap_mib()?);
-        println!("| {} | {:.0} |", so_far * multiple, heaps[heaps.len() - 1]);
+        let (transactions, heap) = (so_far * multiple, bench.largest_heap_mib()?);
+        println!("| {transactions} | {heap:.0} |");
+        if transactions >= CACHES_FULL_AFTER {
+            heaps.push(heap);
+        }
     }
     bench.check_sums()?;
-    let growth = heaps[9] / heaps[0];
     ensure!(ratio >= RATIO_MIN, "the ratio {ratio:.2} is below {RATIO_MIN}");
-    ensure!(growth <= GROWTH_MAX, "memory grew by a factor of {growth:.2}");
+    ensure!(heaps.len() >= 2, "too few transactions to fill the caches and judge memory: raise --round");
+    let (early, late) = heaps.split_at(heaps.len() / 2);
+    let [early, late] = [early, late].map(|half| median(half.iter().copied()));
+    ensure!(late <= early * GROWTH_MAX, "with full caches, the heap grew from {early:.0} to {late:.0} MiB");
     Ok(())
 }
 
