@@ -64,7 +64,7 @@ pub fn classes(text: &str) -> anyhow::Result<String> {
     }
     let all = worlds + tests;
     Ok(format!(
-        "Of {CLASSES} classes, {worlds} are brought about in worlds, {tests} more in deterministic tests only ({all} \
+        "Of {CLASSES} classes, {worlds} are injected in simulation, {tests} more in deterministic tests only ({all} \
          together), and {processes} on real processes."
     ))
 }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn rows_of_faults_are_counted_and_none_may_be_missing() {
         let sentence = classes(&table(CLASSES)).unwrap();
-        assert!(sentence.starts_with("Of 58 classes, 58 are brought about in worlds, 0 more"), "{sentence}");
+        assert!(sentence.starts_with("Of 58 classes, 58 are injected in simulation, 0 more"), "{sentence}");
         assert!(sentence.contains("and 0 on real processes"), "{sentence}");
         assert!(classes(&table(CLASSES - 1)).is_err());
         assert!(classes(&table(CLASSES).replace("| 7 |", "| 70 |")).is_err());

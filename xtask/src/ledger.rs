@@ -221,12 +221,12 @@ impl Sum {
 
 fn title(kind: Kind) -> &'static str {
     match kind {
-        Kind::Sim => "of random weather (`althing sim`)",
+        Kind::Sim => "of random fault schedules (`althing sim`)",
         Kind::Sweep => "of single disk faults (`althing sim sweep`)",
-        Kind::Explore => "of every order (`althing sim explore`)",
+        Kind::Explore => "of model checking (`althing sim explore`)",
         Kind::Bugbank => "of planted bugs (`cargo xtask bugbank`)",
-        Kind::Corruption => "of harm to a log at rest (`corrupt`)",
-        Kind::Fuzz => "of hostile bytes (`cargo xtask fuzz`)",
+        Kind::Corruption => "of log corruption (`corrupt`)",
+        Kind::Fuzz => "of fuzzing (`cargo xtask fuzz`)",
         Kind::Nemesis => "on real processes (`cargo xtask nemesis`)",
     }
 }
@@ -297,8 +297,7 @@ mod tests {
     #[test]
     fn campaigns_of_a_kind_are_one_row() {
         let table = Totals::of(&campaigns()).by_kind();
-        let row =
-            "| 2 of random weather (`althing sim`) | 2,000 seeds | – | 3,000 | 2.00 years | 2.0 h | 4 (2) |";
+        let row = "| 2 of random fault schedules (`althing sim`) | 2,000 seeds | – | 3,000 | 2.00 years | 2.0 h | 4 (2) |";
         assert!(table.contains(row), "{table}");
         assert!(table.contains("| **3 in all** |  | – | 3,002 |"), "{table}");
     }

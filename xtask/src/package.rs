@@ -118,7 +118,7 @@ fn build_deb(prefix: &Path, tree: &Path, out: &Path) -> anyhow::Result<PathBuf> 
          Depends: libc6 (>= {major}.{minor}), libgcc-s1, passwd\n\
          Section: database\n\
          Priority: optional\n\
-         Description: replicated key-value store that speaks the etcd v3 API\n \
+         Description: replicated store for etcd, Redis, ZooKeeper and Consul clients\n \
          The server, the command-line client and a deterministic simulator in one binary.\n"
     );
     install(&tree.join("DEBIAN/control"), control, 0o644)?;

@@ -103,7 +103,12 @@ fn print_in_order(found: std::sync::mpsc::Receiver<(usize, Row)>) -> Vec<String>
 }
 
 fn told(bug: sim_consensus::bugbank::Bug, regression_test: &str) -> String {
-    format!("| {} | {}: {} | `{regression_test}` | a story | | |", bug.row(), bug.name(), bug.source())
+    format!(
+        "| {} | {}: {} | `{regression_test}` | regression test | | |",
+        bug.row(),
+        bug.name(),
+        bug.source()
+    )
 }
 
 fn searched(bug: sim_consensus::bugbank::Bug, seeds_max: u64, starts: u64) -> Row {
