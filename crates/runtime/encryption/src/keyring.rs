@@ -125,22 +125,29 @@ impl From<Key> for Keyring {
     }
 }
 
-/// One key in base64 on each line. Blank lines and lines that start with `#` are ignored.
 impl FromStr for Keyring {
     type Err = KeyringError;
 
     fn from_str(text: &str) -> Result<Keyring, KeyringError> {
-        let mut keys = Vec::new();
-        let lines = text.lines().flat_map(|line| line.split('\r'));
-        for (number, line) in (1..).zip(lines.map(str::trim)) {
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let secret = STANDARD.decode(line).ok().and_then(|bytes| bytes.try_into().ok());
-            keys.push(Key::new(secret.ok_or(KeyringError::Malformed(number))?));
-        }
-        if keys.is_empty() { Err(KeyringError::Empty) } else { Ok(Keyring(keys.into())) }
+        Ok(Keyring(parse_key_file(text)?.into_iter().map(Key::new).collect()))
     }
+}
+
+/// The keys of a key file, for data or for gossip: one in base64 on each line. Blank lines and lines that start with `#` are ignored.
+///
+/// # Errors
+/// A line is not a key, or none is.
+pub fn parse_key_file(text: &str) -> Result<Vec<[u8; KEY_BYTES]>, KeyringError> {
+    let mut keys = Vec::new();
+    let lines = text.lines().flat_map(|line| line.split('\r'));
+    for (number, line) in (1..).zip(lines.map(str::trim)) {
+        if line.is_empty() || line.starts_with('#') {
+            continue;
+        }
+        let secret = STANDARD.decode(line).ok().and_then(|bytes| bytes.try_into().ok());
+        keys.push(secret.ok_or(KeyringError::Malformed(number))?);
+    }
+    if keys.is_empty() { Err(KeyringError::Empty) } else { Ok(keys) }
 }
 
 impl fmt::Display for KeyId {

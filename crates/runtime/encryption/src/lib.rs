@@ -16,5 +16,5 @@ mod marker;
 
 pub use cipher::{Cipher, Unauthentic, random_id};
 pub use file::{FileReader, FileWriter};
-pub use keyring::{Key, KeyError, KeyId, Keyring, KeyringError};
+pub use keyring::{Key, KeyError, KeyId, Keyring, KeyringError, parse_key_file};
 pub use marker::{key_of_directory, mark_directory};

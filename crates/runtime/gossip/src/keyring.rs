@@ -11,8 +11,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use aws_lc_rs::aead::{AES_256_GCM_SIV, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 
 const VERSION: u8 = 1;
 const KEY_BYTES: usize = 32;
@@ -26,12 +24,9 @@ pub struct Keyring(Vec<[u8; KEY_BYTES]>);
 /// Why a text is not a keyring. No message quotes the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyringError {
-    /// No line has a key.
-    #[error("it contains no key")]
-    Empty,
-    /// This line, counted from 1, is not a key.
-    #[error("line {0} is not {KEY_BYTES} bytes in base64")]
-    Malformed(usize),
+    /// It is not a key file.
+    #[error(transparent)]
+    File(#[from] encryption::KeyringError),
     /// There are too many keys.
     #[error("it has more than the limit of {KEYS_MAX} keys")]
     TooMany,
@@ -47,24 +42,12 @@ impl Keyring {
     }
 }
 
-/// One key in base64 on each line. Blank lines and lines that start with `#` are ignored.
 impl FromStr for Keyring {
     type Err = KeyringError;
 
     fn from_str(text: &str) -> Result<Keyring, KeyringError> {
-        let mut keys = Vec::new();
-        for (number, line) in (1..).zip(text.lines().map(str::trim)) {
-            if line.is_empty() || line.starts_with('#') {
-                continue;
-            }
-            let key = STANDARD.decode(line).ok().and_then(|bytes| bytes.try_into().ok());
-            keys.push(key.ok_or(KeyringError::Malformed(number))?);
-        }
-        match keys.len() {
-            0 => Err(KeyringError::Empty),
-            1..=KEYS_MAX => Ok(Keyring(keys)),
-            _ => Err(KeyringError::TooMany),
-        }
+        let keys = encryption::parse_key_file(text)?;
+        if keys.len() <= KEYS_MAX { Ok(Keyring(keys)) } else { Err(KeyringError::TooMany) }
     }
 }
 
@@ -105,6 +88,10 @@ impl Cipher {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+    use encryption::KeyringError::{Empty, Malformed};
+
     use super::*;
 
     fn key(byte: u8) -> String {
@@ -138,8 +125,8 @@ mod tests {
     #[test]
     fn a_key_file_is_read_or_refused_with_the_line() {
         assert_eq!(format!("# new\r\n\r\n {} \r\n", key(1)).parse::<Keyring>(), key(1).parse());
-        assert_eq!(format!("{}\nc2hvcnQ=", key(1)).parse::<Keyring>(), Err(KeyringError::Malformed(2)));
-        assert_eq!("\n".parse::<Keyring>(), Err(KeyringError::Empty));
+        assert_eq!(format!("{}\nc2hvcnQ=", key(1)).parse::<Keyring>(), Err(Malformed(2).into()));
+        assert_eq!("\n".parse::<Keyring>(), Err(Empty.into()));
         assert_eq!(format!("{}\n", key(1)).repeat(9).parse::<Keyring>(), Err(KeyringError::TooMany));
     }
 }
