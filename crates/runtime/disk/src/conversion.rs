@@ -6,7 +6,11 @@
 //!
 //! At every moment `DIR` is whole, and is either the old or the new one. `DIR.converting` is never needed: whatever a crash left there
 //! is removed at the next start.
+//!
+//! A copy that cannot be made is postponed to the next start, and `DIR` is used as it is. Refusing to start could leave no way back:
+//! other directories of the member may be converted already, and those need the key.
 
+use std::error::Error;
 use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
@@ -17,6 +21,7 @@ use encryption::{Key, KeyError, Keyring, key_of_directory, mark_directory};
 use rustix::fs::{CWD, RenameFlags};
 
 use crate::real_disk::{LOCK_NAME, create_directories};
+use crate::room::{SpareBytes, spare_bytes, used_bytes};
 
 const DRAFT_EXTENSION: &str = "converting";
 
@@ -40,6 +45,7 @@ pub struct Conversion {
     /// The key that it gets.
     pub to: Key,
     path: PathBuf,
+    spare_bytes: SpareBytes,
 }
 
 /// Why a directory is not under the current key. It is never damage.
@@ -78,48 +84,88 @@ impl DirectoryState {
         if mark_if_empty(&path, &to).map_err(failed("mark the directory", &path))? {
             return Ok(DirectoryState::Ready(Some(to)));
         }
-        Ok(DirectoryState::Outdated(Conversion { from, to, path }))
+        Ok(DirectoryState::Outdated(Conversion { from, to, path, spare_bytes }))
     }
 }
 
 impl Conversion {
-    /// Replaces the directory by one that `copy` fills, durably, with the same data under the new key.
+    /// Replaces the directory by one that `copy` fills, durably, with the same data under the new key. Returns `false` if that is
+    /// postponed, because there is no room or `copy` fails.
     ///
     /// # Errors
-    /// Those of `copy`, and [`ConversionError::Io`]. The directory is whole in any case.
-    pub fn run<E: From<ConversionError>>(&self, copy: impl FnOnce(&Path) -> Result<(), E>) -> Result<(), E> {
-        let (path, draft, started) = (&self.path, draft_of(&self.path), Instant::now());
+    /// The directory cannot be replaced where it is, which no later start would change. It is whole in any case.
+    pub fn run<E: Error>(&self, copy: impl FnOnce(&Path) -> Result<(), E>) -> Result<bool, ConversionError> {
+        let (path, started) = (&self.path, Instant::now());
+        // Other keyspaces may be running, and a full disk would end them.
+        let (needed, spare) = (used_bytes(path), (self.spare_bytes)(path));
+        if needed > spare {
+            self.postpone(&format!("a copy needs about {needed} bytes, and the disk has {spare} to spare"));
+            return Ok(false);
+        }
         tracing::info!(path = %path.display(), old_key = self.old_key(), key = %self.to.id(), "encrypting");
-        let created =
-            DirBuilder::new().mode(0o700).create(&draft).and_then(|()| mark_directory(&draft, &self.to));
-        let exchange = || {
-            rustix::fs::renameat_with(CWD, &draft, CWD, path, RenameFlags::EXCHANGE).map_err(io::Error::from)
-        };
-        let replaced = created
-            .map_err(|error| failed("create a directory", path)(error).into())
-            .and_then(|()| copy(&draft))
-            .and_then(|()| Ok(exchange().map_err(failed("exchange two directories atomically", path))?));
+        let replaced = self.replace(copy);
         // It holds the old files now, or else an incomplete copy.
         let removed = remove_draft(path).map_err(failed("remove the old files", path));
-        replaced?;
+        let is_replaced = replaced?;
         removed?;
-        tracing::info!(path = %path.display(), elapsed_ms = started.elapsed().as_millis() as u64, "encrypted");
-        Ok(())
+        if is_replaced {
+            tracing::info!(path = %path.display(), elapsed_ms = started.elapsed().as_millis() as u64, "encrypted");
+        }
+        Ok(is_replaced)
     }
 
-    /// Reports that the directory stays as it is for now. Refusing to start instead could leave no way to have it repaired: other
-    /// directories of the member may be converted already.
+    /// As [`run`](Conversion::run), but returns the key that the directory has afterwards.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn run_for_key<E: Error>(
+        &self,
+        copy: impl FnOnce(&Path) -> Result<(), E>,
+    ) -> Result<Option<Key>, ConversionError> {
+        Ok(if self.run(copy)? { Some(self.to.clone()) } else { self.from.clone() })
+    }
+
+    fn replace<E: Error>(&self, copy: impl FnOnce(&Path) -> Result<(), E>) -> Result<bool, ConversionError> {
+        let (path, draft) = (&self.path, draft_of(&self.path));
+        let refused = |operation, error: io::Error| match error.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
+                self.postpone(&error.to_string());
+                Ok(false)
+            }
+            _ => Err(failed(operation, path)(error)),
+        };
+        let created =
+            DirBuilder::new().mode(0o700).create(&draft).and_then(|()| mark_directory(&draft, &self.to));
+        if let Err(error) = created {
+            return refused("create a directory", error);
+        }
+        if let Err(error) = copy(&draft) {
+            self.postpone(&with_sources(&error));
+            return Ok(false);
+        }
+        match rustix::fs::renameat_with(CWD, &draft, CWD, path, RenameFlags::EXCHANGE) {
+            Ok(()) => Ok(true),
+            Err(errno) => refused("exchange two directories atomically", errno.into()),
+        }
+    }
+
+    /// Reports that the directory stays as it is for now.
     pub(crate) fn postpone(&self, reason: &str) {
         tracing::error!(
             path = %self.path.display(),
             old_key = self.old_key(),
-            "not converted to the current encryption key, because {reason}; restart this member once it is repaired"
+            "not converted to the current encryption key: {reason}; restart this member once that is resolved"
         );
     }
 
     fn old_key(&self) -> String {
         self.from.as_ref().map_or_else(|| "none".to_owned(), |key| key.id().to_string())
     }
+}
+
+fn with_sources(error: &dyn Error) -> String {
+    let causes = std::iter::successors(Some(error), |&cause| cause.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
 }
 
 fn draft_of(path: &Path) -> PathBuf {
@@ -196,7 +242,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_failed_copy_leaves_the_directory_as_it_was() {
+    fn a_failed_copy_is_postponed_and_leaves_the_directory_as_it_was() {
         let root = tempfile::tempdir().unwrap();
         let path = root.path().join("state");
         fs::create_dir(&path).unwrap();
@@ -204,8 +250,18 @@ pub(crate) mod tests {
         let full = |draft: &Path| {
             write_new(draft).and(Err(failed("write", draft)(io::ErrorKind::StorageFull.into())))
         };
-        assert!(conversion.run(full).is_err());
+        assert!(conversion.run_for_key(full).unwrap().is_none());
         assert_eq!(files(root.path()), before);
+    }
+
+    #[test]
+    fn a_copy_without_room_is_not_begun() {
+        let root = tempfile::tempdir().unwrap();
+        let conversion = Conversion { spare_bytes: |_| 2, ..outdated(root.path()) };
+        // Some file systems count a file's blocks only once it is written back.
+        fs::write(root.path().join("data"), [1; 10_000]).unwrap();
+        File::open(root.path().join("data")).unwrap().sync_all().unwrap();
+        assert!(!conversion.run(|_| -> io::Result<()> { panic!("it would fill the disk") }).unwrap());
     }
 
     #[test]

@@ -64,7 +64,7 @@ pub enum OpenKeyedLogError {
 
 impl KeyedLog<RealDisk> {
     /// Opens or creates the log in `disk`. If it is not encrypted with the current one of `keys`, it is rewritten first, unless it
-    /// is damaged: a copy would forget that.
+    /// is damaged, which a copy would forget, or the copy cannot be made.
     ///
     /// # Errors
     /// [`OpenKeyedLogError`]. If the log's key is not among `keys`, nothing is changed.
@@ -89,10 +89,13 @@ impl KeyedLog<RealDisk> {
             return Ok((old, recovery));
         }
         let key = Some(&conversion.to);
-        conversion.run(|draft: &Path| {
+        let is_converted = conversion.run(|draft: &Path| {
             let (mut copy, _) = KeyedLog::open_with(RealDisk::open(draft)?, identity, options.clone(), key)?;
             copy.fill(&recovery).map_err(OpenKeyedLogError::Copy)
         })?;
+        if !is_converted {
+            return Ok((old, recovery));
+        }
         let (log, _) =
             KeyedLog::open_with(RealDisk::open(&path)?.with_sync_switch(syncs), identity, options, key)?;
         Ok((log, recovery))

@@ -9,6 +9,7 @@ mod keyed_log;
 mod mem_disk;
 mod real_disk;
 mod reclaimer;
+mod room;
 mod sync_switch;
 
 pub use conversion::{Conversion, ConversionError, DirectoryState};

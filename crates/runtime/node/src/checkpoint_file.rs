@@ -49,13 +49,12 @@ impl CheckpointFile {
             DirectoryState::Ready(key) => key,
             DirectoryState::Outdated(conversion) => {
                 let (_, chunks) = CheckpointFile::open_with(directory, conversion.from.as_ref())?;
-                conversion.run(|draft| {
+                conversion.run_for_key(|draft| {
                     let (copy, _) = CheckpointFile::open_with(draft, Some(&conversion.to))?;
                     chunks.map_or(Ok(()), |mut chunks| {
                         copy.save(Slot::ZERO, |index| chunks.read_to_copy(index))
                     })
-                })?;
-                Some(conversion.to)
+                })?
             }
         };
         CheckpointFile::open_with(directory, key.as_ref())

@@ -7,7 +7,7 @@ use encryption::{Key, Keyring};
 use storage::{EngineError, Scan, Space, View};
 
 use super::encrypted::{self, EncryptedTree, EncryptedView};
-use super::failure::{damaged, is_damage};
+use super::failure::damaged;
 use super::layer::Layer;
 use super::lsm::Lsm;
 use super::lsm_view::LsmView;
@@ -28,24 +28,17 @@ pub(super) enum TreeView {
     Encrypted(EncryptedView),
 }
 
-/// Rewrites the tree in `path` unless it has the current one of `keys` or is damaged, and returns the key that it has then.
+/// Rewrites the tree in `path` unless it has the current one of `keys`, and returns the key that it has then. A damaged tree stays as it
+/// is: most of it may still be readable, and its owner decides when it can be given up.
 pub(super) fn bring_under_key(path: &Path, keys: Option<&Keyring>) -> Result<Option<Key>, EngineError> {
     let conversion = match DirectoryState::examine(path, keys)? {
         DirectoryState::Ready(key) => return Ok(key),
         DirectoryState::Outdated(conversion) => conversion,
     };
-    let converted = conversion.run(|draft| {
+    Ok(conversion.run_for_key(|draft| {
         let old = Tree::open(path, conversion.from.as_ref())?;
         EncryptedTree::open(draft, &conversion.to)?.load_all_of(&old.view())
-    });
-    match converted {
-        // Most of it may still be readable, and its owner decides when it can be given up.
-        Err(error) if is_damage(&error) => {
-            conversion.postpone(&format!("the state is damaged ({})", error.reason));
-            Ok(conversion.from)
-        }
-        converted => converted.map(|()| Some(conversion.to)),
-    }
+    })?)
 }
 
 impl From<ConversionError> for EngineError {

@@ -27,6 +27,7 @@ pub(in crate::engine) fn is_in(directory: &Path) -> bool {
 pub(super) fn recover(files: &Arc<RunFiles>) -> Result<Vec<Arc<Run>>, EngineError> {
     let (path, runs_path) = (files.directory.join(NAME), files.directory.join(RUNS));
     fs::create_dir_all(&runs_path).map_err(failed("open"))?;
+    fs::remove_file(files.directory.join(NAME_UNFINISHED)).ok(); // a hard-linked copy may share it
     let mut unlisted = list(&runs_path).map_err(failed("open"))?;
     let sealed = match fs::read(&path) {
         // With runs, a missing manifest is damage.

@@ -1,9 +1,10 @@
 //! Writing one run.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::Write;
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use types::Wire;
 use super::block::append_row;
 use super::run::{BLOCK_BYTES, BlockInfo, Index, RUNS, Run, RunFiles, RunInfo, place};
 use crate::engine::failure::failed;
+use crate::room::SpareBytes;
 
 /// Bytes that are written, and sent on their way to the disk, at a time. All at once would delay the log's syncs.
 const WRITE_BYTES: usize = 256 << 10;
@@ -21,7 +23,10 @@ const WRITE_BYTES: usize = 256 << 10;
 /// A lookup of a new key checks every run's filter. The false-positive rate is one in two thousand.
 const FILTER_BITS_PER_KEY: f32 = 16.0;
 
-/// Takes rows in ascending order. A run that is not finished is removed at the next start.
+/// The operation of the error with which a writer gives up before it fills the disk.
+const NO_ROOM: &str = "write a copy of its rows";
+
+/// Takes rows in ascending order. A run that is not finished is removed at once, or at the next start after a crash.
 pub(super) struct RunWriter {
     files: Arc<RunFiles>,
     id: u128,
@@ -34,6 +39,25 @@ pub(super) struct RunWriter {
     last_key: Range<usize>,
     blocks: Vec<BlockInfo>,
     key_hashes: Vec<u64>,
+    /// `None`: it may use the whole disk.
+    spare_bytes: Option<SpareBytes>,
+    unfinished: Unfinished,
+}
+
+/// Removes a file when it is dropped. A disk that this run has filled would otherwise keep other keyspaces from starting.
+struct Unfinished(Option<PathBuf>);
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if let Some(path) = &self.0 {
+            fs::remove_file(path).ok(); // or else at the next start
+        }
+    }
+}
+
+/// Whether a writer gave up because of [`RunWriter::within`].
+pub(super) fn is_no_room(error: &EngineError) -> bool {
+    error.operation == NO_ROOM
 }
 
 impl RunWriter {
@@ -50,7 +74,14 @@ impl RunWriter {
             last_key: 0..0,
             blocks: Vec::new(),
             key_hashes: Vec::new(),
+            spare_bytes: None,
+            unfinished: Unfinished(Some(files.path(id))),
         })
+    }
+
+    /// Makes it give up when the disk has nothing more to spare.
+    pub(super) fn within(self, spare_bytes: SpareBytes) -> RunWriter {
+        RunWriter { spare_bytes: Some(spare_bytes), ..self }
     }
 
     /// Adds a row, or a tombstone.
@@ -79,6 +110,7 @@ impl RunWriter {
             .and_then(|runs| runs.sync_all())
             .map_err(failed("write"))?;
         let info = RunInfo { id: self.id, index_offset, bytes: self.written_bytes };
+        self.unfinished.0 = None;
         Ok(Run::new(self.files, info, index, self.file))
     }
 
@@ -96,6 +128,11 @@ impl RunWriter {
     }
 
     fn write(&mut self) -> Result<(), EngineError> {
+        let spare = self.spare_bytes.map(|spare_bytes| spare_bytes(&self.files.directory));
+        if spare.is_some_and(|spare| spare < self.unwritten.len() as u64) {
+            let reason = format!("the disk is nearly full after {} bytes", self.written_bytes);
+            return Err(EngineError { operation: NO_ROOM, reason });
+        }
         self.file.write_all(&self.unwritten).map_err(failed("write"))?;
         os::evict(&self.file, self.written_bytes, self.unwritten.len() as u64);
         self.written_bytes = self.offset();

@@ -6,6 +6,7 @@ use types::Rng;
 
 use super::*;
 use crate::conversion::tests::{files, holds, keyring};
+use crate::room::used_bytes;
 use crate::{StateEngine, is_damage};
 
 const KEYS: u64 = 300;
@@ -98,8 +99,41 @@ fn a_merge_that_a_clear_overtakes_brings_nothing_back() {
     load(&tree, batch);
     let planned = tree.runs();
     tree.clear().unwrap();
-    tree.merge_newest(&planned, 1).unwrap();
+    tree.merge_newest(&planned, 1, tree.writer().unwrap()).unwrap();
     assert_eq!(tree.view().get(Space(1), &key(1)).unwrap(), None);
+}
+
+/// A tree whose merge is due, with a row of 10 kB in each run, on a disk that has room for half of them once more.
+fn on_small_disk(directory: &Path, distinct_keys: u64) -> EncryptedTree {
+    let tree = EncryptedTree::open(directory, keyring("a").current()).unwrap();
+    tree.pace.set_urgent(true);
+    for number in 0..RUNS_MERGED_AT as u64 {
+        let mut batch = WriteBatch::default();
+        batch.put(Space(1), key(number % distinct_keys), vec![1; 10_000].into());
+        load(&tree, batch);
+    }
+    EncryptedTree { spare_bytes: |directory| 480_000_u64.saturating_sub(used_bytes(directory)), ..tree }
+}
+
+#[test]
+fn a_merge_that_would_fill_the_disk_gives_way_to_a_smaller_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = on_small_disk(directory.path(), KEYS);
+    assert!(tree.merge().unwrap());
+    let run_count = tree.runs().len();
+    assert!((16..24).contains(&run_count), "{run_count}");
+    assert_eq!(fs::read_dir(directory.path().join(run::RUNS)).unwrap().count(), run_count);
+    assert!(
+        (0..RUNS_MERGED_AT as u64).all(|number| tree.view().get(Space(1), &key(number)).unwrap().is_some())
+    );
+}
+
+#[test]
+fn a_merge_of_replaced_rows_needs_room_only_for_its_result() {
+    let directory = tempfile::tempdir().unwrap();
+    let tree = on_small_disk(directory.path(), 3);
+    assert!(tree.merge().unwrap());
+    assert_eq!(tree.runs().len(), 1);
 }
 
 #[test]
@@ -183,12 +217,13 @@ fn a_damaged_state_is_not_converted_and_still_opens() {
 }
 
 #[test]
-fn a_run_that_a_crash_left_unlisted_is_removed() {
+fn an_unlisted_run_and_an_unfinished_manifest_are_removed() {
     let (directory, keys) = (tempfile::tempdir().unwrap(), keyring("a"));
     let open = || EncryptedTree::open(directory.path(), keys.current()).unwrap();
     let tree = open();
     let before = files(directory.path());
     RunWriter::create(&tree.files).unwrap().finish().unwrap();
+    fs::write(directory.path().join("manifest.new"), "half").unwrap();
     assert!(open().runs().is_empty());
     assert_eq!(files(directory.path()), before);
 }
