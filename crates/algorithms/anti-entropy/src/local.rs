@@ -24,7 +24,7 @@ pub struct Counters {
     pub read_repairs: u64,
     /// Hints that their replica has confirmed.
     pub hints_delivered: u64,
-    /// Hints dropped because their replica was down for too long, or was removed.
+    /// Hints dropped because their replica was down for too long, is leaving, or was removed.
     pub hints_expired: u64,
     /// Completed comparisons of the Merkle tree with a peer's.
     pub repair_rounds: u64,
@@ -89,11 +89,13 @@ impl Local {
     }
 
     /// Whether hints for this member are worth keeping.
+    ///
+    /// A leaving member gets none. It may have reported that it is drained, and a row sent now would miss later deletes.
     pub fn keeps_hints_for(&self, member: NodeId) -> bool {
         let is_recent = |since: &Time| self.now.mono.since(*since) <= self.config.hint_lifetime;
         self.config.hints
             && member != self.id
-            && self.ring.contains(member)
+            && self.ring.takes_data(member)
             && self.down_since.get(&member).is_none_or(is_recent)
     }
 

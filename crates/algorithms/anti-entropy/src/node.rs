@@ -139,6 +139,8 @@ impl Node {
             // What these have been promised holds for the old ring only.
             self.transfer = Transfer::default();
             self.reaper = Reaper::default();
+            // A round under way would go on pulling rows that no longer belong here.
+            self.repair = Repair::default();
         }
     }
 

@@ -69,6 +69,24 @@ impl Ring {
         (0..=u8::MAX).filter(|partition| self.homes(*partition).contains(&member)).count()
     }
 
+    /// How many of the [`PARTITIONS`] have no live home replica, or fewer live replicas than `quorum`.
+    ///
+    /// With `is_sloppy`, live stand-ins take the places of home replicas that are down.
+    pub fn unavailable_partitions(
+        &self,
+        quorum: usize,
+        is_sloppy: bool,
+        is_alive: impl Fn(NodeId) -> bool,
+    ) -> usize {
+        let count_alive = |members: &[NodeId]| members.iter().filter(|member| is_alive(**member)).count();
+        let is_unavailable = |partition: &u8| {
+            let homes = count_alive(self.homes(*partition));
+            let stand_ins = if is_sloppy { count_alive(self.stand_ins(*partition)) } else { 0 };
+            homes == 0 || (homes + stand_ins).min(self.replicas) < quorum
+        };
+        (0..=u8::MAX).filter(is_unavailable).count()
+    }
+
     /// Equal on two nodes if they agree on the members and N.
     pub fn digest(&self) -> u64 {
         self.digest

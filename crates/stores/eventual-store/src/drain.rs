@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use keyspaces::Keyspaces;
+use types::NodeId;
 
 use crate::questions::Question;
 use crate::store::Store;
@@ -18,7 +19,7 @@ pub(crate) async fn finish_when_empty(store: Store, keyspaces: Keyspaces, reques
             continue;
         }
         tokio::time::sleep(request_timeout).await;
-        if store.published().core.rows_to_hand_over == 0
+        if is_durably_empty(&store, keyspaces.default_store().id()).await
             && let Err(error) = keyspaces.handed_over(store.name()).await
         {
             tracing::warn!(keyspace = store.name(), "cannot record the end of the drain yet: {error}");
@@ -34,4 +35,12 @@ async fn is_ring_agreed(store: &Store) -> bool {
         }
     }
     true
+}
+
+/// The member removes its files once it sees that the drain has ended. If it crashes first, and is undrained while it is down, it
+/// comes back with them. A row in them could then bring back a key whose tombstone is gone.
+async fn is_durably_empty(store: &Store, me: NodeId) -> bool {
+    // The count is published before the sync, and the core thread takes its next input after it.
+    store.published().core.rows_to_hand_over == 0
+        && store.ask::<u64>(me, Question::RingDigest).await.is_some()
 }

@@ -90,6 +90,56 @@ fn a_leaving_member_coordinates_writes_and_keeps_no_hint() {
     assert_eq!(cluster.record(NodeId(1), "k"), None);
 }
 
+/// A drained member that misses the end of its drain and is taken back keeps its files, so they must stay empty.
+#[test]
+fn a_leaving_member_is_sent_no_hints() {
+    let mut cluster = Cluster::new(3, config(3, 2, 2));
+    cluster.cut(&[NodeId(1)]);
+    cluster.update(NodeId(2), "k", put("v", None)).unwrap();
+    assert_eq!(cluster.total(|status| status.hints), 1);
+    let mut wanted = members(3);
+    wanted[0].is_leaving = true;
+    cluster.set_members(&wanted);
+    cluster.cut(&[]);
+    cluster.run(1);
+    assert_eq!(cluster.record(NodeId(1), "k"), None);
+    assert_eq!(cluster.total(|status| status.hints), 0);
+}
+
+#[test]
+fn a_leaving_member_ends_the_repair_that_it_had_begun() {
+    let mut cluster = Cluster::new(2, bare_config(2, 1, 1));
+    cluster.cut(&[NodeId(1)]);
+    cluster.update(NodeId(2), "k", put("v", None)).unwrap();
+    cluster.cut(&[]);
+    cluster.holds = Some("Pulled");
+    cluster.run(1);
+    let mut wanted = members(2);
+    wanted[0].is_leaving = true;
+    cluster.set_members(&wanted);
+    let held = std::mem::take(&mut cluster.held);
+    assert_eq!(held.len(), 1);
+    cluster.deliver(held);
+    assert_eq!(cluster.record(NodeId(1), "k"), None);
+}
+
+#[test]
+fn partitions_are_unavailable_without_a_quorum_or_without_any_replica() {
+    let ring = Ring::new(&members(5), 3);
+    let with_alive =
+        |count, quorum, is_sloppy| ring.unavailable_partitions(quorum, is_sloppy, |id| id.0 <= count);
+    let with_fewer_homes = |count, least| {
+        let live_homes = |partition| ring.homes(partition).iter().filter(|home| home.0 <= count).count();
+        (0..=u8::MAX).filter(|partition| live_homes(*partition) < least).count()
+    };
+    assert_eq!((with_alive(4, 2, false), with_alive(3, 3, true)), (0, 0));
+    assert_eq!(with_alive(4, 3, false), ring.share_of(NodeId(5)));
+    assert_eq!(with_alive(2, 2, false), with_fewer_homes(2, 2));
+    assert_eq!(with_alive(2, 2, true), with_fewer_homes(2, 1));
+    assert_eq!(with_alive(1, 2, true), PARTITIONS);
+    assert_eq!(Ring::new(&members(2), 3).unavailable_partitions(3, true, |_| true), PARTITIONS);
+}
+
 #[test]
 fn two_nodes_that_each_take_the_other_for_the_replica_keep_the_row() {
     let mut cluster = Cluster::new(2, bare_config(2, 1, 2));
