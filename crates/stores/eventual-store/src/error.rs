@@ -75,6 +75,9 @@ pub enum Fault {
     /// Writes that may have been acknowledged cannot be replayed.
     #[error("write {0} is damaged or missing in its log")]
     LostWrite(u64),
+    /// The state is there without the log, which had the latest writes.
+    #[error("its log is missing, and its state lacks the latest writes")]
+    LostLog,
     /// The engine failed, or holds something that cannot be decoded.
     #[error(transparent)]
     State(#[from] StoreError),
@@ -93,6 +96,7 @@ impl Fault {
             Fault::State(StoreError::Engine(error)) => disk::is_damage(error),
             Fault::State(StoreError::Damaged(_))
             | Fault::LostWrite(_)
+            | Fault::LostLog
             | Fault::OpenLog(disk::OpenKeyedLogError::Log(storage::OpenLogError::Lost { .. })) => true,
             _ => false,
         }

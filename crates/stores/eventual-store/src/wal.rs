@@ -18,8 +18,14 @@ use crate::error::Fault;
 
 const SEGMENT_BYTES: u64 = 8 << 20;
 
-/// A checkpoint is due after this many bytes of writes. It bounds the time and the memory of a replay.
+/// A checkpoint is due after this many bytes of log. It bounds the log's files, and the time and the memory of a replay.
 const CHECKPOINT_BYTES: u64 = 32 << 20;
+
+/// What the log adds to each batch. With one small write for each sync, that is most of its size.
+const BATCH_OVERHEAD_BYTES: u64 = 1536;
+
+/// The log's meta record. It is synced before the engine's first write, so a log without it has replaced a lost one.
+const IN_USE: Bytes = Bytes::from_static(b"in use");
 
 /// A sync is forced at this many bytes, far below the most that the log takes in one batch.
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
@@ -48,7 +54,7 @@ impl Wal {
         let last = replay(recovery, &engine)?;
         engine.persist()?;
         // The engine may have been ahead of the log.
-        log.append(&[LogOp::ResetTo { at: last }])?;
+        log.append(&[LogOp::ResetTo { at: last }, LogOp::SetMeta(IN_USE)])?;
         log.sync()?;
         Ok(Wal {
             log,
@@ -81,6 +87,7 @@ impl Wal {
     /// Makes all that was appended durable, and returns the last write. `None` if there was nothing.
     pub(crate) fn sync(&mut self) -> Result<Option<WriteSeq>, Fault> {
         let Some(last) = self.unreported.take() else { return Ok(None) };
+        self.bytes_since_checkpoint += BATCH_OVERHEAD_BYTES;
         self.advance_checkpoint(Slot(last.0))?;
         self.log.sync()?;
         self.unsynced_bytes = 0;
@@ -115,6 +122,10 @@ impl Drop for Wal {
 /// Gives the engine the writes that it lacks, and returns the last one that it has then.
 fn replay(recovery: Recovery, engine: &StateEngine) -> Result<Slot, Fault> {
     let mut last = last_write(&engine.view())?.0;
+    // The engine alone is an older state: it would bring deleted keys back, and issue dots a second time.
+    if last > 0 && recovery.meta == SlotState::Missing {
+        return Err(Fault::LostLog);
+    }
     let Some(known) = (last + 1).checked_sub(recovery.first.0) else {
         return Err(Fault::LostWrite(last + 1));
     };

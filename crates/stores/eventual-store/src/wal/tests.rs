@@ -49,6 +49,33 @@ fn a_checkpoint_cuts_the_log_and_a_lost_state_is_then_refused() {
     assert!(matches!(open(directory.path()), Err(Fault::LostWrite(1))));
 }
 
+#[test]
+fn a_state_without_its_log_is_refused_at_every_start() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut wal = open(directory.path()).unwrap();
+    put(&mut wal, "key");
+    wal.sync().unwrap();
+    wal.engine().persist().unwrap();
+    drop(wal);
+    fs::remove_dir_all(directory.path().join("log")).unwrap();
+    for _ in 0..2 {
+        assert!(matches!(open(directory.path()), Err(fault @ Fault::LostLog) if fault.is_damage()));
+    }
+}
+
+#[test]
+fn small_writes_count_towards_a_checkpoint_by_the_room_that_they_take() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut wal = open(directory.path()).unwrap();
+    for _ in 0..20 {
+        put(&mut wal, "key");
+        wal.sync().unwrap();
+    }
+    let segment = fs::read(directory.path().join("log/log-0000000000000001")).unwrap();
+    let used_bytes = segment.iter().rposition(|byte| *byte != 0).unwrap() as u64;
+    assert!(2 * wal.bytes_since_checkpoint > used_bytes, "{} of {used_bytes}", wal.bytes_since_checkpoint);
+}
+
 fn open(directory: &Path) -> Result<Wal, Fault> {
     Wal::open(directory, Identity { cluster: 7, node: ME, protocol: 0 }, None)
 }
