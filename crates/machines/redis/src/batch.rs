@@ -22,12 +22,12 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch) -> Outcome {
             outcome.refusal = Some(refusal);
             break;
         }
-        let room = make_room(cx);
+        cx.caller.room = make_room(cx);
         if is(args[0], "multi") {
             let expected_watches = std::mem::take(&mut watches);
-            run_transaction(cx, &mut cursor, expected_watches, room, &mut out, &mut outcome.gaps);
+            run_transaction(cx, &mut cursor, expected_watches, &mut out, &mut outcome.gaps);
         } else {
-            out.reply(|out| run_command(cx, &args, room, out));
+            out.reply(|out| run_command(cx, &args, out));
         }
         if let Some(blocked) = cx.caller.blocked.take() {
             outcome.blocked_ms = Some(blocked.timeout_ms);
@@ -62,10 +62,10 @@ fn check_step(cx: &Context<'_>, first: &[&[u8]], mut rest: Cursor<'_>) -> std::r
     Ok(())
 }
 
-fn run_command(cx: &mut Context<'_>, args: &[&[u8]], room: Result, out: &mut Output) -> Result {
+fn run_command(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let spec = cx.table.resolve(args)?;
     if spec.has(flag::GROWS) {
-        room?;
+        cx.caller.room.clone()?;
     }
     execute(cx, spec, args, out)?;
     let Some(size) = cx.caller.blocked.get_mut().as_ref().map(Blocked::size) else { return Ok(()) };
@@ -77,12 +77,11 @@ fn run_transaction(
     cx: &mut Context<'_>,
     cursor: &mut Cursor<'_>,
     watches: u32,
-    room: Result,
     out: &mut Output,
     gaps: &mut Vec<usize>,
 ) {
     let (mut queued, mut args) = (*cursor, Vec::new());
-    let (mut count, mut grows) = (0, false);
+    let (mut count, mut grows, room) = (0, false, cx.caller.room.clone());
     while cursor.read(&mut args) && !is(args[0], "exec") {
         count += 1;
         grows |= room.is_err() && cx.table.resolve(&args).is_ok_and(|spec| spec.has(flag::GROWS));

@@ -23,6 +23,8 @@ pub(crate) struct Caller<'a> {
     /// Inside a transaction or script, which never blocks and evicts nothing.
     pub(crate) is_nested: bool,
     pub(crate) is_in_script: bool,
+    /// Whether memory could be used before the current command or transaction began. Redis judges all of it by that.
+    pub(crate) room: Result,
     /// Set while a blocked command runs again: the only key that it may use.
     pub(crate) ready_key: Option<Bytes>,
     pub(crate) rng: RefCell<Rng>,
@@ -42,6 +44,7 @@ impl<'a> Caller<'a> {
             shard: None,
             is_nested: false,
             is_in_script: false,
+            room: Ok(()),
             ready_key: None,
             rng: RefCell::new(rng),
             blocked: RefCell::new(None),

@@ -157,7 +157,7 @@ pub(super) fn invoke(cx: &mut Context<'_>, program: Program<'_>, args: &[&[u8]],
     if declares_writes && program.is_read_only {
         return Err(Error::new("Can not execute a script with write flag using *_ro command."));
     }
-    let room = if has_flag("allow-oom") { Ok(()) } else { cx.state.check_room() };
+    let room = if has_flag("allow-oom") { Ok(()) } else { cx.caller.room.clone() };
     if declares_writes {
         room.clone()?;
     }

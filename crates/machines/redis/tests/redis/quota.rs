@@ -20,6 +20,34 @@ fn above_the_quota_writes_are_refused_and_nothing_is_evicted() {
 }
 
 #[test]
+fn a_script_is_judged_by_the_memory_before_its_command_or_transaction() {
+    let script = format!("return redis.call('set', 'key', 1) --{}", "x".repeat(5_000));
+    let library =
+        "#!lua name=l\nredis.register_function('f', function() return redis.call('set', 'key', 1) end)";
+    let nearly_full = |policy: &str| {
+        let mut replica = Replica::new();
+        replica.run_batch(batch(client(1, 1), &[vec!["function", "load", library]]));
+        replica.run("setrange filler 50000 x");
+        replica.run(&format!(
+            "config set maxmemory-policy {policy} maxmemory {}",
+            replica.used_memory() + 1_000
+        ));
+        replica
+    };
+    for policy in ["allkeys-lru", "noeviction"] {
+        assert_eq!(nearly_full(policy).eval(&script), "+OK", "caching its body exceeds maxmemory");
+        let replies = nearly_full(policy).run("multi; setrange more 5000 x; fcall f 0; exec");
+        assert_eq!(replies, "*2 :5001 +OK");
+    }
+
+    let mut full = nearly_full("noeviction");
+    full.run("setrange more 5000 x");
+    assert!(full.eval(&script).starts_with("-OOM"));
+    assert!(full.run("fcall f 0").starts_with("-OOM"));
+    assert!(full.run("multi; fcall f 0; exec").starts_with("*1 -OOM"));
+}
+
+#[test]
 fn expired_keys_make_room() {
     let mut replica = Replica::new();
     replica.quota_bytes = 100_000;
