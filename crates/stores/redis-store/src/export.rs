@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use keyspaces::{Keyspace, Keyspaces};
-use redis::reshard::SlotSet;
-use redis::{RdbTrailer, SLOTS};
+use redis::RdbTrailer;
+use redis::reshard::{SlotRange, SlotSet};
 use service_kit::Host;
 
 use crate::layout::layout_of;
@@ -33,26 +33,30 @@ impl RdbExport {
         keyspaces: &Keyspaces,
         keyspace: &Keyspace,
     ) -> Result<RdbExport, RunError> {
-        let (mut parts, mut covered, started) = (VecDeque::new(), SlotSet::default(), Instant::now());
-        let mut keyspace = keyspace.clone();
+        let (mut parts, mut missing, started) =
+            (VecDeque::new(), SlotSet::from(SlotRange::ALL), Instant::now());
+        let (mut keyspace, mut is_first_round) = (keyspace.clone(), true);
         loop {
             let layout =
                 layout_of(&keyspace).ok_or_else(|| unavailable("the keyspace's layout cannot be read"))?;
             for shard in 0..layout.shard_count() {
                 let (assumed, has_preamble) = (layout.map.slots_of(shard), parts.is_empty());
-                let scope = ExportScope { assumed, covered: covered.clone(), has_preamble };
+                // A shard that has lost its latest writes may still claim slots that have left it, so the layout's choice comes first.
+                let wanted = if is_first_round { missing.intersection(&assumed) } else { missing.clone() };
+                let scope = ExportScope { assumed, wanted, has_preamble };
                 let (slots, part) = Link::new(host, keyspaces, &keyspace, shard, None).export(&scope).await?;
-                slots.ranges().iter().for_each(|range| covered.insert(*range));
+                missing = missing.without(&slots);
                 if has_preamble || !slots.is_empty() {
                     parts.push_back(part);
                 }
-                if covered.len() == SLOTS {
+                if missing.is_empty() {
                     return Ok(RdbExport { parts, trailer: Some(RdbTrailer::default()) });
                 }
             }
             if started.elapsed() > 2 * TIMEOUT {
                 return Err(unavailable("some slots are between two shards, because a reshard is held up"));
             }
+            is_first_round = false;
             tokio::time::sleep(RETRY_INTERVAL).await;
             let catalog = keyspaces.catalog();
             let current = catalog

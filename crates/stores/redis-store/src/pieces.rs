@@ -20,12 +20,12 @@ pub(crate) struct Pieces {
 pub(crate) struct ExportScope {
     /// The shard's slots, unless it knows better from a reshard.
     pub(crate) assumed: SlotSet,
-    /// The slots that the file has already.
-    pub(crate) covered: SlotSet,
+    /// The slots to take if the shard owns them.
+    pub(crate) wanted: SlotSet,
     pub(crate) has_preamble: bool,
 }
 
-types::wire_fields! { ExportScope { assumed, covered, has_preamble } }
+types::wire_fields! { ExportScope { assumed, wanted, has_preamble } }
 
 impl Pieces {
     pub(crate) fn of(bytes: Bytes) -> Pieces {
@@ -36,7 +36,7 @@ impl Pieces {
     pub(crate) async fn export(shard: &Shard, scope: &ExportScope) -> Result<(SlotSet, Pieces), RunError> {
         shard.barrier().await?;
         let export = shard.inspect(|state| state.export()).await;
-        let slots = export.owned().unwrap_or(&scope.assumed).without(&scope.covered);
+        let slots = export.owned().unwrap_or(&scope.assumed).intersection(&scope.wanted);
         let rest = if scope.has_preamble { export.preamble().into() } else { Bytes::new() };
         let further: Chunks = Box::new(export.into_keys(&slots));
         Ok((slots, Pieces { rest, further: Some(further) }))

@@ -8,6 +8,7 @@ use redis::reshard::Layout;
 use service_kit::Host;
 use types::Wire;
 
+use super::steps::{ShardError, check_owners};
 use crate::layout::layout_of;
 use crate::link::Link;
 use crate::shard::RunError;
@@ -67,6 +68,9 @@ pub async fn begin_reshard(
     if !current.is_cluster() && shards > 1 {
         check_one_database(host, keyspaces, &keyspace).await?;
     }
+    if current.epoch > 0 && shards != current.map.shard_count() {
+        check_owners(host, keyspaces, &keyspace, &current).await.map_err(|error| refusal(name, &error))?;
+    }
     let has_begun = AtomicBool::new(false);
     let begin = |catalog: &Catalog, members: &[_]| {
         let layout = catalog.keyspace(name).and_then(|keyspace| check(keyspace, shards).ok());
@@ -104,6 +108,14 @@ fn check(keyspace: &Keyspace, shards: usize) -> Result<Layout, ReshardError> {
         )));
     }
     Ok(layout)
+}
+
+fn refusal(name: &str, error: &ShardError) -> ReshardError {
+    let message = format!("keyspace {name:?} cannot be resharded: {error}");
+    match error {
+        ShardError::Inconsistent(_) => ReshardError::Impossible(message),
+        ShardError::Silent(..) | ShardError::Unreadable(..) => KeyspaceError::Unavailable(message).into(),
+    }
 }
 
 /// A Redis Cluster has only database 0. The shard checks this again, at the moment that counts.

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use keyspaces::{Catalog, CatalogError, GroupId, Keyspace, Keyspaces};
 use redis::Request;
-use redis::reshard::{Layout, MoveLimits, Mover, Report, Side, Step, Transfer};
+use redis::reshard::{Layout, MoveLimits, Mover, Side, Step, Transfer};
 use service_kit::Host;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use types::Wire;
 
+use super::steps::{ShardError, check_owners, report_of, send};
 use crate::layout::{Replicas, layout_of};
 use crate::link::Link;
-use crate::shard::{Mode, RunError, Shard};
+use crate::shard::{Mode, Shard};
 
 /// About one log entry, so that writes to the frozen slots wait for a few commits.
 const LIMITS: MoveLimits = MoveLimits { slots: 512, bytes: 512 << 10 };
@@ -28,8 +28,17 @@ const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 /// Lets the front-ends take up added shards, and let go of emptied ones. One that is slower disconnects its subscribers.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 
+/// A former leader's mover causes a refusal or two. This many in a row mean that the shards disagree.
+const REFUSALS_MAX: u32 = 10;
+
 /// Why a reshard cannot go on now, in words for the operator.
 struct Obstacle(String);
+
+impl From<ShardError> for Obstacle {
+    fn from(error: ShardError) -> Obstacle {
+        Obstacle(error.to_string())
+    }
+}
 
 /// One reshard of one keyspace.
 struct Driver {
@@ -92,7 +101,7 @@ impl Driver {
         let Some(shard) = local.filter(is_leader) else { return Ok(()) };
         match transfer {
             Some(transfer) => self.transfer(keyspace, layout, &shard, transfer).await,
-            None if layout.is_moving() => self.finish(layout).await,
+            None if layout.is_moving() => self.finish(keyspace, layout).await,
             None if keyspace.groups.iter().all(|group| group.is_ready()) => {
                 self.prepare(keyspace, layout, &shard).await
             }
@@ -109,7 +118,7 @@ impl Driver {
         }
         for (shard, link) in links.iter().enumerate() {
             if shard >= layout.map.shard_count() {
-                first.barrier().await.map_err(|error| silent(0, &error))?;
+                first.barrier().await.map_err(|error| ShardError::Silent(0, error))?;
                 for step in first.inspect(|state| state.seed_steps()).await {
                     if !send(link, shard, step).await?.is_accepted {
                         return Err(Obstacle(format!(
@@ -142,6 +151,7 @@ impl Driver {
             sleep(SETTLE_TIME).await;
         }
         let (mut mover, mut recorded) = (Mover::new(self.epoch, transfer, LIMITS), Instant::now());
+        let mut refusals = 0;
         while let Some((side, step)) = mover.next_step(source.inspect(|state| state.source_keys()).await) {
             let ends_attempt = matches!(step, Step::Activate { .. });
             let report = match side {
@@ -150,22 +160,33 @@ impl Driver {
                 }
                 Side::Target => send(&target, transfer.target, step).await?,
             };
+            let is_refused = !mover.on_report(report);
             // Between two attempts no slot is frozen, so stopping or waiting delays no client.
-            if !mover.on_report(report) || (ends_attempt && !is_leader(source)) {
+            if (is_refused || ends_attempt) && !is_leader(source) {
                 return Ok(());
             }
-            if ends_attempt && recorded.elapsed() >= RECORD_INTERVAL {
-                self.record_moved(mover.moved()).await?;
-                recorded = Instant::now();
+            if is_refused {
+                refusals += 1;
+                if refusals == REFUSALS_MAX {
+                    return Err(ShardError::Inconsistent(transfer.source).into());
+                }
+                sleep(RETRY_INTERVAL).await;
+            } else if ends_attempt {
+                refusals = 0;
+                if recorded.elapsed() >= RECORD_INTERVAL {
+                    self.record_moved(mover.moved()).await?;
+                    recorded = Instant::now();
+                }
             }
         }
         self.record_moved(mover.moved()).await
     }
 
-    async fn finish(&self, layout: &Layout) -> Result<(), Obstacle> {
+    async fn finish(&self, keyspace: &Keyspace, layout: &Layout) -> Result<(), Obstacle> {
         if layout.group_count() > layout.shard_count() {
             sleep(SETTLE_TIME).await;
         }
+        check_owners(&self.host, &self.keyspaces, keyspace, layout).await?;
         tracing::info!(keyspace = self.name, "all slots of the reshard have moved");
         self.record(None, |layout| layout.reshard = None).await
     }
@@ -200,18 +221,4 @@ impl Driver {
 
 fn is_leader(shard: &Shard) -> bool {
     shard.node().leader() == Some(shard.node().id())
-}
-
-async fn send(link: &Link, shard: usize, step: Step) -> Result<Report, Obstacle> {
-    report_of(shard, link.run(&mut Request::Reshard(step), Mode::Log).await)
-}
-
-fn report_of(shard: usize, outcome: Result<redis::Outcome, RunError>) -> Result<Report, Obstacle> {
-    let replies = Bytes::from(outcome.map_err(|error| silent(shard, &error))?.replies);
-    Report::from_bytes(replies)
-        .map_err(|error| Obstacle(format!("the report of shard {shard} cannot be read: {error}")))
-}
-
-fn silent(shard: usize, error: &RunError) -> Obstacle {
-    Obstacle(format!("shard {shard} does not answer: {error}"))
 }

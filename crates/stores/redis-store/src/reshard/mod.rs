@@ -5,6 +5,7 @@
 
 mod begin;
 mod driver;
+mod steps;
 
 pub use begin::{ReshardError, begin_reshard, current_layout};
 pub(crate) use driver::supervise;

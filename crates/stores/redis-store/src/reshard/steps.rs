@@ -1,0 +1,54 @@
+//! Sends the steps of a reshard to shards, and reads their reports.
+
+use bytes::Bytes;
+use keyspaces::{Keyspace, Keyspaces};
+use redis::reshard::{Layout, Report, Step};
+use redis::{Outcome, Request};
+use service_kit::Host;
+use types::{Wire, WireError};
+
+use crate::link::Link;
+use crate::shard::{Mode, RunError};
+
+/// Why a shard holds a reshard up.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ShardError {
+    #[error("shard {0} does not answer: {1}")]
+    Silent(usize, RunError),
+    #[error("the report of shard {0} cannot be read: {1}")]
+    Unreadable(usize, WireError),
+    /// A log has lost committed steps, through `repair-quorum` or a power loss without syncs.
+    #[error(
+        "shard {0} disagrees with the others about its slots, because a shard has lost its latest writes; \
+         restore the keyspace from a backup"
+    )]
+    Inconsistent(usize),
+}
+
+pub(super) async fn send(link: &Link, shard: usize, step: Step) -> Result<Report, ShardError> {
+    report_of(shard, link.run(&mut Request::Reshard(step), Mode::Log).await)
+}
+
+pub(super) fn report_of(shard: usize, outcome: Result<Outcome, RunError>) -> Result<Report, ShardError> {
+    let replies = outcome.map_err(|error| ShardError::Silent(shard, error))?.replies;
+    Report::from_bytes(Bytes::from(replies)).map_err(|error| ShardError::Unreadable(shard, error))
+}
+
+/// Checks that the shards own exactly what the map of `layout` says. No slot may be moving, and each shard must have been assigned.
+///
+/// Otherwise a reshard would take the outdated keys of a second owner for moved ones, or delete the shard with the only copy of a slot.
+pub(super) async fn check_owners(
+    host: &Host,
+    keyspaces: &Keyspaces,
+    keyspace: &Keyspace,
+    layout: &Layout,
+) -> Result<(), ShardError> {
+    for shard in 0..layout.map.shard_count() {
+        let report = send(&Link::new(host, keyspaces, keyspace, shard, None), shard, Step::Inspect).await?;
+        let is_layout_outdated = report.epoch > layout.epoch;
+        if !is_layout_outdated && report.owned != layout.map.slots_of(shard) {
+            return Err(ShardError::Inconsistent(shard));
+        }
+    }
+    Ok(())
+}
