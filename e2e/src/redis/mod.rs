@@ -8,6 +8,7 @@ mod features;
 mod forwarding;
 pub mod programs;
 mod redis_py;
+mod reshard_faults;
 mod resharding;
 mod tcl;
 mod tls;
@@ -44,7 +45,7 @@ enum Part {
     Features,
     /// A reshard under redis-py's Cluster client, with a kill of all members in the middle
     Reshard,
-    /// Members that do not host a keyspace; waits, subscriptions, watches, backups and imports across reshards
+    /// Members that do not host a keyspace; waits, subscriptions, watches, backups and imports across reshards; a reshard that is held up
     ReshardFeatures,
     /// A member without a replica, while each host is killed and the shard moves
     Forwarding,
@@ -63,7 +64,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Crashes => crashes::run(althing, options.rounds),
         Part::Features => features::run(althing).and_then(|()| tls::run(althing)),
         Part::Reshard => resharding::crash(althing),
-        Part::ReshardFeatures => resharding::features(althing),
+        Part::ReshardFeatures => resharding::features(althing).and_then(|()| reshard_faults::run(althing)),
         Part::Forwarding => forwarding::run(althing),
         Part::Suite if options.isolated => tcl::run(althing, &options.only),
         Part::Suite => programs::source().and_then(|_| run_isolated(althing, "suite", &options.only)),

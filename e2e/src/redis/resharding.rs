@@ -12,7 +12,7 @@ use super::deployment::{Deployment, SECOND};
 use crate::tools::{self, Althing};
 
 /// A program whose output is read line by line. It is killed if it is dropped early.
-struct Running {
+pub(super) struct Running {
     child: Child,
     output: std::io::Lines<BufReader<ChildStdout>>,
 }
@@ -72,7 +72,7 @@ fn ports(deployment: &Deployment) -> String {
 }
 
 impl Running {
-    fn start(command: &mut Command) -> anyhow::Result<Running> {
+    pub(super) fn start(command: &mut Command) -> anyhow::Result<Running> {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let output = BufReader::new(child.stdout.take().context("no output")?).lines();
         Ok(Running { child, output })
@@ -91,7 +91,7 @@ impl Running {
         }
     }
 
-    fn finish(mut self) -> anyhow::Result<()> {
+    pub(super) fn finish(mut self) -> anyhow::Result<()> {
         let status = self.child.wait()?;
         ensure!(status.success(), "a program ended with {status}");
         Ok(())

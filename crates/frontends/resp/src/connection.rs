@@ -12,9 +12,9 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::access::Grant;
 use crate::client::PUSH_BACKLOG_MAX;
-use crate::delivery::{flush, read_mail, stop_waiting};
+use crate::delivery::{flush, read_mail, wake_blocked};
 use crate::parser::{Limits, Parser};
-use crate::session::Session;
+use crate::session::{Blocked, Session};
 use crate::{dispatch, moves};
 
 /// Clients send a whole pipeline before they read, so replies may pile up this far. Beyond it no more commands are run.
@@ -99,11 +99,11 @@ impl Connection {
                 read_mail(&mut self.session).await;
                 return Ok(());
             }
-            match self.session.blocked.as_ref().and_then(|blocked| blocked.deadline) {
+            match self.session.blocked.as_ref().and_then(Blocked::wake_time) {
                 None => poll_fn(|cx| self.poll_event(cx)).await?,
-                Some(deadline) => match timeout_at(deadline, poll_fn(|cx| self.poll_event(cx))).await {
+                Some(wake_time) => match timeout_at(wake_time, poll_fn(|cx| self.poll_event(cx))).await {
                     Ok(result) => result?,
-                    Err(_) => Box::pin(stop_waiting(&mut self.session, false)).await,
+                    Err(_) => Box::pin(wake_blocked(&mut self.session)).await,
                 },
             }
         }

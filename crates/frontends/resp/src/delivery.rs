@@ -8,7 +8,7 @@ use redis_store::Mode;
 use crate::batches::{Failure, execute, propose};
 use crate::client::{Mail, lock};
 use crate::pipeline::Step;
-use crate::session::{Blocked, Session, Watches};
+use crate::session::{Blocked, Session, WaitPlace, Watches};
 use crate::{commands, moves};
 
 /// Longer timeouts are the same as none.
@@ -74,7 +74,7 @@ async fn finish_last_step(session: &mut Session, shard: usize, outcome: &mut Out
             .contains(&timeout_ms)
             .then(|| tokio::time::Instant::now() + Duration::from_millis(timeout_ms));
         session.blocked = Some(Blocked {
-            shard,
+            place: WaitPlace::Shard(shard),
             command: last_command(&session.pipeline.commands),
             spec,
             deadline,
@@ -181,7 +181,7 @@ pub(crate) async fn read_mail(session: &mut Session) {
             Mail::Served(reply) => finish_wait(session, &reply),
             Mail::Requeue(command) => Box::pin(requeue(session, command)).await,
             Mail::Gap(shard) => {
-                let waits_there = session.blocked.as_ref().is_some_and(|blocked| blocked.shard == shard);
+                let waits_there = session.blocked.as_ref().and_then(Blocked::shard) == Some(shard);
                 session.is_closing |= waits_there || session.is_subscriber();
             }
             Mail::Unblock { with_error } => unblocking = Some(with_error),
@@ -234,9 +234,10 @@ async fn requeue(session: &mut Session, replacement: Option<Commands>) {
     let is_closing = session.is_closing;
     let Some(mut blocked) = session.blocked.take_if(|_| !is_closing) else { return };
     blocked.command = replacement.unwrap_or(blocked.command);
-    match run(session, blocked.shard, &mut blocked.command, Mode::Log).await {
-        Ok((shard, outcome)) => {
-            session.blocked = Some(Blocked { shard, ..blocked });
+    match moves::run_blocked(session, &mut blocked.command).await {
+        Ok(None) => session.blocked = Some(Blocked { place: blocked.place.deferred(), ..blocked }),
+        Ok(Some((shard, outcome))) => {
+            session.blocked = Some(Blocked { place: WaitPlace::Shard(shard), ..blocked });
             if outcome.blocked_ms.is_none() {
                 finish_wait(session, &outcome.replies);
             }
@@ -245,13 +246,25 @@ async fn requeue(session: &mut Session, replacement: Option<Commands>) {
     }
 }
 
+/// Acts on the blocked command at its [`Blocked::wake_time`].
+pub(crate) async fn wake_blocked(session: &mut Session) {
+    let deadline = session.blocked.as_ref().and_then(|blocked| blocked.deadline);
+    if deadline.is_some_and(|deadline| deadline <= tokio::time::Instant::now()) {
+        stop_waiting(session, false).await;
+    } else {
+        requeue(session, None).await;
+    }
+}
+
 /// Ends a wait through the log, since the machine may be serving it at this moment.
-pub(crate) async fn stop_waiting(session: &mut Session, with_error: bool) {
-    let Some(shard) = session.blocked.as_ref().map(|blocked| blocked.shard) else { return };
-    if propose(session, shard, Request::Unblock(session.id())).await.is_err() {
+async fn stop_waiting(session: &mut Session, with_error: bool) {
+    let Some(shard) = session.blocked.as_ref().map(Blocked::shard) else { return };
+    if let Some(shard) = shard
+        && propose(session, shard, Request::Unblock(session.id())).await.is_err()
+    {
         return fail(session, Failure::Unknown);
     }
-    let is_gap = |mail: &Mail| matches!(mail, Mail::Gap(of) if *of == shard);
+    let is_gap = |mail: &Mail| matches!(mail, Mail::Gap(of) if Some(*of) == shard);
     let mut mail =
         session.client.take_mail(|mail| matches!(mail, Mail::Served(_) | Mail::Requeue(_)) || is_gap(mail));
     session.is_closing |= mail.extract_if(.., |mail| is_gap(mail)).count() > 0;

@@ -12,7 +12,7 @@ use crate::client::lock;
 use crate::commands;
 use crate::delivery::{fail, flush};
 use crate::pipeline::{Step, Transaction, is_subscription};
-use crate::session::{ReadTracking, ReplyMode, Session, Watches};
+use crate::session::{Blocked, ReadTracking, ReplyMode, Session, Watches};
 use crate::sharded::{self, CROSS_SLOT};
 
 /// A command that has passed all checks.
@@ -144,7 +144,7 @@ fn queue(session: &mut Session, Admitted { spec, slot }: Admitted, args: &[&[u8]
     if spans_shards || matches!(spec.name, "save" | "monitor" | "hello" | "client|reply") {
         return Err(Error::new("Command not allowed inside a transaction"));
     }
-    if slot.is_some_and(|slot| *transaction.slot.get_or_insert(slot) != slot) {
+    if slot.is_some_and(|slot| *transaction.slot.get_or_insert(slot) != slot) && session.shards.count() > 1 {
         return Err(CROSS_SLOT);
     }
     if transaction.commands.size() + args.iter().map(|arg| arg.len() + 4).sum::<usize>() > COMMAND_BYTES_MAX {
@@ -281,7 +281,7 @@ fn exec(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
     session.hub.feed_monitors(&session.client, session.db, args);
     session.tracking.next = None;
     let watches = session.watches.take();
-    let shard = shard_of(session, transaction.slot).or(watches.map(|watches| watches.shard)).unwrap_or(0);
+    let shard = shard_of_transaction(session, transaction.slot, watches);
     let count =
         watches.map_or(0, |watches| if watches.shard == shard { watches.count } else { Watches::LOST });
     session.is_in_doubt |= count == Watches::LOST;
@@ -300,10 +300,19 @@ fn exec(session: &mut Session, spec: &'static Spec, args: &[&[u8]]) {
     pipeline.add_step(Step { spec, is_muted: session.is_muted });
 }
 
+/// Where a transaction is sent first. The shard that took the watches of its slot comes before the layout, which lags behind a reshard.
+fn shard_of_transaction(session: &Session, slot: Option<usize>, watches: Option<Watches>) -> usize {
+    match watches {
+        Some(watches) if slot.is_none() => watches.shard,
+        Some(watches) if slot == watches.slot && watches.count != Watches::LOST => watches.shard,
+        _ => shard_of(session, slot).unwrap_or(0),
+    }
+}
+
 /// The shards that may remember something of this client.
 pub(crate) fn shards_with_state(session: &Session) -> Vec<usize> {
     let own =
-        [session.watches.map(|watches| watches.shard), session.blocked.as_ref().map(|blocked| blocked.shard)];
+        [session.watches.map(|watches| watches.shard), session.blocked.as_ref().and_then(Blocked::shard)];
     (0..session.shards.count())
         .filter(|shard| session.is_in_doubt || session.is_subscriber() || own.contains(&Some(*shard)))
         .collect()

@@ -142,12 +142,16 @@ fn close_idle_clients(hub: &Hub, idle_max: Duration) {
     }
 }
 
-/// Publishes Sentinel's `+switch-master` when this member takes over from another.
+/// Publishes Sentinel's `+switch-master` when this member takes over from another, whenever the keyspace has one shard.
 async fn announce_failovers(hub: Arc<Hub>) {
     let mut previous: Option<Endpoint> = None;
-    while !hub.shards().is_cluster() {
+    loop {
         sleep(INTERVAL).await;
         let shards = hub.shards();
+        if shards.count() > 1 {
+            previous = None;
+            continue;
+        }
         let leader = shards.link(0).leader();
         if leader.is_none() || leader == previous.as_ref().map(|endpoint| endpoint.member) {
             continue;
@@ -157,7 +161,8 @@ async fn announce_failovers(hub: Arc<Hub>) {
         };
         if let Some(old) = previous.replace(new.clone()).filter(|_| new.member == hub.member()) {
             let message = format!("{} {} {} {} {}", hub.name, old.host, old.port, new.host, new.port);
-            let mut batch = Batch { client: hub.own_id(), ..Batch::default() };
+            let mut batch =
+                Batch { client: hub.own_id(), shard: shards.layout.position(0), ..Batch::default() };
             batch.commands.push(&[b"publish", b"+switch-master", message.as_bytes()]);
             shards.link(0).run(&mut Request::Batch(batch), Mode::Log).await.ok(); // clients also ask when they reconnect
         }

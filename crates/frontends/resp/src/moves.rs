@@ -13,6 +13,7 @@ use redis_store::Mode;
 
 use crate::batches::{Failure, execute};
 use crate::session::{Session, Watches};
+use crate::sharded::slot_of_keys;
 
 /// How long a command waits for its slot, or for a newer layout.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(3);
@@ -49,7 +50,9 @@ pub(crate) async fn follow_layout(session: &mut Session) {
     let new = session.shard_changes.borrow_and_update().clone();
     let old = std::mem::replace(&mut session.shards, Arc::clone(&new));
     session.is_closing |= old.is_cluster() != new.is_cluster();
-    session.is_closing |= session.blocked.take_if(|blocked| !new.shares(blocked.shard, &old)).is_some();
+    let is_removed = |shard| !new.shares(shard, &old);
+    session.is_closing |=
+        session.blocked.take_if(|blocked| blocked.shard().is_some_and(is_removed)).is_some();
     if let Some(watches) = session.watches.as_mut().filter(|watches| !new.shares(watches.shard, &old)) {
         (watches.count, watches.shard) = (Watches::LOST, 0);
     }
@@ -118,6 +121,33 @@ pub(crate) async fn finish_refused(
         }
     }
     Ok((shard, outcome))
+}
+
+/// Runs a blocked command again, in the shard that has its slot now. `None` if the slot is frozen or between two shards.
+///
+/// It does not wait for the slot: the connection must notice the command's timeout, and the departure of its client.
+pub(crate) async fn run_blocked(
+    session: &mut Session,
+    command: &mut Commands,
+) -> Result<Option<(usize, Outcome)>, Failure> {
+    follow_layout(session).await;
+    if session.is_closing {
+        return Ok(None);
+    }
+    let mut args = Vec::new();
+    command.cursor().read(&mut args);
+    // A command that blocked while there was one shard may name keys of several slots.
+    let slot = table().resolve(&args).and_then(|spec| slot_of_keys(&session.shards, spec, &args));
+    let slot = slot.map_err(Failure::Refused)?.unwrap_or(0);
+    for shard in [session.shards.of_slot(slot), session.shards.layout.destination(slot)] {
+        let outcome = execute(session, shard, command, Mode::Log).await?;
+        match outcome.refusal {
+            None => return Ok(Some((shard, outcome))),
+            Some(Refusal::NotOwned) => {}
+            Some(Refusal::Frozen | Refusal::Outdated) => break,
+        }
+    }
+    Ok(None)
 }
 
 impl Search {

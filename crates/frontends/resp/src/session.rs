@@ -1,7 +1,7 @@
 //! The state of one connection.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use redis::{Batch, ClientId, Commands, Error, Output, Result, Spec};
 use serving::Peer;
@@ -13,6 +13,10 @@ use crate::hub::Hub;
 use crate::pipeline::{Pipeline, Transaction};
 use crate::shards::Shards;
 
+/// Between two attempts to send a blocked command whose slot is moving. Each is a write to the log.
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(5);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+
 /// `CLIENT REPLY`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReplyMode {
@@ -21,14 +25,54 @@ pub(crate) enum ReplyMode {
     SkipNext,
 }
 
-/// A command that waits in the machine.
+/// Where a blocked command waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum WaitPlace {
+    /// In the machine of this shard.
+    Shard(usize),
+    /// In the connection, because its slot is moving and no shard takes it.
+    Connection { since: tokio::time::Instant, retry_at: tokio::time::Instant },
+}
+
+impl WaitPlace {
+    /// The place after an attempt that no shard took. The pause grows with the time that the slot has been moving.
+    pub(crate) fn deferred(self) -> WaitPlace {
+        let now = tokio::time::Instant::now();
+        let since = match self {
+            WaitPlace::Shard(_) => now,
+            WaitPlace::Connection { since, .. } => since,
+        };
+        let pause = ((now - since) / 2).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX);
+        WaitPlace::Connection { since, retry_at: now + pause }
+    }
+}
+
+/// A command that waits for a key.
 #[derive(Debug)]
 pub(crate) struct Blocked {
-    pub(crate) shard: usize,
+    pub(crate) place: WaitPlace,
     pub(crate) command: Commands,
     pub(crate) spec: &'static Spec,
     pub(crate) deadline: Option<tokio::time::Instant>,
     pub(crate) is_muted: bool,
+}
+
+impl Blocked {
+    /// The shard that remembers it.
+    pub(crate) fn shard(&self) -> Option<usize> {
+        match self.place {
+            WaitPlace::Shard(shard) => Some(shard),
+            WaitPlace::Connection { .. } => None,
+        }
+    }
+
+    /// When it times out or is to be sent again, whichever comes first.
+    pub(crate) fn wake_time(&self) -> Option<tokio::time::Instant> {
+        match self.place {
+            WaitPlace::Shard(_) => self.deadline,
+            WaitPlace::Connection { retry_at, .. } => Some(self.deadline.unwrap_or(retry_at).min(retry_at)),
+        }
+    }
 }
 
 /// The `WATCH` commands that are in force.

@@ -10,6 +10,7 @@ use crate::delivery::fail;
 use crate::moves::{PAUSE_MAX, WAIT_MAX, follow_layout};
 use crate::pipeline::is_subscription;
 use crate::session::Session;
+use crate::shards::Shards;
 
 pub(crate) const CROSS_SLOT: Error = Error::fixed("CROSSSLOT Keys in request don't hash to the same slot");
 
@@ -23,13 +24,20 @@ enum Attempt {
     Outdated,
 }
 
-/// The slot of a command's keys, if it has any and this member should run it.
-pub(crate) fn route(session: &Session, spec: &Spec, args: &[&[u8]]) -> Result<Option<usize>> {
+/// The slot of a command's first key. The others must be in it too, unless there is only one shard: plain clients know no slots. That
+/// is safe while shards are being added, because the machine checks the slot of every key.
+pub(crate) fn slot_of_keys(shards: &Shards, spec: &Spec, args: &[&[u8]]) -> Result<Option<usize>> {
     let mut slots = spec.keys_of(args).map(slot_of);
-    let Some(slot) = slots.next() else { return Ok(None) };
-    if slots.any(|other| other != slot) {
+    let first = slots.next();
+    if shards.count() > 1 && slots.any(|other| Some(other) != first) {
         return Err(CROSS_SLOT);
     }
+    Ok(first)
+}
+
+/// The slot of a command's keys, if it has any and this member should run it.
+pub(crate) fn route(session: &Session, spec: &Spec, args: &[&[u8]]) -> Result<Option<usize>> {
+    let Some(slot) = slot_of_keys(&session.shards, spec, args)? else { return Ok(None) };
     let Session { hub, shards, .. } = session;
     let (shard, leads) = (shards.of_slot(slot), |shard| shards.is_led_by(shard, hub.member()));
     // The leader of a slot's destination never redirects: the client may come from a member that already knows of the move.

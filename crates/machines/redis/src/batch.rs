@@ -124,7 +124,9 @@ fn finish_watching(cx: &mut Context<'_>, watches: u32) -> bool {
         cx.in_database(watched.db, |cx| cx.expire_if_due(&watched.key));
     }
     let session = cx.state.clients.sessions().get(&client);
-    let holds = session.map_or(watches == 0, |session| session.watches >= watches && !session.has_conflict);
+    // A reshard can leave watches here that the client has ended in another shard.
+    let holds =
+        watches == 0 || session.is_some_and(|session| session.watches >= watches && !session.has_conflict);
     cx.state.clients.unwatch(client);
     holds
 }

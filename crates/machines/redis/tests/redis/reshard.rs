@@ -70,6 +70,24 @@ fn freezing_ends_the_watches_and_waits_of_its_slots() {
 }
 
 #[test]
+fn a_watch_that_was_left_behind_does_not_abort_a_transaction_without_watches() {
+    let mut shard = Replica::new();
+    shard.run_as(client(1, 2), "watch {b}");
+    shard.run("set {b} 1");
+    assert_eq!(shard.run_as(client(1, 2), "multi; set {b} 2; exec"), "*1 +OK");
+}
+
+/// With one shard, front-ends let a command name keys of several slots.
+#[test]
+fn every_key_of_a_command_or_wait_is_checked() {
+    let (mut source, _) = prepared(Replica::new());
+    assert_eq!(run(&mut source, "blmove {b} {a} left left 0").blocked_ms, Some(0));
+    freeze_a(&mut source);
+    assert!(matches!(source.events[..], [EventKind::Moved(..)]));
+    assert_eq!(run(&mut source, "mset {b} 1 {a} 1").refusal, Some(Refusal::Frozen));
+}
+
+#[test]
 fn an_added_shard_is_seeded_once_and_outdated_front_ends_cannot_skip_it() {
     let mut source = Replica::new();
     let library = "#!lua name=l\nredis.register_function('f', function() return 7 end)";
