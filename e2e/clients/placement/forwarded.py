@@ -65,9 +65,9 @@ def other_apis() -> None:
     assert all(leaders["events"] + leaders["second"]), leaders
     assert [member["zone"] for member in overview["members"]] == ["a", "b", "c"]
     operations = [{"keyspace": "events", "put": "k", "value": "v"}]
-    status, refusal = call(CLIENT_PORT, "/althing/v1/transactions", {"operations": operations})
-    assert status == 400 and "--replicas" in refusal, refusal
-    print("placement: the dashboard shows such a keyspace, and transactions refuse it")
+    status, outcome = call(CLIENT_PORT, "/althing/v1/transactions", {"operations": operations})
+    assert status == 200 and json.loads(outcome)["state"] == "committed", outcome
+    print("placement: the dashboard shows such a keyspace, and transactions use it")
 
 
 def zookeeper() -> None:
