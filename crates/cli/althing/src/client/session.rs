@@ -96,6 +96,10 @@ impl Renewal {
         let mut expires = self.expires.subscribe();
         loop {
             let at = *expires.borrow_and_update() - margin;
+            // A timer rounds up to the next millisecond, in which a lease that is gone would count as only nearly lost.
+            if at <= Instant::now() {
+                return;
+            }
             tokio::select! {
                 () = tokio::time::sleep_until(at) => return,
                 _ = expires.changed() => {}
@@ -156,4 +160,24 @@ pub async fn keep_alive(client: &Client, lease: i64) -> Result<i64, Failure> {
         })
         .await?;
     Ok(answers.ttl.max(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lease_that_is_given_up_is_lost_at_once() {
+        let test = async {
+            let renewal = Renewal::start(1000, Instant::now(), async || Ok(1000));
+            let (mut lost, mut context) = (pin!(renewal.lost()), Context::from_waker(Waker::noop()));
+            assert!(lost.as_mut().poll(&mut context).is_pending());
+            renewal.give_up();
+            assert!(lost.poll(&mut context).is_ready());
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
 }

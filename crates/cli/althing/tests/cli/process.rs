@@ -90,8 +90,9 @@ impl Running {
     /// Waits for a line that contains `words`, and returns it.
     pub fn wait_for_line(&mut self, words: &str) -> String {
         wait_for(words, || {
+            // The last lines can arrive after the exit. Each reader holds a reference until its stream has ended.
+            let ended = self.child.try_wait().unwrap().filter(|_| Arc::strong_count(&self.said) == 1);
             let found = self.said().into_iter().find(|line| line.contains(words));
-            let ended = self.child.try_wait().unwrap();
             assert!(
                 found.is_some() || ended.is_none(),
                 "ended with {ended:?} before {words:?}: {:#?}",
