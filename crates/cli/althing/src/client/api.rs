@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tonic::body::Body;
 use tonic::client::GrpcService;
 
-use super::connect::Client;
+use super::connect::{Client, Peer};
 use super::errors::{CallError, Cause};
 use crate::failure::{Failure, chain};
 
@@ -80,7 +80,7 @@ impl Client {
             let request = request.body(Body::new(Full::new(body.clone())));
             let request = request.map_err(|error| unserved(Cause::Refused, error))?;
             let outcome = match peer.connect().await {
-                Ok(channel) => self.within(send(channel, request)).await,
+                Ok(channel) => self.within(send(peer, channel, request)).await,
                 Err(error) => Err(ApiFailure::Unserved(error)),
             };
             let error = match outcome {
@@ -115,13 +115,17 @@ impl Client {
     }
 }
 
-async fn send(mut channel: super::Channel, request: Request<Body>) -> Result<Response<Body>, ApiFailure> {
+async fn send(
+    peer: &Peer,
+    mut channel: super::Channel,
+    request: Request<Body>,
+) -> Result<Response<Body>, ApiFailure> {
     let ready = std::future::poll_fn(|cx| channel.poll_ready(cx)).await;
     ready.map_err(|error| ApiFailure::Unserved(CallError::of_connection(&error)))?;
-    let response = channel.call(request).await.map_err(|error| match is_connect_error(&error) {
-        true => ApiFailure::Unserved(CallError::of_connection(&error)),
-        false => ApiFailure::Lost(chain(&error)),
-    })?;
+    let response = match channel.call(request).await {
+        Ok(response) => response,
+        Err(error) => return Err(classify(peer, error).await),
+    };
     let (status, response) = (response.status(), response.map(Body::new));
     if status.is_success() {
         return Ok(response);
@@ -135,6 +139,16 @@ async fn send(mut channel: super::Channel, request: Request<Body>) -> Result<Res
         StatusCode::SERVICE_UNAVAILABLE => unserved(Cause::Unavailable, message),
         _ => ApiFailure::Refused { status, code, message },
     })
+}
+
+/// Why a call got no response. A disagreement about TLS can show only after the client's side of the handshake has ended.
+async fn classify(peer: &Peer, error: tonic::transport::Error) -> ApiFailure {
+    let broken = CallError { is_broken_connection: true, ..CallError::unreachable(&error) };
+    match peer.diagnose(broken).await {
+        diagnosis if diagnosis.cause == Cause::Tls => ApiFailure::Unserved(diagnosis),
+        _ if is_connect_error(&error) => ApiFailure::Unserved(CallError::of_connection(&error)),
+        _ => ApiFailure::Lost(chain(&error)),
+    }
 }
 
 /// Whether a call failed before there was a connection, so that it had no effect.

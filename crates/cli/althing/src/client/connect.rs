@@ -357,7 +357,7 @@ impl Peer {
     }
 
     /// If a connection broke, finds out with one more handshake whether TLS is the reason.
-    async fn diagnose(&self, error: CallError) -> CallError {
+    pub(super) async fn diagnose(&self, error: CallError) -> CallError {
         if !error.is_broken_connection {
             return error;
         }

@@ -46,7 +46,9 @@ fn each_tls_mistake_is_named_and_none_is_called_an_outage() {
             "refused our certificate",
         ),
     ] {
-        for command in [&["get", "k"][..], &["put", "k", "v"], &["watch", "k"]] {
+        let of_grpc = [&["get", "k"][..], &["put", "k", "v"], &["watch", "k"]];
+        let of_json = [&["keyspace", "list"][..], &["keyspace", "create", "events"]];
+        for command in of_grpc.into_iter().chain(of_json) {
             let said = failure_of(&[&["--endpoints", endpoint], flags, command].concat());
             assert!(
                 said.starts_with("error: TLS failed") && said.contains(cause),
