@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use keyspaces::{Keyspaces, RunningGroup};
 use redis_store::Shard;
 use serving::prometheus::{Collector, Text, quoted};
+use znode_store::Store;
 
 /// A family's name, type and help text, and a group's sample.
 type Family = (&'static str, &'static str, &'static str, fn(&RunningGroup) -> Option<u64>);
@@ -35,7 +36,8 @@ const FAMILIES: [Family; 14] = [
     ("disk_bytes", "gauge", "Bytes of the state on disk.", |group| Some(group.node.disk_bytes())),
     ("size_bytes", "gauge", "Size of the data as the quota counts it.", |group| {
         let of_redis = || group.machine::<Shard>().map(|shard| shard.reader().used_memory());
-        group.kv().map(|kv| kv.status().size_bytes).or_else(of_redis)
+        let of_znodes = || group.machine::<Store>().map(|store| store.replica().statistics().size_bytes);
+        group.kv().map(|kv| kv.status().size_bytes).or_else(of_redis).or_else(of_znodes)
     }),
     ("state_damaged", "gauge", "Whether the state is damaged or being rebuilt.", |group| {
         let is_rebuilding = group.node.metrics().state_rebuilding.load(Ordering::Relaxed);
@@ -95,6 +97,9 @@ impl GroupMetrics {
     fn quota_of(&self, group: &RunningGroup) -> Option<u64> {
         if let Some(shard) = group.machine::<Shard>() {
             return Some(shard.quota_bytes()).filter(|bytes| *bytes > 0);
+        }
+        if let Some(store) = group.machine::<Store>() {
+            return store.quota_bytes();
         }
         group.kv()?;
         let own = self.keyspaces.catalog().keyspace(&group.keyspace).and_then(keyspaces::quota_bytes);

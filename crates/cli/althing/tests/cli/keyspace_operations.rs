@@ -22,6 +22,20 @@ fn status_and_doctor_show_every_keyspace() {
 }
 
 #[test]
+fn status_and_doctor_know_the_size_and_quota_of_a_zookeeper_keyspace() {
+    let server = Server::start();
+    // The built-in nodes alone exceed this.
+    server.client(&["keyspace", "create", "jobs", "--model", "zookeeper", "--quota", "100"]);
+
+    let status: Value = serde_json::from_str(&server.client(&["status", "--json"])).unwrap();
+    let jobs = &status["keyspaces"][0];
+    assert_eq!(jobs["quota_bytes"], 100);
+    assert!(jobs["size_bytes"].as_u64().unwrap() > 100, "{jobs}");
+    let findings = text(&run(&server.with_endpoint(&["doctor"])).stdout);
+    assert!(findings.contains("jobs: uses") && findings.contains("of 100 B"), "{findings}");
+}
+
+#[test]
 fn a_backup_of_all_keyspaces_is_restored_into_a_new_cluster() {
     let (source, scratch) = (Server::start_with(&["--bcrypt-cost=4"]), tempfile::tempdir().unwrap());
     let backup = scratch.path().join("backup");
