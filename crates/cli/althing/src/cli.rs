@@ -5,7 +5,8 @@ use clap_complete::Shell;
 
 use crate::{anomaly, bench, client, dev, doctor, import, keyspace, proxy, repair, serve, service, tx};
 
-/// An etcd-compatible replicated key-value store, with a deterministic simulator for its consensus protocols.
+/// A replicated store that speaks the protocols of etcd, Redis, memcached, ZooKeeper, Consul and dtm, with a deterministic
+/// simulator for its algorithms.
 #[derive(Debug, Parser)]
 #[command(name = "althing", version, arg_required_else_help = true, disable_help_subcommand = true)]
 pub struct Cli {
@@ -69,7 +70,7 @@ pub enum Command {
     Trace(crate::trace::TraceArgs),
     /// List, add, remove, promote, update and drain cluster members
     Members(client::members::MembersArgs),
-    /// Create, list, show and delete keyspaces
+    /// Create, list, show, reshard and delete keyspaces, and plan their moves
     #[command(subcommand)]
     Keyspace(keyspace::KeyspaceCommand),
     /// Transfer leadership to another member
@@ -200,6 +201,20 @@ mod tests {
                 assert!(client.json, "{line}");
             }
         }
+    }
+
+    #[test]
+    fn a_unit_on_a_number_of_seconds_is_explained() {
+        let error = |line: String| command().try_get_matches_from(line.split(' ')).unwrap_err().to_string();
+        for option in
+            ["lease grant", "lock a --ttl", "lock a --lock-delay", "elect a --ttl", "bench put --duration"]
+        {
+            let message = error(format!("althing {option} 30s"));
+            assert!(message.contains("whole seconds without a unit"), "{message}");
+        }
+        assert!(error("althing lease grant 0".to_owned()).contains("must be at least 1"));
+        assert!(error("althing bench put --duration 99999999".to_owned()).contains("must be at most"));
+        assert!(format!("{:?}", parse("lock a --ttl 30 --lock-delay 0").command).contains("ttl: 30"));
     }
 
     #[test]

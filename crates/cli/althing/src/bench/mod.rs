@@ -21,7 +21,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::client::put::INPUT_BYTES_MAX;
-use crate::client::{Client, ClientArgs};
+use crate::client::{Client, ClientArgs, seconds};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 
@@ -48,7 +48,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "N", conflicts_with = "seconds", value_parser = clap::value_parser!(u64).range(1..))]
     total: Option<u64>,
     /// Stop after this many seconds [default: 10]
-    #[arg(long = "duration", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=SECONDS_MAX))]
+    #[arg(long = "duration", value_name = "SECONDS", value_parser = seconds::parser(1..=SECONDS_MAX))]
     seconds: Option<u64>,
     /// Number of distinct keys
     #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..))]

@@ -12,7 +12,7 @@ use super::connect::Client;
 use super::errors::refused;
 use super::proto::v3electionpb::{CampaignRequest, LeaderRequest, election_client::ElectionClient};
 use super::session::Session;
-use super::show;
+use super::{seconds, show};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, readable};
 use crate::serve::shutdown_requested;
@@ -28,7 +28,7 @@ pub struct ElectArgs {
     /// The value to publish while leading, such as an address [default: only observe the election]
     value: Option<String>,
     /// Leadership lease TTL, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = seconds::parser(1..=i64::MAX))]
     ttl: i64,
 }
 

@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::connect::Client;
 use super::proto::pb::{self, lease_client::LeaseClient};
+use super::seconds;
 use super::session::keep_alive;
 use super::show::{lease_id, parse_lease_id};
 use crate::failure::{Failure, Outcome};
@@ -20,7 +21,7 @@ pub enum LeaseCommand {
     /// Create a lease; its keys are deleted when it expires
     Grant {
         /// Time to live, in seconds
-        #[arg(value_parser = clap::value_parser!(i64).range(1..))]
+        #[arg(value_parser = seconds::parser(1..=i64::MAX))]
         ttl: i64,
     },
     /// Keep a lease alive until this command is stopped

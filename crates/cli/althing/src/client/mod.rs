@@ -22,6 +22,7 @@ mod proto;
 pub mod put;
 mod range;
 pub mod role;
+pub mod seconds;
 mod session;
 pub mod show;
 pub mod status;

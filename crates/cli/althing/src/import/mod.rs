@@ -30,10 +30,10 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use encryption::Keyring;
 
-use crate::client::Client;
 use crate::client::groups::GroupStatus;
 use crate::client::metrics_page::Page;
 use crate::client::placement::Placement;
+use crate::client::{Client, authority};
 use crate::eventual::{self, backup::Backup};
 use crate::failure::{Failure, Outcome};
 use crate::key_file::KeyFileArg;
@@ -189,6 +189,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
     if is_redis {
         return rdb::import(client, &args.source, keys).await;
     }
+    check_etcd_source(&args.source)?;
     let mut target = Target::empty(client).await?;
     let Imported { is_verified, has_auth } = import(args, keys, &mut target).await.inspect_err(|_| {
         if target.revision() > EMPTY_REVISION {
@@ -200,6 +201,24 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         true => output::line("authentication is on, as in the source: use --user NAME:PASSWORD from now on"),
         false => Ok(ExitCode::SUCCESS),
     }
+}
+
+/// Whatever no other importer recognises is taken for etcd's. A mistyped path is reported as such, before the keyspace
+/// `default` is examined, which it may not be meant for.
+fn check_etcd_source(source: &str) -> Result<(), Failure> {
+    let path = Path::new(source);
+    if path.is_dir() {
+        let what =
+            format!("the directory {source} is neither from `snapshot save --all` nor ZooKeeper's dataDir");
+        return Err(
+            Failure::new(what).next("of a stopped etcd's data directory, import the file member/snap/db")
+        );
+    }
+    if !path.exists() && authority(source).is_err() {
+        let what = format!("{source} does not exist, and is neither HOST:PORT of an etcd nor a redis:// URL");
+        return Err(Failure::new(what).next("althing import --help"));
+    }
+    Ok(())
 }
 
 struct Imported {

@@ -40,9 +40,12 @@ impl Source {
     /// # Errors
     /// It is not an address, or nobody answers there.
     pub(super) async fn connect(source: &str, keys: Option<&Keyring>) -> Result<Source, Failure> {
-        let neither = || Failure::new(format_args!("{source} is neither a file nor HOST:PORT of an etcd"));
-        let address = authority(source).map_err(|_| neither().next("althing snapshot save FILE"))?;
-        new_channel(&address).await?;
+        let address = authority(source)?;
+        // The usual advice is about --endpoints, which names the target here.
+        new_channel(&address).await.map_err(|failure| {
+            Failure::new(format_args!("cannot connect to the source: {}", failure.what()))
+                .next("check that this is its client port; if it needs TLS: althing snapshot save FILE, then althing import FILE")
+        })?;
         let remote = Remote::new(Client::to(std::slice::from_ref(&address)));
         Ok(Source { address, remote, keys: keys.cloned(), latest: None })
     }

@@ -120,6 +120,19 @@ fn a_dead_endpoint_is_passed_over() {
     assert!(none.contains("no endpoint answers: 127.0.0.1:1") && none.contains("althing dev"), "{none}");
 }
 
+#[test]
+fn a_wrong_source_of_an_import_is_not_blamed_on_the_cluster() {
+    let (server, scratch) = (Server::start(), tempfile::tempdir().unwrap());
+    let unreachable = server.client_failure(&["import", "127.0.0.1:1"]);
+    assert!(unreachable.contains("the source") && !unreachable.contains("--endpoints"), "{unreachable}");
+
+    server.client(&["put", "k", "v"]);
+    let missing = server.client_failure(&["import", scratch.path().join("dump.rdb").to_str().unwrap()]);
+    assert!(missing.contains("dump.rdb does not exist"), "{missing}");
+    let directory = server.client_failure(&["import", scratch.path().to_str().unwrap()]);
+    assert!(directory.contains("member/snap/db"), "{directory}");
+}
+
 /// Every workload against a server, the report for machines.
 #[test]
 fn every_workload_runs_without_an_error() {

@@ -31,7 +31,8 @@ pub(crate) async fn answer(context: &ServerContext, request: &Request<RequestBod
     let Some(page) = find(path) else {
         return not_found(
             path,
-            "gRPC is served here, JSON below /v3/, and /health, /livez, /readyz, /version, /metrics and /debug/vars",
+            "gRPC is served here, JSON below /v3/, and /health, /livez, /readyz, /version, /metrics and /debug/vars; \
+             the dashboard is at /ui/ on the client port",
         );
     };
     if !matches!(*request.method(), Method::GET | Method::HEAD) {

@@ -56,6 +56,7 @@ async fn an_http1_request_elsewhere_gets_a_404_that_says_what_is_here() {
     let answer = http_get(server.address, "/nowhere").await;
     assert!(answer.starts_with("HTTP/1.1 404 Not Found\r\n"), "{answer}");
     assert!(answer.contains("/nowhere is not here: gRPC is served here"), "{answer}");
+    assert!(answer.contains("/ui/"), "{answer}");
     let posted = exchange(
         server.address,
         b"POST /health HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n",

@@ -6,6 +6,7 @@ use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use locks::api::Kind;
 
+use crate::client::seconds;
 use crate::client::show::parse_lease_id;
 
 /// `althing lock`.
@@ -21,7 +22,7 @@ pub struct LockArgs {
     #[arg(long, value_name = "N", required_if_eq("kind", "semaphore"))]
     pub(super) permits: Option<u32>,
     /// Lock lease TTL, in seconds: the lock is released this long after a crash
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = seconds::parser(1..=i64::MAX))]
     pub(super) ttl: i64,
     /// Give up after this long, such as 30s, with exit code 75; 0s: do not wait [default: wait for ever]
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
@@ -30,7 +31,7 @@ pub struct LockArgs {
     #[arg(long, value_name = "ID", value_parser = parse_lease_id, conflicts_with = "ttl")]
     pub(super) lease: Option<i64>,
     /// If the lease expires, grant the lock to nobody for this many more seconds
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = seconds::parser(0..=u32::MAX))]
     pub(super) lock_delay: Option<u32>,
     /// What `althing locks` shows about this holder
     #[arg(long, value_name = "TEXT")]
