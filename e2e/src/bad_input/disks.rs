@@ -196,12 +196,12 @@ fn replace(flags: &mut [String], flag: &str, value: &str) {
 }
 
 /// A file system of its own that is soon full; needs root.
-struct SmallDisk {
-    dir: tempfile::TempDir,
+pub(crate) struct SmallDisk {
+    pub(crate) dir: tempfile::TempDir,
 }
 
 impl SmallDisk {
-    fn mount(size: &str) -> anyhow::Result<SmallDisk> {
+    pub(crate) fn mount(size: &str) -> anyhow::Result<SmallDisk> {
         let dir = tempfile::tempdir()?;
         tools::run(
             Command::new("mount")

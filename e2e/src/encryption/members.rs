@@ -82,15 +82,23 @@ impl Members {
     pub fn wait_until_converted(&mut self, member: usize, letters: &str) -> anyhow::Result<()> {
         self.cluster.wait_until_serving_within(TIMEOUT, member)?;
         eventually(|| {
-            let page = http_get(("127.0.0.1", self.ports[member].http), "/metrics")?;
-            let series: BTreeSet<_> =
-                page.lines().filter(|line| line.starts_with("althing_encryption_directories")).collect();
+            let series = self.key_series(member)?;
             ensure!(
                 series.len() == usize::from(!letters.is_empty()),
                 "with the keys {letters:?}: {series:?}"
             );
             Ok(())
         })
+    }
+
+    /// The lines of a member's metrics that count its directories by key.
+    pub fn key_series(&self, member: usize) -> anyhow::Result<BTreeSet<String>> {
+        let page = http_get(("127.0.0.1", self.ports[member].http), "/metrics")?;
+        Ok(page
+            .lines()
+            .filter(|line| line.starts_with("althing_encryption_directories"))
+            .map(str::to_owned)
+            .collect())
     }
 
     pub fn stop_all(&mut self, signal: Signal) -> anyhow::Result<()> {

@@ -3,8 +3,10 @@
 mod backups;
 mod front_ends;
 mod members;
+mod protocols;
 mod rolling;
 mod search;
+mod small_disk;
 mod smoke;
 mod zookeeper;
 
@@ -18,7 +20,7 @@ use crate::tools::Althing;
 /// How much is checked.
 #[derive(clap::Args)]
 pub struct EncryptionOptions {
-    /// Also restore backups, and change keys under load, with kills during the conversions
+    /// Also restore backups, and change keys under load with kills, under every protocol, and on a full disk (needs root)
     #[arg(long)]
     all: bool,
     /// The released althing binary, which must refuse an encrypted directory
@@ -34,6 +36,8 @@ pub fn run(althing: &Althing, options: &EncryptionOptions) -> anyhow::Result<()>
     smoke::run(althing, options.all)?;
     if options.all {
         rolling::run(althing, options.released.as_deref())?;
+        protocols::run(althing)?;
+        small_disk::run(althing)?;
     }
     Ok(())
 }
@@ -44,9 +48,10 @@ pub fn run(althing: &Althing, options: &EncryptionOptions) -> anyhow::Result<()>
 /// The file cannot be written.
 pub fn key_flag(directory: &Path, letters: &str) -> anyhow::Result<String> {
     let path = directory.join(format!("{letters}.key"));
-    std::fs::write(
-        &path,
-        letters.bytes().map(|letter| STANDARD.encode([letter; 32]) + "\n").collect::<String>(),
-    )?;
+    // A member that has just been started may be reading it.
+    if !path.exists() {
+        let lines = letters.bytes().map(|letter| STANDARD.encode([letter; 32]) + "\n");
+        std::fs::write(&path, lines.collect::<String>())?;
+    }
     Ok(format!("--encryption-key-file={}", path.display()))
 }

@@ -37,7 +37,8 @@ pub struct KeysInUse {
 
 impl Collector for KeysInUse {
     fn write_metrics(&self, text: &mut Text) {
-        let mut counts = BTreeMap::<String, u64>::new();
+        // The current key is always listed, so that a single line never shows a member that has converted nothing.
+        let mut counts = BTreeMap::from([(self.keys.current().id().to_string(), 0_u64)]);
         for directory in logs_and_states(&self.data_dir) {
             let key_id = match key_of_directory(&directory, Some(&self.keys)) {
                 Ok(Some(key)) => key.id().to_string(),
