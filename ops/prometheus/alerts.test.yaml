@@ -811,3 +811,45 @@ tests:
             value: 1
           - labels: '{alertname="AlthingKeyspaceNearlyFull", severity="critical"}'
             value: 1
+  - name: one eventual keyspace has every fault, and a healthy one without a quota has none
+    interval: 1m
+    input_series:
+      - series: 'althing_eventual_partitions_unavailable{job="althing", instance="a", keyspace="cart"}'
+        values: '1x40'
+      - series: 'althing_eventual_replicas{job="althing", instance="a", keyspace="cart"}'
+        values: '3x40'
+      - series: 'althing_eventual_members{job="althing", instance="a", keyspace="cart"}'
+        values: '2x40'
+      - series: 'althing_eventual_hints{job="althing", instance="a", keyspace="cart"}'
+        values: '5000x40'
+      - series: 'althing_eventual_size_bytes{job="althing", instance="a", keyspace="cart"}'
+        values: '96x40'
+      - series: 'althing_eventual_quota_bytes{job="althing", instance="a", keyspace="cart"}'
+        values: '100x40'
+      - series: 'althing_eventual_partitions_unavailable{job="althing", instance="a", keyspace="well"}'
+        values: '0x40'
+      - series: 'althing_eventual_replicas{job="althing", instance="a", keyspace="well"}'
+        values: '3x40'
+      - series: 'althing_eventual_members{job="althing", instance="a", keyspace="well"}'
+        values: '5x40'
+      - series: 'althing_eventual_hints{job="althing", instance="a", keyspace="well"}'
+        values: '10x40'
+      - series: 'althing_eventual_size_bytes{job="althing", instance="a", keyspace="well"}'
+        values: '96x40'
+      - series: 'althing_eventual_quota_bytes{job="althing", instance="a", keyspace="well"}'
+        values: '0x40'
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples: []
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - labels: '{alertname="AlthingEventualUnavailable", severity="critical"}'
+            value: 1
+          - labels: '{alertname="AlthingEventualTooFewMembers", severity="warning"}'
+            value: 1
+          - labels: '{alertname="AlthingEventualHintsPileUp", severity="warning"}'
+            value: 1
+          - labels: '{alertname="AlthingEventualNearlyFull", severity="critical"}'
+            value: 1

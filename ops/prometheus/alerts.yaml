@@ -525,6 +525,51 @@ groups:
           runbook: >-
             Run `althing doctor`: the keyspace has no leader, or this member cannot reach it.
 
+  - name: althing-eventual
+    rules:
+      - alert: AlthingEventualUnavailable
+        expr: althing_eventual_partitions_unavailable{job=~".*(althing|etcd).*"} / 256 > 0
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} reaches too few replicas for {{ $value | humanizePercentage }} of keyspace {{ $labels.keyspace }}."
+          runbook: >-
+            Reads or writes of those keys fail there, or miss their values. `althing doctor` shows who is down or cut off. Start or
+            reconnect them; if the ring has fewer members than R or W, add members.
+
+      - alert: AlthingEventualTooFewMembers
+        expr: max by (job, keyspace) (althing_eventual_replicas{job=~".*(althing|etcd).*"} - althing_eventual_members) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Every key of keyspace {{ $labels.keyspace }} lacks {{ $value }} replica(s): the ring has fewer members than N."
+          runbook: >-
+            Replace the member that was removed with `althing members add`, or take a drained one back with `althing members undrain`.
+
+      - alert: AlthingEventualHintsPileUp
+        expr: althing_eventual_hints{job=~".*(althing|etcd).*"} > 1000
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} holds {{ $value | humanize }} writes of keyspace {{ $labels.keyspace }} that a replica lacks."
+          runbook: >-
+            `althing keyspace show NAME` lists the members that are down: start or remove them. If all are alive, one cannot keep up:
+            run `althing doctor --data-dir DIR` on their machines.
+
+      - alert: AlthingEventualNearlyFull
+        expr: althing_eventual_size_bytes{job=~".*(althing|etcd).*"} / (althing_eventual_quota_bytes > 0) > 0.95
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Keyspace {{ $labels.keyspace }} uses {{ $value | humanizePercentage }} of its quota on {{ $labels.instance }}."
+          runbook: >-
+            Above the quota the member refuses writes that add data. Delete unneeded keys, or add members. Deleted keys keep their
+            tombstones until all members are up.
+
   - name: althing-anomalies
     rules:
       - alert: AlthingAnomaly

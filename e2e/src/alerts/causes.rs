@@ -23,8 +23,9 @@ use crate::tracer::Tracer;
 const WRITING_LIMIT: Duration = Duration::from_secs(180);
 
 /// Alerts that only `promtool` tests, by the beginning of their names.
-const NOT_CAUSED: [&str; 11] = [
+const NOT_CAUSED: [&str; 12] = [
     "AlthingDns",
+    "AlthingEventual",
     "AlthingKeyspaceDamaged",
     "AlthingKeyspaceNearlyFull",
     "AlthingKeyspaceStatesDiffer",

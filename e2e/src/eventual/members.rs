@@ -9,6 +9,7 @@ use super::deployment::{CART, Deployment, eventually};
 use crate::tools::Althing;
 
 const KEYS: usize = 200;
+const DELETED_KEYS: usize = 20;
 const REPLICAS: usize = 3;
 const STRICT: &str = "strict";
 
@@ -43,6 +44,26 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     println!(
         "eventual: after a join, a drain, a lost directory and a removal, each of {KEYS} keys is on 3 members: {shares:?}"
     );
+    undrain(&deployment, &members, drained)
+}
+
+/// Keys are deleted, and their tombstones removed, while `drained` is out of the ring. It must not bring them back.
+fn undrain(deployment: &Deployment, others: &[usize], drained: usize) -> anyhow::Result<()> {
+    let files = fs::read_dir(deployment.cluster.nodes[drained].data_dir.join("eventual"))?;
+    ensure!(!files.flatten().any(|file| file.path().is_dir()), "the drained member keeps its files");
+    for number in 0..DELETED_KEYS {
+        eventually(|| deployment.api(0, "DELETE", &format!("{CART}/keys/key{number}?r=3&w=3"), ""))?;
+    }
+    eventually(|| {
+        ensure!(deployment.metric(others, CART, "tombstones")? == 0, "tombstones are left");
+        Ok(())
+    })?;
+    eventually(|| deployment.run(0, &format!("members undrain {}", deployment.name(drained))))?;
+    let members = [others, &[drained]].concat();
+    deployment.wait_for_side(CART, &members)?;
+    let shares = eventually(|| balanced_with(deployment, &members, KEYS - DELETED_KEYS))?;
+    ensure!(shares[others.len()] > KEYS / 4, "the undrained member holds too few keys: {shares:?}");
+    println!("eventual: an undrained member takes its share again, and no deleted key is back");
     Ok(())
 }
 
@@ -77,13 +98,17 @@ fn partition(deployment: &Deployment) -> anyhow::Result<()> {
 
 /// How many keys each of `members` holds, if every key is on exactly N of them, and none waits to be moved.
 fn balanced(deployment: &Deployment, members: &[usize]) -> anyhow::Result<Vec<usize>> {
+    balanced_with(deployment, members, KEYS)
+}
+
+fn balanced_with(deployment: &Deployment, members: &[usize], keys: usize) -> anyhow::Result<Vec<usize>> {
     let (mut copies, mut shares) = (BTreeMap::<String, usize>::new(), Vec::new());
     for member in members {
         let entries = deployment.replica(*member, CART)?;
         shares.push(entries.len());
         entries.iter().for_each(|entry| *copies.entry(entry["key"].to_string()).or_default() += 1);
     }
-    ensure!(copies.len() == KEYS, "{} keys are left", copies.len());
+    ensure!(copies.len() == keys, "{} keys are left", copies.len());
     ensure!(copies.values().all(|count| *count == REPLICAS), "keys have other numbers of copies: {copies:?}");
     ensure!(deployment.metric(members, CART, "rows_to_hand_over")? == 0, "keys are on their way");
     Ok(shares)

@@ -27,9 +27,9 @@ enum Part {
     Partition,
     /// One member and all are killed under load, with encryption at rest
     Crashes,
-    /// Five members: sloppy and strict quorums in a partition; then one joins, one is drained, one loses its files and one is removed
+    /// Five members: sloppy and strict quorums in a partition; then one joins, one is drained, one loses its files, one is removed and one undrained
     Members,
-    /// Refusals, the quota, metrics, backup and restore, and deletion
+    /// Refusals, the quota, the doctor, backup and restore, and deletion
     Operations,
     /// Logins and rights in a minority and after a restart there, and TLS on all ports
     Security,

@@ -69,6 +69,7 @@ fn quota(deployment: &Deployment) -> anyhow::Result<()> {
     deployment.create("small", "--quota 4KiB --write-quorum 3")?;
     deployment.api(0, "PUT", "small/keys/large", &"x".repeat(5000))?;
     deployment.is_refused(1, "put --keyspace small a b", "quota")?;
+    doctor_finds(deployment, &["small: n", "of 4.0 KiB"])?;
     deployment.prints(1, "del --keyspace small large", "deleted 1 key")?;
     deployment.prints(1, "put --keyspace small a b", "ok")?;
     deployment.run(0, "keyspace delete small")?;
@@ -78,6 +79,14 @@ fn quota(deployment: &Deployment) -> anyhow::Result<()> {
                 fs::read_dir(node.data_dir.join("eventual"))?.flatten().filter(|it| it.path().is_dir());
             ensure!(directories.count() == 1, "{} keeps the files of a deleted keyspace", node.name);
         }
+        Ok(())
+    })
+}
+
+fn doctor_finds(deployment: &Deployment, texts: &[&str]) -> anyhow::Result<()> {
+    eventually(|| {
+        let (_, findings) = deployment.http(0, "GET /althing/v1/doctor", "")?;
+        ensure!(texts.iter().all(|text| findings.contains(text)), "the doctor misses {texts:?}: {findings}");
         Ok(())
     })
 }
@@ -113,7 +122,10 @@ fn backup(althing: &Althing, deployment: &mut Deployment) -> anyhow::Result<()> 
     deployment.wait_for_side(CART, &[0, 2])?;
     let save = format!("snapshot save --keyspace {CART} {}", single.display());
     deployment.is_refused(0, &save, "no answer from n2")?;
-    deployment.kill(&[0, 2])?;
+    doctor_finds(deployment, &["cannot reach 1 of 3 members"])?;
+    deployment.kill(&[2])?;
+    doctor_finds(deployment, &["cart: n1 reaches too few replicas to read or write 100 % of the keys"])?;
+    deployment.kill(&[0])?;
 
     let restored = Deployment::start(althing, 2, &[])?;
     restored.run(0, &format!("snapshot restore {}", whole.display()))?;

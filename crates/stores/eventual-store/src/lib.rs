@@ -32,6 +32,7 @@ mod store;
 mod stores;
 mod wal;
 
+pub use anti_entropy::PARTITIONS;
 pub use error::{Error, Failure, Fault, OpenError};
 pub use listing::{Listing, Row, Source};
 pub use options::Options;

@@ -46,6 +46,10 @@ pub struct Status {
     pub core: anti_entropy::Status,
     /// The members of the ring, ascending by id.
     pub members: Vec<MemberStatus>,
+    /// N.
+    pub replicas: u8,
+    /// The partitions of which this member reaches no replica, or too few for a read or for a write.
+    pub unavailable_partitions: usize,
     /// The most bytes on this member; 0 is no limit.
     pub quota_bytes: u64,
     /// Bytes of the engine's files.
@@ -167,8 +171,12 @@ impl Store {
             is_alive: !down.contains(id),
             partitions: ring.share_of(*id),
         };
+        let Options { quorums, is_sloppy, .. } = self.0.options;
+        let quorum = quorums.r().max(quorums.w()).into();
         Status {
             core,
+            replicas: quorums.n(),
+            unavailable_partitions: ring.unavailable_partitions(quorum, is_sloppy, |id| !down.contains(&id)),
             members: ring.members().iter().map(member).collect(),
             quota_bytes: self.0.quota_bytes,
             disk_bytes: self.0.local.engine.size_bytes(),

@@ -12,6 +12,7 @@
 
 mod cluster;
 mod conditions;
+mod eventual;
 mod facts;
 mod keyspaces;
 mod machine;
@@ -75,6 +76,7 @@ fn findings(facts: &Facts) -> Vec<Finding> {
     cluster::findings(facts)
         .into_iter()
         .chain(keyspaces::findings(facts))
+        .chain(eventual::findings(facts))
         .chain(zones::findings(facts))
         .chain(conditions::findings(facts))
         .collect()

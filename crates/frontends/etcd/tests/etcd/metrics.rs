@@ -14,9 +14,10 @@ use tls::testing::{Authority, Wish};
 const TABLE: [&str; 2] = ["<!-- metrics: what the page prints -->\n", "<!-- end -->"];
 
 /// Series that other crates print. The tests of `althing` check these.
-const OF_SERVICES: [&str; 12] = [
+const OF_SERVICES: [&str; 13] = [
     "althing_anomaly_",
     "althing_dtm_",
+    "althing_eventual_",
     "althing_gateway_",
     "althing_gossip_",
     "althing_group_",

@@ -1,0 +1,103 @@
+//! What the members' answers say about each eventual keyspace. Each fault is reported once, for the member where it is worst.
+
+use std::collections::BTreeMap;
+
+use eventual_store::PARTITIONS;
+
+use super::cluster::QUOTA_USED_MAX;
+use super::facts::{Facts, Finding, Member, RingStatus};
+use crate::output::size;
+
+const ABOUT: &str = "keyspace";
+
+/// A few hints come and go whenever a replica is slow.
+const HINTS_MAX: u64 = 1000;
+
+/// A member, and the keyspace as it sees it.
+type View<'a> = (&'a Member, &'a RingStatus);
+
+/// For each eventual keyspace, what is wrong with it, or that nothing is.
+pub fn findings(facts: &Facts) -> Vec<Finding> {
+    let mut keyspaces: BTreeMap<&str, Vec<View<'_>>> = BTreeMap::new();
+    for (member, state) in facts.answering() {
+        for ring in &state.told.rings {
+            keyspaces.entry(&ring.keyspace).or_default().push((member, ring));
+        }
+    }
+    keyspaces.iter().flat_map(|(name, views)| of_keyspace(name, views)).collect()
+}
+
+fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let mut wrong =
+        |what: String, remedy: &str| findings.push(Finding::wrong(ABOUT, format!("{name}: {what}"), remedy));
+    if let Some((member, ring)) = worst(views, 0, |ring| ring.partitions_unavailable) {
+        let percent = (100 * ring.partitions_unavailable).div_ceil(PARTITIONS as u64);
+        let what =
+            format!("{} reaches too few replicas to read or write {percent} % of the keys", member.name);
+        wrong(what, "start or reconnect the members that are down, or add members");
+    }
+    if let Some((member, ring)) = worst(views, 0, |ring| ring.members_down) {
+        let what = format!("{} cannot reach {} of {} members", member.name, ring.members_down, ring.members);
+        wrong(what, "start, reconnect or remove them; deleted keys take up room until then");
+    }
+    if let Some((_, ring)) = worst(views, 0, |ring| ring.replicas.saturating_sub(ring.members)) {
+        let what = format!("each key has only {} of {} replicas", ring.members, ring.replicas);
+        wrong(what, "althing members add, or undrain a member");
+    }
+    if let Some((member, ring)) = worst(views, HINTS_MAX, |ring| ring.hints) {
+        let what = format!("{} holds {} hints: writes that another replica lacks", member.name, ring.hints);
+        wrong(what, "start the members that are down; if all are up, check their disks and the network");
+    }
+    if let Some((member, ring)) = worst(views, (100.0 * QUOTA_USED_MAX) as u64, percent_of_quota) {
+        let what = format!("{} uses {} of {}", member.name, size(ring.size_bytes), size(ring.quota_bytes));
+        wrong(what, "delete keys, or add members");
+    }
+    if findings.is_empty() {
+        findings.push(Finding::fine(ABOUT, format_args!("{name}: {} members up, eventual", views.len())));
+    }
+    findings
+}
+
+/// The view with the highest `figure`, if that is above `limit`.
+fn worst<'a>(views: &[View<'a>], limit: u64, figure: fn(&RingStatus) -> u64) -> Option<View<'a>> {
+    views.iter().copied().max_by_key(|(_, ring)| figure(ring)).filter(|(_, ring)| figure(ring) > limit)
+}
+
+fn percent_of_quota(ring: &RingStatus) -> u64 {
+    ring.size_bytes.saturating_mul(100).checked_div(ring.quota_bytes).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::doctor::facts::testing::{change, healthy, says};
+
+    /// A keyspace on three members, which n2 sees with `harm`.
+    fn with(harm: fn(&mut RingStatus)) -> Facts {
+        let mut facts = healthy();
+        let cart =
+            RingStatus { keyspace: "cart".to_owned(), replicas: 3, members: 3, ..RingStatus::default() };
+        (1..=3).for_each(|id| change(&mut facts, id, |state| state.told.rings = vec![cart.clone()]));
+        change(&mut facts, 2, |state| harm(&mut state.told.rings[0]));
+        facts
+    }
+
+    #[test]
+    fn a_healthy_eventual_keyspace_has_one_line() {
+        let facts = with(|ring| (ring.hints, ring.size_bytes) = (5, 1 << 40));
+        assert_eq!(findings(&facts), [Finding::fine(ABOUT, "cart: 3 members up, eventual")]);
+    }
+
+    #[test]
+    fn each_fault_of_an_eventual_keyspace_is_named() {
+        says(
+            &with(|ring| ring.partitions_unavailable = 1),
+            "n2 reaches too few replicas to read or write 1 %",
+        );
+        says(&with(|ring| ring.members_down = 1), "cart: n2 cannot reach 1 of 3 members");
+        says(&with(|ring| ring.members = 2), "each key has only 2 of 3 replicas");
+        says(&with(|ring| ring.hints = 5000), "n2 holds 5000 hints");
+        says(&with(|ring| (ring.size_bytes, ring.quota_bytes) = (9 << 20, 10 << 20)), "n2 uses 9.0 MiB of");
+    }
+}
