@@ -123,6 +123,11 @@ fn backup(althing: &Althing, deployment: &mut Deployment) -> anyhow::Result<()> 
     let save = format!("snapshot save --keyspace {CART} {}", single.display());
     deployment.is_refused(0, &save, "no answer from n2")?;
     doctor_finds(deployment, &["cannot reach 1 of 3 members"])?;
+    eventually(|| {
+        let status = deployment.run(0, "status")?;
+        ensure!(status.lines().any(|row| row.contains(CART) && row.contains("leaderless")), "{status}");
+        Ok(())
+    })?;
     deployment.kill(&[2])?;
     doctor_finds(deployment, &["cart: n1 reaches too few replicas to read or write 100 % of the keys"])?;
     deployment.kill(&[0])?;

@@ -21,6 +21,7 @@ pub mod placement;
 mod proto;
 pub mod put;
 mod range;
+pub mod rings;
 pub mod role;
 pub mod seconds;
 mod session;

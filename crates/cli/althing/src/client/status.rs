@@ -9,6 +9,7 @@ use super::errors::{CallError, Cause};
 use super::groups::GroupStatus;
 use super::metrics_page::Page;
 use super::proto::pb::{self, maintenance_client::MaintenanceClient};
+use super::rings::RingStatus;
 use super::show;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, size};
@@ -106,12 +107,18 @@ pub async fn run(client: &Client) -> Outcome {
         match status {
             Ok(status) => {
                 rows.add_row(row(&endpoint, &status));
-                let groups = other_groups(&alone).await;
-                all_well &= groups.iter().all(GroupStatus::is_serving);
+                let page = other_keyspaces(&alone).await;
+                let (groups, rings) = (GroupStatus::all(&page), RingStatus::all(&page));
+                all_well &=
+                    groups.iter().all(GroupStatus::is_serving) && rings.iter().all(RingStatus::is_serving);
                 group_rows.extend(groups.iter().map(|group| group_row(&endpoint, group)));
+                group_rows.extend(rings.iter().map(|ring| ring_row(&endpoint, ring)));
                 let mut member = as_json(&endpoint, &status);
                 if !groups.is_empty() {
                     member["keyspaces"] = json!(groups);
+                }
+                if !rings.is_empty() {
+                    member["eventual_keyspaces"] = json!(rings);
                 }
                 members.push(member);
             }
@@ -140,11 +147,11 @@ pub async fn run(client: &Client) -> Outcome {
     Ok(if all_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The member's other keyspaces, unless `--keyspace` asks for one.
-async fn other_groups(member: &Client) -> Vec<GroupStatus> {
+/// The metrics that describe the member's other keyspaces; none if `--keyspace` asks for one.
+async fn other_keyspaces(member: &Client) -> Page {
     match member.keyspace() {
-        Some(_) => Vec::new(),
-        None => GroupStatus::all(&Page::fetch(member).await.unwrap_or_default()),
+        Some(_) => Page::default(),
+        None => Page::fetch(member).await.unwrap_or_default(),
     }
 }
 
@@ -153,6 +160,14 @@ fn group_row(endpoint: &str, group: &GroupStatus) -> (String, [Cell; 6]) {
     let role = Cell::verdict(group.role(), group.is_serving());
     let (name, size) = (Cell::new(group.name()), Cell::new(size(group.size_bytes)));
     (group.name(), [name, Cell::new(endpoint), role, size, Cell::new(group.term), Cell::new(group.index)])
+}
+
+/// An eventual keyspace has no leader, term or index.
+fn ring_row(endpoint: &str, ring: &RingStatus) -> (String, [Cell; 6]) {
+    let role =
+        Cell::verdict(if ring.is_serving() { "leaderless" } else { "too few replicas" }, ring.is_serving());
+    let (name, size) = (Cell::new(&ring.keyspace), Cell::new(size(ring.size_bytes)));
+    (ring.keyspace.clone(), [name, Cell::new(endpoint), role, size, Cell::new(""), Cell::new("")])
 }
 
 fn print_groups(mut rows: Vec<(String, [Cell; 6])>) -> Result<(), Failure> {

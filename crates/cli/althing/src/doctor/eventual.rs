@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use eventual_store::PARTITIONS;
 
 use super::cluster::QUOTA_USED_MAX;
-use super::facts::{Facts, Finding, Member, RingStatus};
+use super::facts::{Facts, Finding, Member};
+use crate::client::rings::RingStatus;
 use crate::output::size;
 
 const ABOUT: &str = "keyspace";

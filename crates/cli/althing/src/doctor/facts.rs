@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use crate::client::CallError;
 use crate::client::groups::GroupStatus;
 use crate::client::placement::Placement;
+use crate::client::rings::RingStatus;
 
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
@@ -120,27 +121,6 @@ pub struct Told {
     pub rebuilds: f64,
     /// Times that it found another state at another member.
     pub mismatches: f64,
-}
-
-/// An eventual keyspace, as one member sees it.
-#[derive(Clone, Debug, Default)]
-pub struct RingStatus {
-    /// Its name.
-    pub keyspace: String,
-    /// N.
-    pub replicas: u64,
-    /// The members of its ring.
-    pub members: u64,
-    /// Those that this member cannot reach.
-    pub members_down: u64,
-    /// The partitions for which this member reaches too few replicas.
-    pub partitions_unavailable: u64,
-    /// Writes that wait here for another replica.
-    pub hints: u64,
-    /// What this member holds, as the quota counts it.
-    pub size_bytes: u64,
-    /// 0 if there is none.
-    pub quota_bytes: u64,
 }
 
 /// One thing that was looked at.

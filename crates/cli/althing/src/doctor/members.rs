@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
-use super::facts::{Member, RingStatus, State, Told};
+use super::facts::{Member, State, Told};
 use crate::client::groups::GroupStatus;
 use crate::client::metrics_page::{Page, label};
+use crate::client::rings::RingStatus;
 use crate::client::{CallError, Client, ServerStatus, members};
 
 /// Answers that a round trip is the median of.
@@ -89,7 +90,7 @@ fn told(page: &Page, at: SystemTime) -> Told {
     let certificates = page.samples("althing_certificate_expiry_timestamp_seconds");
     Told {
         groups: GroupStatus::all(page),
-        rings: rings(page),
+        rings: RingStatus::all(page),
         release: release.map(str::to_owned),
         clock_ahead: page.value("althing_clock_timestamp_seconds").map(|clock| clock - at),
         log_sync: page.slowest("etcd_disk_wal_fsync_duration_seconds"),
@@ -105,24 +106,4 @@ fn told(page: &Page, at: SystemTime) -> Told {
         rebuilds: page.value("althing_state_rebuilds_total").unwrap_or(0.0),
         mismatches: page.value("althing_state_mismatches_total").unwrap_or(0.0),
     }
-}
-
-fn rings(page: &Page) -> Vec<RingStatus> {
-    let ring = |(labels, members): (&str, f64)| {
-        let number = |name: &str| {
-            let name = format!("althing_eventual_{name}");
-            page.samples(&name).find(|(found, _)| *found == labels).map_or(0, |(_, value)| value as u64)
-        };
-        Some(RingStatus {
-            keyspace: label(labels, "keyspace")?.to_owned(),
-            replicas: number("replicas"),
-            members: members as u64,
-            members_down: number("members_down"),
-            partitions_unavailable: number("partitions_unavailable"),
-            hints: number("hints"),
-            size_bytes: number("size_bytes"),
-            quota_bytes: number("quota_bytes"),
-        })
-    };
-    page.samples("althing_eventual_members").filter_map(ring).collect()
 }
