@@ -171,7 +171,7 @@ impl Part {
             Part::Keyspaces => keyspaces(),
             Part::Placement => {
                 debian::install(&["python3-venv"])?;
-                suite(&["placement", "forwarding", "growth", "moves"])
+                suite(&["placement", "forwarding", "growth", "moves", "stopping", "transactions"])
             }
             Part::Kubernetes => suite(&["kubernetes", "--events-keyspace"]),
             Part::Helm => debian::install(&["iproute2", "openssl"]).and_then(|()| suite(&["helm"])),
