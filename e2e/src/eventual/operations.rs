@@ -130,6 +130,7 @@ fn backup(althing: &Althing, deployment: &mut Deployment) -> anyhow::Result<()> 
     })?;
     deployment.kill(&[2])?;
     doctor_finds(deployment, &["cart: n1 reaches too few replicas to read or write 100 % of the keys"])?;
+    eventually(|| deployment.is_refused(0, "status", "too few replicas"))?;
     deployment.kill(&[0])?;
 
     let restored = Deployment::start(althing, 2, &[])?;

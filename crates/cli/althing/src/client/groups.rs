@@ -37,8 +37,7 @@ impl GroupStatus {
     pub fn all(page: &Page) -> Vec<GroupStatus> {
         let group = |(labels, _): (&str, f64)| {
             let value = |name: &str| {
-                let name = format!("althing_group_{name}");
-                page.samples(&name).find(|(found, _)| *found == labels).map(|(_, value)| value as u64)
+                page.value_with(&format!("althing_group_{name}"), labels).map(|value| value as u64)
             };
             let number = |name| value(name).unwrap_or_default();
             Some(GroupStatus {

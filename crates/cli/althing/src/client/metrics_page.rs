@@ -35,6 +35,11 @@ impl Page {
         self.samples(name).next().map(|(_, value)| value)
     }
 
+    /// The value of the series that has exactly these `labels`.
+    pub fn value_with(&self, name: &str, labels: &str) -> Option<f64> {
+        self.samples(name).find(|(found, _)| *found == labels).map(|(_, value)| value)
+    }
+
     /// What 99 of 100 durations were at most, of the series that is worst by that; `None` if there were none.
     pub fn slowest(&self, histogram: &str) -> Option<f64> {
         let name = format!("{histogram}_bucket");

@@ -9,7 +9,7 @@ use super::metrics_page::{Page, label};
 pub struct RingStatus {
     /// Its name.
     pub keyspace: String,
-    /// N.
+    /// The replicas that each key should have.
     pub replicas: u64,
     /// The members of its ring.
     pub members: u64,
@@ -26,12 +26,11 @@ pub struct RingStatus {
 }
 
 impl RingStatus {
-    /// All that a page of metrics describes.
+    /// The eventual keyspaces on a page of metrics.
     pub fn all(page: &Page) -> Vec<RingStatus> {
         let ring = |(labels, members): (&str, f64)| {
             let number = |name: &str| {
-                let name = format!("althing_eventual_{name}");
-                page.samples(&name).find(|(found, _)| *found == labels).map_or(0, |(_, value)| value as u64)
+                page.value_with(&format!("althing_eventual_{name}"), labels).unwrap_or(0.0) as u64
             };
             Some(RingStatus {
                 keyspace: label(labels, "keyspace")?.to_owned(),
