@@ -47,24 +47,24 @@ pub fn check() -> anyhow::Result<()> {
 pub fn classes(text: &str) -> anyhow::Result<String> {
     let rows: Vec<Vec<String>> = text.lines().filter_map(class).collect();
     ensure!(rows.len() == CLASSES, "{} of {CLASSES} classes of faults have a row", rows.len());
-    let (mut worlds, mut tests, mut processes) = (0, 0, 0);
+    let (mut simulated, mut tests, mut processes) = (0, 0, 0);
     for (row, number) in rows.iter().zip(1..) {
         ensure!(row[0] == number.to_string(), "class {number} stands in the row of {}", row[0]);
         ensure!(row.len() == 5, "the row of class {number} has {} cells", row.len());
         let is_covered = |cell: &String| !(cell.is_empty() || cell.starts_with('–'));
-        // In worlds and on real processes; tests are named only where a world has nothing of the kind, or less.
+        // Only the simulator's and the real processes' cells need a reason: tests are named where the simulator covers too little.
         let says_why = |cell: &String| !matches!(cell.trim_start_matches('–').trim(), "" | "not yet");
         ensure!(
             [&row[2], &row[4]].into_iter().all(says_why),
             "the row of class {number} does not say why not"
         );
-        worlds += usize::from(is_covered(&row[2]));
+        simulated += usize::from(is_covered(&row[2]));
         tests += usize::from(!is_covered(&row[2]) && is_covered(&row[3]));
         processes += usize::from(is_covered(&row[4]));
     }
-    let all = worlds + tests;
+    let all = simulated + tests;
     Ok(format!(
-        "Of {CLASSES} classes, {worlds} are injected in simulation, {tests} more in deterministic tests only ({all} \
+        "Of {CLASSES} classes, {simulated} are injected in simulation, {tests} more in deterministic tests only ({all} \
          together), and {processes} on real processes."
     ))
 }

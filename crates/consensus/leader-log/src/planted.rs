@@ -56,7 +56,8 @@ types::bank! {
     "R20" AcksGap,
     /// Votes and acknowledgements do not wait for the epoch and vote to be durable (openraft `io_ordering.md`).
     "R21" AnswersBeforeMeta,
-    /// Whoever restarts forgets its promise to the leader, and votes at once (what etcd's lease-based reads leave open).
+    /// A restarted replica forgets the lease that it granted the leader, and votes at once (etcd's lease-based reads have this
+    /// gap).
     "R13" ForgetsPromise,
     /// A leader goes on with lease reads after it has told another to stand (TiKV #8034 is of this kind: a lease kept
     /// through a change of who may write).
@@ -78,7 +79,8 @@ types::bank! {
     /// The state machine is taken to have applied the whole log before a restart, and is handed none of it (openraft
     /// #1246).
     "R10" NeverReplays,
-    /// A leader that hears nobody goes on leading those who hear it (Howard and Abraham 2020; Cloudflare 2020).
+    /// A leader that receives no messages does not step down, and its heartbeats prevent an election (Howard and Abraham 2020;
+    /// Cloudflare 2020).
     "R12" LeadsUnheard,
     /// The point of a read is what this leader has applied instead of what is committed (TiKV #9208: the index of the
     /// wrong copy).

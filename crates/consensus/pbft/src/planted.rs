@@ -32,8 +32,8 @@ types::bank! {
     /// A replica refuses a new view whose stable checkpoint is later than its own, and asks for the next one, for ever
     /// (Hyperledger Fabric PR #1111).
     "B2" RefusesLaterCheckpoint,
-    /// Reads are answered by whoever is asked first instead of being ordered (the read-only optimisation of the paper is
-    /// not live, arXiv 2107.11144; without its quorum it is not even safe).
+    /// One replica answers a read without ordering it (the paper's read-only optimisation is not live, arXiv 2107.11144; without
+    /// its quorum it is not even safe).
     "B3" ReadsUnordered,
     /// Nobody watches over single requests: a primary may leave out whom it likes, as long as it orders something
     /// (Aardvark, NSDI'09).
@@ -41,7 +41,7 @@ types::bank! {
     /// What was accepted is not durable, so that a restarted replica accepts something else in the same view
     /// (asonnino/hotstuff, `core.rs`).
     "B5" ForgetsAccepted,
-    /// Whoever holds no proof that a quorum accepted the same batch commits to it (what PREPARE is for).
+    /// A replica sends COMMIT without a prepared certificate, the proof that a quorum accepted the same batch.
     "B1" CommitsUnprepared,
     /// Signatures are not checked: one liar speaks for all.
     "B4" BelievesEverybody,

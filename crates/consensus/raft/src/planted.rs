@@ -11,8 +11,8 @@ types::bank! {
     "R9" ComparesLength,
     /// A voter is content with a log that ends with as late an epoch as its own (openraft a48a3282).
     "R9" ComparesTerm,
-    /// Whoever hears nobody stands at once, and is followed into its epoch: no pre-vote, no loyalty to a leader that is
-    /// heard (Howard and Abraham 2020; Cloudflare 2020).
+    /// An isolated replica starts an election at once, and the others adopt its term: no pre-vote and no leader stickiness
+    /// (Howard and Abraham 2020; Cloudflare 2020).
     "R12" FollowsWhoeverStands,
     /// Voters elect anybody, so that an empty log wins (Jepsen on Redis-Raft: total loss on failover).
     "R22" ElectsAnybody,

@@ -14,9 +14,10 @@ types::bank! {
     "Z2" ComparesZxids,
     /// The accepted epoch is not durable, so that a restart accepts it from another candidate.
     "R3" ForgetsAccepted,
-    /// An epoch is accepted from whoever proposes it.
+    /// A follower accepts the same epoch from a second candidate.
     "R3" AcceptsTwice,
-    /// Whoever is elected leads with the history that it has (Jepsen on Redis-Raft: total loss on failover).
+    /// An elected leader keeps its own history, even if a follower's is more recent (Jepsen on Redis-Raft: total loss on
+    /// failover).
     "R22" LeadsWithLess,
     /// Replicas that hear no quorum are voted for, and can never lead (Howard and Abraham 2020; Cloudflare 2020).
     "R12" StandsUnheard,

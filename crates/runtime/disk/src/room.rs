@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// What is left to the logs and to loads: this much, or one of so many parts of a small file system.
+/// Space reserved for the logs and for flushes of the write buffer: the smaller of `RESERVE_BYTES` and the file system's size
+/// divided by `RESERVE_PARTS`.
 const RESERVE_BYTES: u64 = 64 << 20;
 const RESERVE_PARTS: u64 = 10;
 

@@ -132,7 +132,7 @@ impl Bug {
             Bug::Simulator(SimulatorBug::ChecksNothing) => {
                 "Whatever is broken, nothing is reported (TigerBeetle PR #3652: a simulator that had not been running)."
             }
-            Bug::Simulator(SimulatorBug::InjectsNothing) => "Nothing ever goes wrong in any world.",
+            Bug::Simulator(SimulatorBug::InjectsNothing) => "The simulator injects no faults.",
             Bug::Driver(DriverBug::EarlySends) => "Messages do not wait for the write that they name.",
             Bug::Driver(DriverBug::EarlyEvents) => {
                 "Committed entries are handed out before they are durable here."

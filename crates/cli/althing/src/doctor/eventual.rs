@@ -74,13 +74,13 @@ mod tests {
     use super::*;
     use crate::doctor::facts::testing::{change, healthy, says};
 
-    /// A keyspace on three members, which n2 sees with `harm`.
-    fn with(harm: fn(&mut RingStatus)) -> Facts {
+    /// A keyspace on three members, with `fault` in n2's view of it.
+    fn with(fault: fn(&mut RingStatus)) -> Facts {
         let mut facts = healthy();
         let cart =
             RingStatus { keyspace: "cart".to_owned(), replicas: 3, members: 3, ..RingStatus::default() };
         (1..=3).for_each(|id| change(&mut facts, id, |state| state.told.rings = vec![cart.clone()]));
-        change(&mut facts, 2, |state| harm(&mut state.told.rings[0]));
+        change(&mut facts, 2, |state| fault(&mut state.told.rings[0]));
         facts
     }
 

@@ -37,7 +37,7 @@ pub struct KeysInUse {
 
 impl Collector for KeysInUse {
     fn write_metrics(&self, text: &mut Text) {
-        // The current key is always listed, so that a single line never shows a member that has converted nothing.
+        // Operators take a single series to mean that a rotation is done, so the current key is listed even while nothing uses it.
         let mut counts = BTreeMap::from([(self.keys.current().id().to_string(), 0_u64)]);
         for directory in logs_and_states(&self.data_dir) {
             let key_id = match key_of_directory(&directory, Some(&self.keys)) {
