@@ -18,6 +18,7 @@ mod read_lease;
 mod session;
 mod timers;
 pub mod varint;
+mod version;
 
 pub use applier::{Applier, Content, Executed, Outcome, Output};
 pub use checkpoint::{
@@ -32,3 +33,4 @@ pub use session::Sessions;
 pub use session::fuzz_session;
 pub use storage::Space;
 pub use timers::LeaderTimers;
+pub use version::{Feature, Version};

@@ -13,9 +13,10 @@ use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use consensus_dispatch::ProtocolNumber;
+use state_machine::Version;
 use transport::{
-    Address, Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, next_frame,
-    peer_urls, split_version,
+    Address, Frame, Hello, JoinResponse, PeerStream, Purpose, UNSIGNED, VERDICT_LEN, Verdict, VersionReport,
+    next_frame, peer_urls, split_version,
 };
 use types::{NodeId, Wire};
 
@@ -131,12 +132,21 @@ pub(crate) fn ask(config: &Config, url: &str) -> io::Result<JoinResponse> {
         incarnation: 0,
         signature: UNSIGNED,
     };
-    let (_, answer) = exchange(config, url, &hello)?;
+    let answer = exchange(config, url, &hello)?.members;
     Ok(JoinResponse { protocol: split_version(answer.protocol).0, ..answer })
 }
 
-/// Sends a greeting that asks for the members. Returns the id of the answer, and its content.
-pub(crate) fn exchange(config: &Config, url: &str, hello: &Hello) -> io::Result<(u64, JoinResponse)> {
+/// The answer to a greeting that asks for the members.
+pub(crate) struct Answer {
+    /// [`Version::UNBOUND`] if the greeting was anonymous.
+    pub(crate) supported: Version,
+    pub(crate) members: JoinResponse,
+    /// Empty unless `supported` is above [`Version::BASE`].
+    pub(crate) report: VersionReport,
+}
+
+/// Sends a greeting that asks for the members.
+pub(crate) fn exchange(config: &Config, url: &str, hello: &Hello) -> io::Result<Answer> {
     let address = Address::of(url).map_err(io::Error::other)?;
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for resolved in address.authority.to_socket_addrs()? {
@@ -149,12 +159,7 @@ pub(crate) fn exchange(config: &Config, url: &str, hello: &Hello) -> io::Result<
     Err(last)
 }
 
-fn converse(
-    stream: &TcpStream,
-    address: &Address,
-    config: &Config,
-    hello: &Hello,
-) -> io::Result<(u64, JoinResponse)> {
+fn converse(stream: &TcpStream, address: &Address, config: &Config, hello: &Hello) -> io::Result<Answer> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     let mut stream = PeerStream::dial(stream, address, config.peer_tls.as_ref())?;
@@ -166,11 +171,22 @@ fn converse(
         refused => return Err(io::Error::other(format!("it answers {refused:?}"))),
     }
     let mut buffer = BytesMut::new();
+    let (id, members) = read_answer(&mut stream, &mut buffer)?;
+    let supported = Version(u8::try_from(id).unwrap_or(u8::MAX));
+    let report = match supported > Version::BASE {
+        true => read_answer(&mut stream, &mut buffer)?.1,
+        false => VersionReport::default(),
+    };
+    Ok(Answer { supported, members, report })
+}
+
+/// Reads the next frame, which must be an answer. Returns its id and content.
+fn read_answer<T: Wire>(stream: &mut impl Read, buffer: &mut BytesMut) -> io::Result<(u64, T)> {
     let mut chunk = [0; 4096];
     loop {
-        match next_frame(&mut buffer).map_err(io::Error::other)? {
+        match next_frame(buffer).map_err(io::Error::other)? {
             Some(Frame::Answer { id, body }) => {
-                return Ok((id, JoinResponse::from_bytes(body).map_err(io::Error::other)?));
+                return Ok((id, T::from_bytes(body).map_err(io::Error::other)?));
             }
             Some(_) => return Err(io::Error::other("it sends something else than an answer")),
             None => match stream.read(&mut chunk)? {

@@ -12,6 +12,7 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 use consensus::Membership;
 use consensus_dispatch::ProtocolNumber;
+use state_machine::Version;
 use transport::{split_version, with_version};
 use types::{NodeId, Reader, Wire, WireError};
 
@@ -55,7 +56,7 @@ impl MemberIdentity {
     }
 
     /// As [`read`](MemberIdentity::read), with the cluster version that the member is bound to.
-    pub(crate) fn read_versioned(directory: &Path) -> Result<Option<(MemberIdentity, u8)>, StartError> {
+    pub(crate) fn read_versioned(directory: &Path) -> Result<Option<(MemberIdentity, Version)>, StartError> {
         let split = |stored: MemberIdentity| {
             let (protocol, version) = split_version(stored.protocol);
             Some((MemberIdentity { protocol, ..stored }, version))
@@ -76,17 +77,17 @@ impl MemberIdentity {
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StartError> {
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let stored = MemberIdentity::read_versioned(directory).ok().flatten();
-        self.write_versioned(directory, stored.map_or(0, |(_, version)| version))
+        self.write_versioned(directory, stored.map_or(Version::UNBOUND, |(_, version)| version))
     }
 
     /// Durably binds the member in `directory` to a cluster version.
-    pub(crate) fn raise_version(directory: &Path, version: u8) -> io::Result<()> {
+    pub(crate) fn raise_version(directory: &Path, version: Version) -> io::Result<()> {
         let _writing = WRITING.lock().unwrap_or_else(PoisonError::into_inner);
         let identity = MemberIdentity::read(directory).map_err(io::Error::other)?;
         identity.ok_or(io::ErrorKind::NotFound)?.write_versioned(directory, version).map_err(io::Error::other)
     }
 
-    fn write_versioned(&self, directory: &Path, version: u8) -> Result<(), StartError> {
+    fn write_versioned(&self, directory: &Path, version: Version) -> Result<(), StartError> {
         let path = directory.join(NAME);
         let stored = MemberIdentity { protocol: with_version(self.protocol, version), ..self.clone() };
         replace(directory, &path, &stored.seal()).map_err(|error| StartError::Identity {

@@ -12,7 +12,7 @@ use std::time::Duration;
 use consensus::{FaultModel, Keys, Lane, Membership, Out, ReadLevel, Role, Submitter, SubmitterConfig};
 use consensus_dispatch::dispatch;
 use disk::KeyedLog;
-use state_machine::LEASE_DRIFT_PPM;
+use state_machine::{LEASE_DRIFT_PPM, Version};
 use storage::Disk;
 use tokio::sync::oneshot;
 use transport::{
@@ -171,7 +171,7 @@ fn launch<P: Driven>(
         stores;
     let id = identity.member;
     if let (None, Some(directory)) = (&config.group, member_dir.clone()) {
-        let stored = MemberIdentity::read_versioned(&directory)?.map_or(0, |(_, version)| version);
+        let stored = MemberIdentity::read_versioned(&directory)?.map_or(Version::UNBOUND, |(_, version)| version);
         config.port.version.open(stored, move |version| MemberIdentity::raise_version(&directory, version));
     }
 

@@ -1,9 +1,10 @@
-//! Asks another member which cluster version it supports, and binds it to one.
+//! Asks another member which versions it supports and runs, and binds it to one.
 
 use std::io;
 
 use consensus_dispatch::ProtocolNumber;
-use transport::{Hello, Purpose, UNSIGNED, with_version};
+use state_machine::Version;
+use transport::{Hello, Purpose, UNSIGNED, VersionReport, split_version, with_version};
 use types::NodeId;
 
 use crate::config::Config;
@@ -22,16 +23,37 @@ pub struct VersionQuery {
     pub to: NodeId,
     /// Where it is reached.
     pub peer_urls: Vec<String>,
-    /// The version that it durably binds itself to before it answers, if it supports it; 0 changes nothing.
-    pub bind_to: u8,
+    /// The version that it durably binds itself to before it answers, if it supports it. [`Version::UNBOUND`] changes nothing.
+    pub bind_to: Version,
+}
+
+/// What a member says about its versions.
+#[derive(Clone, Debug)]
+pub struct VersionAnswer {
+    /// The highest version that its program supports.
+    pub supported: Version,
+    /// The version that it is bound to.
+    pub bound: Version,
+    /// Its replicas. Empty if its program supports nothing above [`Version::BASE`].
+    pub report: VersionReport,
 }
 
 impl VersionQuery {
-    /// Returns the highest cluster version that the member supports. Blocks for up to a few seconds.
+    /// Asks the member. Blocks for up to a few seconds.
     ///
     /// # Errors
     /// The member did not answer at any of its URLs.
-    pub fn ask(&self, config: &Config) -> io::Result<u8> {
+    pub fn ask(&self, config: &Config) -> io::Result<VersionAnswer> {
+        // A member may be unable to dial its own advertised URL.
+        if self.to == self.from {
+            let own = &config.port.version;
+            own.raise(self.bind_to)?;
+            return Ok(VersionAnswer {
+                supported: Version::SUPPORTED,
+                bound: own.get(),
+                report: own.report(),
+            });
+        }
         let hello = Hello {
             purpose: Purpose::AskMembers,
             protocol: with_version(self.protocol, self.bind_to),
@@ -44,7 +66,9 @@ impl VersionQuery {
         let mut last = io::Error::other("it has no peer URL");
         for url in &self.peer_urls {
             match join::exchange(config, url, &hello) {
-                Ok((supported, _)) => return Ok(u8::try_from(supported).unwrap_or(u8::MAX)),
+                Ok(join::Answer { supported, members, report }) => {
+                    return Ok(VersionAnswer { supported, bound: split_version(members.protocol).1, report });
+                }
                 Err(error) => last = error,
             }
         }

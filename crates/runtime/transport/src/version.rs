@@ -1,68 +1,120 @@
-//! The cluster version that a member is bound to, and how peers learn it.
+//! The version that a member is bound to, and how peers learn it.
 //!
-//! The version travels in the high four bits of the protocol byte, in greetings and in the identity file. It is 0 until an operator
-//! asks for something that older programs lack. Those read a raised byte as a protocol of a newer version, and refuse it.
+//! The version travels in the high four bits of the protocol byte, in greetings and in the identity file. A member is bound to a version
+//! only after every member has said that it supports it. Older programs read a raised byte as an unknown protocol, and refuse it.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use consensus_dispatch::ProtocolNumber;
-
-/// The highest cluster version that this program supports. 0: the keyspace `default` alone. 1: the catalog and further groups.
-pub const CLUSTER_VERSION: u8 = 1;
+use state_machine::{Feature, Version};
 
 /// The protocol byte of a member that is bound to `version`.
-pub fn with_version(protocol: ProtocolNumber, version: u8) -> ProtocolNumber {
-    ProtocolNumber(protocol.0 | version << 4)
+pub fn with_version(protocol: ProtocolNumber, version: Version) -> ProtocolNumber {
+    ProtocolNumber(protocol.0 | version.0 << 4)
 }
 
 /// The protocol and version in a protocol byte. A byte of an unsupported version stays whole, so it names no known protocol.
-pub fn split_version(byte: ProtocolNumber) -> (ProtocolNumber, u8) {
-    match byte.0 >> 4 {
-        version @ ..=CLUSTER_VERSION => (ProtocolNumber(byte.0 & 0x0f), version),
-        _ => (byte, 0),
+pub fn split_version(byte: ProtocolNumber) -> (ProtocolNumber, Version) {
+    match Version(byte.0 >> 4) {
+        version if version <= Version::SUPPORTED => (ProtocolNumber(byte.0 & 0x0f), version),
+        _ => (byte, Version::UNBOUND),
     }
 }
 
 /// Makes a raised version durable.
-type Persist = Box<dyn Fn(u8) -> io::Result<()> + Send>;
+type Persist = Box<dyn Fn(Version) -> io::Result<()> + Send>;
 
-/// The cluster version that this member is bound to. It only rises, and is durable before it shows.
+/// The version that this member is bound to, and those of its replicas. The former only rises, and is durable before it shows.
 #[derive(Default)]
 pub struct MemberVersion {
-    current: AtomicU8,
+    bound: AtomicU8,
     persist: Mutex<Option<Persist>>,
+    is_bootstrapped: AtomicBool,
+    replicas: Mutex<BTreeMap<u64, Version>>,
+}
+
+/// What a member of version 2 or later tells a peer about its versions, in a second frame after the list of members.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct VersionReport {
+    /// Whether the running process created this member, as an initial member of its cluster.
+    pub is_bootstrapped: bool,
+    /// Its running replicas.
+    pub replicas: Vec<ReplicaVersion>,
+}
+
+/// The version of one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaVersion {
+    /// The cluster id of its group.
+    pub cluster: u64,
+    /// The active version in its last checkpoint. A restart replays no entry of an older version.
+    pub version: Version,
+}
+
+types::wire_fields! {
+    VersionReport { is_bootstrapped, replicas }
+    ReplicaVersion { cluster, version }
 }
 
 impl MemberVersion {
     /// Starts from the `stored` version, and stores later ones through `persist`.
-    pub fn open(&self, stored: u8, persist: impl Fn(u8) -> io::Result<()> + Send + 'static) {
-        *self.persist.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(persist));
-        self.current.store(stored, Ordering::Release);
+    pub fn open(&self, stored: Version, persist: impl Fn(Version) -> io::Result<()> + Send + 'static) {
+        *lock(&self.persist) = Some(Box::new(persist));
+        self.bound.store(stored.0, Ordering::Release);
     }
 
-    /// The version.
-    pub fn get(&self) -> u8 {
-        self.current.load(Ordering::Acquire)
+    /// The version that this member is bound to.
+    pub fn get(&self) -> Version {
+        Version(self.bound.load(Ordering::Acquire))
+    }
+
+    /// Whether every member understands `feature`. Once true it stays true, across restarts too. Members learn it at different times, so
+    /// a receiver must accept the new form while this is still false. What a group's log entry does depends on that group's version instead.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.get().has(feature)
     }
 
     /// Binds this member to `version`, unless it is there already. May wait for the disk.
     ///
     /// # Errors
     /// The version could not be stored, and has not changed.
-    pub fn raise(&self, version: u8) -> io::Result<()> {
-        let persist = self.persist.lock().unwrap_or_else(PoisonError::into_inner);
+    pub fn raise(&self, version: Version) -> io::Result<()> {
+        let persist = lock(&self.persist);
         if version > self.get() {
             persist.as_ref().map_or(Ok(()), |persist| persist(version))?;
-            self.current.store(version, Ordering::Release);
-            tracing::info!(
-                version,
-                "the cluster version was raised: older programs can no longer run this member"
-            );
+            self.bound.store(version.0, Ordering::Release);
+            tracing::info!(%version, "the cluster version was raised: older programs can no longer run this member");
         }
         Ok(())
+    }
+
+    /// Records that this process created the member, as an initial member of its cluster.
+    pub fn set_bootstrapped(&self) {
+        self.is_bootstrapped.store(true, Ordering::Relaxed);
+    }
+
+    /// Records the version in the last checkpoint of this member's replica of the group `cluster`; `None` once the replica has stopped.
+    pub fn set_replica(&self, cluster: u64, version: Option<Version>) {
+        match version {
+            Some(version) => lock(&self.replicas).insert(cluster, version),
+            None => lock(&self.replicas).remove(&cluster),
+        };
+    }
+
+    /// What this member tells its peers.
+    pub fn report(&self) -> VersionReport {
+        let replicas = lock(&self.replicas);
+        VersionReport {
+            is_bootstrapped: self.is_bootstrapped.load(Ordering::Relaxed),
+            replicas: replicas
+                .iter()
+                .map(|(&cluster, &version)| ReplicaVersion { cluster, version })
+                .collect(),
+        }
     }
 }
 
@@ -70,6 +122,10 @@ impl fmt::Debug for MemberVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_tuple("MemberVersion").field(&self.get()).finish()
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -81,18 +137,22 @@ mod tests {
     #[test]
     fn a_raised_byte_names_no_protocol_until_it_is_split() {
         for protocol in ProtocolName::ALL.iter().map(|protocol| protocol.number()) {
-            assert_eq!(with_version(protocol, 0), protocol);
-            assert_eq!(with_version(protocol, CLUSTER_VERSION).name(), None);
-            assert_eq!(split_version(with_version(protocol, CLUSTER_VERSION)), (protocol, CLUSTER_VERSION));
-            assert_eq!(split_version(with_version(protocol, CLUSTER_VERSION + 1)).0.name(), None);
+            assert_eq!(with_version(protocol, Version::UNBOUND), protocol);
+            for version in (1..=Version::SUPPORTED.0).map(Version) {
+                assert_eq!(with_version(protocol, version).name(), None);
+                assert_eq!(split_version(with_version(protocol, version)), (protocol, version));
+            }
+            let unsupported = with_version(protocol, Version(Version::SUPPORTED.0 + 1));
+            assert_eq!(split_version(unsupported).0.name(), None);
         }
     }
 
     #[test]
     fn a_version_that_cannot_be_stored_does_not_show() {
         let version = MemberVersion::default();
-        version.open(0, |_| Err(io::ErrorKind::StorageFull.into()));
-        assert!(version.raise(1).is_err());
-        assert_eq!(version.get(), 0);
+        version.open(Version::BASE, |_| Err(io::ErrorKind::StorageFull.into()));
+        assert!(version.raise(Version::SUPPORTED).is_err());
+        assert_eq!(version.get(), Version::BASE);
+        assert!(!version.has(Feature::PeerRpc));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use catalog::{Catalog, CatalogError, EVENTUAL, Member, SYSTEM, Spec, check_zone};
 use consensus::FaultModel;
 use consensus_dispatch::ProtocolNumber;
-use node::MemberInfo;
+use node::{MemberInfo, Version};
 
 use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
@@ -73,7 +73,8 @@ impl Keyspaces {
                 continue;
             }
             // A new group commits nothing until all of its initial members are connected.
-            self.check_versions(&initial_members(&catalog, &next, members), 0).await?;
+            self.check_versions(&initial_members(&catalog, &next, members), Version::BASE, Version::UNBOUND)
+                .await?;
             if self.replace_catalog(generation, &next).await? {
                 return Ok(next);
             }

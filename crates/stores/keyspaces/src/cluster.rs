@@ -8,7 +8,7 @@ use std::time::Duration;
 use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica, Spec};
 use futures_util::future::join_all;
 use kv::{Caller, ClusterChange, Command, Response, StoredCatalog};
-use node::{CLUSTER_VERSION, ProposeError};
+use node::{Feature, ProposeError, Version};
 use tokio::sync::{Notify, watch};
 use types::{NodeId, Wire};
 
@@ -118,6 +118,12 @@ impl Keyspaces {
     /// The configuration that group 0 was started from.
     pub fn config(&self) -> &node::Config {
         &self.0.config
+    }
+
+    /// Whether every member understands `feature`. For what is outside the groups' logs: peer messages, eventual keyspaces, and rows in
+    /// `system`. It costs one atomic load, and never turns false again.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.0.config.port.version.has(feature)
     }
 
     /// This member's replica of a group, also while it is being moved here or away.
@@ -282,7 +288,7 @@ impl Keyspaces {
         next: &Catalog,
     ) -> Result<bool, KeyspaceError> {
         let catalog = StoredCatalog { generation: generation + 1, bytes: next.to_bytes() };
-        let command = Command::Cluster(ClusterChange::SetCatalog { version: CLUSTER_VERSION, catalog });
+        let command = Command::Cluster(ClusterChange::SetCatalog { version: Version::BASE.0, catalog });
         let applied = self.0.default.propose(command.by(Caller::Server), self.timeout()).await;
         self.0.wake_host.notify_one();
         match applied {

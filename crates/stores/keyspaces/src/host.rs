@@ -12,7 +12,7 @@ use catalog::{Catalog, Group, GroupId, Keyspace, ListenerAddress, Member, Replic
 use consensus::{Membership, Standing};
 use consensus_dispatch::ProtocolNumber;
 use futures_util::future::{join_all, select_all};
-use node::{CLUSTER_VERSION, GroupConfig, MemberContext, NodeError, ReplicaHosts, StartError, Storage};
+use node::{GroupConfig, MemberContext, NodeError, ReplicaHosts, StartError, Storage, Version};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use types::{NodeId, Wire};
@@ -118,7 +118,7 @@ impl Host {
     async fn update_files(&self, catalog: &Catalog) -> Result<Vec<ReplicaDirectory>, GroupFailure> {
         let (config, catalog, member) = (self.keyspaces.0.config.clone(), catalog.clone(), self.member());
         let stored = tokio::task::spawn_blocking(move || {
-            let raised = config.port.version.raise(CLUSTER_VERSION);
+            let raised = config.port.version.raise(Version::BASE);
             let Some(data_dir) = data_dir(&config) else { return Ok(Vec::new()) };
             if let Err(error) = raised.and_then(|()| directory::remove_retired(data_dir, &catalog, member)) {
                 tracing::warn!("cannot update the data directory after a change of the catalog: {error}");

@@ -40,6 +40,7 @@ pub use error::{GroupFailure, KeyspaceError};
 pub use group::RunningGroup;
 pub use locate::{LocatedKeyspace, ShardLocation};
 pub use model::{ETCD, EtcdModel, Model, QUOTA_OPTION, RESTORING_OPTION, Started, quota_bytes};
+pub use node::{Feature, Version};
 pub use observe::is_voter;
 pub use runner::Runner;
 pub use survivor::Survivor;

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use catalog::{VOTERS_MAX, VoterChangeError};
 use consensus::Standing;
+use node::Version;
 use types::NodeId;
 
 use crate::cluster::Keyspaces;
@@ -80,7 +81,7 @@ impl Keyspaces {
             if !self.stored_catalog()?.1.holds_data(member) {
                 asked.retain(|other| other.id != member);
             }
-            let answers = self.ask_versions(&asked, 0).await;
+            let answers = self.ask_versions(&asked, Version::UNBOUND).await;
             let is_reachable =
                 |id| asked.iter().zip(&answers).any(|(other, answer)| other.id == id && answer.is_ok());
             let (generation, observation) = self.observe().await?;

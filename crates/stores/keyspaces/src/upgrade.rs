@@ -12,7 +12,7 @@ use std::io;
 use catalog::Catalog;
 use consensus::FaultModel;
 use futures_util::future::join_all;
-use node::{CLUSTER_VERSION, MemberInfo, VersionQuery};
+use node::{MemberInfo, Version, VersionAnswer, VersionQuery};
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
@@ -32,8 +32,8 @@ impl Keyspaces {
             return Ok(());
         }
         loop {
-            self.check_versions(&members, 0).await?;
-            self.check_versions(&members, CLUSTER_VERSION).await?;
+            self.check_versions(&members, Version::BASE, Version::UNBOUND).await?;
+            self.check_versions(&members, Version::BASE, Version::BASE).await?;
             let bound = std::mem::replace(&mut members, self.current_members().await?);
             if members.iter().all(|member| bound.iter().any(|known| known.id == member.id)) {
                 break;
@@ -43,7 +43,7 @@ impl Keyspaces {
     }
 
     pub(crate) fn is_raised(&self) -> Result<bool, KeyspaceError> {
-        Ok(self.0.default.reader().cluster_version().map_err(unavailable)? >= CLUSTER_VERSION)
+        Ok(self.0.default.reader().cluster_version().map_err(unavailable)? > 0)
     }
 
     pub(crate) fn check_not_byzantine(&self) -> Result<(), KeyspaceError> {
@@ -62,12 +62,13 @@ impl Keyspaces {
     pub(crate) async fn check_versions(
         &self,
         members: &[MemberInfo],
-        bind_to: u8,
+        needed: Version,
+        bind_to: Version,
     ) -> Result<(), KeyspaceError> {
         let (mut older, mut silent) = (Vec::new(), Vec::new());
         for (member, answer) in members.iter().zip(self.ask_versions(members, bind_to).await) {
             match answer {
-                Ok(CLUSTER_VERSION..) => {}
+                Ok(answer) if answer.supported >= needed => {}
                 Ok(_) => older.push(describe(member)),
                 Err(error) => silent.push(format!("{}: {error}", describe(member))),
             }
@@ -80,7 +81,11 @@ impl Keyspaces {
     }
 
     /// The highest version that each of `members` supports.
-    pub(crate) async fn ask_versions(&self, members: &[MemberInfo], bind_to: u8) -> Vec<io::Result<u8>> {
+    pub(crate) async fn ask_versions(
+        &self,
+        members: &[MemberInfo],
+        bind_to: Version,
+    ) -> Vec<io::Result<VersionAnswer>> {
         let default = &self.0.default;
         let ask = |member: &MemberInfo| {
             let query = VersionQuery {
@@ -92,11 +97,7 @@ impl Keyspaces {
                 bind_to,
             };
             let config = self.0.config.clone();
-            // A member may be unable to dial its own advertised URL.
-            tokio::task::spawn_blocking(move || match query.to == query.from {
-                true => config.port.version.raise(bind_to).map(|()| CLUSTER_VERSION),
-                false => query.ask(&config),
-            })
+            tokio::task::spawn_blocking(move || query.ask(&config))
         };
         let answers = join_all(members.iter().map(ask)).await;
         answers.into_iter().map(|answer| answer.map_err(io::Error::other)?).collect()

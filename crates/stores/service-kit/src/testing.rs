@@ -58,7 +58,7 @@ impl TestCluster {
         // As creating `system` does in a real cluster.
         let catalog = kv::StoredCatalog { generation: 1, bytes: Bytes::new() };
         let raise =
-            Command::Cluster(kv::ClusterChange::SetCatalog { version: kv_store::CLUSTER_VERSION, catalog });
+            Command::Cluster(kv::ClusterChange::SetCatalog { version: kv_store::Version::BASE.0, catalog });
         nodes[DEFAULT].handle().propose(raise, TIMEOUT).await.expect("the cluster version is raised");
         let tasks = Tasks::default();
         TestCluster { host: new_host(&nodes, &tasks), tasks, nodes }

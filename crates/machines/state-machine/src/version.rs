@@ -1,0 +1,58 @@
+//! Versions of behaviour, and the features that each one turns on.
+//!
+//! **Invariant:** a log entry means what it meant when it was written. A change to a command's effect, to a snapshot or to a peer message
+//! is therefore a [`Feature`], and the old behaviour stays for as long as its version is supported.
+
+use std::fmt;
+
+use types::{Reader, Wire, WireError};
+
+/// A version of the replicated behaviour. A program supports a range of them; a group has one active version, which only rises.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Version(pub u8);
+
+/// A behaviour that older versions lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// Members call each other on connections of their own, not on those of group 0.
+    PeerRpc,
+}
+
+impl Version {
+    /// A member that is bound to nothing: the first release, which knows only the keyspace `default`, can still run it.
+    pub const UNBOUND: Version = Version(0);
+    /// The version of a group whose log names none. It added the catalog of keyspaces.
+    pub const BASE: Version = Version(1);
+    /// The highest version that this program supports.
+    pub const SUPPORTED: Version = Version(2);
+
+    /// Whether `feature` is on in this version.
+    pub fn has(self, feature: Feature) -> bool {
+        self >= feature.since()
+    }
+}
+
+impl Feature {
+    /// The first version that has it. This never changes once that version is released.
+    const fn since(self) -> Version {
+        match self {
+            Feature::PeerRpc => Version(2),
+        }
+    }
+}
+
+impl fmt::Display for Version {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl Wire for Version {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Version, WireError> {
+        u8::decode(input).map(Version)
+    }
+}
