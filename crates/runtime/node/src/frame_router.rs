@@ -85,14 +85,14 @@ impl<P: Driven> Deliver for FrameRouter<P> {
                 Frame::Answer { id: SERVICE_CALL, mut body } => {
                     let Ok(id) = body.try_get_u64_le() else { continue };
                     let call = ServiceCall { request: body, from, id };
-                    if self.shared.service().as_ref().is_none_or(|service| service.send(call).is_err()) {
+                    if self.shared.service().as_ref().is_none_or(|service| service.try_send(call).is_err()) {
                         self.peers.send_control(from, answer_frame(id, &Bytes::new()));
                     }
                 }
                 Frame::Answer { id: NOTICE, mut body } => {
                     let Ok(channel) = body.try_get_u8() else { continue };
                     if let Some(receiver) = self.shared.channels().get(&channel) {
-                        receiver.send(Notice { from: self.shared.host_of(from), body }).ok();
+                        receiver.try_send(Notice { from: self.shared.host_of(from), body }).ok();
                     }
                 }
                 Frame::Question { id, body } => inputs.push(Self::question(from, id, body)),

@@ -87,6 +87,11 @@ impl Handle {
         self.shared.id
     }
 
+    /// The connections to this group's other replicas.
+    pub fn transport(&self) -> &Arc<Peers> {
+        &self.peers
+    }
+
     /// The id of the replica that `member` runs.
     fn replica_on(&self, member: NodeId) -> NodeId {
         let membership = self.shared.status().membership.clone();

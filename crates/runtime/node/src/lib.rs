@@ -74,5 +74,6 @@ pub use repair::{OfflineContents, OfflineMember, RepairError, Survey};
 pub use replica_hosts::ReplicaHosts;
 pub use replies::{AdminError, IncompleteState, ProposeError, ReadError};
 pub use shared::Notice;
-pub use transport::{CLUSTER_VERSION, MemberContext, PeerMetrics, PeerTls};
-pub use version::VersionQuery;
+pub use state_machine::{Feature, Version};
+pub use transport::{MemberContext, PeerMetrics, PeerTls};
+pub use version::{VersionAnswer, VersionQuery};

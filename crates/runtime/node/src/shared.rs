@@ -128,8 +128,8 @@ pub(crate) struct Shared {
     pub(crate) leader: watch::Sender<Option<NodeId>>,
     pub(crate) failure: watch::Sender<Option<NodeError>>,
     status: Mutex<Status>,
-    service: Mutex<Option<mpsc::UnboundedSender<ServiceCall>>>,
-    channels: Mutex<BTreeMap<u8, mpsc::UnboundedSender<Notice>>>,
+    service: Mutex<Option<mpsc::Sender<ServiceCall>>>,
+    channels: Mutex<BTreeMap<u8, mpsc::Sender<Notice>>>,
     /// The last leader there was, known now or not.
     last_leader: Mutex<Option<NodeId>>,
     /// Stops the node when it fails.
@@ -199,12 +199,12 @@ impl Shared {
     }
 
     /// Where the requests of other members' services go.
-    pub(crate) fn service(&self) -> MutexGuard<'_, Option<mpsc::UnboundedSender<ServiceCall>>> {
+    pub(crate) fn service(&self) -> MutexGuard<'_, Option<mpsc::Sender<ServiceCall>>> {
         self.service.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where the notices of other members go, by channel.
-    pub(crate) fn channels(&self) -> MutexGuard<'_, BTreeMap<u8, mpsc::UnboundedSender<Notice>>> {
+    pub(crate) fn channels(&self) -> MutexGuard<'_, BTreeMap<u8, mpsc::Sender<Notice>>> {
         self.channels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

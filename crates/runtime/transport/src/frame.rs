@@ -12,7 +12,7 @@
 //! of another.
 //!
 //! The first frame is an introduction: where the dialer lives. To a dialer that asks who the members are, the acceptor
-//! sends one answer instead, and hangs up.
+//! sends one answer instead, and hangs up. A connection of the peer RPC speaks HTTP/2 after the verdict.
 //!
 //! Integers are little-endian. A frame's length and its first checksum cover kind and payload. Promises:
 //!
@@ -94,6 +94,8 @@ pub enum Purpose {
     AskMembers,
     /// It carries the frames of a lane of a group other than group 0; the cluster id says which.
     Group(Lane),
+    /// It carries the peer RPC. Members below version 2 do not know it.
+    Rpc,
 }
 
 impl Purpose {
@@ -101,7 +103,7 @@ impl Purpose {
     pub(crate) fn on(self, lane: Lane) -> Purpose {
         match self {
             Purpose::Group(_) => Purpose::Group(lane),
-            Purpose::Talk(_) | Purpose::AskMembers => Purpose::Talk(lane),
+            Purpose::Talk(_) | Purpose::AskMembers | Purpose::Rpc => Purpose::Talk(lane),
         }
     }
 }
@@ -176,6 +178,8 @@ pub enum Verdict {
     OtherKey,
     /// The acceptor does not run the group: not yet, or no longer.
     NoSuchGroup,
+    /// The dialer wants the peer RPC, and the acceptor does not know it as a member.
+    NotAMember,
 }
 
 impl Hello {
@@ -206,6 +210,7 @@ impl Hello {
             Purpose::AskMembers => 2,
             Purpose::Group(Lane::Control) => 3,
             Purpose::Group(Lane::Bulk) => 4,
+            Purpose::Rpc => 5,
         });
         out.push(self.protocol.0);
         self.cluster.encode(&mut out);
@@ -233,6 +238,7 @@ impl Hello {
             2 => Purpose::AskMembers,
             3 => Purpose::Group(Lane::Control),
             4 => Purpose::Group(Lane::Bulk),
+            5 => Purpose::Rpc,
             tag => return Err(WireError::Tag { what: "purpose", tag }.into()),
         };
         Ok(Hello {
@@ -258,6 +264,7 @@ impl Verdict {
             Verdict::Removed => (4, 0),
             Verdict::OtherKey => (5, 0),
             Verdict::NoSuchGroup => (6, 0),
+            Verdict::NotAMember => (7, 0),
         };
         let mut out = MAGIC.to_vec();
         out.push(tag);
@@ -285,7 +292,8 @@ impl Verdict {
             (4, 0) => Verdict::Removed,
             (5, 0) => Verdict::OtherKey,
             (6, 0) => Verdict::NoSuchGroup,
-            (0 | 4 | 5 | 6, _) => return Err(out_of_range.into()),
+            (7, 0) => Verdict::NotAMember,
+            (0 | 4..=7, _) => return Err(out_of_range.into()),
             (tag, _) => return Err(WireError::Tag { what: "verdict", tag }.into()),
         })
     }
@@ -464,6 +472,7 @@ mod tests {
             Verdict::Removed,
             Verdict::OtherKey,
             Verdict::NoSuchGroup,
+            Verdict::NotAMember,
         ] {
             let bytes: [u8; VERDICT_LEN] = verdict.encode().try_into().unwrap();
             assert_eq!(Verdict::decode(&bytes).unwrap(), verdict);

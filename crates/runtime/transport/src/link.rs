@@ -104,10 +104,10 @@ const SLICES_MAX: usize = 64;
 /// Bytes that are encrypted at a time.
 const SEALED_BYTES: usize = 64 << 10;
 
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long a peer may take to say whether we are welcome.
-const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Bytes unacknowledged for this long end a connection: after a long partition the next dial succeeds within
 /// `PAUSE_MAX`, where TCP's own retransmission timer would have backed off to minutes.
@@ -269,6 +269,7 @@ impl Link {
             }
             Verdict::OtherKey => return Err(DialError::OtherKey),
             Verdict::NoSuchGroup => return Err(io::Error::other("it does not run this group").into()),
+            Verdict::NotAMember => return Err(io::Error::other("it does not know us as a member").into()),
         }
         conduit.write_all(&self.introduction)?;
         let mut seal = conduit.seal;

@@ -21,6 +21,7 @@ use consensus::Lane;
 use consensus_dispatch::ProtocolNumber;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, poll};
+use state_machine::Version;
 use types::{NodeId, Wire};
 
 use crate::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer_frame, next_frame};
@@ -28,7 +29,7 @@ use crate::link::shut;
 use crate::peer_set::Peers;
 use crate::port::{GroupAcceptor, PeerPort};
 use crate::stream::PeerStream;
-use crate::version::{CLUSTER_VERSION, split_version};
+use crate::version::split_version;
 
 /// Takes what peers send. Called on the connection's own thread, which may be blocked to slow the peer down.
 pub trait Deliver: Send + Sync + 'static {
@@ -98,6 +99,8 @@ enum Ended {
     OtherProtocol { theirs: ProtocolNumber, ours: ProtocolNumber },
     #[error("it says that it is member {theirs}, whose key is another")]
     OtherKey { theirs: NodeId },
+    #[error("{theirs} is not a member, as far as this one knows")]
+    NotAMember { theirs: NodeId },
 }
 
 /// Connections that may be open without having said who they are (A2).
@@ -230,6 +233,8 @@ impl<D: Deliver> Acceptor<D> {
             // A failed TLS handshake. Other errors are those of a connection that broke.
             Ended::Io(error) => error.kind() == io::ErrorKind::InvalidData,
             Ended::OtherMember { .. } | Ended::Removed { .. } | Ended::OtherProtocol { .. } => false,
+            // It may have just been added.
+            Ended::NotAMember { .. } => false,
         };
         if is_stranger {
             self.peers.metrics().visitors.note(address.ip(), Err(reason.to_string()));
@@ -249,6 +254,7 @@ impl<D: Deliver> Acceptor<D> {
         let (from, lane) = match hello.purpose {
             Purpose::Talk(lane) | Purpose::Group(lane) => (hello.from, lane),
             Purpose::AskMembers => return self.tell_members(stream, &hello),
+            Purpose::Rpc => return self.peers.hand_to_rpc(hello.from, stream),
         };
         self.peers.metrics().visitors.note(address.ip(), Ok(from));
         self.take_lane(from, lane, number);
@@ -268,8 +274,12 @@ impl<D: Deliver> Acceptor<D> {
 
     /// Answers a node that wants to know who it is. It asks again, perhaps elsewhere, if the answer is lost.
     fn tell_members(&self, stream: &mut PeerStream<'_>, hello: &Hello) {
-        let supported = if is_anonymous(hello) { 0 } else { CLUSTER_VERSION };
-        let answer = answer_frame(supported.into(), &self.peers.join_response().to_bytes());
+        let supported = if is_anonymous(hello) { 0 } else { Version::SUPPORTED.0 };
+        let mut answer = answer_frame(supported.into(), &self.peers.join_response().to_bytes()).to_vec();
+        if !is_anonymous(hello) {
+            // A peer of version 1 reads only the first frame.
+            answer.extend(answer_frame(0, &self.port.version.report().to_bytes()));
+        }
         stream.write_all(&answer).ok();
         shut(stream.socket());
     }
@@ -278,8 +288,8 @@ impl<D: Deliver> Acceptor<D> {
         let socket = stream.socket();
         let (protocol, version) = split_version(hello.protocol);
         let (verdict, refusal) = self.judge(&Hello { protocol, ..*hello });
-        if refusal.is_none() && !is_anonymous(hello) {
-            // Before this peer can send an entry that an older program would misread.
+        if refusal.is_none() && !is_anonymous(hello) && !self.peers.is_byzantine() {
+            // Before this peer can send an entry that an older program would misread. A Byzantine peer could use it to cut off older members.
             self.port.version.raise(version)?;
         }
         stream.write_all(&verdict.encode())?;
@@ -314,6 +324,10 @@ impl<D: Deliver> Acceptor<D> {
         }
         if !self.peers.is_genuine(hello) {
             return (Verdict::OtherKey, Some(Ended::OtherKey { theirs: hello.from }));
+        }
+        // Consensus lets an unknown node in, because it may be the new leader. Nothing else needs to.
+        if hello.purpose == Purpose::Rpc && !self.peers.is_member(hello.from) {
+            return (Verdict::NotAMember, Some(Ended::NotAMember { theirs: hello.from }));
         }
         (Verdict::Welcome, None)
     }

@@ -7,13 +7,15 @@ use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use consensus::{Keys, Lane, Membership};
+use tokio::sync::mpsc;
 use types::{NodeId, Time};
 
 use crate::address::Address;
-use crate::frame::{Hello, JoinResponse};
+use crate::frame::{Hello, JoinResponse, Purpose};
 use crate::link::{Link, LinkEvents};
 use crate::peer_metrics::PeerRegistry;
 use crate::roster::Roster;
+use crate::rpc_port::Greeted;
 use crate::stream::PeerTls;
 use crate::version::{MemberVersion, with_version};
 
@@ -42,6 +44,7 @@ pub struct Peers {
     roster: Mutex<Roster>,
     links: RwLock<Arc<Vec<PeerLinks>>>,
     threads: Mutex<Threads>,
+    rpc_listener: Mutex<Option<mpsc::Sender<Greeted>>>,
 }
 
 #[derive(Clone)]
@@ -62,7 +65,7 @@ impl Peers {
     /// Dials the peers that `roster` names.
     pub fn new(config: PeersConfig, roster: Roster, events: Arc<dyn LinkEvents>) -> Peers {
         let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), Mutex::default());
-        let peers = Peers { config, events, roster, links, threads };
+        let peers = Peers { config, events, roster, links, threads, rpc_listener: Mutex::default() };
         peers.follow(&peers.roster());
         peers
     }
@@ -90,6 +93,47 @@ impl Peers {
         self.follow(&roster);
     }
 
+    /// Whether a node is a member, as far as this one knows.
+    pub fn is_member(&self, node: NodeId) -> bool {
+        self.roster().is_member(node)
+    }
+
+    /// Whether both lanes to a peer are connected. An idle lane may not notice for long that its peer has gone, so losing either counts.
+    pub fn is_connected(&self, peer: NodeId) -> bool {
+        self.current()
+            .iter()
+            .any(|links| links.peer == peer && links.control.counters().lanes_connected.get() >= 2)
+    }
+
+    /// The version that this member is bound to.
+    pub fn version(&self) -> &MemberVersion {
+        &self.config.version
+    }
+
+    pub(crate) fn addresses(&self, peer: NodeId) -> Vec<Address> {
+        self.current()
+            .iter()
+            .find(|links| links.peer == peer)
+            .map(|links| links.addresses.clone())
+            .unwrap_or_default()
+    }
+
+    /// The greeting for a connection that is opened now.
+    pub(crate) fn greeting(&self, to: NodeId, purpose: Purpose) -> Hello {
+        let hello = self.signed_hello(to, purpose);
+        Hello { protocol: with_version(hello.protocol, self.config.version.get()), ..hello }
+    }
+
+    /// The signature does not cover the version.
+    fn signed_hello(&self, to: NodeId, purpose: Purpose) -> Hello {
+        let hello = Hello { to, purpose, ..self.config.me };
+        self.config.keys.as_ref().map_or(hello, |keys| hello.signed(keys))
+    }
+
+    pub(crate) fn rpc_listener(&self) -> MutexGuard<'_, Option<mpsc::Sender<Greeted>>> {
+        self.rpc_listener.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Whether a member was removed.
     pub(crate) fn is_removed(&self, node: NodeId) -> bool {
         self.roster().is_removed(node)
@@ -103,6 +147,11 @@ impl Peers {
     /// Whether a greeting comes from who it says, as far as that matters here.
     pub(crate) fn is_genuine(&self, hello: &Hello) -> bool {
         self.config.keys.as_ref().is_none_or(|keys| hello.is_signed(keys))
+    }
+
+    /// Whether peers may be Byzantine.
+    pub(crate) fn is_byzantine(&self) -> bool {
+        self.config.keys.is_some()
     }
 
     /// What a node is told that was added and does not know who it is.
@@ -173,8 +222,7 @@ impl Peers {
 
     fn connect(&self, peer: NodeId, addresses: Vec<Address>) -> io::Result<PeerLinks> {
         let start = |lane| -> io::Result<Arc<Link>> {
-            let hello = Hello { to: peer, purpose: self.config.me.purpose.on(lane), ..self.config.me };
-            let hello = self.config.keys.as_ref().map_or(hello, |keys| hello.signed(keys));
+            let hello = self.signed_hello(peer, self.config.me.purpose.on(lane));
             let counters = self.config.metrics.of(peer);
             let link = Link::new(
                 (hello, self.config.version.clone()),

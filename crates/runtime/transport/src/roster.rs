@@ -76,6 +76,12 @@ impl Roster {
         self.removed.contains(&node)
     }
 
+    /// Whether the log or the state lists a node.
+    pub(crate) fn is_member(&self, node: NodeId) -> bool {
+        !self.is_removed(node)
+            && [&self.in_force, &self.applied].iter().any(|it| it.members.contains_key(&node))
+    }
+
     /// Whom to dial, and where.
     pub(crate) fn peers(&self) -> BTreeMap<NodeId, Vec<Address>> {
         let members = self.in_force.members.keys().chain(self.applied.members.keys());

@@ -7,6 +7,9 @@ use types::NodeId;
 use super::Handle;
 use crate::shared::{NOTICE, Notice};
 
+/// Notices that may wait for one channel's receiver. Further ones are lost.
+const QUEUED_MAX: usize = 65_536;
+
 impl Handle {
     /// Sends a notice to a peer, once. It is lost if the connection breaks or nobody listens there. Released members ignore notices.
     pub fn send_notice(&self, peer: NodeId, channel: u8, body: &[u8]) {
@@ -15,8 +18,8 @@ impl Handle {
     }
 
     /// The notices of one channel from now on. An earlier receiver of that channel gets no more.
-    pub fn notices(&self, channel: u8) -> mpsc::UnboundedReceiver<Notice> {
-        let (sender, receiver) = mpsc::unbounded_channel();
+    pub fn notices(&self, channel: u8) -> mpsc::Receiver<Notice> {
+        let (sender, receiver) = mpsc::channel(QUEUED_MAX);
         self.shared.channels().insert(channel, sender);
         receiver
     }

@@ -1,4 +1,4 @@
-//! Requests from a service in one member to the same service in another. The node does not look inside them.
+//! Carries the calls of `rpc::legacy` on the control connections. The node does not look inside them.
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
@@ -8,6 +8,9 @@ use types::NodeId;
 use super::Handle;
 use crate::replies::ReadError;
 use crate::shared::{SERVICE_CALL, ServiceCall};
+
+/// Requests that may wait for the receiver. Further ones get an empty answer.
+const QUEUED_MAX: usize = 16_384;
 
 /// Forgets a request whose caller has gone.
 struct CloseOnDrop<'a>(&'a PeerRpc, u64);
@@ -33,8 +36,8 @@ impl Handle {
     }
 
     /// The requests of peers from now on. An earlier receiver gets no more.
-    pub fn service_calls(&self) -> mpsc::UnboundedReceiver<ServiceCall> {
-        let (sender, receiver) = mpsc::unbounded_channel();
+    pub fn service_calls(&self) -> mpsc::Receiver<ServiceCall> {
+        let (sender, receiver) = mpsc::channel(QUEUED_MAX);
         *self.shared.service() = Some(sender);
         receiver
     }

@@ -1,0 +1,188 @@
+//! A member's end of the RPC: what callers and handlers use.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use types::NodeId;
+
+use crate::client::{Call, Client};
+use crate::error::{CallError, Cause};
+use crate::legacy::{Legacy, Link};
+use crate::limits::MESSAGE_BYTES_MAX;
+use crate::method::{Method, StreamMethod};
+use crate::registry::{Handler, Registration, Registry, StreamTaker};
+use crate::server::Server;
+use crate::stream::Stream;
+
+/// Calls other members, and serves their calls. It needs no quorum. Cheap to clone.
+#[derive(Clone)]
+pub struct Rpc {
+    pub(crate) shared: Arc<Shared>,
+    /// The cluster id of the group or ring whose methods these are; 0 for those of the member.
+    pub(crate) scope: u64,
+    pub(crate) link: Link,
+}
+
+pub(crate) struct Shared {
+    client: Client,
+    pub(crate) server: Server,
+    pub(crate) legacy: Legacy,
+}
+
+/// Accepts other members' calls until it is stopped or dropped.
+#[derive(Debug)]
+pub struct Listener {
+    /// Each connection holds a receiver.
+    stop: watch::Sender<()>,
+    tasks: JoinSet<()>,
+}
+
+impl Rpc {
+    /// Starts the RPC of the member whose group 0 is `node`. Must be called inside a tokio runtime.
+    pub fn start(node: node::Handle) -> (Rpc, Listener) {
+        let (transport, stop, mut tasks) = (node.transport().clone(), watch::Sender::new(()), JoinSet::new());
+        let mut incoming = transport.listen_rpc();
+        let client = Client::new(transport.clone());
+        let server = Server { transport, registry: Registry::default(), sending: watch::Sender::default() };
+        let legacy = Legacy::start(&node, &mut tasks);
+        let shared = Arc::new(Shared { client, server: server.clone(), legacy });
+        let rpc = Rpc { shared, scope: 0, link: Link::Group(node) };
+        tasks.spawn(rpc.serve_legacy());
+        let stopping = stop.subscribe();
+        tasks.spawn(async move {
+            while let Some((member, socket)) = incoming.accept().await {
+                let (server, mut stopping) = (server.clone(), stopping.clone());
+                tokio::spawn(async move {
+                    let ended = server.serve(member, socket, &mut stopping).await;
+                    tracing::debug!(%member, ?ended, "an RPC connection from a member has ended");
+                });
+            }
+        });
+        (rpc, Listener { stop, tasks })
+    }
+
+    /// The same, for methods that belong to one group. They reach only handlers that were registered for that group.
+    pub fn in_group(&self, group: &node::Handle) -> Rpc {
+        Rpc { shared: self.shared.clone(), scope: group.cluster_id(), link: Link::Group(group.clone()) }
+    }
+
+    /// Whether calls use the RPC connections, and not those of consensus.
+    pub fn is_enabled(&self) -> bool {
+        self.shared.server.transport.version().has(node::Feature::PeerRpc)
+    }
+
+    /// Whether `member` is up and reachable, as far as group 0's connections tell. If not, calls to it fail at once.
+    pub fn is_connected(&self, member: NodeId) -> bool {
+        self.shared.server.transport.is_connected(member)
+    }
+
+    /// Sends a request to another member, once. Dropping the future cancels the call.
+    ///
+    /// # Errors
+    /// [`CallError`], at the latest after `timeout`.
+    pub async fn call<Q, R>(
+        &self,
+        member: NodeId,
+        method: &Method<Q, R>,
+        request: &Q,
+        timeout: Duration,
+    ) -> Result<R, CallError> {
+        let call = self.prepare(member, method.name, (method.request.encode)(request), timeout)?;
+        let response = match self.is_enabled() {
+            true => self.shared.client.call(&call).await?,
+            false => self.call_legacy(&call).await?,
+        };
+        (method.response.decode)(response).ok_or(CallError::Unknown(Cause::Malformed))
+    }
+
+    /// Opens a stream to another member.
+    ///
+    /// # Errors
+    /// The member has not accepted it within `timeout`.
+    pub async fn open<Q>(
+        &self,
+        member: NodeId,
+        method: &StreamMethod<Q>,
+        request: &Q,
+        timeout: Duration,
+    ) -> Result<Stream, CallError> {
+        let call = self.prepare(member, method.name, (method.request.encode)(request), timeout)?;
+        match self.is_enabled() {
+            true => self.shared.client.open(&call, self.shared.server.sending.subscribe()).await,
+            false => self.open_legacy(call).await,
+        }
+    }
+
+    /// Serves `method`, each call in a task of its own. A handler returns `None` to decline a request that it has not acted on.
+    pub fn serve<Q: 'static, R: 'static, F>(
+        &self,
+        method: &Method<Q, R>,
+        handler: impl Fn(Q) -> F + Send + Sync + 'static,
+    ) -> Registration
+    where
+        F: Future<Output = Option<R>> + Send + 'static,
+    {
+        let (decode, encode) = (method.request.decode, method.response.encode);
+        let handler = Handler::Call(Box::new(move |request| {
+            let answer = decode(request).map(&handler).ok_or(Cause::Malformed);
+            Box::pin(async move { answer?.await.map(|response| encode(&response)).ok_or(Cause::Declined) })
+        }));
+        self.shared.server.registry.add(self.scope, method.name, handler)
+    }
+
+    /// Serves `method`. `accept` declines a request with `None`, or returns the function that takes the stream.
+    pub fn serve_streams<Q: 'static, T: FnOnce(Stream) + Send + 'static>(
+        &self,
+        method: &StreamMethod<Q>,
+        accept: impl Fn(Q) -> Option<T> + Send + Sync + 'static,
+    ) -> Registration {
+        let decode = method.request.decode;
+        let handler = Handler::Stream(Box::new(move |request| {
+            let take = accept(decode(request).ok_or(Cause::Malformed)?).ok_or(Cause::Declined)?;
+            Ok(Box::new(take) as StreamTaker)
+        }));
+        self.shared.server.registry.add(self.scope, method.name, handler)
+    }
+
+    /// Returns when the output of every stream has ended. A member that stops should wait for that.
+    pub async fn drained(&self) {
+        self.shared.server.sending.closed().await;
+        self.shared.legacy.drained().await;
+    }
+
+    fn prepare(
+        &self,
+        member: NodeId,
+        name: &'static str,
+        request: Bytes,
+        timeout: Duration,
+    ) -> Result<Call, CallError> {
+        if request.len() > MESSAGE_BYTES_MAX {
+            return Err(CallError::NotSent(Cause::TooLarge));
+        }
+        if !self.is_connected(member) {
+            return Err(CallError::NotSent(Cause::Disconnected));
+        }
+        Ok(Call { member, scope: self.scope, name, request, deadline: Instant::now() + timeout })
+    }
+}
+
+impl Listener {
+    /// Takes no more calls, and waits briefly until the responses and the streams' last bytes have been sent.
+    pub async fn stop(mut self) {
+        self.tasks.shutdown().await;
+        self.stop.send_replace(());
+        self.stop.closed().await;
+    }
+}
+
+impl fmt::Debug for Rpc {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Rpc").field("scope", &self.scope).finish_non_exhaustive()
+    }
+}
