@@ -4,7 +4,6 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{Request, StatusCode};
 use kv::Caller;
 use service_kit::{ApiError, Host, StoreError, json};
@@ -13,7 +12,7 @@ use serving::prometheus::Text;
 use spans::Span;
 use tokio::time::Instant;
 
-use crate::api::message::{Call, Head, Reply, unknown_outcome};
+use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
 use crate::leader::Leader;
 use crate::{api, gauges, keyspace};
 
@@ -40,20 +39,16 @@ impl Coordinator {
     async fn work(self: Arc<Self>) {
         let host = &self.leader.host;
         let store = host.wait_for_system().await;
-        tokio::join!(
-            store.while_leading(|_| self.leader.lead(&store)),
-            store.serve_calls(host, |request| self.clone().answer_forwarded(request)),
-        );
+        let serving = self.clone();
+        host.serve_followers(&store, &FORWARD, move |call| serving.clone().answer_forwarded(call));
+        store.while_leading(|_| self.leader.lead(&store)).await;
     }
 
-    /// An empty answer tells the follower that the request was not served.
-    async fn answer_forwarded(self: Arc<Self>, request: Bytes) -> Bytes {
-        let (Some(term), Some(call)) = (self.leader.term(), Call::decode(&request)) else {
-            return Bytes::new();
-        };
+    async fn answer_forwarded(self: Arc<Self>, call: Call) -> Option<Reply> {
+        let term = self.leader.term()?;
         let mut span = Span::server("coordinator", "forwarded request").below(call.head.trace.as_ref());
         span.quiet(); // the member that received it judges its duration
-        span.scope(pin!(api::answer(&term, &call))).await.encode()
+        Some(span.scope(pin!(api::answer(&term, &call))).await)
     }
 
     async fn read(&self, request: Request<Body>) -> Result<Call, ApiError> {
@@ -88,11 +83,9 @@ impl Coordinator {
         if let Some(term) = self.leader.term() {
             return Ok(api::answer(&term, call).await);
         }
-        match self.leader.host.system()?.call_leader(&call.encode(), api::ANSWER_TIMEOUT + LEADER_WAIT).await
-        {
-            Ok(bytes) => {
-                Reply::decode(bytes).ok_or_else(|| unknown_outcome("the leader's answer is unreadable"))
-            }
+        let host = &self.leader.host;
+        match host.call_leader(&host.system()?, &FORWARD, call, api::ANSWER_TIMEOUT + LEADER_WAIT).await {
+            Ok(reply) => Ok(reply),
             Err(StoreError::Unknown) => Err(unknown_outcome("the leader changed or did not answer")),
             Err(error) => Err(error.into()),
         }

@@ -6,13 +6,15 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
+use rpc::{Codec, Method};
 use service_kit::{Host, Store};
 use spans::Context;
 
-const SERVICE: &str = "dtm-trace";
+/// Tells a member the parent for a gid.
+const SHARE: Method<(String, Context), ()> = Method::new("dtm-trace", Codec::JSON, Codec::EMPTY);
+const SHARE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The longest that a traced request waits for the other members to hear of it.
-const SHARE_TIMEOUT: Duration = Duration::from_millis(50);
+const SHARE_WAIT: Duration = Duration::from_millis(50);
 /// When this many have been added, those before them are forgotten.
 const GENERATION_LEN: usize = 4096;
 
@@ -26,11 +28,9 @@ impl Parents {
     pub(crate) fn start(host: &Host) -> Parents {
         let parents = Parents::default();
         let served = parents.clone();
-        host.serve_peers(SERVICE, move |request| {
-            if let Ok((gid, context)) = serde_json::from_slice(&request) {
-                served.insert(gid, context);
-            }
-            std::future::ready(Bytes::new())
+        host.serve_peers(&SHARE, move |(gid, context)| {
+            served.insert(gid, context);
+            std::future::ready(Some(()))
         });
         parents
     }
@@ -42,8 +42,9 @@ impl Parents {
         if leads {
             return self.insert(gid.to_owned(), context);
         }
-        let request = serde_json::json!([gid, context]).to_string();
-        host.ask_peers(SERVICE, request.as_bytes(), SHARE_TIMEOUT).await;
+        let (host, request) = (host.clone(), (gid.to_owned(), context));
+        let shared = tokio::spawn(async move { drop(host.ask_peers(&SHARE, &request, SHARE_TIMEOUT).await) });
+        tokio::time::timeout(SHARE_WAIT, shared).await.ok();
     }
 
     pub(crate) fn get(&self, gid: &str) -> Option<Context> {

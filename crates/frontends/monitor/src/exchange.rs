@@ -2,33 +2,23 @@
 //! that answer turns the reports into events; the others keep copies, so that any of them can take over.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anomaly::{Change, Event, Kind, Report};
-use bytes::Bytes;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
+use service_kit::PeerAnswer;
 
-use crate::messages::{Profiles, Question, Status};
+use crate::messages::{PROFILES, Profiles, ProfilesRequest, STATUS, Status, StatusRequest};
 use crate::state::{Monitor, name_or_id, now_ms};
 
-/// The name under which members ask each other.
-const SERVICE: &str = "monitor";
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause between two rounds.
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// Rounds that a member with a lower id must have missed before another reports in its place.
 const MISSES_MAX: u32 = 2;
-/// Events in one answer at most. Answers share a connection with heartbeats.
+/// Events in one answer at most.
 const EVENTS_PER_ANSWER: usize = 20;
-
-/// One peer's answer, if it gave one.
-struct Reply<T> {
-    id: u64,
-    name: String,
-    answer: Option<T>,
-}
 
 /// What asking all peers came to. Their events have been merged.
 pub(crate) struct Round {
@@ -42,7 +32,11 @@ pub(crate) struct Round {
 impl Monitor {
     pub(crate) fn start_exchange(self: &Arc<Self>) {
         let monitor = self.clone();
-        self.host.serve_peers(SERVICE, move |request| std::future::ready(monitor.answer_peer(&request)));
+        self.host.serve_peers(&STATUS, move |request| ready(Some(monitor.status(&request))));
+        let monitor = self.clone();
+        self.host.serve_peers(&PROFILES, move |ProfilesRequest { users }| {
+            ready(Some(monitor.state().observer.intrusions.profiles(now_ms(), &users)))
+        });
         self.host.spawn(self.clone().follow_news());
         self.host.spawn(self.clone().follow_doubts());
     }
@@ -51,12 +45,12 @@ impl Monitor {
     pub(crate) async fn round(&self, has_news: bool) -> Round {
         let known =
             self.state().log.events().iter().map(|event| (event.id.clone(), event.revision)).collect();
-        let replies =
-            self.ask::<Status>(&Question::Status { has_news, known, routes: self.open_routes() }).await;
+        let request = StatusRequest { has_news, known, routes: self.open_routes() };
+        let replies = self.host.ask_peers(&STATUS, &request, ANSWER_TIMEOUT).await;
         let mut round = Round { reports: Vec::new(), unanswered: BTreeMap::new(), has_more: false };
-        for Reply { id, name, answer } in replies {
-            let Some(Status { report, events, has_more }) = answer else {
-                round.unanswered.insert(id, name);
+        for PeerAnswer { id, name, answer } in replies {
+            let Ok(Status { report, events, has_more }) = answer else {
+                round.unanswered.insert(id, name_or_id(name, id));
                 continue;
             };
             self.state().log.merge(events);
@@ -101,8 +95,10 @@ impl Monitor {
             if users.is_empty() {
                 continue;
             }
-            let replies = self.ask::<Profiles>(&Question::Profiles { users: users.clone() }).await;
-            let profiles: Profiles = replies.into_iter().filter_map(|reply| reply.answer).flatten().collect();
+            let request = ProfilesRequest { users: users.clone() };
+            let replies = self.host.ask_peers(&PROFILES, &request, ANSWER_TIMEOUT).await;
+            let profiles: Profiles =
+                replies.into_iter().filter_map(|reply| reply.answer.ok()).flatten().collect();
             self.state().observer.intrusions.judge(now_ms(), &users, &profiles);
         }
     }
@@ -119,23 +115,10 @@ impl Monitor {
         changes.iter().for_each(|(change, event)| audit(*change, event));
     }
 
-    fn answer_peer(&self, request: &[u8]) -> Bytes {
-        match serde_json::from_slice(request) {
-            Ok(Question::Status { has_news, known, routes }) => {
-                if has_news {
-                    self.news.notify_one();
-                }
-                encode(&self.status(&known, &routes))
-            }
-            Ok(Question::Profiles { users }) => {
-                encode(&self.state().observer.intrusions.profiles(now_ms(), &users))
-            }
-            // A question of a later release.
-            Err(_) => Bytes::new(),
+    fn status(&self, StatusRequest { has_news, known, routes }: &StatusRequest) -> Status {
+        if *has_news {
+            self.news.notify_one();
         }
-    }
-
-    fn status(&self, known: &BTreeMap<String, u64>, routes: &[String]) -> Status {
         let (name, state) = (self.own_name(), self.state());
         let is_new = |event: &&Event| known.get(&event.id).is_none_or(|revision| *revision < event.revision);
         let mut events: Vec<_> = state.log.events().iter().rev().filter(is_new).collect();
@@ -155,20 +138,6 @@ impl Monitor {
         let findings = state.log.open().flat_map(|event| &event.findings);
         findings.filter_map(|finding| finding.route.clone()).collect::<BTreeSet<_>>().into_iter().collect()
     }
-
-    async fn ask<T: DeserializeOwned>(&self, question: &Question) -> Vec<Reply<T>> {
-        let answers = self.host.ask_peers(SERVICE, &encode(question), ANSWER_TIMEOUT).await;
-        let reply = |peer: service_kit::PeerAnswer| Reply {
-            id: peer.id,
-            name: name_or_id(peer.name, peer.id),
-            answer: peer.answer.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
-        };
-        answers.into_iter().map(reply).collect()
-    }
-}
-
-fn encode(message: &impl Serialize) -> Bytes {
-    serde_json::to_vec(message).expect("messages have only text keys").into()
 }
 
 fn audit(change: Change, event: &Event) {

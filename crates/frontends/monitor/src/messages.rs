@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anomaly::{Event, Report, SharedProfile};
+use rpc::{Codec, Method};
 use serde::{Deserialize, Serialize};
 
 /// The answer of `GET /althing/v1/anomalies`.
@@ -14,21 +15,24 @@ pub struct EventList {
     pub unanswered: Vec<String>,
 }
 
-/// A request to a peer. Each is answered with the type of the same name.
+pub(crate) const STATUS: Method<StatusRequest, Status> =
+    Method::new("monitor.status", Codec::JSON, Codec::JSON);
+pub(crate) const PROFILES: Method<ProfilesRequest, Profiles> =
+    Method::new("monitor.profiles", Codec::JSON, Codec::JSON);
+
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Question {
-    Status {
-        /// Whether the asker has seen something that the reporter should look at.
-        has_news: bool,
-        /// The revision of each event that the asker has.
-        known: BTreeMap<String, u64>,
-        /// The routes whose readings are wanted even if they are normal.
-        routes: Vec<String>,
-    },
-    Profiles {
-        users: Vec<String>,
-    },
+pub(crate) struct StatusRequest {
+    /// Whether the asker has seen something that the reporter should look at.
+    pub(crate) has_news: bool,
+    /// The revision of each event that the asker has.
+    pub(crate) known: BTreeMap<String, u64>,
+    /// The routes whose readings are wanted even if they are normal.
+    pub(crate) routes: Vec<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ProfilesRequest {
+    pub(crate) users: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

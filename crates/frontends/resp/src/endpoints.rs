@@ -44,7 +44,7 @@ impl Hub {
 
     /// Whether a member is this one, or connected to it.
     pub(crate) fn is_up(&self, member: NodeId) -> bool {
-        member == self.member() || self.host.is_connected(member)
+        member == self.member() || self.host.rpc().is_connected(member)
     }
 
     /// The member that clients should use for a shard: its leader. If that is unknown, down or has no such port, a host, preferably

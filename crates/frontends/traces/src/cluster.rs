@@ -4,13 +4,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use bytes::Bytes;
-use serde::de::DeserializeOwned;
+use rpc::{Codec, Method};
 use serde::{Deserialize, Serialize};
 use service_kit::Host;
 use spans::{Filter, KeepNotice, Recorder, Summary, Trace, TraceId, TracePart};
 
-const SERVICE: &str = "traces";
 const TIMEOUT: Duration = Duration::from_millis(1500);
 /// For the second question of a request, if some member has not answered the first.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -26,15 +24,23 @@ pub struct TraceList {
     pub unreachable: Vec<String>,
 }
 
-/// What one member asks another, as JSON. Each is a method of [`Recorder`].
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Question {
-    Keep(Vec<KeepNotice>),
-    Search(Filter),
-    Summaries(Vec<TraceId>),
-    Part(TraceId),
+/// What one member asks another's [`Recorder`].
+struct Question<Q, R> {
+    method: Method<Q, R>,
+    answer: fn(&Recorder, &Q) -> R,
 }
+
+const KEEP: Method<Vec<KeepNotice>, ()> = Method::new("traces.keep", Codec::JSON, Codec::JSON);
+const SEARCH: Question<Filter, Vec<(u64, TraceId)>> =
+    Question { method: Method::new("traces.search", Codec::JSON, Codec::JSON), answer: Recorder::search };
+const SUMMARIES: Question<Vec<TraceId>, Vec<Summary>> = Question {
+    method: Method::new("traces.summaries", Codec::JSON, Codec::JSON),
+    answer: |recorder, ids| recorder.summaries(ids),
+};
+const PART: Question<TraceId, Option<TracePart>> = Question {
+    method: Method::new("traces.part", Codec::JSON, Codec::JSON),
+    answer: |recorder, id| recorder.part(*id),
+};
 
 struct Answers<T> {
     /// With the names of the members, this one first.
@@ -50,17 +56,21 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn start(host: &Host, recorder: &'static Recorder) -> Cluster {
-        host.serve_peers(SERVICE, move |request| async move {
-            serde_json::from_slice(&request).map_or(Bytes::new(), |question| answer(recorder, question))
+        host.serve_peers(&KEEP, move |notices| async move {
+            notices.into_iter().for_each(|notice| recorder.handle_notice(notice));
+            Some(())
         });
         let cluster = Cluster { host: host.clone(), recorder };
+        cluster.serve(&SEARCH);
+        cluster.serve(&SUMMARIES);
+        cluster.serve(&PART);
         host.spawn(cluster.clone().send_notices());
         cluster
     }
 
     /// A trace, or else the members that did not answer.
     pub(crate) async fn trace(&self, id: TraceId) -> Result<Trace, Vec<String>> {
-        let Answers { given, unreachable } = self.ask::<Option<TracePart>>(Question::Part(id), TIMEOUT).await;
+        let Answers { given, unreachable } = self.ask(&PART, &id, TIMEOUT).await;
         let parts = given.into_iter().filter_map(|(member, part)| Some(signed(part?, &member)));
         match Trace::assemble(parts.collect()) {
             Some(trace) => Ok(Trace { unreachable, ..trace }),
@@ -71,13 +81,13 @@ impl Cluster {
     /// Finds the newest matches first, and then all their parts: a part that does not match may hold the root.
     pub(crate) async fn search(&self, filter: Filter) -> TraceList {
         let limit = filter.limit;
-        let found = self.ask::<Vec<(u64, TraceId)>>(Question::Search(filter), TIMEOUT).await;
+        let found = self.ask(&SEARCH, &filter, TIMEOUT).await;
         let by_start: BTreeSet<(u64, TraceId)> = found.given.into_iter().flat_map(|(_, ids)| ids).collect();
         let mut seen = BTreeSet::new();
         let newest = by_start.into_iter().rev().map(|(_, id)| id).filter(|id| seen.insert(*id)).take(limit);
 
         let timeout = if found.unreachable.is_empty() { TIMEOUT } else { SHORT_TIMEOUT };
-        let parts = self.ask::<Vec<Summary>>(Question::Summaries(newest.collect()), timeout).await;
+        let parts = self.ask(&SUMMARIES, &newest.collect(), timeout).await;
         let mut merged: BTreeMap<TraceId, Summary> = BTreeMap::new();
         for part in parts.given.into_iter().flat_map(|(_, summaries)| summaries) {
             let whole = merged.remove(&part.trace_id).into_iter().fold(part, Summary::merge);
@@ -91,39 +101,31 @@ impl Cluster {
 
     async fn send_notices(self) {
         loop {
-            let request = encode(&Question::Keep(self.recorder.next_notices().await));
+            let notices = self.recorder.next_notices().await;
             let host = self.host.clone();
             // A silent member must not delay the next batch.
-            self.host.spawn(async move { drop(host.ask_peers(SERVICE, &request, TIMEOUT).await) });
+            self.host.spawn(async move { drop(host.ask_peers(&KEEP, &notices, TIMEOUT).await) });
             tokio::time::sleep(NOTICE_PAUSE).await;
         }
     }
 
-    async fn ask<T: DeserializeOwned>(&self, question: Question, timeout: Duration) -> Answers<T> {
-        let peers = self.host.ask_peers(SERVICE, &encode(&question), timeout).await;
-        let own = (own_name(&self.host), Some(answer(self.recorder, question)));
-        let mut answers = Answers { given: Vec::new(), unreachable: Vec::new() };
-        for (member, bytes) in
-            [own].into_iter().chain(peers.into_iter().map(|peer| (peer.name, peer.answer.ok())))
-        {
-            match bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok()) {
-                Some(answer) => answers.given.push((member, answer)),
-                None => answers.unreachable.push(member),
+    fn serve<Q: Send + 'static, R: 'static>(&self, question: &Question<Q, R>) {
+        let (recorder, answer) = (self.recorder, question.answer);
+        self.host
+            .serve_peers(&question.method, move |request| async move { Some(answer(recorder, &request)) });
+    }
+
+    async fn ask<Q, R>(&self, question: &Question<Q, R>, request: &Q, timeout: Duration) -> Answers<R> {
+        let peers = self.host.ask_peers(&question.method, request, timeout).await;
+        let own = (own_name(&self.host), (question.answer)(self.recorder, request));
+        let mut answers = Answers { given: vec![own], unreachable: Vec::new() };
+        for peer in peers {
+            match peer.answer {
+                Ok(answer) => answers.given.push((peer.name, answer)),
+                Err(_) => answers.unreachable.push(peer.name),
             }
         }
         answers
-    }
-}
-
-fn answer(recorder: &Recorder, question: Question) -> Bytes {
-    match question {
-        Question::Keep(notices) => {
-            notices.into_iter().for_each(|notice| recorder.handle_notice(notice));
-            encode(&())
-        }
-        Question::Search(filter) => encode(&recorder.search(&filter)),
-        Question::Summaries(ids) => encode(&recorder.summaries(&ids)),
-        Question::Part(id) => encode(&recorder.part(id)),
     }
 }
 
@@ -138,8 +140,4 @@ fn signed(mut part: TracePart, member: &str) -> TracePart {
 pub(crate) fn own_name(host: &Host) -> String {
     let own = host.members().into_iter().find(|member| member.id.0 == host.member_id());
     own.map(|member| member.name).unwrap_or_default()
-}
-
-fn encode(value: &impl Serialize) -> Bytes {
-    serde_json::to_vec(value).expect("these types have only text keys").into()
 }

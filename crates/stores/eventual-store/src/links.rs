@@ -5,17 +5,17 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use bytes::Bytes;
 use consensus::{Member, Membership, Standing};
 use crossbeam_channel::Sender;
-use keyspaces::GroupId;
+use keyspaces::{GroupId, Keyspaces};
 use node::{MemberContext, MemberInfo};
-use protocol::{Dest, Lane};
+use protocol::Lane;
+use rpc::{Rpc, legacy};
 use transport::{
-    Acceptor, Deliver, Frame, FrameError, Hello, LinkEvents, Outbox, PeerMetrics, PeerRegistry, PeerRpc,
-    Peers, PeersConfig, Purpose, Roster, UNSIGNED, introduction_frame,
+    Acceptor, Deliver, Frame, FrameError, Hello, LinkEvents, Outbox, PeerMetrics, PeerRegistry, Peers,
+    PeersConfig, Purpose, Roster, UNSIGNED, introduction_frame,
 };
 use types::{NodeId, Reader, Time, Wire, WireError};
 
@@ -32,27 +32,22 @@ pub(crate) enum PeerMessage {
 /// The connections in both directions.
 pub(crate) struct Links {
     peers: Arc<Peers>,
-    rpc: Arc<PeerRpc>,
+    calls: legacy::Ring,
     traffic: Arc<PeerRegistry>,
     members: Arc<RwLock<BTreeSet<NodeId>>>,
     acceptor: Arc<Acceptor<Router>>,
 }
 
-/// Answers a peer's question. It may read the disk, and runs on the connection's thread.
-pub(crate) type Answerer = Box<dyn Fn(Bytes) -> Bytes + Send + Sync>;
-
 /// Where incoming frames go.
 pub(crate) struct Receivers {
     pub(crate) core: Sender<Input>,
-    pub(crate) questions: Answerer,
     pub(crate) fault: FaultCell,
 }
 
 struct Router {
     core: Sender<Input>,
-    questions: Answerer,
     peers: Arc<Peers>,
-    rpc: Arc<PeerRpc>,
+    calls: legacy::Ring,
     members: Arc<RwLock<BTreeSet<NodeId>>>,
 }
 
@@ -60,12 +55,8 @@ struct LinkObserver(FaultCell);
 
 impl Links {
     /// Takes the keyspace's connections from the peer port. Opens no connection until [`set_members`](Links::set_members).
-    pub(crate) fn open(
-        default: &node::Handle,
-        config: &node::Config,
-        id: GroupId,
-        receivers: Receivers,
-    ) -> io::Result<Links> {
+    pub(crate) fn open(keyspaces: &Keyspaces, id: GroupId, receivers: Receivers) -> io::Result<Links> {
+        let (default, config) = (keyspaces.default_store(), keyspaces.config());
         let me = Hello {
             purpose: Purpose::Group(Lane::Control),
             protocol: default.protocol(),
@@ -86,15 +77,15 @@ impl Links {
             metrics: traffic.clone(),
             clock: Box::new(move || Time::default() + started.elapsed()),
         };
-        let Receivers { core, questions, fault } = receivers;
+        let Receivers { core, fault } = receivers;
         let roster = Roster::new(me.from, &Membership::default());
         let peers = Arc::new(Peers::new(peers_config, roster, Arc::new(LinkObserver(fault))));
-        let (rpc, members) = <(Arc<PeerRpc>, Arc<RwLock<_>>)>::default();
-        let router =
-            Router { core, questions, peers: peers.clone(), rpc: rpc.clone(), members: members.clone() };
+        let calls = legacy::Ring::new(keyspaces.rpc(), me.cluster, peers.clone());
+        let members = Arc::<RwLock<_>>::default();
+        let router = Router { core, peers: peers.clone(), calls: calls.clone(), members: members.clone() };
         let acceptor = Arc::new(Acceptor::new(me, router, peers.clone(), config.port.clone())?);
         acceptor.attach();
-        Ok(Links { peers, rpc, traffic, members, acceptor })
+        Ok(Links { peers, calls, traffic, members, acceptor })
     }
 
     /// Dials the cluster's `members`, and ignores everybody else.
@@ -119,20 +110,16 @@ impl Links {
         self.traffic.of(member)
     }
 
-    /// Puts a question to a member's [`Answerer`]. `None` if no answer comes in time.
-    pub(crate) async fn ask(&self, member: NodeId, question: &Bytes, timeout: Duration) -> Option<Bytes> {
-        let (id, answer) = self.rpc.open();
-        send_bulk(&self.peers, member, &transport::question_frame(id, question));
-        let answer = tokio::time::timeout(timeout, answer).await;
-        self.rpc.close(id);
-        answer.ok()?.ok()
+    /// Calls and serves this keyspace's methods.
+    pub(crate) fn rpc(&self) -> &Rpc {
+        self.calls.rpc()
     }
 
     /// Closes every connection, and waits for their threads.
     pub(crate) fn close(&self) {
         self.acceptor.detach();
         self.peers.stop();
-        self.rpc.stop();
+        self.calls.on_close();
     }
 }
 
@@ -141,20 +128,10 @@ pub(crate) fn cluster_id(default: &node::Handle, id: GroupId) -> u64 {
     node::cluster_id(&[NodeId(default.cluster_id()), NodeId(id.0)])
 }
 
-fn send_bulk(peers: &Arc<Peers>, to: NodeId, frame: &Bytes) {
-    let mut outbox = Outbox::new(peers.clone());
-    outbox.push(&Dest::Node(to), Lane::Bulk, frame);
-    outbox.flush();
-}
-
 impl Router {
     /// Waits while the core is behind, which slows the peer down.
     fn post(&self, input: Input) {
         self.core.send(input).ok(); // or the keyspace has stopped
-    }
-
-    fn answer(&self, from: NodeId, id: u64, question: Bytes) {
-        send_bulk(&self.peers, from, &transport::answer_frame(id, &(self.questions)(question)));
     }
 }
 
@@ -171,8 +148,8 @@ impl Deliver for Router {
                 Frame::Protocol(bytes) => self.post(Input::Peer { from, message: Wire::from_bytes(bytes)? }),
                 // Round trips are measured by group 0's links.
                 Frame::Question { body, .. } if body == transport::rtt::PROBE => {}
-                Frame::Question { id, body } => self.answer(from, id, body),
-                Frame::Answer { id, body } => self.rpc.answered(id, body),
+                Frame::Question { id, body } => self.calls.on_question(from, id, body),
+                Frame::Answer { id, body } => self.calls.on_answer(id, body),
                 Frame::Introduction(urls) => self.peers.introduce(from, urls),
             }
         }

@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use crossbeam_channel::Sender;
 use disk::StateEngine;
+use rpc::{Codec, Method, Registration, Rpc};
 use storage::Engine;
-use types::{Reader, Wire, WireError};
 
 use crate::core_thread::Input;
 use crate::error::FaultCell;
@@ -15,11 +14,20 @@ use crate::listing::Page;
 /// How long an answer may take.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(crate) enum Question {
-    /// Answered by a [`Page`].
-    List { cursor: u64 },
-    /// Answered by the digest of the ring that the core works with.
-    RingDigest,
+/// The page at a cursor.
+pub(crate) const LIST: Question<u64, Page> =
+    Question { method: Method::new("ring.list", Codec::WIRE, Codec::WIRE), answer: Respondent::list };
+
+/// The digest of the ring that the core works with.
+pub(crate) const RING_DIGEST: Question<(), u64> = Question {
+    method: Method::new("ring.digest", Codec::EMPTY, Codec::WIRE),
+    answer: Respondent::ring_digest,
+};
+
+pub(crate) struct Question<Q, R> {
+    pub(crate) method: Method<Q, R>,
+    /// Blocks.
+    answer: fn(&Respondent, Q) -> Option<R>,
 }
 
 /// Answers questions from this member's replica.
@@ -30,43 +38,27 @@ pub(crate) struct Respondent {
     pub(crate) fault: FaultCell,
 }
 
-impl Respondent {
-    /// Blocks. The answer is empty if there is none.
-    pub(crate) fn answer(&self, question: Bytes) -> Bytes {
-        let answer = Question::from_bytes(question).ok().and_then(|question| match question {
-            Question::List { cursor } => self.list(cursor).map(|page| page.to_bytes()),
-            Question::RingDigest => self.ring_digest().map(|digest| digest.to_bytes()),
-        });
-        answer.unwrap_or_default()
+impl<Q: Send + 'static, R: Send + 'static> Question<Q, R> {
+    /// This member's own answer.
+    pub(crate) async fn answer(&self, local: Respondent, request: Q) -> Option<R> {
+        let answer = self.answer;
+        tokio::task::spawn_blocking(move || answer(&local, request)).await.ok()?
     }
 
+    pub(crate) fn serve(&'static self, rpc: &Rpc, local: &Respondent) -> Registration {
+        let local = local.clone();
+        rpc.serve(&self.method, move |request| self.answer(local.clone(), request))
+    }
+}
+
+impl Respondent {
     fn list(&self, cursor: u64) -> Option<Page> {
         Page::read(&self.engine.view(), cursor).map_err(|error| self.fault.set(error.into())).ok()
     }
 
-    fn ring_digest(&self) -> Option<u64> {
+    fn ring_digest(&self, (): ()) -> Option<u64> {
         let (reply, answer) = crossbeam_channel::bounded(1);
         self.core.send_timeout(Input::RingDigest(reply), ANSWER_TIMEOUT).ok()?;
         answer.recv_timeout(ANSWER_TIMEOUT).ok()
-    }
-}
-
-impl Wire for Question {
-    fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Question::List { cursor } => {
-                out.push(0);
-                cursor.encode(out);
-            }
-            Question::RingDigest => out.push(1),
-        }
-    }
-
-    fn decode(input: &mut Reader) -> Result<Question, WireError> {
-        match u8::decode(input)? {
-            0 => Ok(Question::List { cursor: Wire::decode(input)? }),
-            1 => Ok(Question::RingDigest),
-            tag => Err(WireError::Tag { what: "question of an eventual keyspace", tag }),
-        }
     }
 }

@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use anti_entropy::{Config, Member, Node, Ring};
 use keyspaces::{Catalog, GroupId, Keyspace, Keyspaces};
 use node::MemberInfo;
+use rpc::Registration;
 use storage::Identity;
 use tokio::task::JoinSet;
 use types::NodeId;
@@ -15,7 +16,7 @@ use crate::core_thread::{Clock, CoreThread, Input};
 use crate::error::{Fault, FaultCell};
 use crate::links::{self, Links, Receivers};
 use crate::options::Options;
-use crate::questions::Respondent;
+use crate::questions::{LIST, RING_DIGEST, Respondent};
 use crate::store::{Shared, Store};
 use crate::wal::Wal;
 use crate::{directory, drain};
@@ -40,6 +41,7 @@ pub(crate) struct Replica {
     config: Config,
     thread: JoinHandle<()>,
     drain: JoinSet<()>,
+    questions: [Registration; 2],
 }
 
 impl Definition {
@@ -94,10 +96,9 @@ impl Replica {
 
         let (inputs, inbox) = crossbeam_channel::bounded(INPUTS_MAX);
         let local = Respondent { engine: wal.engine().clone(), core: inputs.clone(), fault: fault.clone() };
-        let respondent = local.clone();
-        let questions = Box::new(move |question| respondent.answer(question));
-        let receivers = Receivers { core: inputs, questions, fault: fault.clone() };
-        let links = Arc::new(Links::open(&cluster, settings, definition.id, receivers)?);
+        let receivers = Receivers { core: inputs, fault: fault.clone() };
+        let links = Arc::new(Links::open(keyspaces, definition.id, receivers)?);
+        let questions = [LIST.serve(links.rpc(), &local), RING_DIGEST.serve(links.rpc(), &local)];
 
         let driver = CoreThread::new(id, (core, clock), wal, links.clone(), settings.election_timeout);
         let published = driver.subscribe();
@@ -118,7 +119,7 @@ impl Replica {
             requests: Default::default(),
             quorum_failures: Default::default(),
         }));
-        Ok(Replica { store, config, thread, drain: JoinSet::new() })
+        Ok(Replica { store, config, thread, drain: JoinSet::new(), questions })
     }
 
     /// Takes the keyspace's ring and the cluster's members as they are now.
@@ -145,6 +146,7 @@ impl Replica {
 
     /// Ends its threads. All that was acknowledged is in the log. Blocks.
     pub(crate) fn stop(self) {
+        drop(self.questions);
         self.store.0.links.close();
         self.store.0.local.core.send(Input::Stop).ok(); // or it has reported a fault
         self.thread.join().ok(); // it catches its own panics

@@ -9,14 +9,14 @@ use futures_util::future::{join_all, try_join_all};
 use metrics::Counter;
 use storage::Engine;
 use tokio::sync::{oneshot, watch};
-use types::{NodeId, Wire};
+use types::NodeId;
 
 use crate::core_thread::{Input, Published};
 use crate::error::Error;
 use crate::links::Links;
 use crate::listing::{Listing, Page, Row, Source};
 use crate::options::Options;
-use crate::questions::{ANSWER_TIMEOUT, Question, Respondent};
+use crate::questions::{ANSWER_TIMEOUT, LIST, Question, Respondent};
 
 /// Rows of a backup that are written at the same time.
 const RESTORE_BATCH_ROWS: usize = 128;
@@ -131,7 +131,7 @@ impl Store {
         let rounds = if source == Source::Complete { 2 } else { 1 };
         let (mut pages, mut unreachable) = (Vec::new(), Vec::new());
         for _ in 0..rounds {
-            let answers = join_all(members.iter().map(|member| self.ask(*member, Question::List { cursor })));
+            let answers = join_all(members.iter().map(|member| self.ask(*member, &LIST, cursor)));
             for (member, page) in members.iter().zip(answers.await) {
                 match page {
                     Some(page) => pages.push(page),
@@ -197,17 +197,19 @@ impl Store {
     }
 
     /// Asks any member, this one included. `None` if it is down or does not answer.
-    pub(crate) async fn ask<T: Wire>(&self, member: NodeId, question: Question) -> Option<T> {
-        let question = question.to_bytes();
-        let answer = if member == self.0.cluster.id() {
-            let local = self.0.local.clone();
-            tokio::task::spawn_blocking(move || local.answer(question)).await.ok()?
-        } else if self.0.published.borrow().down.contains(&member) {
+    pub(crate) async fn ask<Q: Send + 'static, R: Send + 'static>(
+        &self,
+        member: NodeId,
+        question: &Question<Q, R>,
+        request: Q,
+    ) -> Option<R> {
+        if member == self.0.cluster.id() {
+            return question.answer(self.0.local.clone(), request).await;
+        }
+        if self.0.published.borrow().down.contains(&member) {
             return None;
-        } else {
-            self.0.links.ask(member, &question, ANSWER_TIMEOUT).await?
-        };
-        T::from_bytes(answer).ok()
+        }
+        self.0.links.rpc().call(member, &question.method, &request, ANSWER_TIMEOUT).await.ok()
     }
 
     fn ring_members(&self) -> Vec<NodeId> {

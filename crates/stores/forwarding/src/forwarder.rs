@@ -6,25 +6,19 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use http::StatusCode;
 use keyspaces::{Catalog, DEFAULT, GroupId, Keyspace, KeyspaceError, Keyspaces, RunningGroup};
 use rand::seq::SliceRandom;
+use rpc::{CallError, Cause, Codec, Stream, StreamMethod};
 use service_kit::{ApiError, Host};
 use serving::{Shutdown, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, copy, split};
-use types::{NodeId, Wire};
+use types::NodeId;
 
-use crate::carrier::Carrier;
 use crate::origin::Origin;
-use crate::tunnel::{Tunnel, Tunnels};
 
-/// The name, among the members, of the service that accepts tunnels.
-const OPEN_SERVICE: &str = "tunnel";
-
-/// The answers to an [`Open`].
-const ACCEPTED: &[u8] = b"accepted";
-const DECLINED: &[u8] = b"declined";
+/// Carries one client connection to a host.
+const TUNNEL: StreamMethod<Open> = StreamMethod::new("tunnel", Codec::WIRE);
 
 /// How long one host may take to accept a tunnel, and how long all of them are tried.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,8 +35,6 @@ type Handler = Arc<dyn Fn(Incoming) -> Pin<Box<dyn Future<Output = ()> + Send>> 
 pub struct Forwarder {
     pub(crate) host: Host,
     pub(crate) keyspaces: Keyspaces,
-    tunnels: Tunnels,
-    carrier: Arc<Carrier>,
     handlers: Arc<Mutex<BTreeMap<&'static str, Handler>>>,
 }
 
@@ -50,7 +42,7 @@ pub struct Forwarder {
 #[derive(Debug)]
 pub struct Incoming {
     /// Its bytes, without TLS.
-    pub stream: Tunnel,
+    pub stream: Stream,
     /// The keyspace that it wants.
     pub keyspace: String,
     /// Who it is.
@@ -72,8 +64,6 @@ pub enum ForwardError {
 
 /// Asks a host to take a tunnel.
 struct Open {
-    tunnel: u64,
-    from: NodeId,
     group: GroupId,
     protocol: String,
     /// Whether a host that knows no leader should decline, so that another is tried.
@@ -82,20 +72,15 @@ struct Open {
 }
 
 types::wire_fields! {
-    Open { tunnel, from, group, protocol, needs_leader, origin }
+    Open { group, protocol, needs_leader, origin }
 }
 
 impl Forwarder {
     /// Starts answering the other members, until this one stops.
     pub fn start(host: Host, keyspaces: Keyspaces) -> Forwarder {
-        let tunnels = Tunnels::default();
-        let carrier = Carrier::start(host.clone(), keyspaces.clone(), tunnels.clone());
-        let forwarder = Forwarder { host, keyspaces, tunnels, carrier, handlers: Arc::default() };
-        let opener = forwarder.clone();
-        forwarder.host.serve_peers(OPEN_SERVICE, move |request| {
-            let accepted = Open::from_bytes(request).ok().and_then(|open| opener.accept(open));
-            std::future::ready(Bytes::from_static(accepted.map_or(DECLINED, |()| ACCEPTED)))
-        });
+        let forwarder = Forwarder { host, keyspaces, handlers: Arc::default() };
+        let (host, acceptor) = (&forwarder.host, forwarder.clone());
+        host.keep_serving(host.rpc().serve_streams(&TUNNEL, move |open| acceptor.accept(open)));
         forwarder.serve_users();
         let stopping = forwarder.clone();
         tokio::spawn(async move {
@@ -115,7 +100,7 @@ impl Forwarder {
 
     /// Returns when no tunnel has anything more to send. A member that stops should wait for that.
     pub async fn drained(&self) {
-        self.tunnels.drained().await;
+        self.host.rpc().drained().await;
     }
 
     /// The group to forward to; `None` if this member serves the shard, or there is no such shard.
@@ -167,20 +152,17 @@ impl Forwarder {
         group: GroupId,
         protocol: &str,
         origin: &Origin,
-    ) -> Result<(NodeId, Tunnel), ForwardError> {
+    ) -> Result<(NodeId, Stream), ForwardError> {
         let deadline = Instant::now() + CONNECT_TIMEOUT;
         while Instant::now() < deadline {
             let mut hosts = self.other_hosts(group);
             for needs_leader in [true, false] {
                 for host in std::mem::take(&mut hosts) {
-                    let (from, protocol, origin) = (self.me(), protocol.to_owned(), origin.clone());
-                    let open = Open { tunnel: rand::random(), from, group, protocol, needs_leader, origin };
-                    let (registered, input) = self.tunnels.register(open.tunnel);
-                    match self.host.ask_peer(host, OPEN_SERVICE, &open.to_bytes(), OPEN_TIMEOUT).await {
-                        Ok(answer) if answer == ACCEPTED => {
-                            return Ok((host, registered.start(input, self.carrier.link(host))));
-                        }
-                        Ok(_) => hosts.push(host),
+                    let open =
+                        Open { group, protocol: protocol.to_owned(), needs_leader, origin: origin.clone() };
+                    match self.host.rpc().open(host, &TUNNEL, &open, OPEN_TIMEOUT).await {
+                        Ok(tunnel) => return Ok((host, tunnel)),
+                        Err(CallError::NotSent(Cause::Declined)) => hosts.push(host),
                         Err(error) => tracing::debug!(%host, "cannot forward a client to a member: {error}"),
                     }
                 }
@@ -213,28 +195,35 @@ impl Forwarder {
         hosts.shuffle(&mut rand::rng());
         hosts.sort_by_cached_key(|&host| {
             let is_far = catalog.zone(host) != catalog.zone(me);
-            (!self.host.is_connected(host), !self.keyspaces.is_responsive(host), is_far)
+            (!self.host.rpc().is_connected(host), !self.keyspaces.is_responsive(host), is_far)
         });
         hosts
     }
 
-    fn accept(&self, open: Open) -> Option<()> {
-        let Open { tunnel, from, group, protocol, needs_leader, origin } = open;
+    /// Returns the function that serves the tunnel, unless this member should not.
+    fn accept(&self, open: Open) -> Option<impl FnOnce(Stream) + use<>> {
+        let Open { group, protocol, needs_leader, origin } = open;
         let replica = self.serving_replica(group).filter(|_| self.is_host(self.me(), group))?;
         if needs_leader && replica.node.leader().is_none() {
             return None;
         }
         let handler = self.handlers().get(protocol.as_str())?.clone();
-        let (registered, input) = self.tunnels.register(tunnel);
-        let (stream, mut tasks) = (registered.start(input, self.carrier.link(from)), Tasks::default());
-        let keyspace = replica.keyspace.clone();
-        let served = handler(Incoming { stream, keyspace, origin, shutdown: tasks.shutdown() });
+        let (forwarder, keyspace) = (self.clone(), replica.keyspace.clone());
+        Some(move |stream| {
+            let tasks = Tasks::default();
+            let served = handler(Incoming { stream, keyspace, origin, shutdown: tasks.shutdown() });
+            forwarder.supervise(group, tasks, served);
+        })
+    }
+
+    /// Runs `served`, and stops it when the group leaves this member or the member stops.
+    fn supervise(self, group: GroupId, mut tasks: Tasks, served: impl Future<Output = ()> + Send + 'static) {
         let (done, is_done) = tokio::sync::oneshot::channel::<()>();
         tasks.spawn(async move {
             served.await;
             drop(done);
         });
-        let Forwarder { host, keyspaces, .. } = self.clone();
+        let Forwarder { host, keyspaces, .. } = self;
         tokio::spawn(async move {
             tokio::select! {
                 _ = is_done => {}
@@ -243,7 +232,6 @@ impl Forwarder {
             }
             tasks.stop(DRAIN_TIMEOUT).await;
         });
-        Some(())
     }
 
     fn handlers(&self) -> MutexGuard<'_, BTreeMap<&'static str, Handler>> {

@@ -10,8 +10,10 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use keyspaces::GroupId;
+use rpc::Stream;
 use service_kit::Host;
 use serving::http::Body;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
 use types::NodeId;
@@ -19,7 +21,6 @@ use types::NodeId;
 use crate::forwarder::{CONNECT_TIMEOUT, ForwardError, Forwarder, splice};
 use crate::origin::Origin;
 use crate::request_body::{AbortGuard, abortable};
-use crate::tunnel::Tunnel;
 
 /// The protocol of tunnels that lead to the APIs of a host's client port.
 pub const API_PROTOCOL: &str = "api";
@@ -71,7 +72,7 @@ impl Forwarder {
         let origin = Origin::of(&request);
         let upstream = upstreams.0.lock().await.entry(group).or_default().clone();
         let mut open = timeout(CONNECT_TIMEOUT, upstream.lock()).await.map_err(|_| ForwardError::NoHost)?;
-        let is_usable = |host: NodeId| self.is_host(host, group) && self.host.is_connected(host);
+        let is_usable = |host: NodeId| self.is_host(host, group) && self.host.rpc().is_connected(host);
         let sender = match &*open {
             Some((host, sender)) if !sender.is_closed() && is_usable(*host) => sender.clone(),
             _ => {
@@ -86,7 +87,9 @@ impl Forwarder {
     }
 }
 
-async fn handshake(tunnel: Tunnel) -> Result<http2::SendRequest<Body>, ForwardError> {
+async fn handshake(
+    tunnel: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<http2::SendRequest<Body>, ForwardError> {
     let handshake = http2::Builder::new(TokioExecutor::new())
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -107,7 +110,7 @@ async fn send_http2(
 /// A websocket is relayed until this `member` stops.
 async fn send_http1(
     member: &Host,
-    tunnel: Tunnel,
+    tunnel: Stream,
     request: Request<Body>,
 ) -> Result<Response<Body>, ForwardError> {
     let (mut request, guard) = abortable(request);

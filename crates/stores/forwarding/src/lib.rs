@@ -1,7 +1,7 @@
-//! Passes clients' connections and requests to a member that hosts their keyspace, over the peer connections.
+//! Passes clients' connections and requests to a member that hosts their keyspace, over the peer RPC.
 //!
 //! ```text
-//!   client ──TLS──▶ a member without a replica ══ tunnel, in group 0's peer connections ══▶ a host ──▶ the same front-end
+//!   client ──TLS──▶ a member without a replica ══ tunnel: an RPC stream ══▶ a host ──▶ the same front-end
 //! ```
 //!
 //! The first member ends the client's TLS, and tells the host the client's address and certificate ([`Origin`]). The host checks tokens,
@@ -13,17 +13,14 @@
 //!
 //! Not here: where replicas belong (`catalog`), and Redis Cluster's redirections.
 
-mod carrier;
 mod forwarder;
 mod http_client;
 mod origin;
 mod request_body;
 mod routes;
-mod tunnel;
 mod users;
 
 pub use forwarder::{ForwardError, Forwarder, Incoming};
 pub use http_client::{API_PROTOCOL, Upstreams};
 pub use origin::{Forwarded, Origin};
 pub use routes::{ForwardingRoutes, Target};
-pub use tunnel::Tunnel;

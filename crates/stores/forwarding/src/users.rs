@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use keyspaces::ETCD;
+use rpc::{Codec, Method};
 
 use crate::forwarder::Forwarder;
 
-const SERVICE: &str = "copy-users";
+const COPY_USERS: Method<(), ()> = Method::new("copy-users", Codec::EMPTY, Codec::EMPTY);
 
 /// A host that takes longer makes its copy later, and refuses the keyspace's clients from when it has learned of the change.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ impl Forwarder {
         let mut hosts: BTreeSet<_> = remote.flat_map(|(_, group)| group.hosts()).collect();
         hosts.remove(&self.me());
         let calls: Vec<_> =
-            hosts.iter().map(|host| self.host.ask_peer(*host, SERVICE, b"", TIMEOUT)).collect();
+            hosts.iter().map(|host| self.host.rpc().call(*host, &COPY_USERS, &(), TIMEOUT)).collect();
         for (host, answer) in hosts.iter().zip(join_all(calls).await) {
             if let Err(error) = answer {
                 tracing::warn!("cannot tell member {host} of a change of users: {error}");
@@ -34,15 +34,13 @@ impl Forwarder {
 
     pub(crate) fn serve_users(&self) {
         let keyspaces = self.keyspaces.clone();
-        self.host.serve_peers(SERVICE, move |_| {
+        self.host.serve_peers(&COPY_USERS, move |()| {
             let keyspaces = keyspaces.clone();
             async move {
                 // Its read barrier brings the change here.
-                if keyspaces.current_catalog().await.is_err() {
-                    return Bytes::new();
-                }
+                keyspaces.current_catalog().await.ok()?;
                 keyspaces.publish_users().await;
-                Bytes::from_static(b"done")
+                Some(())
             }
         });
     }

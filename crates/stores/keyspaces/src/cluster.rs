@@ -9,6 +9,7 @@ use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Repli
 use futures_util::future::join_all;
 use kv::{Caller, ClusterChange, Command, Response, StoredCatalog};
 use node::{Feature, ProposeError, Version};
+use rpc::Rpc;
 use tokio::sync::{Notify, watch};
 use types::{NodeId, Wire};
 
@@ -42,6 +43,7 @@ pub(crate) struct Shared {
     /// Group 0's; the other groups take their settings from it.
     pub(crate) config: node::Config,
     pub(crate) settings: Settings,
+    rpc: Rpc,
     pub(crate) running: watch::Sender<Running>,
     /// Tells the host that the catalog may have changed.
     pub(crate) wake_host: Notify,
@@ -96,7 +98,12 @@ impl Running {
 }
 
 impl Keyspaces {
-    pub(crate) fn new(default: kv_store::Handle, config: node::Config, mut settings: Settings) -> Keyspaces {
+    pub(crate) fn new(
+        default: kv_store::Handle,
+        config: node::Config,
+        mut settings: Settings,
+        rpc: Rpc,
+    ) -> Keyspaces {
         settings.models.insert(0, Arc::new(EtcdModel));
         let node = node::Handle::clone(&default);
         let replica = Replica { member: default.id(), serial: 0 };
@@ -108,6 +115,7 @@ impl Keyspaces {
             default,
             config,
             settings,
+            rpc,
             running,
             wake_host,
             wake_reconciler,
@@ -124,6 +132,11 @@ impl Keyspaces {
     /// `system`. It costs one atomic load, and never turns false again.
     pub fn has(&self, feature: Feature) -> bool {
         self.0.config.port.version.has(feature)
+    }
+
+    /// Calls the other members, and serves their calls.
+    pub fn rpc(&self) -> &Rpc {
+        &self.0.rpc
     }
 
     /// This member's replica of a group, also while it is being moved here or away.

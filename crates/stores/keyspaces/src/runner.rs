@@ -1,6 +1,7 @@
 //! The background tasks of a member's keyspaces, from start to stop.
 
 use futures_util::future::join_all;
+use rpc::Rpc;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
@@ -13,6 +14,7 @@ use crate::{leadership, reconciler, status};
 #[derive(Debug)]
 pub struct Runner {
     keyspaces: Keyspaces,
+    rpc_listener: rpc::Listener,
     stop: oneshot::Sender<()>,
     host: JoinSet<Result<(), GroupFailure>>,
     /// The reconciler, the status messages and the leadership transfers.
@@ -22,14 +24,15 @@ pub struct Runner {
 impl Runner {
     /// Follows the catalog in `default`, which was started from `config`. Must be called inside a tokio runtime.
     pub fn start(default: kv_store::Handle, config: node::Config, settings: Settings) -> Runner {
-        let keyspaces = Keyspaces::new(default, config, settings);
+        let (rpc, rpc_listener) = Rpc::start(node::Handle::clone(&default));
+        let keyspaces = Keyspaces::new(default, config, settings, rpc);
         let (stop, stopped) = oneshot::channel();
         let (mut host, mut background) = (JoinSet::new(), JoinSet::new());
         host.spawn(Host::new(keyspaces.clone()).run(stopped));
         background.spawn(reconciler::run(keyspaces.clone()));
         background.spawn(status::run(keyspaces.clone()));
         background.spawn(leadership::run(keyspaces.clone()));
-        Runner { keyspaces, stop, host, background }
+        Runner { keyspaces, rpc_listener, stop, host, background }
     }
 
     /// Access for front-ends.
@@ -56,6 +59,7 @@ impl Runner {
     /// Stops every group but group 0, which must be stopped afterwards.
     pub async fn stop(mut self) {
         self.background.shutdown().await;
+        self.rpc_listener.stop().await;
         self.stop.send(()).ok(); // or the host has failed
         self.host.join_next().await;
     }

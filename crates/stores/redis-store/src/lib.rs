@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   front-end ──▶ Link ──┬──▶ Shard: this member's replica
-//!                        └──▶ peer connection ──▶ remote::Server on a host ──▶ Shard
+//!                        └──▶ peer RPC ──▶ remote::Server on a host ──▶ Shard
 //! ```
 //!
 //! Not here: any client protocol.

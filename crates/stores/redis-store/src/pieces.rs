@@ -1,11 +1,11 @@
-//! A long stream of bytes that is produced on demand, and handed out in pieces that suit a peer connection.
+//! A long stream of bytes that is produced on demand, and handed out in pieces.
 
 use bytes::Bytes;
 use redis::reshard::SlotSet;
 
 use crate::shard::{RunError, Shard};
 
-/// Peer connections also carry the heartbeats of group 0, which a large frame would hold up.
+/// The most that one answer to another member holds.
 pub(crate) const PIECE_BYTES: usize = 1 << 20;
 
 type Chunks = Box<dyn Iterator<Item = Vec<u8>> + Send>;

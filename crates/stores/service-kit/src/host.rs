@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use http::{Request, StatusCode};
 use kv_store::{Handle, MemberInfo};
+use rpc::Rpc;
 use serving::login::{Passwords, Tokens};
 use serving::{Peer, Shutdown};
 use types::NodeId;
 
 use crate::error::ApiError;
 use crate::outbound::Outbound;
-use crate::peers::PeerServices;
 use crate::store::{Store, StoreLimits};
 use crate::users::{Identity, Users};
 
@@ -57,6 +57,8 @@ pub struct HostSettings {
     pub passwords: Passwords,
     /// Where services may connect.
     pub outbound: Outbound,
+    /// Reaches the other members.
+    pub rpc: Rpc,
     /// Tells that the member stops.
     pub shutdown: Shutdown,
 }
@@ -72,17 +74,16 @@ struct Parts {
     users: Users,
     outbound: Outbound,
     shutdown: Shutdown,
-    peer_services: PeerServices,
+    rpc: Rpc,
 }
 
 impl Host {
     /// A member whose default keyspace is `default`.
     pub fn new(default: Handle, directory: Arc<dyn Directory>, settings: HostSettings) -> Host {
-        let HostSettings { limits, tokens, passwords, outbound, shutdown } = settings;
+        let HostSettings { limits, tokens, passwords, outbound, rpc, shutdown } = settings;
         let default = Store::new(default, limits);
         let users = Users::new(default.clone(), tokens, passwords);
-        let peer_services = PeerServices::default();
-        Host(Arc::new(Parts { default, directory, limits, users, outbound, shutdown, peer_services }))
+        Host(Arc::new(Parts { default, directory, limits, users, outbound, shutdown, rpc }))
     }
 
     /// An etcd keyspace that a client has named. Use it [`by`](Store::by) that client.
@@ -155,6 +156,11 @@ impl Host {
         &self.0.outbound
     }
 
+    /// Calls to the other members.
+    pub fn rpc(&self) -> &Rpc {
+        &self.0.rpc
+    }
+
     /// This member's id.
     pub fn member_id(&self) -> u64 {
         self.0.default.handle().id().0
@@ -184,14 +190,6 @@ impl Host {
                 () = shutdown.requested() => {}
             }
         });
-    }
-
-    pub(crate) fn default_store(&self) -> &Store {
-        &self.0.default
-    }
-
-    pub(crate) fn peer_services(&self) -> &PeerServices {
-        &self.0.peer_services
     }
 
     fn find(&self, name: &str) -> Option<Store> {

@@ -15,7 +15,6 @@
 mod branches;
 mod compactor;
 mod error;
-mod forward;
 mod host;
 pub mod json;
 pub mod ops;
@@ -33,7 +32,7 @@ pub use error::{ApiError, StoreError};
 pub use host::{DEFAULT, Directory, Host, HostSettings, SYSTEM};
 pub use kv_store::{LeaseTimes, MemberInfo};
 pub use outbound::{AllowList, AllowListError, Outbound, OutboundError};
-pub use peers::{PeerAnswer, PeerError};
+pub use peers::PeerAnswer;
 pub use store::{Store, StoreLimits};
 pub use users::{Identity, LoginError, Users};
 pub use watch::Watch;

@@ -149,6 +149,8 @@ fn new_host(nodes: &BTreeMap<&'static str, Node>, tasks: &Tasks) -> Host {
         tokens: Tokens::new(Duration::from_secs(300), None),
         passwords: Passwords::new(BCRYPT_COST),
         outbound: Outbound::new("127.0.0.0/8,::1".parse().expect("loopback")),
+        // The only member gets no calls, so its listener may go.
+        rpc: rpc::Rpc::start(node::Handle::clone(&nodes[DEFAULT].handle())).0,
         shutdown: tasks.shutdown(),
     };
     Host::new(nodes[DEFAULT].handle(), Arc::new(handles), settings)

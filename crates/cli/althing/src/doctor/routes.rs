@@ -1,6 +1,4 @@
 //! Serves `/althing/v1/doctor`: the same findings, from facts that a member gathers over the peer port.
-//!
-//! A member's answer is its length-prefixed `StatusResponse`, followed by the text of its metrics.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -11,7 +9,8 @@ use etcd::proto::etcdserverpb::StatusResponse;
 use http::{Method, Request, Response};
 use keyspaces::Keyspaces;
 use prost::Message;
-use service_kit::{ApiError, DEFAULT, Host, MemberInfo, PeerError, json};
+use rpc::{Cause, Codec};
+use service_kit::{ApiError, DEFAULT, Host, MemberInfo, json};
 use serving::http::{Answer, Body, Routes};
 
 use super::facts::{Facts, Finding, Member, State};
@@ -21,8 +20,11 @@ use crate::client::metrics_page::Page;
 use crate::keyspace::describe_placement;
 
 const PATH: &str = "/althing/v1/doctor";
-/// This service's name among the members.
-const SERVICE: &str = "doctor";
+const DESCRIBE: rpc::Method<(), Description> = rpc::Method::new(
+    "doctor",
+    Codec::EMPTY,
+    Codec { encode: Description::encode, decode: Description::decode },
+);
 const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Lines of the metrics that no finding needs. They are most of the page, and grow with the routes.
@@ -46,7 +48,7 @@ impl DoctorRoutes {
     /// Starts answering the other members.
     pub fn start(self) -> Arc<DoctorRoutes> {
         let inspector = self.inspector.clone();
-        self.host.serve_peers(SERVICE, move |_| describe(inspector.clone()));
+        self.host.serve_peers(&DESCRIBE, move |()| describe(inspector.clone()));
         Arc::new(self)
     }
 
@@ -75,18 +77,21 @@ impl DoctorRoutes {
     async fn members(&self) -> Vec<Member> {
         let asked_at = SystemTime::now();
         let (own, peers) =
-            tokio::join!(describe(self.inspector.clone()), self.host.ask_peers(SERVICE, b"", PEER_TIMEOUT));
+            tokio::join!(describe(self.inspector.clone()), self.host.ask_peers(&DESCRIBE, &(), PEER_TIMEOUT));
         let examine = |member: MemberInfo| {
             let id = member.id.0;
             let answer = match peers.iter().find(|peer| peer.id == id) {
-                Some(peer) => peer.answer.clone(),
-                None if id == self.host.member_id() => Ok(own.clone()),
-                None => Err(PeerError::Disconnected),
+                Some(peer) => peer.answer.clone().map_err(rpc::CallError::cause),
+                None if id == self.host.member_id() => own.clone().ok_or(Cause::Declined),
+                None => Err(Cause::Disconnected),
             };
             let state = match answer {
-                Ok(answer) => decode(answer, asked_at, self.round_trip(id)),
-                Err(PeerError::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
-                Err(PeerError::NoAnswer) => {
+                Ok(answer) => Ok(answer.into_state(asked_at, self.round_trip(id))),
+                Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
+                Err(_) if id == self.host.member_id() => {
+                    Err(CallError::unreachable("it cannot read its own state"))
+                }
+                Err(_) => {
                     Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
                 }
             };
@@ -106,22 +111,34 @@ impl DoctorRoutes {
     }
 }
 
-/// This member's answer; empty if it cannot give one.
-async fn describe(inspector: Inspector) -> Bytes {
-    let Some(status) = inspector.status().await else { return Bytes::new() };
+/// What a member says about itself.
+#[derive(Clone)]
+struct Description {
+    status: StatusResponse,
+    metrics: String,
+}
+
+async fn describe(inspector: Inspector) -> Option<Description> {
+    let status = inspector.status().await?;
     let metrics =
         tokio::task::spawn_blocking(move || inspector.metrics()).await.ok().flatten().unwrap_or_default();
     let is_needed = |line: &&str| !OMITTED_PREFIXES.iter().any(|prefix| line.starts_with(prefix));
-    let mut answer = status.encode_length_delimited_to_vec();
-    metrics.split_inclusive('\n').filter(is_needed).for_each(|line| answer.extend(line.as_bytes()));
-    answer.into()
+    Some(Description { status, metrics: metrics.split_inclusive('\n').filter(is_needed).collect() })
 }
 
-fn decode(mut answer: Bytes, asked_at: SystemTime, round_trip: Duration) -> Result<State, CallError> {
-    let status = StatusResponse::decode_length_delimited(&mut answer)
-        .map_err(|_| CallError::unreachable("it cannot read its own state"))?;
-    let page = Page(String::from_utf8_lossy(&answer).into_owned());
-    Ok(members::state(status.into(), round_trip, Some((page, asked_at + round_trip / 2))))
+impl Description {
+    fn encode(&self) -> Bytes {
+        [&self.status.encode_length_delimited_to_vec(), self.metrics.as_bytes()].concat().into()
+    }
+
+    fn decode(mut bytes: Bytes) -> Option<Description> {
+        let status = StatusResponse::decode_length_delimited(&mut bytes).ok()?;
+        Some(Description { status, metrics: String::from_utf8_lossy(&bytes).into_owned() })
+    }
+
+    fn into_state(self, asked_at: SystemTime, round_trip: Duration) -> State {
+        members::state(self.status.into(), round_trip, Some((Page(self.metrics), asked_at + round_trip / 2)))
+    }
 }
 
 impl Routes for DoctorRoutes {

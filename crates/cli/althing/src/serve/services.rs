@@ -181,6 +181,7 @@ fn host(keyspaces: &Keyspaces, api: &ServerConfig, allowed: &AllowList, shutdown
         tokens: Tokens::new(api.auth_token_ttl, api.jwt.clone()),
         passwords: Passwords::new(api.bcrypt_cost),
         outbound: Outbound::new(allowed.clone()),
+        rpc: keyspaces.rpc().clone(),
         shutdown,
     };
     Host::new(keyspaces.default_store().clone(), Arc::new(EtcdKeyspaces(keyspaces.clone())), settings)

@@ -3,12 +3,20 @@
 use bytes::{Buf, Bytes};
 use http::{HeaderValue, Response, StatusCode, header};
 use kv::Caller;
+use rpc::{Codec, Method};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, json};
 use serving::http::{Body, full_body};
 
 use crate::rows;
+
+/// Passes a request to the leader. A member that does not lead declines it.
+pub const FORWARD: Method<Call, Reply> = Method::new(
+    "transactions",
+    Codec { encode: Call::encode, decode: Call::decode },
+    Codec { encode: Reply::encode, decode: Reply::decode },
+);
 
 /// A request whose sender has been identified.
 pub struct Call {
@@ -30,11 +38,11 @@ pub struct Head {
 
 impl Call {
     /// A line of JSON, then the body.
-    pub fn encode(&self) -> Vec<u8> {
-        [&rows::encode(&self.head)[..], b"\n", &self.body].concat()
+    fn encode(&self) -> Bytes {
+        [&rows::encode(&self.head)[..], b"\n", &self.body].concat().into()
     }
 
-    pub fn decode(bytes: &Bytes) -> Option<Call> {
+    fn decode(bytes: Bytes) -> Option<Call> {
         let end = bytes.iter().position(|byte| *byte == b'\n')?;
         Some(Call { head: serde_json::from_slice(&bytes[..end]).ok()?, body: bytes.slice(end + 1..) })
     }
@@ -82,11 +90,11 @@ impl Reply {
     }
 
     /// The status in two bytes, then the body.
-    pub fn encode(&self) -> Bytes {
+    fn encode(&self) -> Bytes {
         [&self.status.as_u16().to_be_bytes()[..], &self.body].concat().into()
     }
 
-    pub fn decode(mut bytes: Bytes) -> Option<Reply> {
+    fn decode(mut bytes: Bytes) -> Option<Reply> {
         Some(Reply { status: StatusCode::from_u16(bytes.try_get_u16().ok()?).ok()?, body: bytes })
     }
 

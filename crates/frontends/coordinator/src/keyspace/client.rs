@@ -7,13 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv::{BranchCommand, BranchId, BranchState, Caller, Need, Prepare};
+use rpc::CallError;
 use service_kit::{ApiError, Branches, DEFAULT, Host};
 use tokio::time::Instant;
-use types::{NodeId, Wire};
+use types::NodeId;
 
 use super::errors::of_store;
 use super::request::{Found, Reply, Request, Served, Step, Waiting};
-use super::serve::{SERVICE, serve};
+use super::serve::{BRANCHES, serve};
 use crate::limits::CALL_TIMEOUT;
 use crate::participant::{BranchError, ErrorKind};
 
@@ -152,12 +153,11 @@ impl Client {
         if member == self.me() {
             return serve(&self.host, request).await.map_err(Miss::Declined);
         }
-        if !self.host.is_connected(member) {
-            return Err(Miss::Declined(no_host()));
+        match self.host.rpc().call(member, &BRANCHES, request, CALL_TIMEOUT).await {
+            Ok(Some(served)) => Ok(served),
+            Ok(None) | Err(CallError::NotSent(_)) => Err(Miss::Declined(no_host())),
+            Err(CallError::Unknown(_)) => Err(Miss::Lost),
         }
-        let answer = self.host.ask_peer(member, SERVICE, &request.to_bytes(), CALL_TIMEOUT).await;
-        let served = answer.ok().and_then(|answer| Option::<Served>::from_bytes(answer).ok());
-        served.ok_or(Miss::Lost)?.ok_or_else(|| Miss::Declined(no_host()))
     }
 
     fn accept(&self, Served { instance, reply }: Served) -> Result<Reply, BranchError> {

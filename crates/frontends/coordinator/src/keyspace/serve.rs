@@ -1,29 +1,24 @@
 //! Executes the coordinator's requests on this member's replica of a keyspace.
 
-use bytes::Bytes;
 use kv::BranchCommand;
+use rpc::{Codec, Method};
 use service_kit::{Branches, Host, StoreError};
-use types::Wire;
 
 use super::errors::{of_api, of_store};
 use super::request::{Found, Reply, Request, Served, Step, Waiting};
 use crate::participant::{BranchError, ErrorKind};
 
-/// The service's name among the members. It answers a [`Request`] with an optional [`Served`]; `None` means that it was not executed.
-pub(super) const SERVICE: &str = "branches";
+/// `None` means that the request was not executed.
+pub(super) const BRANCHES: Method<Request, Option<Served>> =
+    Method::new("branches", Codec::WIRE, Codec::WIRE);
 
 /// Answers a coordinator on another member, until this member stops.
 pub fn serve_peers(host: &Host) {
     let serving = host.clone();
-    host.serve_peers(SERVICE, move |request| answer(serving.clone(), request));
-}
-
-async fn answer(host: Host, request: Bytes) -> Bytes {
-    let served = match Request::from_bytes(request) {
-        Ok(request) => serve(&host, &request).await.ok(),
-        Err(_) => None,
-    };
-    served.to_bytes()
+    host.serve_peers(&BRANCHES, move |request| {
+        let host = serving.clone();
+        async move { Some(serve(&host, &request).await.ok()) }
+    });
 }
 
 /// Fails, without any effect, if this member cannot serve the keyspace now.

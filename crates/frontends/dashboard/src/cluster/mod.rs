@@ -8,22 +8,29 @@ mod gateway;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use consensus_dispatch::ProtocolNumber;
 use keyspaces::{DEFAULT, ETCD, Keyspaces, LocatedKeyspace};
 use kv::Need;
+use rpc::{Cause, Codec, Method};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
-use service_kit::{Host, Identity, PeerError};
+use service_kit::{Host, Identity};
 
 use exposition::Exposition;
 use figures::Figures;
 use gateway::GatewayFigures;
 
-/// This service's name among the members, and its two questions.
-const SERVICE: &str = "dashboard";
-const FIGURES: &[u8] = b"figures";
-const GATEWAY: &[u8] = b"gateway";
+/// What a member reads from its metrics for another.
+struct Question<R> {
+    method: Method<(), R>,
+    answer: fn(&Exposition<'_>) -> R,
+}
+
+const FIGURES: Question<Figures> =
+    Question { method: Method::new("dashboard.figures", Codec::EMPTY, Codec::JSON), answer: Figures::of };
+const GATEWAY: Question<Option<GatewayFigures>> = Question {
+    method: Method::new("dashboard.gateway", Codec::EMPTY, Codec::JSON),
+    answer: GatewayFigures::of,
+};
 
 /// A member that takes longer is shown as not responding.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -106,14 +113,14 @@ impl Cluster {
     pub(crate) fn start(host: &Host, keyspaces: Keyspaces, metrics: MetricsSource) -> Arc<Cluster> {
         let cluster =
             Arc::new(Cluster { host: host.clone(), keyspaces, metrics, last_page: Mutex::default() });
-        let serving = cluster.clone();
-        host.serve_peers(SERVICE, move |question| serving.clone().answer(question));
+        cluster.serve(&FIGURES);
+        cluster.serve(&GATEWAY);
         cluster
     }
 
     /// Any user may see it, as with etcd's `Status` and `MemberList`.
     pub(crate) async fn overview(self: &Arc<Self>) -> Overview {
-        let mut answers = self.ask_all::<Figures>(FIGURES).await;
+        let mut answers = self.ask_all(&FIGURES).await;
         let (catalog, mut members) = (self.keyspaces.catalog(), Vec::new());
         for member in self.host.members() {
             let position = answers.iter().position(|(id, _)| *id == member.id.0);
@@ -141,7 +148,7 @@ impl Cluster {
             identity.require(&[Need::Read(key.as_bytes(), b"")]).is_ok()
         };
         let mut gateways = Vec::new();
-        for (id, answer) in self.ask_all::<Option<GatewayFigures>>(GATEWAY).await {
+        for (id, answer) in self.ask_all(&GATEWAY).await {
             if let Ok(Some(mut figures)) = answer {
                 figures.routes.retain(|route| may_read(&route.name));
                 gateways.push(Gateway { member: hex(id), figures });
@@ -171,45 +178,41 @@ impl Cluster {
         [default].into_iter().chain(others.map(describe)).collect()
     }
 
+    fn serve<R: Send + 'static>(self: &Arc<Self>, question: &Question<R>) {
+        let (serving, answer) = (self.clone(), question.answer);
+        self.host.serve_peers(&question.method, move |()| serving.clone().read_metrics(answer));
+    }
+
     /// Every member's id and answer, this one's included.
-    async fn ask_all<T: DeserializeOwned>(
+    async fn ask_all<R: Send + 'static>(
         self: &Arc<Self>,
-        question: &'static [u8],
-    ) -> Vec<(u64, Result<T, State>)> {
-        let decode = |answer: Bytes| serde_json::from_slice(&answer).map_err(|_| State::Silent);
+        question: &Question<R>,
+    ) -> Vec<(u64, Result<R, State>)> {
         let (own, peers) = tokio::join!(
-            self.clone().answer(Bytes::from_static(question)),
-            self.host.ask_peers(SERVICE, question, PEER_TIMEOUT),
+            self.clone().read_metrics(question.answer),
+            self.host.ask_peers(&question.method, &(), PEER_TIMEOUT),
         );
-        let mut answers = vec![(self.host.member_id(), decode(own))];
+        let mut answers = vec![(self.host.member_id(), own.ok_or(State::Silent))];
         for peer in peers {
-            let answer = match peer.answer {
-                Ok(answer) => decode(answer),
-                Err(PeerError::Disconnected) => Err(State::Down),
-                Err(PeerError::NoAnswer) => Err(State::Silent),
-            };
+            let answer = peer.answer.map_err(|error| match error.cause() {
+                Cause::Disconnected => State::Down,
+                _ => State::Silent,
+            });
             answers.push((peer.id, answer));
         }
         answers
     }
 
-    /// Empty if this member cannot answer. With thousands of routes the metrics are long, so they are read on a thread of their own.
-    async fn answer(self: Arc<Self>, question: Bytes) -> Bytes {
-        let answer = tokio::task::spawn_blocking(move || self.encode_answer(&question)).await;
-        answer.ok().flatten().unwrap_or_default().into()
-    }
-
-    fn encode_answer(&self, question: &[u8]) -> Option<Vec<u8>> {
-        let mut last = self.last_page.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.as_ref().is_none_or(|(read_at, _)| read_at.elapsed() > PAGE_AGE_MAX) {
-            *last = (self.metrics)().map(|text| (Instant::now(), text));
-        }
-        let page = Exposition::parse(&last.as_ref()?.1);
-        match question {
-            FIGURES => serde_json::to_vec(&Figures::of(&page)).ok(),
-            GATEWAY => serde_json::to_vec(&GatewayFigures::of(&page)).ok(),
-            _ => None,
-        }
+    /// `None` until this member serves. With thousands of routes the metrics are long, so they are read on a thread of their own.
+    async fn read_metrics<R: Send + 'static>(self: Arc<Self>, read: fn(&Exposition<'_>) -> R) -> Option<R> {
+        let answer = tokio::task::spawn_blocking(move || {
+            let mut last = self.last_page.lock().unwrap_or_else(PoisonError::into_inner);
+            if last.as_ref().is_none_or(|(read_at, _)| read_at.elapsed() > PAGE_AGE_MAX) {
+                *last = (self.metrics)().map(|text| (Instant::now(), text));
+            }
+            Some(read(&Exposition::parse(&last.as_ref()?.1)))
+        });
+        answer.await.ok()?
     }
 }
 

@@ -73,7 +73,7 @@ impl Attacher {
     /// The leader at first, which saves a hop, and then each connected host in turn.
     fn next_host(&self, replicas: &Replicas, last_tried: Option<NodeId>) -> Option<NodeId> {
         let connected: Vec<_> =
-            replicas.hosts.iter().copied().filter(|host| self.host.is_connected(*host)).collect();
+            replicas.hosts.iter().copied().filter(|host| self.host.rpc().is_connected(*host)).collect();
         let position = |wanted| connected.iter().position(|host| Some(*host) == wanted);
         let next = position(last_tried).map(|last| last + 1).or_else(|| position(replicas.leader));
         connected.get(next.unwrap_or(0)).or(connected.first()).copied()
@@ -93,7 +93,8 @@ impl Attacher {
 
     async fn use_remote(&self, member: NodeId) {
         let origin = self.observer.as_ref().map(|observer| observer.origin);
-        let Some(remote) = Remote::open(&self.host, member, &self.keyspace, self.group, origin).await else {
+        let Some(remote) = Remote::open(self.host.rpc(), member, &self.keyspace, self.group, origin).await
+        else {
             return;
         };
         let remote = Arc::new(remote);

@@ -8,12 +8,12 @@ use bytes::Bytes;
 use keyspaces::GroupId;
 use redis::reshard::SlotSet;
 use redis::{ClientId, Event, Origin, Outcome, Request};
-use service_kit::Host;
+use rpc::{Cause, Rpc};
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use types::{NodeId, Reader, Wire};
 
 use super::messages::{
-    Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_TIMEOUT, Polled, Ran, SERVICE,
+    Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_TIMEOUT, Polled, Ran, SHARD,
 };
 use crate::pieces::{ExportScope, PIECE_BYTES};
 use crate::shard::{Mode, RunError, Summary, TIMEOUT, lock};
@@ -21,11 +21,11 @@ use crate::shard::{Mode, RunError, Summary, TIMEOUT, lock};
 /// The host gives up first, and says whether the request had an effect.
 const CALL_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(2));
 
-/// The bytes that may be under way in each direction; a larger request goes alone. A peer connection drops what it cannot queue.
+/// The bytes that may be under way in each direction; a larger request goes alone.
 const WINDOW_BYTES: usize = 4 << 20;
 
 pub(crate) struct Remote {
-    host: Host,
+    rpc: Rpc,
     /// The member that hosts the shard.
     pub(crate) member: NodeId,
     session: u64,
@@ -50,14 +50,14 @@ pub(crate) enum CallError {
 
 impl Remote {
     pub(crate) async fn open(
-        host: &Host,
+        rpc: &Rpc,
         member: NodeId,
         keyspace: &str,
         group: GroupId,
         origin: Option<Origin>,
     ) -> Option<Remote> {
         let mut remote = Remote {
-            host: host.clone(),
+            rpc: rpc.clone(),
             member,
             session: 0,
             wants_changes: AtomicBool::new(false),
@@ -155,7 +155,7 @@ impl Remote {
     }
 
     async fn exchange(&self, operation: Operation, timeout: Duration) -> Result<Answer, CallError> {
-        if self.is_broken() || !self.host.is_connected(self.member) {
+        if self.is_broken() {
             return Err(self.broken(CallError::Closed));
         }
         let call = Call {
@@ -163,11 +163,13 @@ impl Remote {
             wants_changes: self.wants_changes.load(Ordering::SeqCst),
             operation,
         };
-        let answer = self.host.ask_peer(self.member, SERVICE, &call.to_bytes(), timeout).await;
-        answer
-            .ok()
-            .and_then(|answer| Answer::from_bytes(answer).ok())
-            .ok_or_else(|| self.broken(CallError::Lost))
+        self.rpc.call(self.member, &SHARD, &call, timeout).await.map_err(|error| match error {
+            rpc::CallError::NotSent(Cause::TooLarge) => {
+                CallError::Failed(RunError::Unavailable(error.to_string()))
+            }
+            rpc::CallError::NotSent(_) => self.broken(CallError::Closed),
+            rpc::CallError::Unknown(_) => self.broken(CallError::Lost),
+        })
     }
 
     fn broken(&self, error: CallError) -> CallError {

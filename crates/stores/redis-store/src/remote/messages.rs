@@ -5,13 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use keyspaces::GroupId;
 use redis::{ClientId, Origin, Outcome};
+use rpc::{Codec, Method};
 use types::{NodeId, Reader, Wire, WireError};
 
 use crate::pieces::ExportScope;
 use crate::shard::{Mode, RunError, Shard};
 
-/// The service's name among those that answer peers.
-pub(super) const SERVICE: &str = "redis";
+pub(super) const SHARD: Method<Call, Answer> = Method::new("redis", Codec::WIRE, Codec::WIRE);
 
 /// A host answers a poll after this long, even if nothing has happened.
 pub(super) const POLL_HOLD: Duration = Duration::from_secs(1);

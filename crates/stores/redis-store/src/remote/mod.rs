@@ -1,4 +1,4 @@
-//! Lets a member use a shard that it does not host, over the peer connections of group 0.
+//! Lets a member use a shard that it does not host, over the peer RPC.
 //!
 //! It opens a session with one host and polls it for events. Requests go to the same host, so its replies and events have one order, as
 //! those of a local replica do. No call is ever repeated: one that fails ends the session, and the member opens another.

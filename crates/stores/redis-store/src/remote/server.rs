@@ -10,14 +10,14 @@ use redis::Request;
 use service_kit::Host;
 use types::Wire;
 
-use super::messages::{Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_HOLD, Ran, SERVICE};
+use super::messages::{Answer, Call, Exported, Leadership, Open, Opened, Operation, POLL_HOLD, Ran, SHARD};
 use super::session::Session;
 use crate::layout::Replicas;
-use crate::pieces::Pieces;
+use crate::pieces::{PIECE_BYTES, Pieces};
 use crate::shard::{RunError, Shard, lock, unix_ms};
 
-/// A longer answer is fetched, so that the member decides how many are under way.
-const INLINE_BYTES_MAX: usize = 16 << 10;
+/// Below cluster version 2, answers travel without flow control. A longer one is fetched, so that the member decides how many are under way.
+const LEGACY_INLINE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct Server {
     keyspaces: Keyspaces,
@@ -32,9 +32,9 @@ impl Server {
         let server =
             Arc::new(Server { keyspaces: keyspaces.clone(), sessions: Mutex::default(), last_session });
         host.spawn(server.clone().close_stale_sessions());
-        host.serve_peers(SERVICE, move |call| {
+        host.serve_peers(&SHARD, move |call| {
             let server = server.clone();
-            async move { server.answer(call).await.unwrap_or(Answer::Closed).to_bytes() }
+            async move { Some(server.answer(call).await.unwrap_or(Answer::Closed)) }
         });
     }
 
@@ -53,8 +53,7 @@ impl Server {
     }
 
     /// `None` if nothing was done.
-    async fn answer(&self, call: Bytes) -> Option<Answer> {
-        let Call { session, wants_changes, operation } = Call::from_bytes(call).ok()?;
+    async fn answer(&self, Call { session, wants_changes, operation }: Call) -> Option<Answer> {
         if let Operation::Open(open) = operation {
             return self.open(open, wants_changes);
         }
@@ -76,7 +75,9 @@ impl Server {
                 exported.map(|(slots, pieces)| Exported { slots, download: session.offer(pieces) }.to_bytes())
             }
         };
-        Some(wrap(&session, body))
+        let inline_bytes_max =
+            if self.keyspaces.rpc().is_enabled() { PIECE_BYTES } else { LEGACY_INLINE_BYTES_MAX };
+        Some(wrap(&session, body, inline_bytes_max))
     }
 
     fn open(&self, open: Open, wants_changes: bool) -> Option<Answer> {
@@ -91,9 +92,9 @@ impl Server {
     }
 }
 
-fn wrap(session: &Session, body: Result<Bytes, RunError>) -> Answer {
+fn wrap(session: &Session, body: Result<Bytes, RunError>, inline_bytes_max: usize) -> Answer {
     match body {
-        Ok(body) if body.len() > INLINE_BYTES_MAX => {
+        Ok(body) if body.len() > inline_bytes_max => {
             Answer::Large { len: body.len() as u64, download: session.offer(Pieces::of(body)) }
         }
         Ok(body) => Answer::Done(body),
