@@ -32,7 +32,7 @@ pub struct Release<'a> {
 }
 
 impl<'a> Release<'a> {
-    /// Installs the chart with a file of values in `e2e/helm`.
+    /// Installs the chart with a file of values in `testing/e2e/helm`.
     pub fn install(
         helm: &'a Helm<'a>,
         kubelet: Kubelet<'a>,

@@ -23,7 +23,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What `ops/` holds.
 pub fn ops(file: &str) -> PathBuf {
-    tools::scripts_dir().join("../ops").join(file)
+    tools::scripts_dir().join("../../ops").join(file)
 }
 
 /// A running Prometheus. Dropping it kills it.

@@ -1,6 +1,6 @@
 //! Stored data opens whole: data directories that a released build wrote, started with the build under test.
 //!
-//! Each archive in `e2e/released/` holds the data directories of one cluster, and what the released build answered to
+//! Each archive in `testing/e2e/released/` holds the data directories of one cluster, and what the released build answered to
 //! [`READS`] before it was stopped. Archives are never rewritten; a new release adds a folder of its own with `--write`.
 
 use std::fs;
@@ -41,7 +41,7 @@ const COMPACTED: u32 = 40;
 /// Whether to check archives or to write them.
 #[derive(clap::Args)]
 pub struct ReleasedOptions {
-    /// Write archives with the build that --althing names into this new folder, such as e2e/released/COMMIT
+    /// Write archives with the build that --althing names into this new folder, such as testing/e2e/released/COMMIT
     #[arg(long, value_name = "FOLDER")]
     write: Option<PathBuf>,
 }

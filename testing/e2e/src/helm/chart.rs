@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 use super::control_plane::Kubernetes;
 use crate::tools;
 
-/// Files of values in `e2e/helm`.
+/// Files of values in `testing/e2e/helm`.
 const VARIANTS: [&str; 3] = ["secure.yaml", "five.yaml", "scheduling.yaml"];
 
 /// An argument of `--set`, and a part of the refusal.
@@ -50,7 +50,7 @@ impl<'a> Helm<'a> {
                 .env("KUBECONFIG", self.kubernetes.kubeconfig())
                 .current_dir(tools::scripts_dir().join("helm"))
                 .args(command)
-                .arg(tools::scripts_dir().join("../ops/helm/althing"))
+                .arg(tools::scripts_dir().join("../../ops/helm/althing"))
                 .arg("--set=image.repository=registry.test/althing")
                 .args(flags),
         )

@@ -138,7 +138,7 @@ pub async fn tls_is_verified_and_passwords_stay_hidden(rig: &mut Rig) -> anyhow:
 
 pub async fn the_bank_example_runs(rig: &mut Rig) -> anyhow::Result<()> {
     let mut example = Command::new("bash");
-    example.arg(tools::scripts_dir().join("../examples/bank/bank.sh"));
+    example.arg(tools::scripts_dir().join("../../examples/bank/bank.sh"));
     example.env("ALTHING", rig.members.command(&[]).get_program());
     let ports: Vec<String> =
         free_ports(2)?.iter().map(|(first, second)| format!("{first} {second}")).collect();

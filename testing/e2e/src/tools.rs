@@ -323,7 +323,7 @@ pub fn run(command: &mut Command) -> anyhow::Result<String> {
 }
 
 pub(crate) fn tools_dir() -> anyhow::Result<PathBuf> {
-    let target = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join("target").join("tools");
+    let target = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/tools");
     fs::create_dir_all(&target).with_context(|| format!("cannot create {}", target.display()))?;
     Ok(target.canonicalize()?)
 }

@@ -1,4 +1,4 @@
-//! The script's text form; `e2e/etcdctl/script.txt` explains it at its top.
+//! The script's text form; `testing/e2e/etcdctl/script.txt` explains it at its top.
 
 use anyhow::{Context, bail};
 use regex::Regex;

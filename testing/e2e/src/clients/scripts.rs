@@ -1,4 +1,4 @@
-//! Scripts of ours, one a client, below `e2e/clients`: keys, transactions, watches, leases, locks, elections, users and
+//! Scripts of ours, one a client, below `testing/e2e/clients`: keys, transactions, watches, leases, locks, elections, users and
 //! certificates, as far as the client has them.
 
 use std::path::PathBuf;

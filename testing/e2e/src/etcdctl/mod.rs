@@ -79,7 +79,7 @@ pub fn compare(
 }
 
 fn report(steps: &[Step], theirs: &Transcript, ours: &Transcript) -> anyhow::Result<()> {
-    let compat = fs::read_to_string(tools::scripts_dir().join("../docs/etcd-compat.md"))?;
+    let compat = fs::read_to_string(tools::scripts_dir().join("../../docs/etcd-compat.md"))?;
     let (mut equal, mut explained, mut unexplained) = (0, 0, 0);
     for (step, (theirs, ours)) in steps.iter().zip(theirs.outputs.iter().zip(&ours.outputs)) {
         match &step.differs {

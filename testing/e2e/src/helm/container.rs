@@ -1,4 +1,4 @@
-//! A process that runs as a container would. `e2e/helm/container.sh` sets up its network, its root and its user.
+//! A process that runs as a container would. `testing/e2e/helm/container.sh` sets up its network, its root and its user.
 
 use std::fs::{self, File};
 use std::net::Ipv4Addr;
