@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::cluster::Cluster;
+use cluster::Cluster;
 use serde::Serialize;
 use serde_json::Value;
 

@@ -22,8 +22,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::cluster::{Cluster, free_ports};
-use e2e::tools::{self, Althing, AlthingArgs};
+use cluster::tools::{self, Althing, AlthingArgs};
+use cluster::{Cluster, free_ports};
 use etcd::proto::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
 

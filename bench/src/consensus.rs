@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
-use e2e::cluster::free_ports;
+use cluster::free_ports;
 use kv::{Caller, Command, Proposal, PutRequest, TxnRequest};
 use kv_store::{Cluster, Config, Handle, Node, Storage};
 use rustix::time::{ClockId, clock_gettime};

@@ -6,8 +6,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use e2e::cluster::{Cluster, free_ports, http_get};
-use e2e::tools::{self, Althing, AlthingArgs};
+use cluster::tools::{self, Althing, AlthingArgs};
+use cluster::{Cluster, free_ports, http};
 
 use crate::client::{Client, Load};
 use crate::turns::{Extent, by_turns, median};
@@ -115,7 +115,7 @@ fn measure(
 /// None does, or one does not answer.
 pub fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
     for (at, node) in cluster.nodes.iter().enumerate() {
-        let page = http_get(("127.0.0.1", node.client_port), "/metrics")?;
+        let page = http::get(("127.0.0.1", node.client_port), "/metrics")?;
         if page.lines().any(|line| line == "etcd_server_is_leader 1") {
             return Ok(at);
         }
@@ -150,8 +150,8 @@ impl System {
     /// A new cluster of it, which does not run yet.
     pub fn prepare(&self, ports: &[(u16, u16)]) -> anyhow::Result<Cluster> {
         match self {
-            System::Etcd(binaries) => Cluster::prepare_etcd(binaries, ports),
-            System::Althing(althing) => Cluster::prepare(althing, ports),
+            System::Etcd(binaries) => Cluster::plan_etcd(binaries, ports),
+            System::Althing(althing) => Cluster::plan_at(althing, ports),
         }
     }
 }

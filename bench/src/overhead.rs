@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use e2e::cluster::{Cluster, free_ports};
-use e2e::tools::AlthingArgs;
+use cluster::Cluster;
+use cluster::tools::AlthingArgs;
 
 use crate::client::{Client, Load};
 use crate::machine;
@@ -48,8 +48,7 @@ fn compare(flags: &Flags, feature: &str, off_flags: &[String], on_flags: &[Strin
     let (althing, extent) = (flags.althing.find()?, flags.extent.settled());
     println!("{}\n", machine::measure()?);
     let start = |name, flags: &[String]| {
-        let cluster =
-            Cluster::prepare(&althing, &free_ports(althing.nodes())?)?.with_flags(flags).started()?;
+        let cluster = Cluster::plan(&althing, althing.nodes())?.with_flags(flags).started()?;
         Client::of(&althing.binary, &cluster, &extent).fill()?;
         anyhow::Ok(Contestant { name, cluster })
     };

@@ -15,9 +15,9 @@ mod report;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use cluster::tools::{Althing, BinaryArgs};
+use cluster::{Cluster, free_ports};
 use consensus_dispatch::ProtocolName;
-use e2e::cluster::{Cluster, free_ports};
-use e2e::tools::{Althing, BinaryArgs};
 
 use crate::client::{Client, Load};
 use crate::turns::{Extent, by_turns};
@@ -122,7 +122,7 @@ fn contestants(protocols: &[ProtocolName], replicas_max: u64) -> Vec<Contestant>
 /// A cluster with new data, measured and stopped.
 fn measure(binary: &Path, contestant: Contestant, extent: &Extent) -> anyhow::Result<Figures> {
     let althing = Althing { binary: binary.to_owned(), consensus: contestant.protocol };
-    let cluster = Cluster::althing(&althing, &free_ports(contestant.replicas() as usize)?)?;
+    let cluster = Cluster::plan_at(&althing, &free_ports(contestant.replicas() as usize)?)?.started()?;
     let client = Client::of(binary, &cluster, extent);
     client.fill()?;
     let mut figures = Figures::default();

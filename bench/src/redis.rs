@@ -5,10 +5,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use e2e::redis::connection::Connection;
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing, AlthingArgs};
 use e2e::redis::deployment::Deployment;
 use e2e::redis::programs::{self, Redis};
-use e2e::tools::{self, Althing, AlthingArgs};
 use report::table::Table;
 
 /// The command and the pipeline's depth.

@@ -9,7 +9,7 @@ mod usage;
 use std::fmt;
 use std::time::Duration;
 
-use e2e::tools::{Althing, AlthingArgs};
+use cluster::tools::{Althing, AlthingArgs};
 
 use crate::client::number;
 use crate::machine;

@@ -4,7 +4,7 @@
 use std::fs;
 
 use anyhow::Context;
-use e2e::tools::AlthingArgs;
+use cluster::tools::AlthingArgs;
 use e2e::zookeeper::deployment::Deployment;
 use e2e::zookeeper::ensemble::Ensemble;
 use e2e::zookeeper::java::JavaClient;

@@ -1,7 +1,7 @@
 //! A slow disk: whatever the leader wants to have synced takes longer than an election.
 
 use anyhow::Context;
-use e2e::tracer::Tracer;
+use cluster::tracer::Tracer;
 
 use super::{Figure, Stage};
 use crate::client::Client;

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use e2e::cluster::http_get;
+use cluster::http;
 use etcd::proto::etcdserverpb as pb;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
@@ -102,7 +102,7 @@ pub async fn grant(endpoint: &str, leases: u64, ttl: Duration) -> anyhow::Result
 
 /// How many the first node has seen go. To list those that are left, ten times a second, would be a load of its own.
 fn revoked(stage: &Stage) -> anyhow::Result<u64> {
-    let page = http_get(("127.0.0.1", stage.cluster.nodes[0].client_port), "/metrics")?;
+    let page = http::get(("127.0.0.1", stage.cluster.nodes[0].client_port), "/metrics")?;
     let count = page.lines().find_map(|line| line.strip_prefix("etcd_debugging_lease_revoked_total "));
     Ok(count.context("no count of revoked leases")?.trim().parse::<f64>()? as u64)
 }

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use e2e::cluster::free_ports;
+use cluster::free_ports;
 use etcd::proto::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 use rustix::process::Signal;
@@ -68,7 +68,7 @@ fn add_learner(stage: &mut Stage) -> anyhow::Result<Newcomer> {
         let added = client.member_add(pb::MemberAddRequest { peer_urls, is_learner: true }).await?;
         anyhow::Ok(added.into_inner().member.context("an answer without a member")?.id)
     })?;
-    Ok(Newcomer { node: stage.cluster.describe_joiner(ports), id })
+    Ok(Newcomer { node: stage.cluster.plan_joiner(ports)?, id })
 }
 
 /// Returns how long after it was `added` a learner could be given a vote.

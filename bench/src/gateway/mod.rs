@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use e2e::gateway::client::Connection;
+use cluster::http::Connection;
+use cluster::tools::{self, AlthingArgs};
 use e2e::gateway::deployment::Deployment;
-use e2e::tools::{self, AlthingArgs};
 use report::table::Table;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::json;

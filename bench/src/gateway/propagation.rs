@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-use e2e::gateway::client::Connection;
+use cluster::http::Connection;
 use e2e::gateway::deployment::Deployment;
 use report::table::Table;
 use serde_json::json;

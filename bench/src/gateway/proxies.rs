@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use e2e::cluster::free_ports;
-use e2e::gateway::client::call;
+use cluster::free_ports;
+use cluster::http::call;
+use cluster::process::Process;
 use e2e::gateway::deployment::wait_until;
-use e2e::process::Process;
 
 const NGINX: &str = "/usr/sbin/nginx";
 const HAPROXY: &str = "/usr/sbin/haproxy";

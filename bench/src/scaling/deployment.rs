@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context;
-use e2e::cluster::{Cluster, free_ports};
-use e2e::redis::connection::Connection;
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use e2e::redis::deployment::eventually;
-use e2e::tools::{self, Althing};
 
 /// The number of keyspaces beside `default`.
 pub const KEYSPACES: usize = 5;
@@ -50,7 +50,7 @@ impl Deployment {
             .chunks(shape.members)
             .map(|pairs| pairs.iter().map(|(port, _)| *port).collect())
             .collect();
-        let mut cluster = Cluster::prepare(althing, own)?;
+        let mut cluster = Cluster::plan_at(althing, own)?;
         for (keyspace, ports) in ports.iter().enumerate() {
             for (node, port) in cluster.nodes.iter_mut().zip(ports) {
                 node.flags.push(format!("--listen={}=127.0.0.1:{port}", name(keyspace)));

@@ -5,8 +5,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
+use cluster::tools;
 use e2e::redis::programs;
-use e2e::tools;
 
 use super::deployment::Deployment;
 use super::usage::cpu_time;

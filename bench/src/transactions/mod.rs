@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use e2e::tools::AlthingArgs;
+use cluster::tools::AlthingArgs;
 use e2e::transactions::databases::{self, Database};
 use e2e::transactions::members::Members;
 use tls::testing::Authority;

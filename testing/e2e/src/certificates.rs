@@ -13,8 +13,8 @@ use tls::rustls::{ClientConnection, StreamOwned};
 use tls::testing::Authority;
 use tls::{Options, Tls, Version};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -113,8 +113,8 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let flags = ["--client-crl-file".to_owned(), revoke(dir)?.display().to_string()];
     let ports = free_ports(1 + althing.nodes())?;
     let servers = [
-        ("etcd", Cluster::prepare_etcd(&tools::etcd()?, &ports[..1])?),
-        ("Althing", Cluster::prepare(althing, &ports[1..])?),
+        ("etcd", Cluster::plan_etcd(&tools::etcd()?, &ports[..1])?),
+        ("Althing", Cluster::plan_at(althing, &ports[1..])?),
     ];
     for (server, cluster) in servers {
         let cluster = cluster.secured(Some(authority.clone())).with_flags(&flags).started()?;

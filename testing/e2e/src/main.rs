@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Parser, Subcommand};
-use e2e::tools::AlthingArgs;
+use cluster::tools::AlthingArgs;
 
 #[derive(Parser)]
 #[command(about = "Slow tests with real processes and real clients")]

@@ -12,8 +12,8 @@ use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::Cluster;
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 /// Peer URLs are stored in the data, so ports are fixed. They lie below the range of ephemeral ports.
 const FIRST_PORT: u16 = 4610;
@@ -92,7 +92,7 @@ impl Shape {
         let ports = (FIRST_PORT..).step_by(2).map(|port| (port, port + 1));
         let ports: Vec<(u16, u16)> = ports.take(althing.nodes()).collect();
         let flags = ["--snapshot-count=30", "--bcrypt-cost=4"].map(str::to_owned);
-        Ok(Cluster::prepare(&althing, &ports)?.with_flags(&flags))
+        Ok(Cluster::plan_at(&althing, &ports)?.with_flags(&flags))
     }
 }
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, free_ports};
 use crate::load::{Load, LoadOptions};
 use crate::plug;
-use crate::process::Process;
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
 
 const LOAD: LoadOptions = LoadOptions {
     writers: 8,
@@ -48,8 +48,7 @@ pub fn run(althing: &Althing, options: &UpgradeOptions) -> anyhow::Result<()> {
     let released = Althing { binary: options.released.canonicalize()?, consensus: althing.consensus };
     // Frequent checkpoints, so that each version also reads those of the other.
     let flags = ["--snapshot-count=500".to_owned()];
-    let mut cluster =
-        Cluster::prepare(&released, &free_ports(althing.nodes())?)?.with_flags(&flags).started()?;
+    let mut cluster = Cluster::plan(&released, althing.nodes())?.with_flags(&flags).started()?;
     let endpoints = cluster.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.client_port));
     let load = runtime.block_on(Load::start(endpoints.collect(), LOAD))?;
 

@@ -13,9 +13,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use e2e::cluster::http_get;
+use cluster::http;
+use cluster::tools::Althing;
 use e2e::load::{Load, LoadOptions};
-use e2e::tools::Althing;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::runtime::Runtime;
 
@@ -258,7 +258,7 @@ impl<'a> Run<'a> {
     /// What the nodes say of themselves while they do not recover, beside their logs.
     fn keep_metrics(&self) {
         for (node, process) in self.arena.nodes.iter().enumerate() {
-            let metrics = http_get((address(node), CLIENT_PORT), "/metrics");
+            let metrics = http::get((address(node), CLIENT_PORT), "/metrics");
             // A node that does not answer that either has nothing to say.
             std::fs::write(process.log.with_extension("metrics"), metrics.unwrap_or_default()).ok();
         }

@@ -25,8 +25,8 @@ use std::sync::Arc;
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 use prometheus::{Prometheus, ops};
 use stage::Stage;
 use traffic::{Access, Traffic};
@@ -66,7 +66,7 @@ pub fn run(althing: &Althing, options: &AlertsOptions) -> anyhow::Result<()> {
         "--max-txn-ops=1000000".to_owned(),
         "--max-request-bytes=60000000".to_owned(),
     ];
-    let cluster = Cluster::prepare(althing, &free_ports(althing.nodes())?)?
+    let cluster = Cluster::plan(althing, althing.nodes())?
         .with_flags(&flags)
         .secured(Some(authority.clone()))
         .started()?;

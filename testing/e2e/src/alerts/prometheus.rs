@@ -12,9 +12,9 @@ use serde_json::Value;
 use tls::Options;
 
 use super::rules::shortened;
-use crate::cluster::{Cluster, free_ports};
-use crate::process::Process;
-use crate::tools;
+use cluster::process::Process;
+use cluster::tools;
+use cluster::{Cluster, free_ports};
 
 /// How often members are asked, and alerts are looked over.
 const INTERVAL: &str = "500ms";

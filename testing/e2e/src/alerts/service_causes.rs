@@ -6,8 +6,8 @@ use std::net::TcpStream;
 use rustix::process::Signal;
 
 use super::stage::Stage;
-use crate::cluster::{free_ports, http_get};
 use crate::transactions::stuck_service::StuckService;
+use cluster::{free_ports, http};
 
 pub fn stranger(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingPossibleIntrusion", "warning")];
@@ -71,7 +71,7 @@ pub fn failing_gateway(stage: &mut Stage) -> anyhow::Result<()> {
     stage.cluster.spawn(0)?;
     stage.cluster.wait_until_serving(0)?;
     stage.until_fired("a route's only backend refuses connections", &alerts[..3], |_| {
-        http_get(("127.0.0.1", port), "/").ok(); // the gateway's answer is an error anyway
+        http::get(("127.0.0.1", port), "/").ok(); // the gateway's answer is an error anyway
         Ok(())
     })?;
     let signal_others = |stage: &Stage, signal| {

@@ -12,8 +12,8 @@ use tls::testing::{Authority, Wish};
 
 use super::dashboard;
 use super::prometheus::Prometheus;
-use crate::cluster::{Cluster, free_ports, http_get};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports, http};
 
 /// The names for `--listen`, the gateway and ZooKeeper first.
 const SERVICES: [&str; 6] = ["gateway", "zookeeper", "redis", "memcached", "dns", "gossip"];
@@ -29,7 +29,7 @@ pub fn check(althing: &Althing, binaries: &Path, panels: &[Value]) -> anyhow::Re
     let flags: Vec<_> = listen.chain(["--allow-outbound=127.0.0.1".to_owned()]).collect();
     let (gateway_port, dead_port) = ports[1];
     let authority = Arc::new(Authority::new());
-    let cluster = Cluster::prepare(althing, &ports[..1])?
+    let cluster = Cluster::plan_at(althing, &ports[..1])?
         .with_flags(&flags)
         .secured(Some(authority.clone()))
         .started()?;
@@ -48,7 +48,7 @@ pub fn check(althing: &Althing, binaries: &Path, panels: &[Value]) -> anyhow::Re
             command.args(line.split(' ')).args(["--endpoints", &cluster.endpoints()]);
             tools::run(command.envs(tools::etcdctl_certificates(&shown))).ok();
         }
-        http_get(("127.0.0.1", gateway_port), "/").ok();
+        http::get(("127.0.0.1", gateway_port), "/").ok();
         write_to_zookeeper(ports[2].0).ok();
     })
 }

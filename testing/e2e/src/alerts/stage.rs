@@ -10,8 +10,8 @@ use tokio::runtime::Runtime;
 
 use super::prometheus::Prometheus;
 use super::traffic::Access;
-use crate::cluster::Cluster;
-use crate::tools;
+use cluster::Cluster;
+use cluster::tools;
 
 /// A cluster that is watched, and who uses it.
 pub struct Stage {

@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::setup::{NAMED_WITHIN, PATIENCE, SteadyClients, Watched, connect, request, summary, wait};
-use crate::cluster::free_ports;
-use crate::tools::Althing;
-use crate::tracer::Tracer;
+use cluster::free_ports;
+use cluster::tools::Althing;
+use cluster::tracer::Tracer;
 
 /// Long enough for every latency to have a band.
 const LEARNING: Duration = Duration::from_secs(45);

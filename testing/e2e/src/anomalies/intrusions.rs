@@ -10,9 +10,9 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
 use super::setup::{NAMED_WITHIN, PATIENCE, Watched, connect_from, log_in, request, wait};
-use crate::cluster::free_ports;
-use crate::redis::connection::Connection;
-use crate::tools::Althing;
+use cluster::free_ports;
+use cluster::redis::Connection;
+use cluster::tools::Althing;
 
 /// A little over the threshold of denials.
 const DENIALS: usize = 22;

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e anomalies`.
 #[derive(clap::Args)]

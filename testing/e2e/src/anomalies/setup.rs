@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 /// An incident must be named within this time.
 pub const NAMED_WITHIN: Duration = Duration::from_secs(30);
@@ -38,7 +38,7 @@ impl Watched {
     /// Lays the cluster out; [`start`](Watched::start) starts it.
     pub fn prepare(althing: &Althing) -> anyhow::Result<Watched> {
         let flags = ["--bcrypt-cost=4", "--election-timeout=3000"].map(str::to_owned);
-        let cluster = Cluster::prepare(althing, &free_ports(althing.nodes())?)?.with_flags(&flags);
+        let cluster = Cluster::plan(althing, althing.nodes())?.with_flags(&flags);
         Ok(Watched { cluster, althing: althing.clone(), has_users: false })
     }
 

@@ -11,8 +11,8 @@ use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 
 use super::{claim, output_of};
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 /// Runs all cases.
 ///
@@ -26,7 +26,7 @@ pub fn run(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
 }
 
 fn foreign_directories(althing: &Althing) -> anyhow::Result<()> {
-    let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.started()?;
     let running = cluster.flags(0);
     let (code, output) = output_of(&althing.binary, &as_arguments(&running))?;
     claim("a data directory in use is refused", code != 0 && output.contains("in use"), &output)?;
@@ -91,7 +91,7 @@ fn no_permission(althing: &Althing) -> anyhow::Result<()> {
 /// must go on, and with space again it must catch up.
 fn full_disk(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
     let mount = SmallDisk::mount("48m")?;
-    let mut cluster = Cluster::prepare(althing, &free_ports(althing.nodes())?)?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?;
     cluster.nodes[0].data_dir = mount.dir.path().join("data");
     for index in 0..cluster.nodes.len() {
         cluster.spawn(index)?;
@@ -134,7 +134,7 @@ fn full_disk(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
 }
 
 fn flipped_bits(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
-    let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.started()?;
     let all = format!("--endpoints={}", cluster.endpoints());
     for i in 0..50 {
         tools::run(Command::new(etcdctl).args([

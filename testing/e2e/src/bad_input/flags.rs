@@ -1,7 +1,7 @@
 //! Unknown and contradictory flags.
 
 use super::{claim, output_of};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Arguments, and words that the error must contain: what was wrong, and what to do.
 const CASES: &[(&str, &[&str], &[&str])] = &[

@@ -10,8 +10,8 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 /// Runs all cases and prints a line for each.
 ///
@@ -21,7 +21,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let etcdctl = tools::etcd()?.join("etcdctl");
     flags::run(althing)?;
     {
-        let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
+        let mut cluster = Cluster::plan(althing, althing.nodes())?.started()?;
         ports::run(&mut cluster, &etcdctl)?;
     }
     state::run(althing)?;

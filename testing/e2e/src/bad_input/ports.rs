@@ -8,7 +8,7 @@ use std::time::Duration;
 use types::Rng;
 
 use super::{claim, output_of};
-use crate::cluster::{Cluster, http_get};
+use cluster::{Cluster, http};
 
 /// Runs all cases against a cluster that serves, and checks after each that it still does.
 ///
@@ -38,7 +38,7 @@ pub fn run(cluster: &mut Cluster, etcdctl: &Path) -> anyhow::Result<()> {
     claim("     … with a log line that says whose", log.contains("127.0.0.1"), &cluster.log_tail(0))?;
     still_serves(cluster)?;
 
-    let answer = http_get(("127.0.0.1", cluster.nodes[0].client_port), "/nothing-here")?;
+    let answer = http::get(("127.0.0.1", cluster.nodes[0].client_port), "/nothing-here")?;
     claim(
         "an HTTP/1 request gets an HTTP answer that helps",
         answer.contains(" 404 ") && answer.contains("/health"),

@@ -10,8 +10,8 @@ use rustix::process::Signal;
 
 use super::disks::{flip_a_bit_in_use, newest_segment};
 use super::{claim, output_of};
-use crate::cluster::{Cluster, free_ports, http_get};
-use crate::tools::Althing;
+use cluster::tools::Althing;
+use cluster::{Cluster, http};
 
 /// Runs all cases.
 ///
@@ -23,7 +23,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
 }
 
 fn rebuilt(althing: &Althing) -> anyhow::Result<()> {
-    let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.started()?;
     fill(althing, &cluster)?;
     let (_, expected) = ask(althing, &cluster, &["get", "", "--prefix"])?;
     type Harm = fn(&Path) -> anyhow::Result<()>;
@@ -49,7 +49,7 @@ fn only_copy(althing: &Althing) -> anyhow::Result<()> {
     if althing.nodes() > 3 {
         return Ok(()); // under BFT no member is alone
     }
-    let mut cluster = Cluster::althing(althing, &free_ports(1)?)?;
+    let mut cluster = Cluster::plan(althing, 1)?.started()?;
     fill(althing, &cluster)?;
     cluster.stop(0, Signal::TERM)?;
     overwrite_a_table_and_the_log(&cluster.nodes[0].data_dir)?;
@@ -100,7 +100,7 @@ fn ask(althing: &Althing, cluster: &Cluster, command: &[&str]) -> anyhow::Result
 fn page_with(cluster: &Cluster, path: &str, text: &str) -> anyhow::Result<String> {
     let deadline = Instant::now() + Duration::from_secs(90);
     loop {
-        let page = http_get(("127.0.0.1", cluster.nodes[0].client_port), path).unwrap_or_default();
+        let page = http::get(("127.0.0.1", cluster.nodes[0].client_port), path).unwrap_or_default();
         if page.contains(text) {
             return Ok(page);
         }

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::etcdctl;
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const VERSION: &str = "0.21.1";
 const SCRIPT: &str = "rust_etcd_client";
@@ -84,7 +84,7 @@ fn source() -> anyhow::Result<PathBuf> {
 }
 
 fn serving(althing: &Althing, ports: &[(u16, u16)]) -> anyhow::Result<Cluster> {
-    let cluster = Cluster::prepare(althing, ports)?.with_flags(&FLAGS.map(str::to_owned)).started()?;
+    let cluster = Cluster::plan_at(althing, ports)?.with_flags(&FLAGS.map(str::to_owned)).started()?;
     ROOT.iter().try_for_each(|line| etcdctl(&cluster, None, line).map(drop))?;
     Ok(cluster)
 }
@@ -129,6 +129,6 @@ fn start_when_added(cluster: &mut Cluster, ports: (u16, u16)) -> anyhow::Result<
         ensure!(Instant::now() < deadline, "{CHANGES_MEMBERS} adds no member");
         std::thread::sleep(Duration::from_millis(50));
     }
-    let joiner = cluster.describe_joiner(ports);
+    let joiner = cluster.plan_joiner(ports)?;
     cluster.spawn(joiner)
 }

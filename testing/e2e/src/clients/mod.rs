@@ -7,8 +7,8 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
-use crate::cluster::Cluster;
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 /// Which clients are tried.
 #[derive(clap::Args)]

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tls::testing::{Authority, Wish};
 
 use super::{Client, etcd_client, etcdctl};
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 /// The package was generated for protobuf 3, and calls tenacity as releases before 7 had it.
 const PYTHON_PACKAGES: &[&str] = &["etcd3==0.12.0", "protobuf<3.21", "setuptools<80", "tenacity==6.3.1"];
@@ -38,9 +38,9 @@ pub fn run(althing: &Althing, clients: &[Client]) -> anyhow::Result<()> {
     let scripts = clients.iter().map(|client| script(*client)).collect::<anyhow::Result<Vec<_>>>()?;
 
     let progress = ["--watch-progress-notify-interval".to_owned(), PROGRESS_INTERVAL.to_owned()];
-    let open = Cluster::prepare(althing, &free_ports(althing.nodes())?)?.with_flags(&progress).started()?;
+    let open = Cluster::plan(althing, althing.nodes())?.with_flags(&progress).started()?;
     let authority = Arc::new(Authority::new());
-    let secure = Cluster::prepare(althing, &free_ports(althing.nodes())?)?;
+    let secure = Cluster::plan(althing, althing.nodes())?;
     let secure = secure.secured(Some(authority.clone())).started()?;
     let shown = authority.options("client", Wish::default());
     USERS.iter().try_for_each(|line| etcdctl(&secure, Some(&shown), line).map(drop))?;

@@ -23,9 +23,9 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
 use answer::Answer;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use generate::{Generator, Request};
 
 /// What to send.
@@ -53,8 +53,8 @@ pub fn run(althing: &Althing, options: &DifferentialOptions) -> anyhow::Result<(
     let mut servers = Vec::new();
     for way in [Way::Json, Way::Grpc] {
         for (name, cluster) in [
-            ("etcd", Cluster::prepare_etcd(&binaries, &free_ports(1)?)?),
-            ("althing", Cluster::prepare(althing, &free_ports(1)?)?),
+            ("etcd", Cluster::plan_etcd(&binaries, &free_ports(1)?)?),
+            ("althing", Cluster::plan(althing, 1)?),
         ] {
             let cluster = cluster.with_flags(&flags).started().with_context(|| name.to_owned())?;
             let client = way.client(&runtime, cluster.nodes[0].client_port)?;

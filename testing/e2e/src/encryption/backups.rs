@@ -7,7 +7,7 @@ use super::front_ends::Written;
 use super::members::Members;
 use super::search::Files;
 use crate::keyspaces::setup::eventually;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Saves every keyspace twice through `member`. Only the backup without a key may hold markers.
 pub fn save(members: &Members, member: usize, written: &Written) -> anyhow::Result<()> {

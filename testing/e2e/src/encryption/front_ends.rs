@@ -10,7 +10,7 @@ use super::members::Ports;
 use super::search::Marker;
 use super::zookeeper::Session;
 use crate::keyspaces::setup::{TIMEOUT, eventually};
-use crate::redis::connection::Connection;
+use cluster::redis::Connection;
 
 struct FrontEnd {
     name: &'static str,

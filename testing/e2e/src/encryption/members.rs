@@ -9,9 +9,9 @@ use rustix::process::Signal;
 
 use super::key_flag;
 use super::search::Files;
-use crate::cluster::{Cluster, free_ports, http_get};
 use crate::keyspaces::setup::{Client, TIMEOUT, eventually};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports, http};
 
 /// Where one member serves.
 #[derive(Clone)]
@@ -42,7 +42,7 @@ impl Members {
     ) -> anyhow::Result<Members> {
         let free = free_ports(3 * count)?;
         let flags: Vec<_> = flags.iter().map(ToString::to_string).collect();
-        let cluster = Cluster::prepare(althing, &free[..count])?;
+        let cluster = Cluster::plan_at(althing, &free[..count])?;
         let ports = |index: usize| {
             let [(http, _), (redis, memcached), (zookeeper, gateway)] =
                 [0, 1, 2].map(|row| free[row * count + index]);
@@ -93,7 +93,7 @@ impl Members {
 
     /// The lines of a member's metrics that count its directories by key.
     pub fn key_series(&self, member: usize) -> anyhow::Result<BTreeSet<String>> {
-        let page = http_get(("127.0.0.1", self.ports[member].http), "/metrics")?;
+        let page = http::get(("127.0.0.1", self.ports[member].http), "/metrics")?;
         Ok(page
             .lines()
             .filter(|line| line.starts_with("althing_encryption_directories"))

@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// How much is checked.
 #[derive(clap::Args)]

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::members::Members;
 use super::search::{Files, Marker};
 use crate::keyspaces::setup::eventually;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     for &consensus in ProtocolName::ALL {

@@ -11,7 +11,7 @@ use super::search::{Files, Marker};
 use crate::keyspaces::setup::{TIMEOUT, eventually};
 use crate::load::{Load, LoadOptions};
 use crate::plug;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const LOAD: LoadOptions = LoadOptions {
     writers: 8,

@@ -10,7 +10,7 @@ use super::members::Members;
 use super::search::{Files, Marker};
 use crate::bad_input::disks::SmallDisk;
 use crate::keyspaces::setup::{TIMEOUT, eventually};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Enough to serve, and too little for a copy of the log.
 const FREE_BYTES: u64 = 1 << 20;

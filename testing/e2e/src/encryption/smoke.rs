@@ -6,7 +6,7 @@ use super::backups;
 use super::front_ends::{Written, cause_checkpoints};
 use super::members::Members;
 use super::search::{Files, Marker};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Log entries between checkpoints.
 const CHECKPOINT_ENTRIES: usize = 5;

@@ -9,10 +9,10 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use super::service::{Service, java, package_dir};
-use crate::cluster::free_ports;
-use crate::tools::{self, Althing};
 use crate::zookeeper::deployment::Deployment;
 use crate::zookeeper::java::compile;
+use cluster::free_ports;
+use cluster::tools::{self, Althing};
 
 const PACKAGE: &str = "apache-flink-libraries==2.3.0";
 const JOB: &str = "CountingJob";

@@ -5,7 +5,7 @@ mod seaweedfs;
 mod service;
 mod spark;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e engines`.
 #[derive(Debug, clap::Args)]

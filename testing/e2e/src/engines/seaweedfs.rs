@@ -8,8 +8,8 @@ use anyhow::ensure;
 use rustix::process::Signal;
 
 use super::service::Service;
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const PACKAGE: &str = "seaweedfs=4.18";
 const BUCKET: &str = "/files";
@@ -32,7 +32,7 @@ const LARGE_FILE_LINES: usize = 700_000;
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let weed = tools::conda_programs("seaweedfs", &[PACKAGE])?.join("weed");
-    let mut cluster = Cluster::althing(althing, &free_ports(3)?)?;
+    let mut cluster = Cluster::plan(althing, 3)?.started()?;
     let (dir, endpoints) = (cluster.dir().join("seaweedfs"), cluster.endpoints());
     fs::create_dir(&dir)?;
     let store = format!("[etcd]\nenabled = true\nservers = \"{endpoints}\"\nkey_prefix = \"{KEY_PREFIX}\"\n");

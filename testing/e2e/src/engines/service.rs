@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-use crate::process::Process;
-use crate::tools;
 use crate::zookeeper::java::FRUGAL_FLAGS;
+use cluster::process::Process;
+use cluster::tools;
 
 /// How long an engine may take to start or to fail over.
 const TIMEOUT: Duration = Duration::from_secs(300);

@@ -8,10 +8,10 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use super::service::{Service, java, package_dir};
-use crate::cluster::free_ports;
-use crate::tools::Althing;
 use crate::zookeeper::deployment::Deployment;
 use crate::zookeeper::java::provide_jdk;
+use cluster::free_ports;
+use cluster::tools::Althing;
 
 const PACKAGE: &str = "pyspark==4.3.0";
 const STATUS: &str = "/json/";

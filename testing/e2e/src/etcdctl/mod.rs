@@ -11,8 +11,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, ensure};
 
-use crate::cluster::{Cluster, Proxy, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use run::Transcript;
 use script::Step;
 use tls::testing::{Authority, Wish};
@@ -52,7 +52,7 @@ pub fn compare(
 
     let authority = secure.then(|| Arc::new(Authority::new()));
     let shown = authority.as_ref().map(|authority| authority.options("etcdctl", Wish::default()));
-    let etcd = || Cluster::prepare_etcd(&binaries, &ports)?.secured(authority.clone()).started();
+    let etcd = || Cluster::plan_etcd(&binaries, &ports)?.secured(authority.clone()).started();
 
     let theirs = {
         let cluster = etcd().context("cannot start etcd")?;
@@ -63,11 +63,11 @@ pub fn compare(
     }
     let ours = {
         let cluster = match against_itself {
-            true => Cluster::prepare_etcd(&binaries, &ports)?.secured(authority.clone()).started(),
-            false => Cluster::prepare(althing, &ports)?.secured(authority.clone()).started(),
+            true => Cluster::plan_etcd(&binaries, &ports)?.secured(authority.clone()).started(),
+            false => Cluster::plan_at(althing, &ports)?.secured(authority.clone()).started(),
         };
         let cluster = cluster.context("cannot start the second cluster")?;
-        let _proxy = proxied.then(|| Proxy::start(althing, &cluster, &first)).transpose()?;
+        let _proxy = proxied.then(|| crate::proxy::start(&cluster, &first)).transpose()?;
         run::run(&steps, &binaries, (&endpoints(&cluster), shown.as_ref()), "althing")?
     };
     if let Some(dir) = keep {

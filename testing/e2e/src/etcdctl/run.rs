@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::mask::mask;
 use super::script::Step;
-use crate::tools;
+use cluster::tools;
 
 /// A step that takes longer than this is stopped; what it printed until then is its output.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::deployment::{CART, Deployment};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let python = tools::python_with("eventual", &["redis==8.2.1"])?;

@@ -9,8 +9,8 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::deployment::{CART, Deployment, eventually};
-use crate::redis::connection::Connection;
-use crate::tools::Althing;
+use cluster::redis::Connection;
+use cluster::tools::Althing;
 
 const MARKER: &str = "plaintext-marker";
 

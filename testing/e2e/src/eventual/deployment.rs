@@ -10,9 +10,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::network::Network;
-use crate::cluster::{Cluster, free_ports};
-use crate::redis::connection::Connection;
-use crate::tools::{self, Althing};
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 /// How long anything may take.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -30,7 +30,7 @@ pub struct Deployment {
 impl Deployment {
     pub fn start(althing: &Althing, members: usize, flags: &[String]) -> anyhow::Result<Deployment> {
         let free = free_ports(2 * members)?;
-        let cluster = Cluster::prepare(althing, &free[..members])?.with_flags(flags);
+        let cluster = Cluster::plan_at(althing, &free[..members])?.with_flags(flags);
         let mut deployment = Deployment {
             cluster,
             redis_ports: Vec::new(),
@@ -49,7 +49,7 @@ impl Deployment {
     /// Adds a member and starts it.
     pub fn add_member(&mut self) -> anyhow::Result<usize> {
         let free = free_ports(2)?;
-        let member = self.cluster.describe_joiner(free[0]);
+        let member = self.cluster.plan_joiner(free[0])?;
         self.connect(member, free[1])?;
         let add = format!("members add {} --peer-urls http://127.0.0.1:{}", self.name(member), free[0].1);
         eventually(|| self.run(0, &add))?;

@@ -6,7 +6,7 @@ use std::fs;
 use anyhow::{Context, ensure};
 
 use super::deployment::{CART, Deployment, eventually};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const KEYS: usize = 200;
 const DELETED_KEYS: usize = 20;

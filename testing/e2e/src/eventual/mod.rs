@@ -11,7 +11,7 @@ mod security;
 
 use anyhow::Context;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e eventual`.
 #[derive(Debug, clap::Args)]

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use super::deployment::{CART, Deployment, eventually};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// More than one page of a listing.
 const KEYS: usize = 1200;

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use super::deployment::{CART, Deployment, eventually};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const MINORITY: usize = 0;
 const MAJORITY: usize = 1;

@@ -8,9 +8,9 @@ use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
 use super::deployment::{CART, Deployment, eventually};
-use crate::cluster::{Cluster, free_ports};
 use crate::redis::programs;
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const USERS: [&str; 8] = [
     "user add root:secret",
@@ -75,7 +75,7 @@ fn over_tls(althing: &Althing) -> anyhow::Result<()> {
     let port = free[2].0;
     let flags = ["--client-cert-auth".to_owned(), "--peer-client-cert-auth".to_owned()];
     let mut cluster =
-        Cluster::prepare(althing, &free[..2])?.with_flags(&flags).secured(Some(authority.clone()));
+        Cluster::plan_at(althing, &free[..2])?.with_flags(&flags).secured(Some(authority.clone()));
     cluster.nodes[0].flags = vec![format!("--listen={CART}=tls://127.0.0.1:{port}")];
     let cluster = cluster.started()?;
     let [root, app] =

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 
-use super::client::call;
-use crate::cluster::{Cluster, free_ports};
-use crate::process::Process;
-use crate::tools::Althing;
+use cluster::http::call;
+use cluster::process::Process;
+use cluster::tools::Althing;
+use cluster::{Cluster, free_ports};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -45,7 +45,7 @@ impl Deployment {
     pub fn start(althing: &Althing) -> anyhow::Result<Deployment> {
         let count = althing.nodes();
         let ports = free_ports(2 * count + 1)?;
-        let mut cluster = Cluster::prepare(althing, &ports[..count])?
+        let mut cluster = Cluster::plan_at(althing, &ports[..count])?
             .with_flags(&["--allow-outbound=127.0.0.1".to_owned()]);
         let mut members = Vec::new();
         for (node, (proxy, _)) in cluster.nodes.iter_mut().zip(&ports[count..]) {

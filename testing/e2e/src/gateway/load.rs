@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::client::{Connection, call};
 use super::deployment::{GatewayPorts, wait_until};
-use crate::cluster::free_ports;
-use crate::process::Process;
-use crate::tools::scripts_dir;
+use cluster::free_ports;
+use cluster::http::{Connection, call};
+use cluster::process::Process;
+use cluster::tools::scripts_dir;
 
 const CLIENTS_PER_GATEWAY: usize = 8;
 const PAUSE: Duration = Duration::from_millis(20);

@@ -9,10 +9,10 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 use tls::testing::{Authority, Wish};
 
-use super::client::Connection;
 use super::deployment::Deployment;
-use crate::cluster::free_ports;
-use crate::tools::{self, Althing};
+use cluster::free_ports;
+use cluster::http::Connection;
+use cluster::tools::{self, Althing};
 
 const SATURATION_SECONDS: u32 = 8;
 const CONNECTIONS: u32 = 200;

@@ -1,6 +1,5 @@
 //! The gateway under load, in members and alone, while backends, routes and members come and go.
 
-pub mod client;
 pub mod deployment;
 mod load;
 mod long;
@@ -11,10 +10,10 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::json;
 
-use self::client::{Connection, call};
 use self::deployment::{Deployment, wait_until};
 use self::load::{Backend, under_load};
-use crate::tools::Althing;
+use cluster::http::{Connection, call};
+use cluster::tools::Althing;
 
 const BACKENDS: usize = 5;
 const AVAILABLE: &str = r#"backends{route="web",pool="all",state="available"}"#;

@@ -8,10 +8,10 @@ use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::cluster::{Cluster, free_ports};
-use crate::process::Process;
 use crate::registry::setup::{Backend, curl, dig, eventually, get, put, spawn_logged, with_log};
-use crate::tools::{self, Althing};
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 pub const MEMBERS: usize = 3;
 pub const AGENTS: usize = NAMES.len();
@@ -57,7 +57,7 @@ impl Fleet {
         let agent = |(backend, (http, dns, gossip))| Agent { process: None, http, dns, gossip, backend };
         let agents = backends.into_iter().zip(spare).map(agent).collect();
 
-        let mut cluster = Cluster::prepare(althing, cluster_ports)?;
+        let mut cluster = Cluster::plan_at(althing, cluster_ports)?;
         let key_file = cluster.dir().join("gossip.key");
         std::fs::write(&key_file, KEY)?;
         for (node, MemberPorts { dns, gossip, gateway }) in cluster.nodes.iter_mut().zip(&members) {

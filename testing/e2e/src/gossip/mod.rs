@@ -9,7 +9,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::registry::setup::{curl, eventually, get, put};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 use fleet::{AGENTS, Fleet, MEMBERS};
 
 /// The agent that is killed.

@@ -6,7 +6,7 @@ use std::process::Command;
 use anyhow::{bail, ensure};
 
 use super::control_plane::Kubernetes;
-use crate::tools;
+use cluster::tools;
 
 /// Files of values in `testing/e2e/helm`.
 const VARIANTS: [&str; 3] = ["secure.yaml", "five.yaml", "scheduling.yaml"];

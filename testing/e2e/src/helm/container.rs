@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::tools;
+use cluster::tools;
 
 /// The suite's own address on the pods' network.
 pub const BRIDGE_IP: Ipv4Addr = pod_ip(1);

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tls::testing::Authority;
 
 use super::container::BRIDGE_IP;
-use crate::cluster::{Cluster, free_ports};
 use crate::kubernetes::control_plane::{ControlPlane, ExtraFlags};
-use crate::tools::Althing;
+use cluster::Cluster;
+use cluster::tools::Althing;
 
 /// The label that names the zone of a node, and of its pods.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
@@ -33,7 +33,7 @@ pub struct Kubernetes {
 impl Kubernetes {
     pub fn start(althing: &Althing, binaries: &Path) -> anyhow::Result<Kubernetes> {
         let authority = Arc::new(Authority::new());
-        let store = Cluster::prepare(althing, &free_ports(1)?)?.secured(Some(authority.clone())).started()?;
+        let store = Cluster::plan(althing, 1)?.secured(Some(authority.clone())).started()?;
         // On a busy machine they would lose their lease and exit, and nothing here restarts them.
         let no_lease = ("leader-elect", "false".to_owned());
         let extra = ExtraFlags {

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 
 use super::container::{Container, ContainerSpec, Mount, User, pod_ip};
 use crate::redis::deployment::eventually;
-use crate::tools;
+use cluster::tools;
 
 /// The libraries that Althing may expect of `distroless/cc`.
 const BASE_LIBRARIES: [&str; 4] = ["libc.so", "libm.so", "libgcc_s.so", "ld-linux"];

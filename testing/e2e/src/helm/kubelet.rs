@@ -19,7 +19,7 @@ use super::container::{self, Container, pod_ip};
 use super::control_plane::Kubernetes;
 use super::image::Image;
 use super::pod::{Objects, Probe, Sandbox, container_spec, items, text};
-use crate::tools;
+use cluster::tools;
 
 const KINDS: &str = "pods,endpointslices,configmaps,secrets,persistentvolumeclaims,statefulsets";
 const RESTART_BACKOFF: Duration = Duration::from_secs(3);

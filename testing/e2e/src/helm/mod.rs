@@ -22,8 +22,8 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::tools::{self, Althing};
 use chart::Helm;
+use cluster::tools::{self, Althing};
 use control_plane::Kubernetes;
 use image::Image;
 

@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use super::chart::Helm;
 use super::kubelet::Kubelet;
 use super::pod::text;
-use crate::tools;
+use cluster::tools;
 
 /// The release's name, which is also that of its StatefulSet and its client Service.
 pub const NAME: &str = "althing";

@@ -14,7 +14,7 @@ use super::image::Image;
 use super::kubelet::Kubelet;
 use super::pod::{items, text};
 use super::release::{MARKER, NAME, Release, pod_name};
-use crate::tools;
+use cluster::tools;
 
 const NAMESPACE: &str = "secure";
 const MEMBERS: usize = 3;

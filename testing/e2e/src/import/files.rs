@@ -6,8 +6,8 @@ use rustix::process::Signal;
 use super::contents::Contents;
 use super::fill;
 use super::fixture::Fixture;
-use crate::cluster::Cluster;
-use crate::tools;
+use cluster::Cluster;
+use cluster::tools;
 
 /// One store in the forms that it takes over its life. Each must import as what etcd itself serves from it.
 pub fn of_etcds_tools(fixture: &Fixture, seed: u64) -> anyhow::Result<()> {

@@ -7,8 +7,8 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::contents::Contents;
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 /// Both servers, with their tools and a directory for files.
 pub struct Fixture {
@@ -39,7 +39,7 @@ impl Fixture {
     /// A running, empty Althing. A protocol that cannot run with so few members gets as many as it needs.
     pub fn althing(&self, members: usize) -> anyhow::Result<Cluster> {
         let members = if self.althing.nodes() > 3 { self.althing.nodes() } else { members };
-        quick(Cluster::prepare(&self.althing, &free_ports(members)?)?).started()
+        quick(Cluster::plan(&self.althing, members)?).started()
     }
 
     /// A running, empty etcd of one member.
@@ -58,7 +58,7 @@ impl Fixture {
     }
 
     fn prepare_etcd(&self) -> anyhow::Result<Cluster> {
-        Ok(quick(Cluster::prepare_etcd(&self.etcd_binaries, &free_ports(1)?)?))
+        Ok(quick(Cluster::plan_etcd(&self.etcd_binaries, &free_ports(1)?)?))
     }
 
     pub fn etcdutl(&self) -> Command {

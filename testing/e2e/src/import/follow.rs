@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use super::fill;
 use super::fixture::Fixture;
-use crate::cluster::Cluster;
+use cluster::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use anyhow::{Context, ensure};
 use clap::Args;
 
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 use fixture::Fixture;
 use follow::Import;
 

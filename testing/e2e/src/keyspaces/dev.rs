@@ -7,8 +7,8 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::setup::{Client, eventually};
-use crate::process::Process;
-use crate::tools::Althing;
+use cluster::process::Process;
+use cluster::tools::Althing;
 
 /// From the first node's client port to the port of `events`, and to the other ports that the cluster cannot do without.
 const EVENTS_OFFSET: u16 = 100;

@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 use super::setup::{Members, TIMEOUT, eventually};
 use crate::load::{Load, LoadOptions};
 use crate::plug::judge;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
 const ALL: [usize; 3] = [0, 1, 2];

@@ -4,7 +4,7 @@ use anyhow::ensure;
 
 use super::setup::{Client, Members, eventually, items, sorted};
 use super::users;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut members = Members::start(althing, &["--bcrypt-cost=4"])?;

@@ -6,13 +6,13 @@ use anyhow::ensure;
 use rustix::process::Signal;
 
 use super::setup::{Client, eventually};
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::Althing;
+use cluster::tools::Althing;
+use cluster::{Cluster, free_ports};
 
 pub fn run(althing: &Althing, released: &Path) -> anyhow::Result<()> {
     let released = released.canonicalize()?;
     let ports = free_ports(4)?;
-    let mut cluster = Cluster::prepare(althing, &ports[..3])?;
+    let mut cluster = Cluster::plan_at(althing, &ports[..3])?;
     for (node, binary) in [&althing.binary, &althing.binary, &released].into_iter().enumerate() {
         cluster.set_binary(binary);
         cluster.spawn(node)?;
@@ -46,7 +46,7 @@ pub fn run(althing: &Althing, released: &Path) -> anyhow::Result<()> {
     println!("the released program refuses a member's data, and leaves it whole");
 
     at(0).run(&format!("members add n4 --peer-urls http://127.0.0.1:{}", ports[3].1))?;
-    let joiner = cluster.describe_joiner(ports[3]);
+    let joiner = cluster.plan_joiner(ports[3])?;
     is_refused(&mut cluster, joiner, &released)?;
     start(&mut cluster, joiner, &althing.binary)?;
     eventually(|| at(3).prints("get key --keyspace events", "after"))?;

@@ -10,7 +10,7 @@ mod users;
 
 use std::path::PathBuf;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Which part runs.
 #[derive(clap::Args)]

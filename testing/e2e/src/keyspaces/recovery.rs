@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 
 use super::setup::{Members, eventually};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
 

@@ -8,8 +8,8 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 /// How long anything may take.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
@@ -74,7 +74,7 @@ impl Members {
     pub fn start(althing: &Althing, flags: &[&str]) -> anyhow::Result<Members> {
         let ports = free_ports(6)?;
         let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
-        let mut cluster = Cluster::prepare(althing, &ports[..3])?.with_flags(&flags);
+        let mut cluster = Cluster::plan_at(althing, &ports[..3])?.with_flags(&flags);
         let ports: Vec<[u16; 2]> = ports[3..].iter().map(|pair| (*pair).into()).collect();
         for (node, ports) in cluster.nodes.iter_mut().zip(&ports) {
             node.flags = LISTENED
@@ -128,7 +128,7 @@ impl Members {
     pub fn add(&mut self, place: usize, asked: usize, flags: &str) -> anyhow::Result<()> {
         let old = &self.cluster.nodes[place];
         let (ports, listen) = ((old.client_port, old.peer_port), old.flags.clone());
-        let node = self.cluster.describe_joiner(ports);
+        let node = self.cluster.plan_joiner(ports)?;
         self.cluster.nodes[node].flags = listen;
         self.nodes[place] = node;
         let add =

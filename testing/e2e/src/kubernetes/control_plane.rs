@@ -9,9 +9,9 @@ use anyhow::ensure;
 use tempfile::TempDir;
 use tls::testing::{Authority, Wish};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::process::Process;
-use crate::tools;
+use cluster::process::Process;
+use cluster::tools;
+use cluster::{Cluster, free_ports};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 

@@ -18,8 +18,8 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use control_plane::{ControlPlane, ExtraFlags};
 
 /// Pods of `shop.yaml`, and how many there are later.
@@ -46,7 +46,7 @@ pub fn run(althing: &Althing, options: &KubernetesOptions) -> anyhow::Result<()>
     let authority = Arc::new(Authority::new());
     let ports = free_ports(2 * althing.nodes())?;
     let (ports, event_ports) = ports.split_at(althing.nodes());
-    let mut cluster = Cluster::prepare(althing, ports)?;
+    let mut cluster = Cluster::plan_at(althing, ports)?;
     let mut event_servers = Vec::new();
     for (node, (port, _)) in cluster.nodes.iter_mut().zip(event_ports).filter(|_| options.events_keyspace) {
         node.flags.push(format!("--listen=events=tls://127.0.0.1:{port}"));

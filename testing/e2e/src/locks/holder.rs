@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::tools;
+use cluster::tools;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 

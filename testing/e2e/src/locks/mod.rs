@@ -10,9 +10,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use self::holder::{Cli, Holder, wait_until};
-use crate::cluster::{Cluster, free_ports};
-use crate::process::Process;
-use crate::tools::{self, Althing};
+use cluster::Cluster;
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
 
 const TICKETS: usize = 5;
 
@@ -21,7 +21,7 @@ const TICKETS: usize = 5;
 /// # Errors
 /// If a lock does not keep its promise.
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.started()?;
     let cli = Cli { binary: althing.binary.clone(), endpoints: cluster.endpoints() };
     counter::run(&cli)?;
     etcdctl_holds_the_same_lock(&cli)?;

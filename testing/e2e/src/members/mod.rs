@@ -12,10 +12,10 @@ use pb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, free_ports};
 use crate::load::{Load, LoadOptions};
 use crate::plug::judge;
-use crate::tools::Althing;
+use cluster::tools::Althing;
+use cluster::{Cluster, free_ports};
 
 /// How much load.
 #[derive(clap::Args)]
@@ -51,7 +51,7 @@ pub fn run(althing: &Althing, options: &MembersOptions) -> anyhow::Result<()> {
     let protocol = althing.consensus;
     ensure!(!protocol.capabilities().reconfigure.is_empty(), "the members of {protocol} cannot be changed");
     let ports = free_ports(3)?;
-    let cluster = Cluster::althing(althing, &ports[..1])?;
+    let cluster = Cluster::plan_at(althing, &ports[..1])?.started()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let endpoints: Vec<String> =
         ports.iter().map(|(client, _)| format!("http://127.0.0.1:{client}")).collect();
@@ -144,7 +144,7 @@ impl Story {
         let peer_urls = vec![format!("http://127.0.0.1:{}", ports.1)];
         self.change(asked, pb::MemberAddRequest { peer_urls, is_learner: false })?;
         self.writes_go_on("a member is added that does not run yet")?;
-        let node = self.cluster.describe_joiner(ports);
+        let node = self.cluster.plan_joiner(ports)?;
         self.places[place] = node;
         self.cluster.spawn(node)?;
         self.cluster.wait_until_serving(node)?;

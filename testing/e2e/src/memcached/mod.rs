@@ -6,8 +6,8 @@ use std::process::Command;
 use anyhow::ensure;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const PYMEMCACHE: &str = "pymemcache==4.0.0";
 const MEMCCAPABLE: &str = "/usr/bin/memccapable";
@@ -105,7 +105,7 @@ impl Cache {
     fn start(althing: &Althing, members: usize) -> anyhow::Result<Cache> {
         let free = free_ports(2 * members)?;
         let ports: Vec<u16> = free[members..].iter().map(|(port, _)| *port).collect();
-        let mut cluster = Cluster::prepare(althing, &free[..members])?;
+        let mut cluster = Cluster::plan_at(althing, &free[..members])?;
         for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
             node.flags = vec![format!("--listen=memcached=127.0.0.1:{port}")];
         }

@@ -15,8 +15,8 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::Althing;
+use cluster::Cluster;
+use cluster::tools::Althing;
 use node::{Installation, Node};
 
 /// How long one member runs without the others: long enough for Patroni to ask it several times.
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 /// If the primary is demoted, or something could not be run.
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let installation = Installation::new()?;
-    let mut cluster = Cluster::althing(althing, &free_ports(althing.nodes())?)?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.started()?;
     let primary = Node::start(&installation, "pg1", &cluster.endpoints())?;
     wait_until(&primary, "becomes the primary", || primary.is("primary"))?;
     let replica = Node::start(&installation, "pg2", &cluster.endpoints())?;

@@ -11,9 +11,9 @@ use rustix::process::geteuid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::cluster::{free_ports, http_get};
-use crate::process::Process;
-use crate::tools;
+use cluster::process::Process;
+use cluster::tools;
+use cluster::{free_ports, http};
 
 const PACKAGES: [&str; 2] = ["patroni[etcd3]==4.1.5", "psycopg2-binary==2.9.13"];
 
@@ -150,7 +150,7 @@ impl<'i> Node<'i> {
     }
 
     fn get(&self, path: &str) -> Option<String> {
-        http_get(("127.0.0.1", self.api_port), &format!("/{path}")).ok()
+        http::get(("127.0.0.1", self.api_port), &format!("/{path}")).ok()
     }
 
     fn postgresql(&self, program: &str) -> Command {

@@ -9,9 +9,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
-use crate::cluster::{Cluster, free_ports};
 use crate::keyspaces::setup::{TIMEOUT, eventually, items};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 /// An etcd keyspace, and one of the model that a part chooses.
 pub const EVENTS: &str = "events";
@@ -45,7 +45,7 @@ impl Fleet {
         let mut free = free_ports(2 * zones.len())?;
         let ports = free.split_off(zones.len());
         let flags: Vec<String> = flags.iter().map(ToString::to_string).collect();
-        let mut cluster = Cluster::prepare(althing, &free)?.with_flags(&flags).secured(authority.clone());
+        let mut cluster = Cluster::plan_at(althing, &free)?.with_flags(&flags).secured(authority.clone());
         for ((node, zone), ports) in cluster.nodes.iter_mut().zip(zones).zip(&ports) {
             node.flags = own_flags(zone, *ports, authority.is_some());
         }
@@ -57,7 +57,7 @@ impl Fleet {
     /// Adds a member and starts it.
     pub fn add(&mut self, zone: &str) -> anyhow::Result<usize> {
         let free = free_ports(2)?;
-        let member = self.cluster.describe_joiner(free[0]);
+        let member = self.cluster.plan_joiner(free[0])?;
         self.cluster.nodes[member].flags = own_flags(zone, free[1], false);
         self.ports.push(free[1]);
         let add = format!("members add {} --peer-urls http://127.0.0.1:{}", self.name(member), free[0].1);

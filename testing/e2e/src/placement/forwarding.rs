@@ -8,7 +8,7 @@ use tls::testing::{Authority, Wish};
 
 use super::fleet::{EVENTS, Fleet, SECOND};
 use crate::keyspaces::setup::eventually;
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const PYTHON_PACKAGES: [&str; 2] = ["kazoo==2.11.0", "websocket-client==1.8.*"];

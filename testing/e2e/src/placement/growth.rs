@@ -11,7 +11,7 @@ use super::redis_load::RedisLoad;
 use crate::keyspaces::setup::{TIMEOUT, eventually, items};
 use crate::load::{Load, LoadOptions};
 use crate::plug::judge;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Of the first six members, and of the seventh. Draining the first leaves two in each zone.
 const ZONES: [&str; 7] = ["a", "a", "b", "b", "c", "c", "a"];

@@ -5,11 +5,12 @@ mod forwarding;
 mod growth;
 mod moves;
 mod redis_load;
+mod scan;
 mod smoke;
 mod stopping;
 mod transactions;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e placement`.
 #[derive(Debug, clap::Args)]
@@ -29,6 +30,8 @@ enum Part {
     Growth,
     /// Replicas leave a member and return across crashes; leaders, standbys, a dead member's replacement, and repair-quorum
     Moves,
+    /// 100 MiB read through a member without a replica, fast and slowly: no election, and bounded memory
+    Scan,
     /// A member that stops ends the watches that it forwards
     Stopping,
     /// Transactions over keyspaces that the coordinator does not host, while members are killed and drained
@@ -43,6 +46,7 @@ pub fn run(althing: &Althing, options: &PlacementOptions) -> anyhow::Result<()> 
         Part::Forwarding => forwarding::run(althing),
         Part::Growth => growth::run(althing),
         Part::Moves => moves::run(althing),
+        Part::Scan => scan::run(althing),
         Part::Stopping => stopping::run(althing),
         Part::Transactions => transactions::run(althing),
     })

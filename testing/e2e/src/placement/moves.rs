@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::fleet::{EVENTS, Fleet, SECOND};
 use crate::keyspaces::setup::{eventually, items};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
 

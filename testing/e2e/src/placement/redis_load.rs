@@ -5,7 +5,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::tools;
+use cluster::tools;
 
 const PYTHON_PACKAGES: [&str; 1] = ["redis==8.2.1"];
 

@@ -7,8 +7,8 @@ use anyhow::ensure;
 
 use super::fleet::{EVENTS, Fleet};
 use crate::keyspaces::setup::eventually;
-use crate::process::Process;
-use crate::tools::Althing;
+use cluster::process::Process;
+use cluster::tools::Althing;
 
 /// The first two members share a zone, so one of them gets no replica.
 const ZONES: [&str; 4] = ["a", "a", "b", "c"];

@@ -9,8 +9,8 @@ use rustix::process::Signal;
 
 use super::fleet::{EVENTS, Fleet};
 use crate::keyspaces::setup::{TIMEOUT, eventually};
-use crate::process::Process;
-use crate::tools::Althing;
+use cluster::process::Process;
+use cluster::tools::Althing;
 
 const JSON_WATCH: &str = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 33\r\n\r\n{\"create_request\":{\"key\":\"aw==\"}}";
 const WEBSOCKET: &str = "GET /v3/watch HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\

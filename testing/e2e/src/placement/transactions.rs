@@ -8,7 +8,7 @@ use anyhow::{Context, ensure};
 
 use super::fleet::{Client, EVENTS, Fleet, SECOND};
 use crate::keyspaces::setup::eventually;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// [`EVENTS`] is on three of the members, and [`SECOND`] on the fourth. So wherever the coordinator is, it lacks one of them.
 const ZONES: [&str; 4] = ["a", "a", "b", "c"];

@@ -16,10 +16,10 @@ use std::time::Duration;
 use anyhow::ensure;
 use consensus_dispatch::ProtocolName;
 
-use crate::cluster::{Cluster, free_ports};
 use crate::encryption::key_flag;
 use crate::load::{Load, LoadOptions, Recorded};
-use crate::tools::Althing;
+use cluster::Cluster;
+use cluster::tools::Althing;
 
 /// How hard and how often.
 #[derive(clap::Args)]
@@ -63,8 +63,7 @@ pub fn run(althing: &Althing, options: &PlugOptions) -> anyhow::Result<()> {
     if althing.consensus != ProtocolName::Pbft {
         stuck_disk::run(althing, &flags, &runtime)?;
     }
-    let mut cluster =
-        Cluster::prepare(althing, &free_ports(althing.nodes())?)?.with_flags(&flags).started()?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.with_flags(&flags).started()?;
     let endpoints: Vec<String> =
         cluster.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.client_port)).collect();
     let load = LoadOptions {

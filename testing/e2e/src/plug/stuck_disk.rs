@@ -8,10 +8,10 @@ use etcd::proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use tokio::runtime::Runtime;
 
-use crate::cluster::{Cluster, free_ports};
 use crate::load::leader_of_majority;
-use crate::tools::Althing;
-use crate::tracer::Tracer;
+use cluster::Cluster;
+use cluster::tools::Althing;
+use cluster::tracer::Tracer;
 
 /// A leader gives up a stuck disk after an election time-out. Until then writes have to go on with it.
 const ELECTION_TIMEOUT: &str = "--election-timeout=5000";
@@ -28,7 +28,7 @@ const WRITES: usize = 10;
 /// # Errors
 /// If a write waits.
 pub fn run(althing: &Althing, flags: &[String], runtime: &Runtime) -> anyhow::Result<()> {
-    let cluster = Cluster::prepare(althing, &free_ports(althing.nodes())?)?;
+    let cluster = Cluster::plan(althing, althing.nodes())?;
     let cluster = cluster.with_flags(flags).with_flags(&[ELECTION_TIMEOUT.to_owned()]).started()?;
     let endpoints: Vec<String> =
         cluster.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.client_port)).collect();

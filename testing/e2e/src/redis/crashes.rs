@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::connection::Connection;
 use super::deployment::{Deployment, eventually};
 use super::programs;
 use super::workloads::{History, WORKLOADS, Workload};
-use crate::tools::{self, Althing};
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
 
 /// Between two operations of a client.
 const PACE: Duration = Duration::from_millis(10);

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use rustix::process::Signal;
 
-use super::connection::Connection;
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -31,7 +31,7 @@ impl Deployment {
     /// A member does not start; likewise below.
     pub fn start(althing: &Althing, members: usize) -> anyhow::Result<Deployment> {
         let free = free_ports(2 * members)?;
-        let mut cluster = Cluster::prepare(althing, &free[..members])?;
+        let mut cluster = Cluster::plan_at(althing, &free[..members])?;
         for (node, (first, second)) in cluster.nodes.iter_mut().zip(&free[members..]) {
             node.flags = vec![
                 format!("--listen=redis=127.0.0.1:{first}"),

@@ -2,9 +2,9 @@
 
 use anyhow::ensure;
 
-use super::connection::{Connection, Reply};
 use super::deployment::{Deployment, eventually};
-use crate::tools::Althing;
+use cluster::redis::{Connection, Reply};
+use cluster::tools::Althing;
 
 type Check = fn(&mut Deployment) -> anyhow::Result<()>;
 

@@ -2,9 +2,9 @@
 
 use anyhow::{Context, ensure};
 
-use super::connection::Connection;
 use super::deployment::{Deployment, SECOND, eventually, wait_until_serving};
-use crate::tools::Althing;
+use cluster::redis::Connection;
+use cluster::tools::Althing;
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut deployment = Deployment::start(althing, 4)?;

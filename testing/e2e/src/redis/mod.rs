@@ -1,7 +1,6 @@
 //! Redis keyspaces with real processes: crashes, users, shards, Redis' own test suite and stock clients.
 
 mod clients;
-pub mod connection;
 mod crashes;
 pub mod deployment;
 mod features;
@@ -18,7 +17,7 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e redis`.
 #[derive(Debug, clap::Args)]

@@ -7,9 +7,9 @@ use std::process::{Command, Stdio};
 use anyhow::Context;
 
 use super::deployment::wait_until_serving;
-use crate::cluster::free_ports;
-use crate::process::Process;
-use crate::tools::{install, run, tools_dir};
+use cluster::free_ports;
+use cluster::process::Process;
+use cluster::tools::{install, run, tools_dir};
 
 /// Bookworm is the release with Redis 7.0.
 const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main";

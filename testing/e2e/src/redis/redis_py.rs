@@ -8,7 +8,7 @@ use anyhow::ensure;
 
 use super::deployment::Deployment;
 use super::programs::{self, Redis};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 const VERSION: &str = "8.2.1";
 const FILES: [&str; 8] =

@@ -6,10 +6,10 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
-use super::connection::Connection;
 use super::deployment::{Deployment, SECOND, eventually};
 use super::resharding::Running;
-use crate::tools::{self, Althing};
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
 
 /// A key of the first of two shards: slot 685.
 const STAYING: &str = "t3";

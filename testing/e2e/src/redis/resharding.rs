@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::clients::script;
 use super::deployment::{Deployment, SECOND};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 /// A program whose output is read line by line. It is killed if it is dropped early.
 pub(super) struct Running {

@@ -9,7 +9,7 @@ use anyhow::ensure;
 
 use super::deployment::Deployment;
 use super::programs;
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 const TAGS: &str = "-slow -needs:debug -needs:repl -needs:save -needs:pfdebug";
 

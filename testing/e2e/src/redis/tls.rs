@@ -8,9 +8,9 @@ use tls::testing::{Authority, Wish};
 
 use super::deployment::eventually;
 use super::programs;
-use crate::cluster::{Cluster, free_ports};
 use crate::memcached;
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const USERS: [&str; 7] = [
     "user add root:secret",
@@ -30,7 +30,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
         format!("--listen=redis=tls://127.0.0.1:{redis_port}"),
         format!("--listen=memcached=tls://127.0.0.1:{memcached_port}"),
     ];
-    let cluster = Cluster::prepare(althing, &free[..1])?
+    let cluster = Cluster::plan_at(althing, &free[..1])?
         .with_flags(&flags)
         .secured(Some(authority.clone()))
         .started()?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 
-use super::connection::Connection;
+use cluster::redis::Connection;
 
 const PIPELINE_LEN: u64 = 8;
 const LOCK_TTL: Duration = Duration::from_secs(2);

@@ -6,12 +6,12 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::cluster::free_ports;
-use crate::process::Process;
-use crate::redis::connection::Connection;
 use crate::redis::deployment::{Deployment, SECOND, eventually};
 use crate::redis::programs;
-use crate::tools::Althing;
+use cluster::free_ports;
+use cluster::process::Process;
+use cluster::redis::Connection;
+use cluster::tools::Althing;
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)";
 

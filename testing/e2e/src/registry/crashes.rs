@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use super::setup::{Backend, PY_CONSUL, Registry, curl, dig, eventually, get, script};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let python = tools::python_with("python-consul", &[PY_CONSUL])?;

@@ -6,8 +6,8 @@ use anyhow::ensure;
 use serde_json::json;
 
 use super::setup::{Registry, conda_program, dig, eventually, get, put, with_log};
-use crate::cluster::free_ports;
-use crate::tools::Althing;
+use cluster::free_ports;
+use cluster::tools::Althing;
 
 const QUESTIONS: [&str; 17] = [
     "web.service.consul A",

@@ -8,8 +8,8 @@ use anyhow::ensure;
 use serde_json::{Value, json};
 
 use super::setup::{Backend, Registry, await_backends, conda_program, eventually, get, put, with_log};
-use crate::cluster::free_ports;
-use crate::tools::Althing;
+use cluster::free_ports;
+use cluster::tools::Althing;
 
 const JOBS: [&str; 2] = ["consul_sd", "http_sd"];
 

@@ -11,7 +11,7 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 use setup::{Registry, script};
 
 const NODE_PACKAGES: &[&str] = &["consul@2.0.1"];

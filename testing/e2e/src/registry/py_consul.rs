@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::setup::{PY_CONSUL, conda_program, script};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 const PYTHON_PACKAGES: &[&str] = &[PY_CONSUL, "pytest==9.*", "packaging"];
 const FILES: [&str; 7] = ["agent", "catalog", "health", "kv", "session", "status", "txn"];

@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::process::Process;
-use crate::tools::{self, Althing};
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 /// Only reached if a check fails.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -34,7 +34,7 @@ impl Registry {
         let (member_ports, spare) = ports.split_at(3);
         let dns_ports: Vec<u16> = spare.iter().map(|(port, _)| *port).collect();
         let mut cluster =
-            Cluster::prepare(althing, member_ports)?.with_flags(&["--allow-outbound=127.0.0.1".to_owned()]);
+            Cluster::plan_at(althing, member_ports)?.with_flags(&["--allow-outbound=127.0.0.1".to_owned()]);
         for (node, port) in cluster.nodes.iter_mut().zip(&dns_ports) {
             node.flags = vec![format!("--listen=dns=127.0.0.1:{port}")];
         }

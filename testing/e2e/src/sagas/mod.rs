@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, free_ports, http_get};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, http};
 
 const PACKAGES: &[&str] = &["dtmcli==1.7.7.0"];
 const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,8 +20,7 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let python = tools::python_with("python-dtmcli", PACKAGES)?;
     let flags = ["--allow-outbound", "127.0.0.1"].map(str::to_owned);
-    let mut cluster =
-        Cluster::prepare(althing, &free_ports(althing.nodes())?)?.with_flags(&flags).started()?;
+    let mut cluster = Cluster::plan(althing, althing.nodes())?.with_flags(&flags).started()?;
     tools::run(Command::new(&althing.binary).args([
         "--endpoints",
         &cluster.endpoints(),
@@ -75,7 +74,7 @@ fn follower_url(cluster: &Cluster) -> anyhow::Result<String> {
 fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
     let deadline = Instant::now() + LEADER_TIMEOUT;
     let is_leader = |port| {
-        http_get(("127.0.0.1", port), "/metrics")
+        http::get(("127.0.0.1", port), "/metrics")
             .is_ok_and(|page| page.contains("\nalthing_dtm_is_leader 1\n"))
     };
     loop {

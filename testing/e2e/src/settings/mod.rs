@@ -13,9 +13,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tls::testing::{Authority, Wish};
 
-use crate::cluster::free_ports;
-use crate::process::Process;
-use crate::tools::{self, Althing};
+use cluster::free_ports;
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
 use scenarios::{Probe, SCENARIOS, Scenario};
 
 /// How long a server may take to start, on a busy machine.

@@ -10,9 +10,9 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use self::setup::{Stage, ensure_chain, eventually, spans, title};
-use crate::gateway::client::call;
-use crate::tools::Althing;
-use crate::tracer::Tracer;
+use cluster::http::call;
+use cluster::tools::Althing;
+use cluster::tracer::Tracer;
 
 const SYNC_DELAY_US: u64 = 300_000;
 

@@ -8,10 +8,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use crate::cluster::{Cluster, free_ports};
-use crate::gateway::client::{Connection, call};
-use crate::process::Process;
-use crate::tools::{self, Althing};
+use cluster::http::{Connection, call};
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 const PACKAGES: &[&str] = &["opentelemetry-sdk==1.*", "opentelemetry-exporter-otlp==1.*"];
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -38,7 +38,7 @@ impl Stage {
         let [(member_gateway, standalone_gateway), (backend, redis), members @ ..] = &ports[..] else {
             unreachable!("there are more than two pairs")
         };
-        let mut cluster = Cluster::prepare(althing, members)?.with_flags(&[
+        let mut cluster = Cluster::plan_at(althing, members)?.with_flags(&[
             "--allow-outbound=127.0.0.1".to_owned(),
             format!("--trace-export=http://127.0.0.1:{backend}"),
             // A leader must outlast the slow disks.

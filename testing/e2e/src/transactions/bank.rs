@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use super::relay::Fault;
 use super::rig::Rig;
 use super::teller::{ACCOUNTS, Book, KEYSPACES, Teller};
-use super::wait::by;
+use cluster::wait::by;
 
 const TELLERS: usize = 16;
 const OPENING_BALANCE: i64 = 1000;

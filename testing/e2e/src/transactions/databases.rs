@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use tls::testing::{Authority, Wish};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
 
-use super::wait::eventually;
-use crate::cluster::free_ports;
-use crate::tools;
+use cluster::free_ports;
+use cluster::tools;
+use cluster::wait::until_ok_async;
 
 /// The password of `app`.
 pub const PASSWORD: &str = "s3cret";
@@ -124,7 +124,7 @@ impl Database {
         self.process = Some(server.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?);
         let built_in = if self.engine == Engine::Postgres { "postgres" } else { "mysql" };
         let serves =
-            eventually("the database serves", async || self.query_in(built_in, "SELECT 1").await).await;
+            until_ok_async("the database serves", async || self.query_in(built_in, "SELECT 1").await).await;
         serves.map(drop).with_context(|| fs::read_to_string(self.path("log")).unwrap_or_default())
     }
 

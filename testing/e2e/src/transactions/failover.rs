@@ -6,8 +6,8 @@ use anyhow::ensure;
 
 use super::relay::Fault;
 use super::rig::{Rig, marking};
-use super::wait::eventually;
-use crate::process::Process;
+use cluster::process::Process;
+use cluster::wait::until_ok_async;
 
 pub async fn run(rig: &mut Rig) -> anyhow::Result<()> {
     rig.members.succeed(&marking("first", &["--put", "first=1"]))?;
@@ -23,7 +23,7 @@ pub async fn run(rig: &mut Rig) -> anyhow::Result<()> {
 async fn undecided_aborts_when_the_leader_dies(rig: &mut Rig) -> anyhow::Result<()> {
     rig.to_mariadb.arm("XA PREPARE", Fault::Stall);
     let client = start_client(rig, "undecided")?;
-    eventually("PostgreSQL has prepared", async || rig.postgres.has_prepared(1).await).await?;
+    until_ok_async("PostgreSQL has prepared", async || rig.postgres.has_prepared(1).await).await?;
     rig.members.kill_leader().await?;
     drop(client);
     rig.ends("undecided", "aborted").await?;

@@ -4,7 +4,7 @@ use anyhow::{Context, ensure};
 
 use super::relay::Fault;
 use super::rig::{Rig, marking, xid_in};
-use super::wait::eventually;
+use cluster::wait::until_ok_async;
 
 pub async fn an_attached_branch_is_unknown_to_other_connections(rig: &mut Rig) -> anyhow::Result<()> {
     rig.to_mariadb.arm("XA COMMIT", Fault::HalfOpen);
@@ -56,7 +56,7 @@ pub async fn the_format_number_does_not_separate_coordinators(rig: &mut Rig) -> 
         let insert = format!("INSERT INTO marks VALUES ('{mark}')");
         rig.mariadb.query(&format!("XA START {name}; {insert}; XA END {name}; XA PREPARE {name}")).await?;
     }
-    eventually("the scan has rolled ours back", async || rig.mariadb.has_prepared(1).await).await?;
+    until_ok_async("the scan has rolled ours back", async || rig.mariadb.has_prepared(1).await).await?;
     rig.mariadb.query(&format!("XA ROLLBACK {foreign}")).await?;
     rig.has_marks("lost", [false; 2]).await
 }
@@ -65,7 +65,7 @@ pub async fn a_prepared_connection_stays_out_of_the_pool(rig: &mut Rig) -> anyho
     rig.to_postgres.arm("PREPARE TRANSACTION", Fault::Stall);
     let mut held = rig.members.command(&marking("held", &[]));
     let held = std::thread::spawn(move || held.output());
-    eventually("MariaDB has prepared", async || rig.mariadb.has_prepared(1).await).await?;
+    until_ok_async("MariaDB has prepared", async || rig.mariadb.has_prepared(1).await).await?;
     rig.members.succeed(&["tx", "run", "--sql", "maria: INSERT INTO marks VALUES ('beside')"])?;
     rig.to_postgres.disarm();
     ensure!(held.join().expect("no panic")?.status.success(), "the held transaction failed");
@@ -106,7 +106,7 @@ pub async fn the_marker_row_tells_the_true_outcome(rig: &mut Rig) -> anyhow::Res
     // While the coordinator is down, somebody commits a branch of an undecided transaction.
     rig.to_postgres.arm("PREPARE TRANSACTION", Fault::Stall);
     let mut client = rig.members.command(&marking("maria-by-hand", &[]));
-    let client = crate::process::Process::start(&mut client)?;
+    let client = cluster::process::Process::start(&mut client)?;
     let is_prepared = |shown: &serde_json::Value| shown["branches"][0]["state"] == "prepared";
     let xid = xid_in(&rig.shown_when("maria-by-hand", "MariaDB has prepared", is_prepared).await?, "maria")?;
     drop(client);
@@ -120,7 +120,7 @@ pub async fn the_marker_row_tells_the_true_outcome(rig: &mut Rig) -> anyhow::Res
     ensure!(shown["state"] == "aborted" && shown["branches"][0]["heuristic"] == true, "{shown:#}");
     rig.members.succeed(&["tx", "resolve", id, "--forget"])?;
 
-    eventually("the markers are removed", async || {
+    until_ok_async("the markers are removed", async || {
         ensure!(rig.mariadb.number("SELECT count(*) FROM althing_branches").await? == 0, "some are left");
         Ok(())
     })

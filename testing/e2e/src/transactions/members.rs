@@ -7,9 +7,9 @@ use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
 use super::api::Api;
-use super::wait::eventually;
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::Althing;
+use cluster::Cluster;
+use cluster::tools::Althing;
+use cluster::wait::until_ok_async;
 
 /// A running cluster with the keyspace `system`, which may connect to 127.0.0.1.
 pub struct Members {
@@ -26,7 +26,7 @@ impl Members {
     /// # Errors
     /// They do not start.
     pub fn start(althing: &Althing, count: usize, flags: &[String]) -> anyhow::Result<Members> {
-        let cluster = Cluster::prepare(althing, &free_ports(count)?)?;
+        let cluster = Cluster::plan(althing, count)?;
         let cluster =
             cluster.with_flags(&["--allow-outbound=127.0.0.1".to_owned()]).with_flags(flags).started()?;
         let apis = cluster.nodes.iter().map(|node| Api::new(node.client_port)).collect();
@@ -72,7 +72,7 @@ impl Members {
     /// # Errors
     /// There is none in time.
     pub async fn leader(&self) -> anyhow::Result<usize> {
-        eventually("a member coordinates", async || {
+        until_ok_async("a member coordinates", async || {
             for (index, api) in self.apis.iter().enumerate() {
                 if api.metric("althing_transaction_scan_failing").await.is_ok_and(|scans| !scans.is_empty()) {
                     return Ok(index);

@@ -12,14 +12,13 @@ mod rig;
 pub mod stuck_service;
 mod teller;
 mod usage;
-mod wait;
 
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
 use self::rig::Rig;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e transactions`. Without a part: one member, then all, are killed between the phases of a transaction.
 #[derive(Clone, Debug, clap::Args)]

@@ -5,7 +5,7 @@ use anyhow::ensure;
 use super::databases::PASSWORD;
 use super::relay::Fault;
 use super::rig::{Rig, marking, xid_in};
-use super::wait::eventually;
+use cluster::wait::until_ok_async;
 
 pub async fn prepared_transactions_are_off_by_default(rig: &mut Rig) -> anyhow::Result<()> {
     rig.postgres.restart(&["--max_prepared_transactions=0"]).await?;
@@ -52,7 +52,7 @@ pub async fn a_rollback_overtakes_a_slow_prepare(rig: &mut Rig) -> anyhow::Resul
 
     // Had the prepare come through after all, only a later scan would find it.
     prepare_by_hand(rig, "slow", &xid_in(&shown, "pg")?).await?;
-    eventually("the scan has rolled it back", async || rig.postgres.has_prepared(0).await).await?;
+    until_ok_async("the scan has rolled it back", async || rig.postgres.has_prepared(0).await).await?;
     ensure!(rig.members.succeed(&["tx", "list"])?.contains("orphan."), "the orphan is not reported");
     rig.ends("slow", "aborted").await
 }
@@ -65,7 +65,7 @@ pub async fn a_late_prepare_is_found_while_another_branch_is_stuck(rig: &mut Rig
         .await?;
     ensure!(shown["finished"] == false, "{shown:#}");
     prepare_by_hand(rig, "stuck", &xid_in(&shown, "pg")?).await?;
-    eventually("the scan has rolled it back", async || rig.postgres.has_prepared(0).await).await?;
+    until_ok_async("the scan has rolled it back", async || rig.postgres.has_prepared(0).await).await?;
     rig.to_mariadb.disarm();
     rig.ends("stuck", "aborted").await
 }
@@ -83,7 +83,8 @@ pub async fn the_scan_follows_the_record_and_leaves_foreign_branches(rig: &mut R
     rig.postgres.query("DELETE FROM marks WHERE id = 'restored'").await?;
     prepare_by_hand(rig, "restored", &xid).await?;
     prepare_by_hand(rig, "unrecorded", &xid.replace("-1:restored", "-7:unrecorded")).await?;
-    eventually("the scan has finished ours", async || rig.postgres.has_prepared(foreign.len()).await).await?;
+    until_ok_async("the scan has finished ours", async || rig.postgres.has_prepared(foreign.len()).await)
+        .await?;
     for name in foreign {
         rig.postgres.query(&format!("ROLLBACK PREPARED '{name}'")).await?;
     }

@@ -7,8 +7,8 @@ use tls::testing::Authority;
 use super::databases::{self, Database};
 use super::members::Members;
 use super::relay::Relay;
-use super::wait::eventually;
-use crate::tools::Althing;
+use cluster::tools::Althing;
+use cluster::wait::until_ok_async;
 
 /// The statements with which a test's transaction leaves its id in the table `marks` of each database.
 const MARK_POSTGRES: &str = "pg: INSERT INTO marks VALUES ($1)";
@@ -73,7 +73,7 @@ impl Rig {
     ) -> anyhow::Result<Value> {
         let running = (0..self.members.apis.len()).find(|index| self.members.cluster.pid(*index).is_some());
         let api = &self.members.apis[running.context("no member runs")?];
-        eventually(what, async || {
+        until_ok_async(what, async || {
             let shown = api.get(&format!("transactions/{id}")).await?;
             ensure!(holds(&shown), "{shown:#}");
             Ok(shown)

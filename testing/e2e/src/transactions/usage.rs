@@ -10,8 +10,8 @@ use tls::testing::Authority;
 
 use super::databases::PASSWORD;
 use super::rig::{Rig, marking};
-use crate::cluster::free_ports;
-use crate::tools;
+use cluster::free_ports;
+use cluster::tools;
 
 pub async fn parameters_are_bound_and_values_come_back_exactly(rig: &mut Rig) -> anyhow::Result<()> {
     let text = "'); DROP TABLE marks; -- \\ é 🏦 $1 ?";

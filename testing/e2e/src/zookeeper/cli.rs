@@ -9,7 +9,7 @@ use regex::Regex;
 use super::deployment::Deployment;
 use super::ensemble::{CLI, Ensemble};
 use super::java::FRUGAL_FLAGS;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const COMMANDS: &str = "\
 ls /

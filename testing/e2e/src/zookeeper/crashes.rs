@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::deployment::Deployment;
 use super::java::{FRUGAL_FLAGS, JavaClient};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const MEMBERS: [usize; 3] = [0, 1, 2];
 const ROUNDS: u32 = 4;

@@ -2,7 +2,7 @@
 
 use super::deployment::Deployment;
 use super::java::{FRUGAL_FLAGS, JavaClient};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const RECIPES: [&str; 5] = ["mutex", "read-write-lock", "semaphore", "leader-latch", "cache"];
 

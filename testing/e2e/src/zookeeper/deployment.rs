@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::Context;
 use rustix::process::Signal;
 
-use crate::cluster::{Cluster, free_ports};
 use crate::redis::deployment::eventually;
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 /// The keyspace that has a second port, and does not exist until a test creates it.
 const SECOND: &str = "second";
@@ -31,7 +31,7 @@ impl Deployment {
     /// A member does not start; likewise below.
     pub fn start(althing: &Althing, members: usize) -> anyhow::Result<Deployment> {
         let free = free_ports(2 * members)?;
-        let mut cluster = Cluster::prepare(althing, &free[..members])?;
+        let mut cluster = Cluster::plan_at(althing, &free[..members])?;
         for (node, (first, second)) in cluster.nodes.iter_mut().zip(&free[members..]) {
             node.flags = vec![
                 format!("--listen=zookeeper=127.0.0.1:{first}"),

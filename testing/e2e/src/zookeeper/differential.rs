@@ -3,7 +3,7 @@
 use super::deployment::Deployment;
 use super::ensemble::Ensemble;
 use super::script;
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 const REQUESTS: u32 = 2_000;
 

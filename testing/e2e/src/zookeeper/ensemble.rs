@@ -8,10 +8,10 @@ use anyhow::Context;
 use tempfile::TempDir;
 
 use super::deployment::{hosts, mode};
-use crate::cluster::free_ports;
-use crate::process::Process;
 use crate::redis::deployment::eventually;
-use crate::tools;
+use cluster::free_ports;
+use cluster::process::Process;
+use cluster::tools;
 
 const CLASS_PATH: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar";
 /// Comes with the package, which has no service.

@@ -6,8 +6,8 @@ use tls::testing::{Authority, Wish};
 
 use super::deployment::Deployment;
 use super::script;
-use crate::cluster::{Cluster, free_ports};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     script::run(script::kazoo("features.py")?, &mut Deployment::start(althing, 3)?)?;
@@ -18,7 +18,7 @@ fn over_tls(althing: &Althing) -> anyhow::Result<()> {
     let (authority, free) = (Arc::new(Authority::new()), free_ports(2)?);
     let host = format!("127.0.0.1:{}", free[1].0);
     let flags = ["--client-cert-auth".to_owned(), format!("--listen=zookeeper=tls://{host}")];
-    let cluster = Cluster::prepare(althing, &free[..1])?
+    let cluster = Cluster::plan_at(althing, &free[..1])?
         .with_flags(&flags)
         .secured(Some(authority.clone()))
         .started()?;

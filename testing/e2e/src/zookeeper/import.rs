@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use super::deployment::Deployment;
 use super::ensemble::Ensemble;
 use super::java::{FRUGAL_FLAGS, JavaClient};
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// Each value of `snapshot.compression.method`, with the number of servers and whether they have a `dataLogDir`.
 const SOURCES: [(&str, usize, bool); 3] = [("", 3, false), ("gz", 1, true), ("snappy", 1, false)];

@@ -7,7 +7,7 @@ use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::tools;
+use cluster::tools;
 
 /// For a JVM that lives for a minute: it starts with a fraction of the CPU time.
 pub const FRUGAL_FLAGS: [&str; 3] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx400m"];

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use super::deployment::Deployment;
 use super::script::{self, KAZOO};
-use crate::tools::{self, Althing};
+use cluster::tools::{self, Althing};
 
 /// The newest pyOpenSSL breaks the suite's harness.
 const PACKAGES: [&str; 5] = [KAZOO, "pytest==8.4.2", "objgraph", "pyjks", "pyOpenSSL==24.2.1"];

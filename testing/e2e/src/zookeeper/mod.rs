@@ -14,7 +14,7 @@ mod script;
 
 use deployment::Deployment;
 
-use crate::tools::Althing;
+use cluster::tools::Althing;
 
 /// `e2e zookeeper`.
 #[derive(Debug, clap::Args)]

@@ -10,7 +10,7 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 
 use super::deployment::{Deployment, hosts};
-use crate::tools;
+use cluster::tools;
 
 pub(super) const KAZOO: &str = "kazoo==2.11.0";
 

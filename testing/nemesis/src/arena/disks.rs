@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
-use e2e::tools::run;
+use cluster::tools::run;
 use types::Rng;
 
 use super::net::quiet;

@@ -12,7 +12,7 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use e2e::cluster::http_get;
+use cluster::http;
 use etcd::proto::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 use pb::maintenance_client::MaintenanceClient;
@@ -267,7 +267,7 @@ async fn lead(place: usize, to: Channel) -> anyhow::Result<()> {
 async fn votes(place: usize) -> anyhow::Result<()> {
     let asked = tokio::task::spawn_blocking(move || {
         let at = (address(place), CLIENT_PORT);
-        anyhow::Ok((http_get(at, "/health")?, http_get(at, "/metrics")?))
+        anyhow::Ok((http::get(at, "/health")?, http::get(at, "/metrics")?))
     });
     let (health, metrics) = asked.await??;
     let is_voter = metrics.lines().any(|line| line == "etcd_server_is_learner 0");

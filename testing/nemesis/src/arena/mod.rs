@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 
 use anyhow::{Context, ensure};
-use e2e::tools::{Althing, run};
-use e2e::tracer::Tracer;
+use cluster::tools::{Althing, run};
+use cluster::tracer::Tracer;
 use rustix::fs::FlockOperation;
 use rustix::process::Signal;
 use tokio::runtime::Handle;

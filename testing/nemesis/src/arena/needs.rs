@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::tools::{LIBFAKETIME, run};
+use cluster::tools::{LIBFAKETIME, run};
 
 use super::DiskKind;
 use crate::faults::{Kind, Need};

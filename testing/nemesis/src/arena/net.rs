@@ -16,7 +16,7 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
-use e2e::tools::run;
+use cluster::tools::run;
 
 const BRIDGE: &str = "nemesis0";
 const HOST: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);

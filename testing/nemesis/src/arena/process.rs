@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use e2e::cluster::http_get;
+use cluster::http;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::Building;
@@ -146,7 +146,7 @@ impl Process {
     /// A rate is for the whole life of a process, because the monotonic clock must never jump.
     fn clock_variables(&self) -> Vec<String> {
         let Some(file) = &self.clock_file else { return Vec::new() };
-        let preload = format!("LD_PRELOAD={}", e2e::tools::LIBFAKETIME);
+        let preload = format!("LD_PRELOAD={}", cluster::tools::LIBFAKETIME);
         match self.clock {
             Clock::Offset { .. } => vec![
                 preload,
@@ -193,7 +193,7 @@ impl Process {
 
     pub(super) fn wait_until_serving(&mut self) -> anyhow::Result<()> {
         let deadline = Instant::now() + START_LIMIT;
-        while !http_get(self.address, "/health").is_ok_and(|answer| answer.contains("\"health\":\"true\"")) {
+        while !http::get(self.address, "/health").is_ok_and(|answer| answer.contains("\"health\":\"true\"")) {
             if let Some(status) = self.ended_by_itself() {
                 bail!("{} ended with {status}:\n{}", self.name, self.log_tail());
             }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use e2e::tools::run;
+use cluster::tools::run;
 use rustix::process::Signal;
 
 use super::{Kind, Lane, USUAL, Usual};

@@ -173,7 +173,11 @@ pub fn mariadb() -> anyhow::Result<PathBuf> {
     Ok(server)
 }
 
-pub(crate) fn install(packages: &[&str]) -> anyhow::Result<()> {
+/// Installs Debian packages.
+///
+/// # Errors
+/// If apt fails.
+pub fn install(packages: &[&str]) -> anyhow::Result<()> {
     run(Command::new("apt-get").arg("update"))
         .and_then(|_| run(Command::new("apt-get").args(["install", "--yes"]).args(packages)))
         .map(drop)
@@ -300,9 +304,9 @@ pub fn crate_source(name: &str, version: &str) -> anyhow::Result<PathBuf> {
     Ok(copy)
 }
 
-/// The directory of this crate's scripts.
+/// The directory of the suites' scripts.
 pub fn scripts_dir() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name("e2e")
 }
 
 /// Runs a command to its end.
@@ -322,7 +326,11 @@ pub fn run(command: &mut Command) -> anyhow::Result<String> {
     Ok(stdout)
 }
 
-pub(crate) fn tools_dir() -> anyhow::Result<PathBuf> {
+/// Where these programs are kept.
+///
+/// # Errors
+/// If it cannot be made.
+pub fn tools_dir() -> anyhow::Result<PathBuf> {
     let target = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/tools");
     fs::create_dir_all(&target).with_context(|| format!("cannot create {}", target.display()))?;
     Ok(target.canonicalize()?)

@@ -1,5 +1,6 @@
 //! A process that does not outlive whoever started it.
 
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::Context;
@@ -15,6 +16,15 @@ impl Process {
     pub fn start(command: &mut Command) -> anyhow::Result<Process> {
         let process = command.stdin(Stdio::null()).spawn();
         process.map(Process).with_context(|| format!("cannot start {}", command.get_program().display()))
+    }
+
+    /// The same, with its output in a new file in `dir`, which is returned too.
+    ///
+    /// # Errors
+    /// As for `start`.
+    pub fn logged(dir: &Path, command: &mut Command) -> anyhow::Result<(Process, PathBuf)> {
+        let (file, log) = tempfile::Builder::new().suffix(".log").tempfile_in(dir)?.keep()?;
+        Ok((Process::start(command.stdout(file.try_clone()?).stderr(file))?, log))
     }
 
     /// Its process id.
@@ -37,4 +47,19 @@ impl Drop for Process {
         drop(self.0.kill());
         drop(self.0.wait());
     }
+}
+
+/// The last lines of a log.
+pub fn log_tail(log: &Path) -> String {
+    let text = String::from_utf8_lossy(&std::fs::read(log).unwrap_or_default()).into_owned();
+    let lines: Vec<&str> = text.lines().collect();
+    lines[lines.len().saturating_sub(20)..].join("\n")
+}
+
+/// Adds the end of a program's log to an error.
+///
+/// # Errors
+/// That of `result`.
+pub fn with_log<T>(log: &Path, result: anyhow::Result<T>) -> anyhow::Result<T> {
+    result.with_context(|| format!("{} ends with:\n{}", log.display(), log_tail(log)))
 }

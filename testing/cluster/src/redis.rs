@@ -1,7 +1,7 @@
 //! A plain RESP2 client that never retries, so that a test knows exactly what was acknowledged.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -39,7 +39,13 @@ impl Connection {
     /// # Errors
     /// Nobody listens on this port of the loopback interface.
     pub fn open(port: u16) -> anyhow::Result<Connection> {
-        let stream = TcpStream::connect(("127.0.0.1", port))?;
+        Connection::to(SocketAddr::from(([127, 0, 0, 1], port)))
+    }
+
+    /// # Errors
+    /// Nobody listens at this address.
+    pub fn to(address: SocketAddr) -> anyhow::Result<Connection> {
+        let stream = TcpStream::connect(address)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         Ok(Connection(BufReader::new(stream)))
