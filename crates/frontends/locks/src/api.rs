@@ -1,14 +1,16 @@
-//! The JSON bodies of `/althing/v1/locks`, for the server and its clients. `docs/openapi.json` describes the same.
+//! The JSON bodies of `/althing/v1/locks`, for the server and its clients. Their comments appear in `docs/openapi.json`.
 
 use std::fmt;
 use std::str::FromStr;
 
 use kv::{LeaseId, Revision};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// The kinds of lock. All kinds of one name share one queue.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(rename = "LockKind")]
 pub enum Kind {
     /// Exclusive and fair: etcd's lock.
     #[default]
@@ -53,8 +55,9 @@ impl FromStr for Kind {
 }
 
 /// A lease id, written in hexadecimal as etcdctl does: JSON numbers lose digits in many languages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
+#[schemars(inline)]
 pub struct Lease(pub LeaseId);
 
 impl fmt::Display for Lease {
@@ -78,73 +81,85 @@ impl TryFrom<String> for Lease {
 }
 
 /// `POST acquire`.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LockAcquire")]
 pub struct Acquire {
-    /// The lock.
+    /// The lock. Its keys start with the name and a slash.
+    #[schemars(length(min = 1, max = 1024))]
     pub name: String,
     /// Its kind.
     #[serde(default)]
     pub kind: Kind,
-    /// How many may hold a semaphore.
+    /// How many may hold a semaphore, which needs it.
+    #[schemars(range(min = 1, max = 4096))]
     pub permits: Option<u32>,
-    /// The caller's session. Without it, a lease is created.
+    /// The caller's session, in hexadecimal. Without it, a lease is created.
     pub lease: Option<Lease>,
     /// The TTL of a created lease.
+    #[schemars(range(min = 1, max = 86_400), extend("default" = 10))]
     pub ttl_seconds: Option<u32>,
-    /// How long to wait; without it, for ever.
+    /// How long to wait; 0: not at all. Without it, for ever.
     pub timeout_ms: Option<u64>,
-    /// `false`: answer with the place in the queue instead of waiting. That is the default of a ticket without a time-out.
+    /// `false`: answer 202 instead of waiting. The default is `true`, except for a ticket without a time-out.
     pub wait: Option<bool>,
     /// Makes a retry find its first attempt. Unique among all clients of the lock.
     pub request_id: Option<String>,
     /// How long nobody is granted the lock after this lease has expired.
+    #[schemars(range(max = 86_400))]
     pub lock_delay_seconds: Option<u32>,
     /// Shown in listings.
     pub label: Option<String>,
 }
 
 /// `POST renew` and `POST wait`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LockRenew")]
 pub struct Renew {
-    /// The lock.
+    /// The lock. Its keys start with the name and a slash.
+    #[schemars(length(min = 1, max = 1024))]
     pub name: String,
-    /// From the answer to `acquire`.
+    /// A lease id in hexadecimal, from the answer to `acquire`.
     pub lease: Lease,
-    /// From the answer to `acquire`.
+    /// The `create_revision` of the entry's key, from the answer to `acquire`.
     pub fence: Revision,
     /// For `wait`: answer as soon as the place is another than this.
     pub place: Option<usize>,
 }
 
 /// `POST release`. It needs `fence` or `request_id`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LockRelease")]
 pub struct Release {
-    /// The lock.
+    /// The lock. Its keys start with the name and a slash.
+    #[schemars(length(min = 1, max = 1024))]
     pub name: String,
     /// May be left out if the acquire had a `request_id` and no lease.
     pub lease: Option<Lease>,
-    /// From the answer to `acquire`.
+    /// The `create_revision` of the entry's key, from the answer to `acquire`.
     pub fence: Option<Revision>,
-    /// The acquire to undo; without it, the latest.
+    /// The acquire to undo. Without it, `lease` and `fence` are needed, and the latest is undone.
     pub request_id: Option<String>,
 }
 
 /// `POST break`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
+#[schemars(rename = "LockBreak")]
 pub struct Break {
-    /// The lock.
+    /// The lock. Its keys start with the name and a slash.
+    #[schemars(length(min = 1, max = 1024))]
     pub name: String,
     /// The holder or waiter to remove; without it, all holders.
     pub fence: Option<Revision>,
 }
 
 /// Where an entry of a queue stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline)]
 pub enum State {
     /// It holds the lock.
     Held,
@@ -155,7 +170,8 @@ pub enum State {
 }
 
 /// A holder or a waiter.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LockMember")]
 pub struct Member {
     /// Where it stands.
     pub state: State,
@@ -170,7 +186,7 @@ pub struct Member {
     pub place: usize,
     /// Its key.
     pub key: String,
-    /// Its lease.
+    /// Its lease id, in hexadecimal.
     pub lease: Lease,
     /// Acquires that are not released yet.
     pub count: usize,
@@ -180,7 +196,8 @@ pub struct Member {
 }
 
 /// The answer to `acquire`, `wait` and `renew`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LockStanding")]
 pub struct Standing {
     /// The caller's entry.
     #[serde(flatten)]
@@ -190,7 +207,8 @@ pub struct Standing {
 }
 
 /// The answer to `release`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LockReleased")]
 pub struct Released {
     /// Whether the caller held the lock at that moment, or still waited.
     pub was: State,
@@ -199,16 +217,18 @@ pub struct Released {
 }
 
 /// The answer to `break`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LockBroken")]
 pub struct Broken {
     /// Who was removed.
     pub removed: Vec<Member>,
 }
 
 /// A lock that somebody holds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct Lock {
-    /// Its name.
+    /// The lock. Its keys start with the name and a slash.
+    #[schemars(length(min = 1, max = 1024))]
     pub name: String,
     /// Oldest first.
     pub holders: Vec<Member>,
@@ -217,7 +237,8 @@ pub struct Lock {
 }
 
 /// The answer to `GET /althing/v1/locks`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "LockListing")]
 pub struct Listing {
     /// By name.
     pub locks: Vec<Lock>,

@@ -15,6 +15,7 @@ mod entry;
 mod error;
 mod listing;
 mod notifier;
+mod openapi;
 mod queue;
 mod release;
 mod routes;

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Request, Response, StatusCode};
 use metrics::Counter;
-use service_kit::{ApiError, DEFAULT, Host, json};
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use service_kit::{ApiError, DEFAULT, Host, Identity, Route, Store, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler};
 
 use crate::api::{Acquire, Break, Release, Renew, Standing, State};
 use crate::error::LockError;
 use crate::notifier::Notifier;
 use crate::table::Table;
 use crate::waiting::{self, Context, EntryId};
-use crate::{acquire, listing, release};
+use crate::{acquire, listing, openapi, release};
 
 /// Where the API is.
 pub const PATH: &str = "/althing/v1/locks";
@@ -31,51 +32,86 @@ impl Locks {
         Arc::new(Locks { host: host.clone(), notifier: Notifier::default(), deadlocks: Counter::default() })
     }
 
-    async fn route(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        let identity = self.host.identify(&request).await?;
-        let keyspace = json::query(&request, "keyspace").unwrap_or_else(|| DEFAULT.to_owned());
-        let store = self.host.keyspace(&keyspace)?.by(&identity.caller);
-        let table = |name: &str| Table::new(store.clone(), name);
-        let context =
-            |table| Context { host: self.host.clone(), notifier: self.notifier.clone(), keyspace, table };
-        let (name, prefix) = (json::query(&request, "name"), json::query(&request, "prefix"));
+    /// The API. A handler checks the caller's rights to the lock's keys.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let post = |action: &str, operation, handler| {
+            Route::post(&format!("{PATH}/{action}"), Access::User, Some(operation), handler)
+        };
+        vec![
+            Route::get(PATH, Access::User, Some(openapi::list()), handler(self, Locks::list)),
+            Route::get(&format!("{PATH}/"), Access::User, None, handler(self, Locks::list)),
+            post("acquire", openapi::acquire(), handler(self, Locks::acquire)),
+            post("wait", openapi::wait(), handler(self, Locks::wait)),
+            post("renew", openapi::renew(), handler(self, Locks::renew)),
+            post("release", openapi::release(), handler(self, Locks::release)),
+            post("break", openapi::break_lock(), handler(self, Locks::break_lock)),
+            Route::fallback(PATH, Access::User, handler(self, Locks::no_route)),
+        ]
+    }
 
-        let (head, body) = request.into_parts();
-        match (&head.method, &head.uri.path()[PATH.len()..]) {
-            (&Method::GET, "" | "/") => Ok(json::ok(&match name {
-                Some(name) => listing::one(&table(&name)?).await?,
-                None => listing::all(store, prefix.unwrap_or_default()).await?,
-            })),
-            (&Method::POST, "/acquire") => {
-                let request: Acquire = json::read(body).await?;
-                let result = acquire::acquire(context(table(&request.name)?), request).await;
-                self.deadlocks.add(matches!(result, Err(LockError::Deadlock(_))).into());
-                Ok(respond(&result?))
-            }
-            (&Method::POST, "/wait") => {
-                spans::quiet(); // a long poll
-                let request: Renew = json::read(body).await?;
-                Ok(respond(&waiting::wait(&context(table(&request.name)?), &request).await?))
-            }
-            (&Method::POST, "/renew") => {
-                let Renew { name, lease, fence, .. } = json::read(body).await?;
-                Ok(respond(&waiting::renew(&table(&name)?, EntryId { lease: lease.0, fence }).await?))
-            }
-            (&Method::POST, "/release") => {
-                let request: Release = json::read(body).await?;
-                Ok(json::ok(&release::release(&table(&request.name)?, &request).await?))
-            }
-            (&Method::POST, "/break") => {
-                let request: Break = json::read(body).await?;
-                let broken = release::break_lock(&table(&request.name)?, &request).await?;
-                tracing::info!(target: "audit", user = identity.name(), lock = request.name, removed = broken.removed.len(), "broke a lock");
-                Ok(json::ok(&broken))
-            }
-            (method, _) => Err(ApiError::not_found(format_args!(
-                "no route for {method} {}: GET {PATH}, or POST to acquire, wait, renew, release or break below it",
-                head.uri.path()
-            ))),
-        }
+    async fn list(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let (name, prefix) = (json::query(&request, "name"), json::query(&request, "prefix"));
+        Ok(json::ok(&match name {
+            Some(name) => listing::one(&Table::new(store, &name)?).await?,
+            None => listing::all(store, prefix.unwrap_or_default()).await?,
+        }))
+    }
+
+    async fn acquire(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (keyspace, store) = self.keyspace(&caller, &request)?;
+        let request: Acquire = json::read(request.into_body()).await?;
+        let result =
+            acquire::acquire(self.context(keyspace, Table::new(store, &request.name)?), request).await;
+        self.deadlocks.add(matches!(result, Err(LockError::Deadlock(_))).into());
+        Ok(respond(&result?))
+    }
+
+    async fn wait(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (keyspace, store) = self.keyspace(&caller, &request)?;
+        spans::quiet(); // a long poll
+        let request: Renew = json::read(request.into_body()).await?;
+        let context = self.context(keyspace, Table::new(store, &request.name)?);
+        Ok(respond(&waiting::wait(&context, &request).await?))
+    }
+
+    async fn renew(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let Renew { name, lease, fence, .. } = json::read(request.into_body()).await?;
+        Ok(respond(&waiting::renew(&Table::new(store, &name)?, EntryId { lease: lease.0, fence }).await?))
+    }
+
+    async fn release(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let request: Release = json::read(request.into_body()).await?;
+        Ok(json::ok(&release::release(&Table::new(store, &request.name)?, &request).await?))
+    }
+
+    async fn break_lock(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let (_, store) = self.keyspace(&caller, &request)?;
+        let request: Break = json::read(request.into_body()).await?;
+        let broken = release::break_lock(&Table::new(store, &request.name)?, &request).await?;
+        tracing::info!(target: "audit", user = caller.name(), lock = request.name, removed = broken.removed.len(), "broke a lock");
+        Ok(json::ok(&broken))
+    }
+
+    async fn no_route(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        self.keyspace(&caller, &request)?;
+        Err(ApiError::not_found(format_args!(
+            "{}: GET {PATH}, or POST to acquire, wait, renew, release or break below it",
+            ApiError::no_route(&request)
+        )))
+    }
+
+    /// The keyspace that a request names, with the caller's rights.
+    fn keyspace(&self, caller: &Identity, request: &Request<Body>) -> Result<(String, Store), ApiError> {
+        let name = json::query(request, "keyspace").unwrap_or_else(|| DEFAULT.to_owned());
+        let store = self.host.keyspace(&name)?.by(&caller.caller);
+        Ok((name, store))
+    }
+
+    fn context(&self, keyspace: String, table: Table) -> Context {
+        Context { host: self.host.clone(), notifier: self.notifier.clone(), keyspace, table }
     }
 }
 
@@ -87,15 +123,7 @@ fn respond(standing: &Standing) -> Response<Body> {
     )
 }
 
-impl Routes for Locks {
-    fn owns(&self, path: &str) -> bool {
-        path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move { self.route(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-
+impl Collector for Locks {
     fn write_metrics(&self, text: &mut Text) {
         text.counter(
             "althing_lock_deadlocks_total",

@@ -242,8 +242,10 @@ struct Api {
 
 async fn start() -> (TestCluster, Api) {
     let cluster = TestCluster::start().await;
-    let api =
-        Api { routes: Locks::new(&cluster.host), store: cluster.host.keyspace(DEFAULT).expect("it exists") };
+    let api = Api {
+        routes: cluster.table(Locks::new(&cluster.host).routes()),
+        store: cluster.host.keyspace(DEFAULT).expect("it exists"),
+    };
     (cluster, api)
 }
 

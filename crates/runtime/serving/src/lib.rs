@@ -21,6 +21,7 @@ pub mod login;
 pub mod process;
 pub mod profile;
 pub mod prometheus;
+pub mod routes;
 mod shutdown;
 
 pub use connection::{Acceptor, Handler, Peer};

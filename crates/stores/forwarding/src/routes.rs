@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use http::{Request, Response};
 use keyspaces::Catalog;
-use service_kit::ApiError;
+use service_kit::{ApiError, Route};
 use serving::http::{Answer, Body, Routes};
 use serving::prometheus::Text;
+use serving::routes::{Forward, Forwarding, Pending};
 
 use crate::forwarder::Forwarder;
 use crate::http_client::API_PROTOCOL;
@@ -35,6 +36,44 @@ impl Target {
     /// The first or only shard of a keyspace.
     pub fn first_shard(keyspace: impl Into<String>) -> Target {
         Target { keyspace: keyspace.into(), shard: 0 }
+    }
+}
+
+/// Finds what a request needs; `None` if any member can answer it.
+pub type FindTarget = fn(&Request<Body>, &Catalog) -> Option<Target>;
+
+impl Forwarder {
+    /// Makes `routes` work through any member: a request whose target is not hosted here goes to one of its hosts.
+    pub fn to_hosts(&self, routes: Vec<Route>, target: FindTarget) -> Vec<Route> {
+        let forward = Arc::new(ToHosts { forwarder: self.clone(), target });
+        routes.into_iter().map(|route| route.forwarded(forward.clone())).collect()
+    }
+}
+
+struct ToHosts {
+    forwarder: Forwarder,
+    target: FindTarget,
+}
+
+impl ToHosts {
+    async fn route(&self, request: Request<Body>) -> Result<Forwarding, ApiError> {
+        let target = match request.extensions().get::<Forwarded>() {
+            Some(Forwarded) => None,
+            None => (self.target)(&request, &self.forwarder.keyspaces.catalog()),
+        };
+        let Some(Target { keyspace, shard }) = target else { return Ok(Forwarding::Local(request)) };
+        Ok(match self.forwarder.locate(&keyspace, shard).await.map_err(ApiError::unavailable)? {
+            Some(group) => Forwarding::Answered(self.forwarder.send(group, API_PROTOCOL, request).await?),
+            None => Forwarding::Local(request),
+        })
+    }
+}
+
+impl Forward for ToHosts {
+    fn forward(&self, request: Request<Body>) -> Pending<'_, Forwarding> {
+        Box::pin(async move {
+            self.route(request).await.unwrap_or_else(|error| Forwarding::Answered(error.into_response()))
+        })
     }
 }
 

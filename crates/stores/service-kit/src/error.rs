@@ -1,12 +1,8 @@
-//! The errors of a store, and of the HTTP APIs.
+//! The errors of a store, and how the HTTP APIs report them.
 
-use std::fmt::Display;
-
-use http::{Response, StatusCode};
+use http::StatusCode;
 use kv::{AuthError, KvError};
-use serving::http::Body;
-
-use crate::json;
+pub use serving::http::ApiError;
 
 /// Why a store did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -51,65 +47,6 @@ impl From<kv::ReadError> for StoreError {
             kv::ReadError::Kv(refusal) => StoreError::Refused(refusal),
             other => StoreError::Unavailable(other.to_string()),
         }
-    }
-}
-
-/// A refusal of an HTTP API. Its body is `{"error": CODE, "message": TEXT}`.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct ApiError {
-    /// The HTTP status.
-    pub status: StatusCode,
-    /// A stable word for programs, such as `not_found`.
-    pub code: &'static str,
-    /// What happened, for people.
-    pub message: String,
-}
-
-impl ApiError {
-    /// Any refusal.
-    pub fn new(status: StatusCode, code: &'static str, message: impl Display) -> ApiError {
-        ApiError { status, code, message: message.to_string() }
-    }
-
-    /// 400: the request is malformed.
-    pub fn invalid(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::BAD_REQUEST, "invalid", message)
-    }
-
-    /// 401: the caller is unknown.
-    pub fn unauthenticated(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::UNAUTHORIZED, "unauthenticated", message)
-    }
-
-    /// 403: the caller lacks a right.
-    pub fn denied(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::FORBIDDEN, "permission_denied", message)
-    }
-
-    /// 404.
-    pub fn not_found(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::NOT_FOUND, "not_found", message)
-    }
-
-    /// 409: the request contradicts the current state.
-    pub fn conflict(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::CONFLICT, "conflict", message)
-    }
-
-    /// 503: the request had no effect, and may be sent to another member.
-    pub fn unavailable(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "unavailable", message)
-    }
-
-    /// 500: a stored row cannot be read, or a bug.
-    pub fn internal(message: impl Display) -> ApiError {
-        ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", message)
-    }
-
-    /// The response that reports it.
-    pub fn into_response(self) -> Response<Body> {
-        json::response(self.status, &serde_json::json!({ "error": self.code, "message": self.message }))
     }
 }
 

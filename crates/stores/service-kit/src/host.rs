@@ -7,6 +7,7 @@ use http::{Request, StatusCode};
 use kv_store::{Handle, MemberInfo};
 use rpc::Rpc;
 use serving::login::{Passwords, Tokens};
+use serving::routes::RouteError;
 use serving::{Peer, Shutdown};
 use types::NodeId;
 
@@ -14,6 +15,7 @@ use crate::error::ApiError;
 use crate::outbound::Outbound;
 use crate::store::{Store, StoreLimits};
 use crate::users::{Identity, Users};
+use crate::{Route, RouteTable};
 
 /// The keyspace that every cluster has.
 pub const DEFAULT: &str = "default";
@@ -144,6 +146,14 @@ impl Host {
     ) -> impl Future<Output = Result<Identity, ApiError>> + Send + use<'_, B> {
         let (headers, peer) = (request.headers().clone(), request.extensions().get::<Peer>().cloned());
         async move { self.0.users.identify(&headers, peer.as_ref()).await }
+    }
+
+    /// A table of `routes` whose access rules are checked against the cluster's users.
+    ///
+    /// # Errors
+    /// Two routes clash, or a path is malformed.
+    pub fn route_table(&self, routes: Vec<Route>) -> Result<RouteTable, RouteError> {
+        RouteTable::new(routes, Arc::new(self.0.users.clone()))
     }
 
     /// The cluster's users.

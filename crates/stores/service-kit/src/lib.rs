@@ -12,11 +12,11 @@
 //!
 //! Not here: any service's rows or routes.
 
+mod access;
 mod branches;
 mod compactor;
 mod error;
 mod host;
-pub mod json;
 pub mod ops;
 mod outbound;
 mod peers;
@@ -33,6 +33,12 @@ pub use host::{DEFAULT, Directory, Host, HostSettings, SYSTEM};
 pub use kv_store::{LeaseTimes, MemberInfo};
 pub use outbound::{AllowList, AllowListError, Outbound, OutboundError};
 pub use peers::PeerAnswer;
+pub use serving::http::json;
 pub use store::{Store, StoreLimits};
 pub use users::{Identity, LoginError, Users};
 pub use watch::Watch;
+
+/// A route on a member's client port.
+pub type Route = serving::routes::Route<Identity>;
+/// The routes of a member's client port. [`Host::route_table`] builds it.
+pub type RouteTable = serving::routes::RouteTable<Identity>;

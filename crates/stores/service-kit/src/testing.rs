@@ -89,6 +89,11 @@ impl TestCluster {
         }
     }
 
+    /// The table of `routes`, with this cluster's login.
+    pub fn table(&self, routes: Vec<crate::Route>) -> Arc<crate::RouteTable> {
+        Arc::new(self.host.route_table(routes).expect("no routes clash"))
+    }
+
     /// Serves `routes` on a loopback port until the services are restarted or the cluster is dropped.
     pub async fn serve(&self, routes: Arc<dyn Routes>) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

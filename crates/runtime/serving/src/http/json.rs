@@ -8,9 +8,8 @@ use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::Body as _;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serving::http::{Body, full_body};
 
-use crate::error::ApiError;
+use super::{ApiError, Body, full_body};
 
 /// The usual limit of a request's body.
 pub const BODY_BYTES_MAX: usize = 1 << 20;

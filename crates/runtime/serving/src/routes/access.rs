@@ -1,0 +1,50 @@
+//! Who may call a route, and the login that checks it.
+
+use http::request::Parts;
+
+use super::route::Pending;
+use crate::http::ApiError;
+
+/// Who may call a route while authentication is on. A handler may ask for more, such as the right to the key that a body names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Anybody. Credentials are ignored, and the handler gets an anonymous caller.
+    Public,
+    /// Anybody, but an `Authorization` header or a client certificate is checked if the request has one.
+    Optional,
+    /// Any user.
+    User,
+    /// Any user in this member's copy of the users, for a route that stays available without a quorum.
+    LocalUser,
+    /// A user with this role, or `root`.
+    Role(&'static str),
+    /// A user who may read this key.
+    Read(&'static str),
+    /// A user who may write this key.
+    Write(&'static str),
+    /// A user with the role `root`.
+    Root,
+}
+
+impl Access {
+    /// Whether a request without credentials reaches the handler.
+    pub fn allows_anonymous(self) -> bool {
+        matches!(self, Access::Public | Access::Optional)
+    }
+}
+
+/// Identifies the callers of a port.
+pub trait Login<C>: Send + Sync + 'static {
+    /// The sender of a request, if `access` admits it.
+    fn admit<'a>(&'a self, access: Access, request: &'a Parts) -> Pending<'a, Result<C, ApiError>>;
+}
+
+/// The login of a port that has no users, such as an agent's. It admits every request.
+#[derive(Clone, Copy, Debug)]
+pub struct NoLogin;
+
+impl Login<()> for NoLogin {
+    fn admit<'a>(&'a self, _: Access, _: &'a Parts) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+}

@@ -1,0 +1,25 @@
+//! The route table: every HTTP route of a port, with its access rule and its OpenAPI description.
+//!
+//! ```text
+//!   request ──▶ axum picks the Route ──▶ forwarded, if it belongs elsewhere ──▶ Login checks its Access ──▶ handler(caller, request)
+//! ```
+//!
+//! Invariants:
+//! - AccessFirst  No handler runs before the [`Login`] has granted its route's [`Access`], which has no default.
+//! - OrderFree    The order of routes does not matter: the most specific one answers, and two that clash are an error.
+//!
+//! The type parameter `C` is the caller that the port's login hands to handlers.
+
+mod access;
+mod openapi;
+mod operation;
+mod pattern;
+mod route;
+mod table;
+
+pub use access::{Access, Login, NoLogin};
+pub use openapi::{OPENAPI_PATH, with_openapi};
+pub use operation::{Operation, Schema};
+pub use pattern::path_parameter;
+pub use route::{Forward, Forwarding, Handler, Methods, Outcome, Pending, Route, handler};
+pub use table::{RouteError, RouteTable};

@@ -1,0 +1,175 @@
+//! Assembles the OpenAPI document from the routes' operations and the schemas that schemars derives.
+
+use std::sync::Arc;
+
+use schemars::SchemaGenerator;
+use schemars::generate::SchemaSettings;
+use schemars::transform::RecursiveTransform;
+use serde_json::{Value, json};
+
+use super::access::Access;
+use super::operation::{JSON, Operation, Parameter, SCHEMAS_PATH, Schema};
+use super::pattern::parameter_name;
+use super::route::{Methods, Route, handler};
+use super::table::RouteTable;
+use crate::http::json;
+
+/// Where a member serves its OpenAPI document.
+pub const OPENAPI_PATH: &str = "/althing/v1/openapi.json";
+
+const INTRODUCTION: &str = "The JSON API on the client port. With authentication on, every request needs a token, a password or a \
+    client certificate. Status 503 means that the request may be sent to another member; 504, that its outcome is unknown.";
+
+/// A route without its handler.
+struct Described {
+    method: String,
+    path: String,
+    access: Access,
+    operation: Operation,
+}
+
+impl<C: Send + 'static> RouteTable<C> {
+    /// The OpenAPI document of the routes that have a schema.
+    pub fn openapi(&self) -> Value {
+        document(&self.routes().filter_map(describe).collect::<Vec<_>>())
+    }
+}
+
+/// Adds the route that serves the OpenAPI document of `routes`.
+pub fn with_openapi<C: 'static>(mut routes: Vec<Route<C>>) -> Vec<Route<C>> {
+    let operation = Operation::new("member", "getOpenApi", "This document").response(
+        200,
+        "The routes of this member.",
+        Schema::literal(r#"{"type": "object"}"#, &[]),
+    );
+    let mut described: Vec<_> = routes.iter().filter_map(describe).collect();
+    let (method, path, access) = ("get".to_owned(), OPENAPI_PATH.to_owned(), Access::User);
+    described.push(Described { method, path, access, operation: operation.clone() });
+    let serve =
+        |described: Arc<Vec<Described>>, _, _| std::future::ready(Ok(json::ok(&document(&described))));
+    routes.push(Route::get(OPENAPI_PATH, access, Some(operation), handler(&Arc::new(described), serve)));
+    routes
+}
+
+fn describe<C>(route: &Route<C>) -> Option<Described> {
+    let Methods::One(method) = &route.method else { return None };
+    Some(Described {
+        method: method.as_str().to_ascii_lowercase(),
+        path: route.path.replace("{*", "{"),
+        access: route.access,
+        operation: route.schema.clone()?,
+    })
+}
+
+fn document(routes: &[Described]) -> Value {
+    let settings = SchemaSettings::draft2020_12().with(|it| it.definitions_path = SCHEMAS_PATH.into());
+    let mut generator = settings.with_transform(RecursiveTransform(simplify)).into_generator();
+    let mut paths = json!({});
+    for route in routes {
+        paths[&route.path][&route.method] = operation(route, &mut generator);
+    }
+    let error = Schema::ERROR.generate(&mut generator);
+    let mut document = json!({
+        "openapi": "3.1.0",
+        "info": { "title": "Althing", "version": "1", "description": INTRODUCTION },
+        "servers": [{ "url": "http://127.0.0.1:2379" }],
+        "security": [{}, { "token": [] }, { "password": [] }],
+        "paths": paths,
+        "components": {
+            "securitySchemes": {
+                "token": { "type": "http", "scheme": "bearer" },
+                "password": { "type": "http", "scheme": "basic" },
+            },
+            "responses": {
+                "Error": { "description": "A refusal or a failure.", "content": { JSON: { "schema": error } } },
+            },
+            "schemas": generator.take_definitions(true),
+        },
+    });
+    document.sort_all_objects();
+    document
+}
+
+/// Rewrites what generators of clients handle badly: formats that OpenAPI lacks, and an enum as `oneOf` its documented values.
+fn simplify(schema: &mut schemars::Schema) {
+    if schema.get("format").and_then(Value::as_str).is_some_and(|format| format.starts_with("uint")) {
+        schema.remove("format");
+    }
+    let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
+    let Some(names) = variants.iter().map(|it| it["const"].as_str()).collect::<Option<Vec<_>>>() else {
+        return;
+    };
+    let own = schema.get("description").and_then(Value::as_str).map(|text| format!("{text}\n"));
+    let meanings = names.iter().zip(variants).filter_map(|(name, variant)| {
+        variant["description"].as_str().map(|meaning| format!("- `{name}`: {meaning}"))
+    });
+    let (description, names) = (own.into_iter().chain(meanings).collect::<Vec<_>>().join("\n"), json!(names));
+    schema.remove("oneOf");
+    schema.insert("type".into(), "string".into());
+    schema.insert("enum".into(), names);
+    schema.insert("description".into(), description.into());
+}
+
+fn operation(route: &Described, generator: &mut SchemaGenerator) -> Value {
+    let Described { path, access, operation, .. } = route;
+    let mut value = json!({
+        "tags": [operation.tag],
+        "operationId": operation.id,
+        "summary": operation.summary,
+        "x-access": access_text(*access),
+        "responses": { "default": { "$ref": "#/components/responses/Error" } },
+    });
+    set_description(&mut value, operation.description);
+    if *access == Access::Public {
+        value["security"] = json!([]);
+    }
+    let is_described =
+        |name: &&str| operation.parameters.iter().any(|it| it.place == "path" && it.name == *name);
+    let implied = path.split('/').filter_map(parameter_name).filter(|name| !is_described(name));
+    let mut parameters: Vec<_> = implied
+        .map(|name| json!({ "name": name, "in": "path", "required": true, "schema": { "type": "string" } }))
+        .collect();
+    parameters.extend(operation.parameters.iter().map(|it| parameter(it, generator)));
+    if !parameters.is_empty() {
+        value["parameters"] = parameters.into();
+    }
+    for (media_type, schema) in &operation.bodies {
+        value["requestBody"]["required"] = (!operation.is_body_optional).into();
+        value["requestBody"]["content"][media_type]["schema"] = schema.generate(generator);
+    }
+    for reply in &operation.responses {
+        let response = &mut value["responses"][reply.status.to_string()];
+        response["description"] = reply.description.into();
+        if let Some((media_type, schema)) = reply.content {
+            response["content"][media_type]["schema"] = schema.generate(generator);
+        }
+    }
+    value
+}
+
+fn parameter(parameter: &Parameter, generator: &mut SchemaGenerator) -> Value {
+    let Parameter { place, name, is_required, schema, description } = parameter;
+    let mut value = json!({ "name": name, "in": place, "schema": schema.generate(generator) });
+    if *is_required {
+        value["required"] = true.into();
+    }
+    set_description(&mut value, description);
+    value
+}
+
+fn set_description(value: &mut Value, description: &str) {
+    if !description.is_empty() {
+        value["description"] = description.into();
+    }
+}
+
+fn access_text(access: Access) -> String {
+    match access {
+        Access::Public | Access::Optional => "public".to_owned(),
+        Access::User | Access::LocalUser => "user".to_owned(),
+        Access::Role(role) => format!("role {role}"),
+        Access::Read(key) => format!("read {key}"),
+        Access::Write(key) => format!("write {key}"),
+        Access::Root => "root".to_owned(),
+    }
+}

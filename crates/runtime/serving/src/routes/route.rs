@@ -1,0 +1,167 @@
+//! One route. Its handler's type is erased at once, so a route costs the compiler little more than its own code.
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use http::{HeaderMap, Method, Request, Response};
+
+use super::access::{Access, Login};
+use super::operation::Operation;
+use super::pattern::Pattern;
+use crate::http::{ApiError, Body};
+
+/// A boxed future.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// What a handler returns.
+pub type Outcome = Result<Response<Body>, ApiError>;
+
+/// Answers the requests that a route has admitted. See [`handler`].
+pub type Handler<C> = Arc<dyn Fn(C, Request<Body>) -> Pending<'static, Outcome> + Send + Sync>;
+
+/// A handler that calls `answer` with `state`, the caller and the request.
+///
+/// The request has the client's [`Peer`](crate::Peer) as an extension. The future is dropped if the client leaves.
+pub fn handler<S, C, F>(
+    state: &S,
+    answer: impl Fn(S, C, Request<Body>) -> F + Send + Sync + 'static,
+) -> Handler<C>
+where
+    S: Clone + Send + Sync + 'static,
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let state = state.clone();
+    Arc::new(move |caller, request| Box::pin(answer(state.clone(), caller, request)))
+}
+
+/// The requests that a route answers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Methods {
+    /// Those for its path with this method. `GET` does not imply `HEAD`.
+    One(Method),
+    /// Those for its path whose method has no route.
+    Any,
+    /// Those at or below its path that have no other route.
+    Fallback,
+}
+
+/// Sends requests to the member that can answer them. That member checks the access rule.
+pub trait Forward: Send + Sync + 'static {
+    /// Has another member answer the request, or gives it back.
+    fn forward(&self, request: Request<Body>) -> Pending<'_, Forwarding>;
+}
+
+/// What became of a request that might belong to another member.
+pub enum Forwarding {
+    /// This member answers it.
+    Local(Request<Body>),
+    /// The other member's answer, or why there is none.
+    Answered(Response<Body>),
+}
+
+/// A path and a method, who may call it, its description, and what answers it.
+pub struct Route<C> {
+    /// Which requests for the path it answers.
+    pub method: Methods,
+    /// In axum's syntax: `{name}` is one segment, `{*name}` the non-empty rest.
+    pub path: Arc<str>,
+    /// Who may call it.
+    pub access: Access,
+    /// Its part of the OpenAPI document. `None` for pages, aliases, and protocols that another project specifies.
+    pub schema: Option<Operation>,
+    handler: Handler<C>,
+    refuse: fn(&Request<Body>, ApiError) -> Response<Body>,
+    add_headers: fn(&mut HeaderMap),
+    forward: Option<Arc<dyn Forward>>,
+}
+
+impl<C: 'static> Route<C> {
+    /// A route for any kind of [`Methods`].
+    pub fn new(
+        method: Methods,
+        path: &str,
+        access: Access,
+        schema: Option<Operation>,
+        handler: Handler<C>,
+    ) -> Route<C> {
+        let refuse = |_: &Request<Body>, error: ApiError| error.into_response();
+        Route {
+            method,
+            path: path.into(),
+            access,
+            schema,
+            handler,
+            refuse,
+            add_headers: |_| {},
+            forward: None,
+        }
+    }
+
+    /// A route for `GET`.
+    pub fn get(path: &str, access: Access, schema: Option<Operation>, handler: Handler<C>) -> Route<C> {
+        Route::new(Methods::One(Method::GET), path, access, schema, handler)
+    }
+
+    /// A route for `POST`.
+    pub fn post(path: &str, access: Access, schema: Option<Operation>, handler: Handler<C>) -> Route<C> {
+        Route::new(Methods::One(Method::POST), path, access, schema, handler)
+    }
+
+    /// A route for `PUT`.
+    pub fn put(path: &str, access: Access, schema: Option<Operation>, handler: Handler<C>) -> Route<C> {
+        Route::new(Methods::One(Method::PUT), path, access, schema, handler)
+    }
+
+    /// A route for `DELETE`.
+    pub fn delete(path: &str, access: Access, schema: Option<Operation>, handler: Handler<C>) -> Route<C> {
+        Route::new(Methods::One(Method::DELETE), path, access, schema, handler)
+    }
+
+    /// A route for every method that has no route of its own at `path`.
+    pub fn any(path: &str, access: Access, handler: Handler<C>) -> Route<C> {
+        Route::new(Methods::Any, path, access, None, handler)
+    }
+
+    /// An API's own 404 or 405, for requests at or below `prefix` that match no other route. The longest prefix wins.
+    pub fn fallback(prefix: &str, access: Access, handler: Handler<C>) -> Route<C> {
+        Route::new(Methods::Fallback, prefix, access, None, handler)
+    }
+
+    /// Reports the login's refusals in another protocol's format.
+    #[must_use]
+    pub fn refusing_with(self, refuse: fn(&Request<Body>, ApiError) -> Response<Body>) -> Route<C> {
+        Route { refuse, ..self }
+    }
+
+    /// Adds headers to every response of this member, refusals included.
+    #[must_use]
+    pub fn with_headers(self, add_headers: fn(&mut HeaderMap)) -> Route<C> {
+        Route { add_headers, ..self }
+    }
+
+    /// Offers each request to `forward` first.
+    #[must_use]
+    pub fn forwarded(self, forward: Arc<dyn Forward>) -> Route<C> {
+        Route { forward: Some(forward), ..self }
+    }
+
+    /// The one way to a handler (AccessFirst).
+    pub(super) async fn answer(&self, login: &dyn Login<C>, mut request: Request<Body>) -> Response<Body> {
+        request.extensions_mut().insert(Pattern(self.path.clone()));
+        if let Some(forward) = &self.forward {
+            request = match forward.forward(request).await {
+                Forwarding::Local(request) => request,
+                Forwarding::Answered(response) => return response,
+            };
+        }
+        let (head, body) = request.into_parts();
+        let admitted = login.admit(self.access, &head).await;
+        let request = Request::from_parts(head, body);
+        let mut response = match admitted {
+            Ok(caller) => (self.handler)(caller, request).await.unwrap_or_else(ApiError::into_response),
+            Err(refusal) => (self.refuse)(&request, refusal),
+        };
+        (self.add_headers)(response.headers_mut());
+        response
+    }
+}
