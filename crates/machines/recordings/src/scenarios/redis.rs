@@ -1,0 +1,256 @@
+//! Logs for the Redis machine, which also serves memcached.
+
+use bytes::Bytes;
+use redis::memcached::{self, Action, Count, Delete, Expiry, Get, Mode, Operation, Store};
+use redis::reshard::{Layout, MoveLimits, Mover, Report, Side, SlotRange, SlotSet, Step};
+use redis::{
+    Access, Batch, ClientId, DbKey, Import, KeyRange, Machine, Origin, Part, Request, Rights, Route, Setting,
+    ShardPosition, table,
+};
+use state_machine::StateMachine;
+use types::{Rng, Wire};
+
+use super::{Scenario, bytes};
+use crate::players::Redis;
+
+type Writer = super::Writer<Machine>;
+
+const KEYS: &str = "string list set hash zset stream hll missing";
+
+const FILL: &str = "set string 10 ; rpush list a b 1 2 ; sadd set a 1 2 ; hset hash a 1 b x ; zadd zset 1 a 2 b 2 c ; pfadd hll a b ; \
+    xadd stream * a b ; xadd stream * b c ; xgroup create stream g 0 ; xreadgroup group g c count 1 streams stream >";
+
+const ARGUMENTS: &str = "0 0 0 1 1 1 1 2 2 3 -1 -1 -2 10 100 1.5 inf -inf 9223372036854775807 -9223372036854775808 a a b b g c * $ > - + \
+    (1 [a 1-1 nx xx gt lt ch incr get ex px keepttl left right min max count limit maxlen withscores byscore rev store alpha replace";
+
+pub fn all() -> Vec<Scenario> {
+    let (source, target) = reshard();
+    let mut all: Vec<_> = include_str!("redis.txt").split("\n## ").skip(1).map(scripted).collect();
+    all.extend([random(), limits(), memcached(), import(), source, target]);
+    all
+}
+
+/// One section of `redis.txt`.
+fn scripted(section: &str) -> Scenario {
+    let mut lines = section.lines().filter(|line| !line.is_empty());
+    let mut log = Writer::new::<Redis>(lines.next().expect("a section has a name"));
+    let (mut dump, mut watches) = (Vec::new(), 0);
+    for line in lines {
+        if let Some(elapsed_ms) = line.strip_prefix('+') {
+            log.now_ms += elapsed_ms.parse::<i64>().expect("a number");
+            log.run(&Request::Tick);
+            continue;
+        }
+        let (sender, line) = match line.strip_prefix('@').and_then(|line| line.split_once(' ')) {
+            Some((number, line)) => (number.parse().expect("a number"), line),
+            None => (1, line),
+        };
+        let replies =
+            log.run(&Request::Batch(Batch { watches, ..batch(client(1, sender), line, &dump) })).replies;
+        watches = if sender == 1 { line.starts_with("watch").into() } else { watches };
+        dump = bulk(&replies).map_or(dump, <[u8]>::to_vec);
+    }
+    log.scenario
+}
+
+/// Any command with any arguments, on keys of every type.
+fn random() -> Scenario {
+    let (mut log, mut rng) = (Writer::new::<Redis>("random"), Rng::new(1));
+    let specs: Vec<_> = table().specs().iter().filter(|spec| spec.route() != Route::FrontEnd).collect();
+    let [keys, arguments] = [KEYS, ARGUMENTS].map(|words| words.split(' ').collect::<Vec<_>>());
+    for step in 0..1_000 {
+        if step % 8 == 0 {
+            run(&mut log, &format!("del {KEYS} ; {FILL}"));
+        }
+        let request = |_| {
+            let (sender, spec) =
+                (client(rng.below(2), rng.below(3)), rng.pick(&specs).expect("there are commands"));
+            let mut line: Vec<_> = spec.name.split('|').collect();
+            let first = line.len();
+            let optional = if spec.arity < 0 { rng.below(4) } else { 0 };
+            while line.len() < spec.arity.unsigned_abs() as usize + optional as usize {
+                let is_key = rng.chance_ppm(if line.len() == first { 900_000 } else { 150_000 });
+                line.push(rng.pick(if is_key { &keys } else { &arguments }).expect("there are words"));
+            }
+            let request = match rng.below(60) {
+                0 => Request::Tick,
+                1 => Request::KeepAlive(sender.origin),
+                2 => Request::Disconnect(sender),
+                3 => Request::Unblock(sender),
+                4 => Request::Touch(vec![DbKey { db: 0, key: bytes("list") }]),
+                kind => {
+                    Request::Batch(Batch { is_resp3: kind % 4 == 0, ..batch(sender, &line.join(" "), &[]) })
+                }
+            };
+            request.to_bytes()
+        };
+        log.append((0..4).map(request).collect::<Vec<_>>());
+        log.now_ms += rng.below(100) as i64;
+    }
+    log.scenario
+}
+
+/// Rights, the quota, and front-ends that fall silent.
+fn limits() -> Scenario {
+    let mut log = Writer::new::<Redis>("limits");
+    let mut rights = Rights::default();
+    rights.grant(Access::Write, KeyRange { start: bytes("a"), end: Some(bytes("b")) });
+    let commands = "set a 1 ; incr a ; set b 1 ; flushall ; eval return_redis.call('set','b',1) 0";
+    log.run(&Request::Batch(Batch { rights: Some(rights), ..batch(client(1, 1), commands, &[]) }));
+    let commands = "setrange a 900 x ; set b 1 ; set c 1 ; multi ; set d 1 ; exec ; del a ; set e 1";
+    log.run(&Request::Batch(Batch { quota_bytes: 1_000, ..batch(client(1, 1), commands, &[]) }));
+    for number in 1..=3 {
+        log.run(&Request::Batch(batch(client(2, number), "blpop queue 0", &[])));
+    }
+    log.run(&Request::Unblock(client(2, 3)));
+    run(&mut log, "rpush queue one");
+    log.run(&Request::KeepAlive(client(2, 1).origin));
+    run(&mut log, "rpush queue two");
+    for _ in 0..3 {
+        log.now_ms += redis::ORIGIN_TIMEOUT_MS;
+        log.run(&Request::Tick);
+    }
+    log.scenario
+}
+
+fn memcached() -> Scenario {
+    let (mut log, mut rng) = (Writer::new::<Redis>("memcached"), Rng::new(2));
+    let mut last_cas = 0;
+    for _ in 0..300 {
+        log.now_ms += rng.below(400) as i64;
+        let key = bytes(rng.pick(&["a", "b", "c"]).expect("there are keys"));
+        let operations = vec![Operation { key, action: memcached_action(&mut rng, last_cas) }];
+        let outcome = log.run(&Request::Memcached(memcached::Batch { operations, ..Default::default() }));
+        last_cas = outcome.memcached[0].item.cas;
+    }
+    log.scenario
+}
+
+fn memcached_action(rng: &mut Rng, last_cas: u64) -> Action {
+    let [first, second, third] =
+        [(); 3].map(|()| (rng.below(3) == 0).then(|| Expiry(rng.below(9) as i64 - 1)));
+    let [is_on, is_also_on] = [(); 2].map(|()| rng.below(2) == 0);
+    let cas = (rng.below(4) == 0).then_some(last_cas);
+    let modes = [Mode::Set, Mode::Add, Mode::Replace, Mode::Append, Mode::Prepend];
+    match rng.below(30) {
+        0 => Action::Flush(first.unwrap_or_default()),
+        1 => Action::LimitMemory(64),
+        2..=4 => Action::Delete(Delete { cas, invalidates: is_on, touch: first }),
+        5..=9 => Action::Count(Count {
+            is_decrement: is_on,
+            delta: 7,
+            cas,
+            create: first,
+            initial: 3,
+            touch: second,
+        }),
+        10..=16 => Action::Get(Get {
+            wants_value: true,
+            touch: first,
+            create: second,
+            recache: third,
+            may_win: is_on,
+            records_access: is_also_on,
+        }),
+        _ => Action::Store(Store {
+            mode: *rng.pick(&modes).expect("there are modes"),
+            value: bytes(rng.pick(&["1", "20", "x"]).expect("there are values")),
+            flags: rng.below(3) as u32,
+            expiry: first.unwrap_or_default(),
+            cas,
+            invalidates: is_on,
+        }),
+    }
+}
+
+/// Parts of an RDB file.
+fn import() -> Scenario {
+    let mut log = Writer::new::<Redis>("import");
+    run(&mut log, FILL);
+    let mut parts = Vec::new();
+    for key in KEYS.split(' ') {
+        let Some(dump) = bulk(&run(&mut log, &format!("dump {key}"))).map(Bytes::copy_from_slice) else {
+            continue;
+        };
+        let part = |offset, is_last, part| Part {
+            db: 1,
+            key: bytes(key),
+            expires_ms: Some(1_900_000_000_000),
+            offset,
+            is_last,
+            bytes: part,
+        };
+        parts.extend([
+            part(0, true, dump.clone()),
+            part(0, false, dump.slice(..5)),
+            part(5, true, dump.slice(5..)),
+        ]);
+    }
+    let libraries = vec![bytes("#!lua name=lib\nredis.register_function('one', function() return 1 end)")];
+    let settings = vec![Setting { name: bytes("maxmemory-policy"), value: bytes("allkeys-lru") }];
+    for quota_bytes in [1, 0] {
+        let import =
+            Import { libraries: libraries.clone(), parts: parts.clone(), settings: settings.clone() };
+        log.run(&Request::Import { import, quota_bytes });
+    }
+    log.scenario
+}
+
+/// Half of the slots move to a new shard, while a client writes to both.
+fn reshard() -> (Scenario, Scenario) {
+    let (mut source, mut target) =
+        (Writer::new::<Redis>("reshard source"), Writer::new::<Redis>("reshard target"));
+    let take = |log: &mut Writer, step| {
+        Report::from_bytes(log.run(&Request::Reshard(step)).replies.into())
+            .expect("a step is answered by a report")
+    };
+    run(&mut source, &format!("{FILL} ; set {{a}} 1 ex 100 ; script load return_1 ; config set timeout 5"));
+    source.run(&Request::Batch(batch(client(1, 2), "blpop {a}queue 0", &[])));
+    take(&mut source, Step::Assign { epoch: 1, slots: SlotRange::ALL.into() });
+    let seeds = source.applier.machine().reader().lock().seed_steps();
+    for step in seeds.into_iter().chain([Step::Assign { epoch: 1, slots: SlotSet::default() }, Step::Inspect])
+    {
+        take(&mut target, step);
+    }
+    let mut layout = Layout::initial(1);
+    layout.begin(2);
+    let mut mover = Mover::new(1, layout.pending()[0], MoveLimits { slots: 4096, bytes: 100 });
+    loop {
+        let keys = source.applier.machine().reader().lock().source_keys();
+        let Some((side, step)) = mover.next_step(keys) else { return (source.scenario, target.scenario) };
+        mover.on_report(take(if side == Side::Source { &mut source } else { &mut target }, step));
+        for (index, log) in [(0, &mut source), (1, &mut target)] {
+            let shard = Some(ShardPosition { index, count: 2, epoch: 1 });
+            log.run(&Request::Batch(Batch { shard, ..batch(client(1, 1), "get {a} ; incr {a}", &[]) }));
+        }
+    }
+}
+
+fn client(member: u64, number: u64) -> ClientId {
+    ClientId { origin: Origin { member, incarnation: 1 }, number }
+}
+
+fn run(log: &mut Writer, line: &str) -> Vec<u8> {
+    log.run(&Request::Batch(batch(client(1, 1), line, &[]))).replies
+}
+
+/// The commands of a line in the syntax of `redis.txt`.
+fn batch(client: ClientId, line: &str, dump: &[u8]) -> Batch {
+    let mut batch = Batch { client, ..Batch::default() };
+    for command in line.split(" ; ") {
+        let argument = |(position, word): (usize, &str)| match word {
+            "DUMP" => dump.to_vec(),
+            name if position == 0 => name.into(),
+            word => word.replace('_', " ").replace("\\ ", "_").replace("\\n", "\n").into_bytes(),
+        };
+        let arguments: Vec<_> = command.split(' ').enumerate().map(argument).collect();
+        batch.commands.push(&arguments.iter().map(Vec::as_slice).collect::<Vec<_>>());
+    }
+    batch
+}
+
+/// The content of a bulk reply.
+fn bulk(reply: &[u8]) -> Option<&[u8]> {
+    let start = reply.strip_prefix(b"$")?.iter().position(|byte| *byte == b'\n')? + 2;
+    reply.get(start..reply.len() - 2)
+}
