@@ -233,8 +233,10 @@ impl<D: Deliver> Acceptor<D> {
             // A failed TLS handshake. Other errors are those of a connection that broke.
             Ended::Io(error) => error.kind() == io::ErrorKind::InvalidData,
             Ended::OtherMember { .. } | Ended::Removed { .. } | Ended::OtherProtocol { .. } => false,
-            // It may have just been added.
-            Ended::NotAMember { .. } => false,
+            // It may have just been added, so it is noted like any other node that shows an id.
+            Ended::NotAMember { theirs } => {
+                return self.peers.metrics().visitors.note(address.ip(), Ok(*theirs));
+            }
         };
         if is_stranger {
             self.peers.metrics().visitors.note(address.ip(), Err(reason.to_string()));
