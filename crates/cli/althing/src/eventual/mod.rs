@@ -1,9 +1,7 @@
-//! The commands' side of eventually consistent keyspaces: their options, `get`, `put` and `del`, and backups.
+//! The commands' side of eventually consistent keyspaces: their options, and `get`, `put` and `del`.
 
-pub mod backup;
 pub mod keys;
 mod options;
-mod target;
 
 pub use options::EventualOptions;
-pub use target::Target;
+pub use client::eventual::Target;

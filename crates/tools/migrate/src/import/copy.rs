@@ -1,0 +1,107 @@
+//! Bringing the target's keys to the state of a snapshot: from nothing, or from an earlier revision of the same source.
+//!
+//! ```text
+//!   ──── target's revision ─────────── snapshot's compacted revision ─────── snapshot's revision
+//!     has it          surviving puts, but no deletes                  all changes
+//! ```
+//!
+//! The deletes of the middle part are inferred from the keys that the target has and the snapshot lacks. Their revisions
+//! are made up; the compaction that ends the copy hides them.
+
+use std::collections::{HashSet, VecDeque};
+
+use bytes::Bytes;
+use etcd::proto::althingpb::ImportRequest;
+
+use super::batch::{BATCH_CHANGES, Batches, delete_event};
+use super::snapshot::{EMPTY_REVISION, Snapshot};
+use super::target::Target;
+use report::failure::Failure;
+use report::output::progress_bar;
+
+/// Writes what the snapshot has and the target lacks, and compacts as the source had.
+///
+/// # Errors
+/// The file cannot be read, or the target refuses.
+pub(super) async fn copy(snapshot: &Snapshot, target: &mut Target) -> Result<(), Failure> {
+    let (start, compacted) = (target.revision(), snapshot.summary.compacted);
+    let deletes = match start > EMPTY_REVISION && compacted > start {
+        true => spread(&deleted_keys(snapshot, target).await?, start, compacted),
+        false => VecDeque::new(),
+    };
+    let bar = progress_bar(snapshot.summary.changes, "changes");
+    let history = snapshot.revisions()?.filter(|next| {
+        let Ok(next) = next else { return true };
+        bar.inc(next.events.len() as u64);
+        next.revision > start
+    });
+    for batch in Batches::new(merged(history, deletes)) {
+        target.write(batch?).await?;
+    }
+    bar.finish_and_clear();
+    target.compact(compacted).await
+}
+
+/// The target's keys that the snapshot does not mention up to its compacted revision.
+async fn deleted_keys(snapshot: &Snapshot, target: &Target) -> Result<Vec<Bytes>, Failure> {
+    let mut mentioned = HashSet::new();
+    for next in snapshot.revisions()? {
+        let ImportRequest { events, revision } = next?;
+        if revision > snapshot.summary.compacted {
+            break;
+        }
+        mentioned.extend(events.into_iter().filter_map(|event| Some(event.kv?.key)));
+    }
+    target.keys(|key| !mentioned.contains(key)).await
+}
+
+/// Deletes `keys` in the first revisions above `after`, and none above `upto`.
+fn spread(keys: &[Bytes], after: i64, upto: i64) -> VecDeque<ImportRequest> {
+    let per_revision = keys.len().div_ceil((upto - after) as usize).max(BATCH_CHANGES);
+    let deletes = |(keys, revision): (&[Bytes], i64)| ImportRequest {
+        events: keys.iter().map(|key| delete_event(key.clone(), revision)).collect(),
+        revision,
+    };
+    keys.chunks(per_revision).zip(after + 1..).map(deletes).collect()
+}
+
+/// By ascending revision. `history` reaches at least the last of `deletes`.
+fn merged(
+    history: impl Iterator<Item = Result<ImportRequest, Failure>>,
+    mut deletes: VecDeque<ImportRequest>,
+) -> impl Iterator<Item = Result<ImportRequest, Failure>> {
+    let mut history = history.peekable();
+    std::iter::from_fn(move || {
+        if let (Some(Ok(next)), Some(delete)) = (history.peek_mut(), deletes.front()) {
+            if delete.revision < next.revision {
+                return deletes.pop_front().map(Ok);
+            }
+            if delete.revision == next.revision {
+                next.events.extend(deletes.pop_front()?.events);
+            }
+        }
+        history.next()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::import::batch::{of_revision, revision_of};
+
+    #[test]
+    fn inferred_deletes_fit_into_the_compacted_revisions() {
+        let keys: Vec<Bytes> = (0..12_000).map(|number| number.to_string().into()).collect();
+        for (upto, expected) in [
+            (20, vec![(11, 5000), (12, 5001), (13, 2000), (20, 1)]),
+            (12, vec![(11, 6000), (12, 6001), (20, 1)]),
+        ] {
+            let history =
+                [12, 20].map(|revision| Ok(of_revision(revision, vec![delete_event("k".into(), revision)])));
+            let all: Vec<_> =
+                merged(history.into_iter(), spread(&keys, 10, upto)).map(Result::unwrap).collect();
+            assert!(all.iter().all(|one| one.events.iter().all(|event| revision_of(event) == one.revision)));
+            assert_eq!(all.iter().map(|one| (one.revision, one.events.len())).collect::<Vec<_>>(), expected);
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Downloading the snapshot of a running member, etcd's or ours.
+
+use std::fs::File;
+use std::path::Path;
+
+use encryption::{FileWriter, Keyring};
+use etcd::proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use indicatif::{ProgressBar, ProgressStyle};
+use tempfile::NamedTempFile;
+
+use super::remote::probe;
+use super::snapshot::Snapshot;
+use client::{Channel, Client, refused};
+use report::failure::Failure;
+
+/// Saves the snapshot. The file gets its name only once it is verified and durable, so a failure leaves an older backup in place.
+///
+/// # Errors
+/// As for [`download`].
+pub(super) async fn save(channel: Channel, path: &Path, keys: Option<&Keyring>) -> Result<Snapshot, Failure> {
+    let cannot = |error| Failure::new(format_args!("cannot write {}: {error}", path.display()));
+    let directory = parent(path);
+    let mut file = NamedTempFile::new_in(directory).map_err(cannot)?;
+    let snapshot = download(channel, &mut file, keys).await?;
+    file.as_file().sync_all().map_err(cannot)?;
+    file.persist(path).map_err(|error| cannot(error.error))?;
+    File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
+    Ok(snapshot)
+}
+
+/// The directory that holds `path`.
+pub(super) fn parent(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// Makes the member apply all that has been acknowledged, by a linearizable read.
+///
+/// # Errors
+/// The keyspace has no quorum.
+pub(super) async fn catch_up(channel: Channel) -> Result<(), Failure> {
+    Client::kv(channel).range(probe(0)).await.map(drop).map_err(|status| refused(&status))
+}
+
+/// Writes the snapshot to `file`, and verifies it.
+///
+/// # Errors
+/// The member refuses, the snapshot is incomplete or damaged, or the file cannot be written.
+pub(super) async fn download(
+    channel: Channel,
+    file: &mut NamedTempFile,
+    keys: Option<&Keyring>,
+) -> Result<Snapshot, Failure> {
+    receive(channel, FileWriter::new(file.as_file_mut(), keys).map_err(cannot_write)?).await?;
+    let snapshot = Snapshot::read(file.path(), "the downloaded snapshot", keys)?;
+    match snapshot.summary.is_verified {
+        true => Ok(snapshot),
+        false => Err(Failure::new("the download of the snapshot ended before its digest").next("try again")),
+    }
+}
+
+async fn receive(channel: Channel, mut file: FileWriter<&mut File>) -> Result<(), Failure> {
+    let mut maintenance = MaintenanceClient::new(channel).max_decoding_message_size(usize::MAX);
+    let answer = maintenance.snapshot(SnapshotRequest {}).await;
+    let mut parts = answer.map_err(|status| refused(&status))?.into_inner();
+    let bar = ProgressBar::new(0).with_style(style());
+    while let Some(part) = parts.message().await.map_err(|status| refused(&status))? {
+        file.write_all(&part.blob).map_err(cannot_write)?;
+        bar.inc(part.blob.len() as u64);
+        bar.set_length(bar.position().saturating_add(part.remaining_bytes));
+    }
+    bar.finish_and_clear();
+    file.finish().map_err(cannot_write)
+}
+
+fn style() -> ProgressStyle {
+    let template = "{elapsed:>4} {wide_bar} {bytes}/{total_bytes} fetched, {bytes_per_sec}, {eta} left";
+    ProgressStyle::with_template(template).expect("the template is one that it accepts")
+}
+
+pub(super) fn cannot_write(error: std::io::Error) -> Failure {
+    Failure::new(format_args!("cannot write the snapshot: {error}"))
+        .next("use another directory; TMPDIR sets the one for temporary files")
+}

@@ -1,0 +1,229 @@
+//! `althing import --follow`: a snapshot, then every change, until clients have stopped writing to the source.
+//!
+//! ```text
+//!   record a watch ──▶ copy a snapshot ──▶ apply what was recorded ──Ctrl-C──▶ drain ──▶ users and leases
+//!          ▲───────── the source compacted what comes next ───┘
+//! ```
+//!
+//! It succeeds only if the target has every revision that a client of the source wrote, and a lease for every key that
+//! names one. Leases are granted last: until then they expire at the source only, and the deletes arrive as changes.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant};
+
+use etcd::proto::leasepb::Lease;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::batch::Batches;
+use super::copy::copy;
+use super::lag::LagDisplay;
+use super::snapshot::{Auth, EMPTY_REVISION, Snapshot};
+use super::source::{Source, WATCH_TIMEOUT};
+use super::spool::{Revisions, Spool};
+use super::target::Target;
+use report::failure::Failure;
+
+/// Between two reads of the source's revision.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Before the spool is looked at again when it was empty.
+const IDLE_PAUSE: Duration = Duration::from_millis(20);
+/// How long no client may write to the source for its writers to count as stopped.
+const QUIET_PERIOD: Duration = Duration::from_millis(500);
+/// How long after the first drain the writers have to stop.
+const QUIET_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Imports the source and follows it until Ctrl-C. Returns the users and roles that were imported.
+///
+/// # Errors
+/// Either cluster refuses or stays unreachable, clients go on writing to the source, or Ctrl-C is pressed twice.
+pub(super) async fn follow(source: Source, target: &mut Target) -> Result<Auth, Failure> {
+    let mut interrupts = signal(SignalKind::interrupt())
+        .map_err(|error| Failure::new(format_args!("cannot listen for Ctrl-C: {error}")))?;
+    let is_stopping = Cell::new(false);
+    let aborted = async {
+        interrupts.recv().await;
+        is_stopping.set(true);
+        eprintln!("draining to the source's revision; press Ctrl-C again to abort");
+        interrupts.recv().await;
+    };
+    let work = async {
+        let mut follower = Follower::start(source, target).await?;
+        follower.display.note("following the source; stop its writers, then press Ctrl-C");
+        follower.follow(&is_stopping).await?;
+        follower.finish().await
+    };
+    tokio::select! {
+        result = work => result,
+        () = aborted => Err(Failure::new("aborted by a second Ctrl-C")),
+    }
+}
+
+struct Follower<'t> {
+    source: Source,
+    target: &'t mut Target,
+    feed: Feed,
+    display: LagDisplay,
+    /// When the target last advanced, or was not known to be behind.
+    progressed_at: Instant,
+}
+
+/// The last snapshot that was copied, and what happened after it.
+struct Feed {
+    leases: Vec<Lease>,
+    auth: Auth,
+    spool: Spool,
+    batches: Batches<Revisions>,
+}
+
+impl Feed {
+    /// The recording starts before the snapshot is taken, so that no compaction can come between them.
+    async fn start(source: &mut Source, target: &mut Target) -> Result<Feed, Failure> {
+        let revision = source.revision().await?;
+        let spool = Spool::record(source.address(), revision, source.keys.as_ref())?;
+        let snapshot = source.snapshot().await?;
+        copy(&snapshot, target).await?;
+        let batches = Batches::new(spool.revisions(target.revision()));
+        let Snapshot { leases, auth, .. } = snapshot;
+        Ok(Feed { leases, auth, spool, batches })
+    }
+}
+
+impl Follower<'_> {
+    async fn start(mut source: Source, target: &mut Target) -> Result<Follower<'_>, Failure> {
+        let feed = Feed::start(&mut source, target).await?;
+        Ok(Follower { source, target, feed, display: LagDisplay::new(), progressed_at: Instant::now() })
+    }
+
+    async fn follow(&mut self, is_stopping: &Cell<bool>) -> Result<(), Failure> {
+        while !is_stopping.get() {
+            let revision = self.source.try_revision().await?;
+            match revision {
+                Some(_) => self.mirror_compaction().await?,
+                None => self.progressed_at = Instant::now(),
+            }
+            let polled_at = Instant::now();
+            while polled_at.elapsed() < POLL_INTERVAL && !is_stopping.get() {
+                self.advance().await?;
+                self.show_lag(revision);
+            }
+        }
+        Ok(())
+    }
+
+    /// The recorder may know of a later revision than the last read did.
+    fn show_lag(&mut self, read: Option<i64>) {
+        let source = read.map(|read| read.max(self.feed.spool.last_revision()));
+        self.display.show(self.target.revision(), source);
+    }
+
+    /// Writes one batch, or waits a moment for one, or takes a new snapshot if none will come.
+    async fn advance(&mut self) -> Result<(), Failure> {
+        // Read first: the recorder may add its last revisions after the spool was found empty.
+        let has_ended = self.feed.spool.has_ended();
+        let is_behind = self.target.revision() < self.source.last_revision();
+        match self.feed.batches.next() {
+            Some(batch) => self.target.write(batch?).await?,
+            None if has_ended || (is_behind && self.progressed_at.elapsed() > WATCH_TIMEOUT) => {
+                let next = self.target.revision() + 1;
+                self.display.note(&format!(
+                    "the source's watch lost revision {next}; catching up from a new snapshot"
+                ));
+                self.resync().await?;
+            }
+            None => {
+                tokio::time::sleep(IDLE_PAUSE).await;
+                if is_behind {
+                    return Ok(());
+                }
+            }
+        }
+        self.progressed_at = Instant::now();
+        Ok(())
+    }
+
+    async fn resync(&mut self) -> Result<(), Failure> {
+        self.feed = Feed::start(&mut self.source, self.target).await?;
+        Ok(())
+    }
+
+    /// Keeps the target as small as the source, however long it is followed.
+    async fn mirror_compaction(&mut self) -> Result<(), Failure> {
+        let known = self.target.written().compacted.max(EMPTY_REVISION);
+        match self.source.compacted(known, self.target.revision()).await? {
+            compacted if compacted > known => self.target.compact(compacted).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Writes everything that the source has acknowledged by now.
+    async fn drain(&mut self) -> Result<(), Failure> {
+        let revision = self.source.revision().await?;
+        self.progressed_at = Instant::now();
+        while self.target.revision() < revision {
+            self.advance().await?;
+            self.show_lag(Some(revision));
+        }
+        Ok(())
+    }
+
+    async fn finish(mut self) -> Result<Auth, Failure> {
+        self.feed.leases = self.wait_until_quiet().await?;
+        // Only a snapshot has the password hashes.
+        if !self.source.has_auth(&self.feed.auth).await? {
+            self.resync().await?;
+        }
+        self.mirror_compaction().await?;
+        self.target.finish(&self.feed.leases, &self.feed.auth).await?;
+        let (imported, latest) = (self.target.revision(), self.source.revision().await?);
+        if !self.source.only_expired(imported, latest).await {
+            return Err(Failure::new(format_args!(
+                "clients still write to the source: it is at revision {latest}, and the import ended at {imported}"
+            )));
+        }
+        Ok(self.feed.auth)
+    }
+
+    /// Drains until the writers have stopped, and returns the source's leases.
+    ///
+    /// The leases are listed between two drains. If no key was put between these, every key in the target has its lease in the
+    /// list: a lease that is missing there has expired, and the second drain has deleted its keys.
+    async fn wait_until_quiet(&mut self) -> Result<Vec<Lease>, Failure> {
+        self.drain().await?;
+        let started = Instant::now();
+        for round in 0.. {
+            let before = self.target.revision();
+            tokio::time::sleep(QUIET_PERIOD).await;
+            let leases = self.source.leases().await?;
+            self.drain().await?;
+            if self.source.only_expired(before, self.target.revision()).await {
+                self.compare_counts().await?;
+                return Ok(leases);
+            }
+            if started.elapsed() > QUIET_TIMEOUT {
+                break;
+            }
+            if round == 0 {
+                let seconds = QUIET_TIMEOUT.as_secs();
+                self.display.note(&format!(
+                    "clients still write to the source; waiting up to {seconds} s for them to stop"
+                ));
+            }
+        }
+        Err(Failure::new(format_args!(
+            "clients still write to the source, at revision {}",
+            self.target.revision()
+        ))
+        .next("stop them before you press Ctrl-C"))
+    }
+
+    /// Catches a source whose watch has dropped part of a revision, and a foreign write to the target.
+    async fn compare_counts(&self) -> Result<(), Failure> {
+        let revision = self.target.revision();
+        match (self.source.count(revision).await?, self.target.count().await?) {
+            (Some(expected), found) if expected != found => Err(Failure::new(format_args!(
+                "at revision {revision} the source has {expected} keys, but the target has {found}"
+            ))),
+            _ => Ok(()),
+        }
+    }
+}

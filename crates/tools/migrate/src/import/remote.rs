@@ -1,0 +1,117 @@
+//! Calls that are repeated through an outage, on a new connection and with the next endpoint.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use etcd::proto::etcdserverpb as pb;
+use tokio::task::JoinSet;
+use tonic::{Code, Response, Status};
+
+use client::{Channel, Client, is_outage};
+
+/// How long after its first failure a call is still repeated: longer than an election or a restart takes.
+const RETRY_FOR: Duration = Duration::from_secs(20);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How long one attempt may take.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Calls that [`concurrently`] has in flight.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// A cluster. Clones share one connection.
+#[derive(Clone)]
+pub(super) struct Remote {
+    client: Client,
+    channel: Rc<RefCell<Option<Channel>>>,
+    /// Connections made so far: selects the next endpoint.
+    connections: Rc<Cell<usize>>,
+}
+
+impl Remote {
+    pub(super) fn new(client: Client) -> Remote {
+        Remote { client, channel: Rc::default(), connections: Rc::default() }
+    }
+
+    /// Repeats a call until it is answered or refused. A write may therefore be executed twice.
+    pub(super) async fn call<T>(
+        &self,
+        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Status> {
+        let mut first_failure = None;
+        loop {
+            match self.call_once(&call).await {
+                Err(status) if is_transient(&status) => {
+                    if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
+                        return Err(status);
+                    }
+                }
+                result => return result,
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Makes one attempt.
+    pub(super) async fn call_once<T>(
+        &self,
+        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
+    ) -> Result<T, Status> {
+        let answer = tokio::time::timeout(TIMEOUT, call(self.channel().await?)).await;
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
+        if answer.as_ref().is_err_and(is_transient) {
+            self.channel.take();
+        }
+        answer.map(Response::into_inner)
+    }
+
+    /// A linearizable read.
+    pub(super) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
+        self.call(async |channel| Client::kv(channel).range(request.clone()).await).await
+    }
+
+    async fn channel(&self) -> Result<Channel, Status> {
+        if let Some(channel) = self.channel.borrow().clone() {
+            return Ok(channel);
+        }
+        let members = self.client.each();
+        let (_, member) = &members[self.connections.replace(self.connections.get() + 1) % members.len()];
+        let channel = member.channel().await.map_err(|failure| Status::unavailable(failure.what()))?;
+        self.channel.replace(Some(channel.clone()));
+        Ok(channel)
+    }
+}
+
+/// Whether the same call may succeed later. A new connection logs in again, which replaces an expired token.
+pub(super) fn is_transient(status: &Status) -> bool {
+    is_outage(status)
+        || status.code() == Code::Unauthenticated
+        || status.message() == "etcdserver: too many requests"
+}
+
+/// The cheapest read at a revision; 0 is the latest.
+pub(super) fn probe(revision: i64) -> pb::RangeRequest {
+    pb::RangeRequest { key: "\0".into(), count_only: true, revision, ..Default::default() }
+}
+
+/// Counts all keys at a revision.
+pub(super) fn count_all(revision: i64) -> pb::RangeRequest {
+    pb::RangeRequest { range_end: "\0".into(), ..probe(revision) }
+}
+
+pub(super) fn is_compacted(status: &Status) -> bool {
+    status.message().ends_with("required revision has been compacted")
+}
+
+/// Runs calls several at a time, and returns their results in no particular order.
+pub(super) async fn concurrently<T: 'static>(
+    mut calls: impl Iterator<Item = impl Future<Output = Result<T, Status>> + 'static>,
+) -> Result<Vec<T>, Status> {
+    let (mut running, mut results) = (JoinSet::new(), Vec::new());
+    loop {
+        for call in calls.by_ref().take(IN_FLIGHT_MAX - running.len()) {
+            running.spawn_local(call);
+        }
+        let Some(joined) = running.join_next().await else { return Ok(results) };
+        results.push(joined.expect("a call does not panic")?);
+    }
+}

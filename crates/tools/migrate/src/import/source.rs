@@ -1,0 +1,216 @@
+//! Reading from the running cluster that is imported.
+
+use std::time::Duration;
+
+use encryption::Keyring;
+use etcd::proto::etcdserverpb as pb;
+use etcd::proto::leasepb::Lease;
+use etcd::proto::mvccpb::{Event, event::EventType};
+use pb::auth_client::AuthClient;
+use pb::lease_client::LeaseClient;
+use pb::watch_client::WatchClient;
+use pb::watch_request::RequestUnion;
+use tempfile::NamedTempFile;
+use tokio_stream::StreamExt;
+use tonic::{Code, Status, Streaming};
+
+use super::batch::revision_of;
+use super::download::{cannot_write, download};
+use super::remote::{Remote, concurrently, count_all, is_compacted, is_transient, probe};
+use super::snapshot::{Auth, Snapshot};
+use client::{Channel, Client, authority, refused};
+use report::failure::Failure;
+
+/// How long a watch may take to deliver a revision that the source is known to have.
+pub(super) const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// One member of the source.
+pub(super) struct Source {
+    address: String,
+    remote: Remote,
+    /// What encrypts the temporary files that hold its data.
+    pub(super) keys: Option<Keyring>,
+    /// The header of the last linearizable read.
+    latest: Option<pb::ResponseHeader>,
+}
+
+impl Source {
+    /// Connects to `HOST:PORT`.
+    ///
+    /// # Errors
+    /// It is not an address, or nobody answers there.
+    pub(super) async fn connect(source: &str, keys: Option<&Keyring>) -> Result<Source, Failure> {
+        let address = authority(source)?;
+        // The usual advice is about --endpoints, which names the target here.
+        new_channel(&address).await.map_err(|failure| {
+            Failure::new(format_args!("cannot connect to the source: {}", failure.what()))
+                .next("check that this is its client port; if it needs TLS: althing snapshot save FILE, then althing import FILE")
+        })?;
+        let remote = Remote::new(Client::to(std::slice::from_ref(&address)));
+        Ok(Source { address, remote, keys: keys.cloned(), latest: None })
+    }
+
+    pub(super) fn address(&self) -> &str {
+        &self.address
+    }
+
+    /// Downloads a snapshot, which holds at least the revision that was last read.
+    ///
+    /// # Errors
+    /// The source refuses or stays unreachable; likewise below.
+    pub(super) async fn snapshot(&self) -> Result<Snapshot, Failure> {
+        let mut file = NamedTempFile::new().map_err(cannot_write)?;
+        let snapshot = download(new_channel(&self.address).await?, &mut file, self.keys.as_ref()).await?;
+        let (found, expected) = (snapshot.revision(), self.last_revision());
+        if found < expected {
+            let what = format!("the source is at revision {expected}, but its snapshot ends at {found}");
+            return Err(Failure::new(what).next("name one member as the source, not a load balancer"));
+        }
+        Ok(snapshot)
+    }
+
+    /// The revision that was last read.
+    pub(super) fn last_revision(&self) -> i64 {
+        self.latest.map_or(0, |header| header.revision)
+    }
+
+    /// Reads the current revision: it covers every acknowledged write.
+    pub(super) async fn revision(&mut self) -> Result<i64, Failure> {
+        let found = self.remote.range(probe(0)).await.map_err(failure)?;
+        self.observe(found.header.unwrap_or_default())
+    }
+
+    /// The same with one attempt; `None` if the source is unreachable or has no quorum.
+    pub(super) async fn try_revision(&mut self) -> Result<Option<i64>, Failure> {
+        match self.remote.call_once(async |channel| Client::kv(channel).range(probe(0)).await).await {
+            Ok(found) => self.observe(found.header.unwrap_or_default()).map(Some),
+            Err(status) if is_transient(&status) => Ok(None),
+            Err(status) => Err(failure(status)),
+        }
+    }
+
+    fn observe(&mut self, header: pb::ResponseHeader) -> Result<i64, Failure> {
+        match self.latest.replace(header) {
+            Some(last) if last.cluster_id != header.cluster_id || last.revision > header.revision => {
+                Err(Failure::new("the source was replaced, or restored to an older state, during the import"))
+            }
+            _ => Ok(header.revision),
+        }
+    }
+
+    /// The number of keys at a revision; `None` if it is compacted.
+    pub(super) async fn count(&self, revision: i64) -> Result<Option<i64>, Failure> {
+        self.count_unless_compacted(count_all(revision)).await
+    }
+
+    async fn count_unless_compacted(&self, request: pb::RangeRequest) -> Result<Option<i64>, Failure> {
+        match self.remote.range(request).await {
+            Ok(found) => Ok(Some(found.count)),
+            Err(status) if is_compacted(&status) => Ok(None),
+            Err(status) => Err(failure(status)),
+        }
+    }
+
+    /// The compacted revision, clamped to `low..=high`. No call returns it, so reads search for it; one read if it is `low`.
+    pub(super) async fn compacted(&self, mut low: i64, mut high: i64) -> Result<i64, Failure> {
+        let mut tried = low;
+        while low < high {
+            match self.count_unless_compacted(probe(tried)).await? {
+                Some(_) => high = tried,
+                None => low = tried + 1,
+            }
+            tried = low.midpoint(high);
+        }
+        Ok(low)
+    }
+
+    /// The leases that exist now. One that expires meanwhile is left out: its keys are deleted by then.
+    pub(super) async fn leases(&self) -> Result<Vec<Lease>, Failure> {
+        let list = async |channel| lease_client(channel).lease_leases(pb::LeaseLeasesRequest {}).await;
+        let listed = self.remote.call(list).await.map_err(failure)?.leases;
+        let lookups = listed.into_iter().map(|pb::LeaseStatus { id }| {
+            let (remote, request) = (self.remote.clone(), pb::LeaseTimeToLiveRequest { id, keys: false });
+            async move {
+                let found =
+                    remote.call(async |channel| lease_client(channel).lease_time_to_live(request).await);
+                Ok(Lease { id, ttl: found.await?.granted_ttl, remaining_ttl: 0 })
+            }
+        });
+        let mut leases = concurrently(lookups).await.map_err(failure)?;
+        leases.retain(|lease| lease.ttl > 0);
+        Ok(leases)
+    }
+
+    /// Whether users and roles are certainly still those of a snapshot.
+    pub(super) async fn has_auth(&self, known: &Auth) -> Result<bool, Failure> {
+        let status = async |channel| AuthClient::new(channel).auth_status(pb::AuthStatusRequest {}).await;
+        match self.remote.call(status).await {
+            Ok(now) => Ok((now.enabled, now.auth_revision) == (known.is_enabled, known.revision)),
+            // etcd 3.4, where nothing reveals a changed password.
+            Err(status) if status.code() == Code::Unimplemented => {
+                let has_none = self.has_no_users_or_roles().await.map_err(failure)?;
+                Ok(has_none && known.users.is_empty() && known.roles.is_empty())
+            }
+            Err(status) => Err(failure(status)),
+        }
+    }
+
+    async fn has_no_users_or_roles(&self) -> Result<bool, Status> {
+        let users = async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await;
+        let roles = async |channel| AuthClient::new(channel).role_list(pb::AuthRoleListRequest {}).await;
+        Ok(self.remote.call(users).await?.users.is_empty() && self.remote.call(roles).await?.roles.is_empty())
+    }
+
+    /// Whether the revisions above `after` up to `upto` certainly did nothing but delete keys that had a lease. That goes on
+    /// after all clients have stopped, and the target does the same by itself.
+    pub(super) async fn only_expired(&self, mut after: i64, upto: i64) -> bool {
+        if after >= upto {
+            return true;
+        }
+        let is_expiry = |event: &Event| {
+            event.r#type() == EventType::Delete && event.prev_kv.as_ref().is_some_and(|kv| kv.lease != 0)
+        };
+        let check = async {
+            let mut watch = watch(&self.address, after + 1, true).await?;
+            while after < upto {
+                let events = watch.message().await.ok()?.filter(|response| !response.canceled)?.events;
+                events.iter().all(is_expiry).then_some(())?;
+                after = events.last().map_or(after, revision_of);
+            }
+            Some(())
+        };
+        tokio::time::timeout(WATCH_TIMEOUT, check).await.is_ok_and(|checked| checked.is_some())
+    }
+}
+
+/// Watches all keys on a connection of its own; `None` if the source does not answer.
+pub(super) async fn watch(
+    address: &str,
+    start_revision: i64,
+    prev_kv: bool,
+) -> Option<Streaming<pb::WatchResponse>> {
+    let (key, range_end) = ("\0".into(), "\0".into());
+    let create = pb::WatchCreateRequest { key, range_end, start_revision, prev_kv, ..Default::default() };
+    let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+    let requests = tokio_stream::iter([request]).chain(tokio_stream::pending());
+    let mut client = WatchClient::new(new_channel(address).await.ok()?).max_decoding_message_size(usize::MAX);
+    Some(client.watch(requests).await.ok()?.into_inner())
+}
+
+async fn new_channel(address: &str) -> Result<Channel, Failure> {
+    Ok(Client::to(&[address.to_owned()]).live_channel().await?)
+}
+
+fn lease_client(channel: Channel) -> LeaseClient<Channel> {
+    LeaseClient::new(channel).max_decoding_message_size(usize::MAX)
+}
+
+fn failure(status: Status) -> Failure {
+    let failure = Failure::new(format_args!("cannot read from the source: {}", refused(&status).what()));
+    match is_transient(&status) {
+        true => failure,
+        false => {
+            failure.next("if it needs credentials: althing snapshot save FILE, then althing import FILE")
+        }
+    }
+}
