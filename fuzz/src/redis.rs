@@ -4,7 +4,7 @@ use ::redis::reshard::SlotRange;
 use ::redis::{Import, Machine, RdbFile, RdbTrailer, Request};
 use bytes::Bytes;
 use resp::{Limits, Parser};
-use state_machine::{EntryContext, StateMachine};
+use state_machine::{EntryContext, StateMachine, Version};
 use types::{Slot, WallTime};
 
 /// The commands in `data` when it arrives in pieces of `piece_len` bytes, and whether a protocol error follows them.
@@ -58,7 +58,7 @@ fn import_and_export(file: &RdbFile) -> Bytes {
     let parts = file.keys.iter().flat_map(|key| file.parts(key, usize::MAX)).collect();
     let request = Request::Import { import: Import { parts, ..Import::default() }, quota_bytes: 0 };
     let (mut machine, mut outcomes) = (Machine::default(), Vec::new());
-    let at = EntryContext { slot: Slot(1), wall: WallTime(1), seed: 0 };
+    let at = EntryContext { slot: Slot(1), wall: WallTime(1), seed: 0, version: Version::SUPPORTED };
     machine.apply(&at, vec![Some(request)], &mut outcomes).expect("a machine in memory does not fail");
     assert_eq!(String::from_utf8_lossy(&outcomes[0].replies), "");
     let (export, mut trailer) = (machine.reader().lock().export(), RdbTrailer::default());

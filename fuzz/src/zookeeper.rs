@@ -6,7 +6,7 @@ use std::net::Ipv4Addr;
 use std::task::Waker;
 
 use bytes::{Bytes, BytesMut};
-use state_machine::{EntryContext, StateMachine};
+use state_machine::{EntryContext, StateMachine, Version};
 use types::{Fingerprinter, Slot, Time, WallTime, Wire};
 use znodes::protocol::{Encode, Reply, Request, split_packet};
 use znodes::{
@@ -92,7 +92,8 @@ fn import(file: Vec<u8>) -> Result<Machine, ImportError> {
 }
 
 fn apply(machine: &mut Machine, command: &Command) -> Result<(), ImportError> {
-    let (at, mut replies) = (EntryContext { slot: Slot(1), wall: WallTime(1), seed: 0 }, Vec::new());
+    let (at, mut replies) =
+        (EntryContext { slot: Slot(1), wall: WallTime(1), seed: 0, version: Version::SUPPORTED }, Vec::new());
     let decoded = Command::from_bytes(command.to_bytes()).expect("a command reads back");
     machine.apply(&at, vec![Some(decoded)], &mut replies).expect("a machine in memory does not fail");
     replies.remove(0)

@@ -9,7 +9,7 @@
 //! Promises:
 //! - K1  A group of entries is visible and kept wholly or not at all, together with its slot.
 //! - K2  Same entries, same state: neither the grouping nor a restart changes anything that can be read, or an answer.
-//! - K3  No committed bytes make `apply` panic or fail; only the engine can make it fail.
+//! - K3  No command makes `apply` panic or fail; only the engine can make it fail.
 //! - K4  A state that is being replaced is never served half.
 
 use std::fmt;
@@ -97,11 +97,12 @@ impl<E: Engine> Machine<E> {
         self.membership = store.get(META, MEMBERSHIP_KEY)?;
         self.locks = branch::load_locks(&store)?;
         *self.reader.locks() = self.locks.clone();
-        let Meta { applied, epoch, wall, .. } = self.meta;
+        let Meta { applied, epoch, wall, active: version, .. } = self.meta;
         Ok(Header {
             applied,
             epoch,
             wall,
+            version,
             membership: self.membership.clone(),
             sessions: session::load(&store)?,
         })
@@ -175,8 +176,8 @@ impl<E: Engine> StateMachine for Machine<E> {
         }
         if buggify!(self.buggify, "kv.apply.reloads_meta") {
             self.meta = Meta::load(store.view())?.unwrap_or(self.meta.clone());
-            (header.applied, header.epoch, header.wall) =
-                (self.meta.applied, self.meta.epoch, self.meta.wall);
+            (header.applied, header.epoch, header.wall, header.version) =
+                (self.meta.applied, self.meta.epoch, self.meta.wall, self.meta.active);
         }
         self.group = Some(Group {
             store,
@@ -211,7 +212,13 @@ impl<E: Engine> StateMachine for Machine<E> {
             store.put(META, Bytes::from_static(MEMBERSHIP_KEY), membership.clone());
             self.membership = Some(membership.clone());
         }
-        let meta = Meta { applied: header.applied, epoch: header.epoch, wall: header.wall, ..meta };
+        let meta = Meta {
+            applied: header.applied,
+            epoch: header.epoch,
+            wall: header.wall,
+            active: header.version,
+            ..meta
+        };
         let record = Meta { applied: self.recorded_slot(meta.applied), ..meta.clone() };
         store.put(META, Bytes::from_static(META_KEY), record.to_bytes());
         let (batch, arena) = store.into_batch();

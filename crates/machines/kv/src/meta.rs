@@ -1,6 +1,7 @@
 //! The one record that says where the state stands.
 
 use bytes::Bytes;
+use state_machine::Version;
 use storage::{EngineError, View};
 use types::{Epoch, Reader, Slot, WallTime, Wire, WireError};
 
@@ -32,11 +33,13 @@ pub(crate) struct Meta {
     pub auth: AuthStatus,
     /// What kinds of alarms there are.
     pub raised: Raised,
-    /// The cluster version; 0 in every store but group 0's.
+    /// The version of the catalog; 0 until there is one, and in every store but group 0's.
     pub version: u8,
+    /// The group's active version.
+    pub active: Version,
 }
 
-/// The highest cluster version whose state this program can read.
+/// The highest version of the catalog.
 pub(crate) const VERSION_MAX: u8 = 1;
 
 /// Changes when a reader of the older form would misread the state. The first form is written as long as nobody has made
@@ -44,8 +47,10 @@ pub(crate) const VERSION_MAX: u8 = 1;
 const FORMAT: u8 = 1;
 const FORMAT_WITH_AUTH: u8 = 2;
 const FORMAT_WITH_ALARMS: u8 = 3;
-/// Written once the cluster version is above 0.
+/// Written once there is a catalog.
 const FORMAT_WITH_VERSION: u8 = 4;
+/// Written once the active version is above [`Version::BASE`].
+const FORMAT_WITH_ACTIVE: u8 = 5;
 
 impl Meta {
     /// A store that nothing was applied to.
@@ -62,6 +67,7 @@ impl Meta {
             auth: AuthStatus::default(),
             raised: Raised::default(),
             version: 0,
+            active: Version::BASE,
         }
     }
 
@@ -88,6 +94,7 @@ impl Meta {
 impl Wire for Meta {
     fn encode(&self, out: &mut Vec<u8>) {
         let format = match (self.raised != Raised::default(), self.auth != AuthStatus::default()) {
+            _ if self.active > Version::BASE => FORMAT_WITH_ACTIVE,
             _ if self.version > 0 => FORMAT_WITH_VERSION,
             (true, _) => FORMAT_WITH_ALARMS,
             (false, true) => FORMAT_WITH_AUTH,
@@ -113,11 +120,14 @@ impl Wire for Meta {
         if format >= FORMAT_WITH_VERSION {
             self.version.encode(out);
         }
+        if format >= FORMAT_WITH_ACTIVE {
+            self.active.encode(out);
+        }
     }
 
     fn decode(input: &mut Reader) -> Result<Meta, WireError> {
         let format = u8::decode(input)?;
-        if !(FORMAT..=FORMAT_WITH_VERSION).contains(&format) {
+        if !(FORMAT..=FORMAT_WITH_ACTIVE).contains(&format) {
             return Err(WireError::Tag { what: "state format", tag: format });
         }
         let mut meta = Meta {
@@ -132,6 +142,7 @@ impl Wire for Meta {
             auth: AuthStatus::default(),
             raised: Raised::default(),
             version: 0,
+            active: Version::BASE,
         };
         if format >= FORMAT_WITH_AUTH {
             meta.auth = AuthStatus { enabled: bool::decode(input)?, revision: u64::decode(input)? };
@@ -147,9 +158,12 @@ impl Wire for Meta {
         }
         if format >= FORMAT_WITH_VERSION {
             meta.version = u8::decode(input)?;
-            if !(1..=VERSION_MAX).contains(&meta.version) {
+            if meta.version > VERSION_MAX || format == FORMAT_WITH_VERSION && meta.version == 0 {
                 return Err(WireError::Tag { what: "cluster version", tag: meta.version });
             }
+        }
+        if format >= FORMAT_WITH_ACTIVE {
+            meta.active = Version::decode_raised(input)?;
         }
         if meta.is_sensible() { Ok(meta) } else { Err(WireError::Range { what: "meta record" }) }
     }
@@ -174,11 +188,15 @@ mod tests {
         let with_users = Meta { auth: AuthStatus { enabled: true, revision: 4 }, ..good.clone() };
         let with_alarms = Meta { raised: Raised { no_space: true, corrupt: false }, ..good.clone() };
         let raised = Meta { version: 1, ..good.clone() };
-        for meta in [Meta::fresh(), Meta::incomplete(), good.clone(), with_users, with_alarms, raised] {
+        let finalized = Meta { active: Version::SUPPORTED, ..good.clone() };
+        for meta in
+            [Meta::fresh(), Meta::incomplete(), good.clone(), with_users, with_alarms, raised, finalized]
+        {
             assert_eq!(Meta::from_bytes(meta.to_bytes()), Ok(meta));
         }
         for bad in [
             Meta { revision: 6, ..good.clone() },
+            Meta { active: Version(Version::SUPPORTED.0 + 1), ..good.clone() },
             Meta { swept: 8, ..good.clone() },
             Meta { sweep_at: (8, 0), ..good.clone() },
             Meta { applied: Slot(u64::MAX), ..good.clone() },

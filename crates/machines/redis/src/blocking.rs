@@ -64,8 +64,14 @@ fn serve(cx: &mut Context<'_>, client: ClientId, waiter: &Waiter, key: &DbKey) {
     // Its rights were checked when it blocked.
     let mut caller = Caller::new(client, key.db, None, cx.caller.rng.get_mut().clone());
     caller.ready_key = Some(key.key.clone());
-    let mut own =
-        Context { state: cx.state, caller, effects: cx.effects, engine: cx.engine, table: cx.table };
+    let mut own = Context {
+        at: cx.at,
+        state: cx.state,
+        caller,
+        effects: cx.effects,
+        engine: cx.engine,
+        table: cx.table,
+    };
     let mut out = Output::new(waiter.is_resp3);
     out.reply(|out| execute(&mut own, cx.table.resolve(&args)?, &args, out));
     if own.caller.blocked.take().is_none() {

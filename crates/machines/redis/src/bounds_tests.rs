@@ -1,6 +1,6 @@
 //! Small commands that would take much memory, and scripts at the edge of theirs.
 
-use state_machine::{EntryContext, StateMachine};
+use state_machine::{EntryContext, StateMachine, Version};
 use types::{Slot, WallTime};
 
 use crate::limits::{ELEMENT_BYTES_MAX, REPLY_BYTES_MAX};
@@ -11,7 +11,8 @@ fn apply(machine: &mut Machine, commands: &[Vec<&str>]) -> String {
     for args in commands {
         batch.commands.push(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
     }
-    let (at, mut outcomes) = (EntryContext { slot: Slot(1), wall: WallTime(1), seed: 0 }, Vec::new());
+    let (at, mut outcomes) =
+        (EntryContext { slot: Slot(1), wall: WallTime(1), seed: 0, version: Version::SUPPORTED }, Vec::new());
     machine.apply(&at, vec![Some(Request::Batch(batch))], &mut outcomes).unwrap();
     String::from_utf8_lossy(&outcomes[0].replies).trim_end().replace("\r\n", " ")
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use state_machine::{EntryContext, Feature};
 
 use crate::clients::Topic;
 use crate::error::{Error, Result};
@@ -10,11 +11,12 @@ use crate::glob::matches_once;
 use crate::lua::Engine;
 use crate::outbox::Outbox;
 use crate::request::{ClientId, DbKey, EventKind};
+use crate::settings::Policy;
 use crate::spec::Table;
 use crate::state::State;
 use crate::store::{Database, Entry, Kind, Name, Value};
-use crate::usage;
 use crate::view::{Caller, View};
+use crate::{legacy, usage};
 
 /// The class of a keyspace event, as its letter in `notify-keyspace-events`.
 #[derive(Clone, Copy, Debug)]
@@ -46,6 +48,7 @@ pub(crate) struct Effects {
 }
 
 pub(crate) struct Context<'a> {
+    pub(crate) at: &'a EntryContext,
     pub(crate) state: &'a mut State,
     pub(crate) caller: Caller<'a>,
     pub(crate) effects: &'a mut Effects,
@@ -120,10 +123,35 @@ impl Context<'_> {
         }
     }
 
-    /// Sets a key's value and expiry time.
+    /// Sets a key's value and expiry time. If the key exists, that counts as a use of it.
     pub(crate) fn put(&mut self, key: &[u8], value: Value, expires_ms: Option<i64>) {
+        let usage = match self.at.has(Feature::OverwriteKeepsFrequency) {
+            true => self.usage_after_overwrite(key),
+            false => legacy::usage_after_overwrite(self.state),
+        };
+        self.insert(key, Entry::new(value, expires_ms, usage));
+    }
+
+    /// As [`put`](Self::put), for a key that takes the place of any other with its name.
+    pub(crate) fn put_new(&mut self, key: &[u8], value: Value, expires_ms: Option<i64>) {
+        self.insert(
+            key,
+            Entry::new(value, expires_ms, usage::of_new_key(&self.state.settings, self.now_ms())),
+        );
+    }
+
+    /// Only LFU remembers more than the last use, so only it pays for the lookup.
+    fn usage_after_overwrite(&mut self, key: &[u8]) -> u32 {
+        let (settings, now_ms) = (&self.state.settings, self.now_ms());
+        let old = if settings.policy == Policy::Lfu { self.entry(key) } else { None };
+        match old.map(|entry| entry.usage) {
+            Some(old) => usage::after_use(old, settings, now_ms, self.caller.rng.get_mut()),
+            None => usage::of_new_key(settings, now_ms),
+        }
+    }
+
+    fn insert(&mut self, key: &[u8], entry: Entry) {
         self.settle();
-        let entry = Entry::new(value, expires_ms, usage::of_new_key(&self.state.settings, self.now_ms()));
         if self.database().insert(key, entry).is_none() {
             self.notify(Class::New, "new", key);
         }

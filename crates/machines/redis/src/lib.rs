@@ -25,6 +25,7 @@ mod eviction;
 mod execute;
 mod geohash;
 mod glob;
+mod legacy;
 pub mod limits;
 mod lua;
 mod machine;

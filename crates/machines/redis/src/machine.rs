@@ -52,6 +52,7 @@ impl StateMachine for Machine {
             };
             self.effects.outbox.start_request();
             let mut cx = Context {
+                at,
                 state: &mut state,
                 caller,
                 effects: &mut self.effects,

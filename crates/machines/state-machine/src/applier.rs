@@ -4,20 +4,31 @@
 //! - SlotOrder: entries are applied in slot order, without gaps.
 //! - AtMostOnce: a command reaches the machine once, however often it is in the log (`session.rs`).
 //! - BatchingIsInvisible: neither the cut into batches nor a restart changes the state or a reply.
+//! - NoSilentSkip: a replica stops at a version that it does not support and, from version 2 on, at an entry that it cannot decode.
 
 use bytes::Bytes;
-use types::{Batch, Epoch, SessionId, Slot, Wire};
+use types::{Batch, Epoch, SessionId, Slot, Wire, WireError};
 
 use crate::checkpoint::{self, CheckpointWriter, InstallError, Records, StagedChunks};
 use crate::header::Header;
 use crate::machine::{EntryContext, Fatal, Snapshot, StateMachine};
 use crate::session::Admission;
+use crate::version::{Feature, Version};
+
+/// The operation of the error for NoSilentSkip.
+const UNDERSTAND: &str = "understand an entry";
+
+/// Whether [`Applier::apply`] failed at an entry that this program does not understand. The state on disk is intact.
+pub fn is_unknown_entry(error: &Fatal) -> bool {
+    error.operation == UNDERSTAND
+}
 
 /// A state machine and its header.
 #[derive(Debug)]
 pub struct Applier<M> {
     machine: M,
     header: Header,
+    is_version_fixed: bool,
     /// A planted bug; never set without the feature `planted`.
     expires_per_batch: bool,
 }
@@ -76,7 +87,13 @@ pub enum Outcome {
 impl<M: StateMachine> Applier<M> {
     /// An applier for a machine whose state stands at `header`: [`Header::default`] for an empty one.
     pub fn new(machine: M, header: Header) -> Applier<M> {
-        Applier { machine, header, expires_per_batch: false }
+        Applier { machine, header, is_version_fixed: false, expires_per_batch: false }
+    }
+
+    /// Makes commands that raise the version change nothing. For a group with Byzantine members: one of them could otherwise stop the
+    /// correct replicas, or split those that run different programs.
+    pub fn fix_version(&mut self) {
+        self.is_version_fixed = true;
     }
 
     /// Plants a bug: sessions expire once a batch instead of at each entry, against BatchingIsInvisible.
@@ -98,6 +115,11 @@ impl<M: StateMachine> Applier<M> {
     /// The last applied slot and its entry's epoch; zero if the state is empty.
     pub fn applied(&self) -> (Slot, Epoch) {
         (self.header.applied, self.header.epoch)
+    }
+
+    /// The version under which the next entry is executed.
+    pub fn version(&self) -> Version {
+        self.header.version
     }
 
     /// The payload of the latest membership entry.
@@ -129,7 +151,10 @@ impl<M: StateMachine> Applier<M> {
                 Content::Nothing => {}
                 Content::Commands(payload) => match Batch::from_bytes(payload.clone()) {
                     Ok(batch) => self.commands(batch, &mut output)?,
-                    Err(_) => output.undecodable.push(self.header.applied),
+                    Err(error) => {
+                        self.may_skip(&error)?;
+                        output.undecodable.push(self.header.applied);
+                    }
                 },
                 Content::Membership(membership) => {
                     self.header.membership = Some(Bytes::copy_from_slice(membership));
@@ -143,15 +168,16 @@ impl<M: StateMachine> Applier<M> {
     }
 
     fn commands(&mut self, batch: Batch, output: &mut Output<M>) -> Result<(), Fatal> {
-        let Header { applied: slot, wall, sessions, .. } = &mut self.header;
-        *wall = batch.wall.max(*wall);
-        let (slot, wall) = (*slot, *wall);
+        self.header.wall = batch.wall.max(self.header.wall);
+        let Header { applied: slot, wall, version, .. } = self.header;
         if output.executed.is_empty() || !self.expires_per_batch {
-            sessions.expire(wall);
+            self.header.sessions.expire(wall);
         }
+        let mut next_version = version;
         let mut admitted = Vec::with_capacity(batch.commands.len());
         output.executed.reserve(batch.commands.len());
         for types::Command { session, number, acked_below, body } in batch.commands {
+            let sessions = &mut self.header.sessions;
             let outcome = if number == 0 {
                 sessions.open(session, wall);
                 Outcome::SessionOpened
@@ -163,16 +189,49 @@ impl<M: StateMachine> Applier<M> {
                 }
             };
             if outcome == Outcome::Done {
-                admitted.push(M::Command::from_bytes(body).ok());
+                admitted.push(self.decode(body, &mut next_version)?);
             }
             output.executed.push(Executed { slot, session, number, outcome });
         }
-        let at = EntryContext { slot, wall, seed: slot.0 ^ wall.0.cast_unsigned().rotate_left(32) };
+        let at = EntryContext { slot, wall, seed: slot.0 ^ wall.0.cast_unsigned().rotate_left(32), version };
         let replies_due = output.replies.len() + admitted.len();
         output.replies.reserve(admitted.len());
         self.machine.apply(&at, admitted, &mut output.replies)?;
         assert_eq!(output.replies.len(), replies_due, "a machine replies once to each command");
+        self.header.version = next_version;
         Ok(())
+    }
+
+    /// `None` if there is nothing for the machine to do. An empty command does nothing in any version.
+    fn decode(&self, body: Bytes, next_version: &mut Version) -> Result<Option<M::Command>, Fatal> {
+        match Version::of_command(&body) {
+            None if body.is_empty() => {}
+            None => match M::Command::from_bytes(body) {
+                Ok(command) => return Ok(Some(command)),
+                Err(error) => self.may_skip(&error)?,
+            },
+            Some(_) if self.is_version_fixed => {}
+            Some(version) if version <= Version::SUPPORTED => *next_version = version.max(*next_version),
+            Some(version) => {
+                let supported = Version::SUPPORTED;
+                return Err(self.unknown(format!(
+                    "activates version {version}, and this program supports up to {supported}"
+                )));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails unless the active version skips what cannot be decoded.
+    fn may_skip(&self, error: &WireError) -> Result<(), Fatal> {
+        match self.header.version.has(Feature::StrictDecoding) {
+            true => Err(self.unknown(format!("cannot be decoded: {error}"))),
+            false => Ok(()),
+        }
+    }
+
+    fn unknown(&self, what: String) -> Fatal {
+        Fatal { operation: UNDERSTAND, reason: format!("the entry in slot {} {what}", self.header.applied.0) }
     }
 
     /// A checkpoint of the state as it is now, to be read in chunks while writes go on.

@@ -6,6 +6,7 @@ use types::{Epoch, Reader, SessionId, Slot, WallTime, Wire, WireError};
 
 use crate::machine::{Fatal, Record};
 use crate::session::Sessions;
+use crate::version::Version;
 
 /// Where a state stands in the log, who the members are, and which commands were executed.
 #[derive(Clone, Debug)]
@@ -16,6 +17,8 @@ pub struct Header {
     pub epoch: Epoch,
     /// The highest time stamped on any applied entry.
     pub wall: WallTime,
+    /// The version under which the next entry is executed.
+    pub version: Version,
     /// The payload of the latest membership entry; `None` if there was none.
     pub membership: Option<Bytes>,
     /// The deduplication table.
@@ -25,6 +28,8 @@ pub struct Header {
 const SPACE: Space = Space(0);
 const KEY: &[u8] = b"header";
 const FORMAT: u8 = 1;
+/// Written once the version is above [`Version::BASE`]. The version follows.
+const FORMAT_WITH_VERSION: u8 = 2;
 
 impl Default for Header {
     /// The header of a state to which nothing was applied.
@@ -33,6 +38,7 @@ impl Default for Header {
             applied: Slot::ZERO,
             epoch: Epoch::default(),
             wall: WallTime(i64::MIN),
+            version: Version::BASE,
             membership: None,
             sessions: Sessions::default(),
         }
@@ -42,7 +48,10 @@ impl Default for Header {
 impl Header {
     /// The header as the first record of a snapshot, in space 0.
     pub fn to_record(&self) -> Record {
-        let mut out = vec![FORMAT];
+        let mut out = match self.version {
+            Version::BASE => vec![FORMAT],
+            Version(raised) => vec![FORMAT_WITH_VERSION, raised],
+        };
         self.applied.encode(&mut out);
         self.epoch.encode(&mut out);
         self.wall.encode(&mut out);
@@ -69,11 +78,13 @@ impl Header {
     }
 
     fn decode(input: &mut Reader) -> Result<Header, WireError> {
-        let format = u8::decode(input)?;
-        if format != FORMAT {
-            return Err(WireError::Tag { what: "header format", tag: format });
-        }
+        let version = match u8::decode(input)? {
+            FORMAT => Version::BASE,
+            FORMAT_WITH_VERSION => Version::decode_raised(input)?,
+            tag => return Err(WireError::Tag { what: "header format", tag }),
+        };
         let mut header = Header {
+            version,
             applied: Slot::decode(input)?,
             epoch: Epoch::decode(input)?,
             wall: WallTime::decode(input)?,

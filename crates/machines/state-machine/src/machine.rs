@@ -6,6 +6,7 @@ use types::{Epoch, Slot, WallTime, Wire};
 
 use crate::checkpoint::{InstallError, Records, Tally};
 use crate::header::Header;
+use crate::version::{Feature, Version};
 
 /// The state cannot be read or written. The replica must stop; no command may cause this.
 pub type Fatal = storage::EngineError;
@@ -32,7 +33,7 @@ pub trait StateMachine: Send + 'static {
     }
 
     /// Executes one entry's commands, already deduplicated, and pushes exactly one reply for each. `None` stands for a command
-    /// that could not be decoded: it must change nothing.
+    /// that is not this machine's: it must change nothing.
     fn apply(
         &mut self,
         at: &EntryContext,
@@ -79,6 +80,15 @@ pub struct EntryContext {
     pub wall: WallTime,
     /// For [`types::Rng`]: the same on every replica, and different for every entry.
     pub seed: u64,
+    /// The group's active version.
+    pub version: Version,
+}
+
+impl EntryContext {
+    /// Whether the entry is executed with `feature`.
+    pub fn has(&self, feature: Feature) -> bool {
+        self.version.has(feature)
+    }
 }
 
 /// One record of a snapshot.

@@ -5,6 +5,7 @@
 
 use std::fmt;
 
+use bytes::Bytes;
 use types::{Reader, Wire, WireError};
 
 /// A version of the replicated behaviour. A program supports a range of them; a group has one active version, which only rises.
@@ -16,7 +17,14 @@ pub struct Version(pub u8);
 pub enum Feature {
     /// Members call each other on connections of their own, not on those of group 0.
     PeerRpc,
+    /// A replica stops at an entry that it cannot decode. Before, such an entry changed nothing.
+    StrictDecoding,
+    /// Under an LFU policy, a Redis key keeps its access frequency when its value is replaced.
+    OverwriteKeepsFrequency,
 }
+
+/// Begins the command that raises a group's version. No machine's command begins with its first byte.
+const RAISE: &[u8] = b"\xffversion";
 
 impl Version {
     /// A member that is bound to nothing: the first release, which knows only the keyspace `default`, can still run it.
@@ -30,13 +38,36 @@ impl Version {
     pub fn has(self, feature: Feature) -> bool {
         self >= feature.since()
     }
+
+    /// The command that makes this the active version of a group, from the next entry on. It never lowers a version. Propose it only
+    /// once every member is bound to this version.
+    pub fn to_command(self) -> Bytes {
+        [RAISE, &[self.0]].concat().into()
+    }
+
+    /// The version that a command of [`to_command`](Version::to_command) names.
+    pub(crate) fn of_command(body: &[u8]) -> Option<Version> {
+        let [version] = body.strip_prefix(RAISE)? else { return None };
+        Some(Version(*version))
+    }
+
+    /// Decodes the version of a stored state. [`BASE`](Version::BASE) is never stored, so that older programs can read that state.
+    ///
+    /// # Errors
+    /// It is not above `BASE`, or not supported.
+    pub fn decode_raised(input: &mut Reader) -> Result<Version, WireError> {
+        match Version::decode(input)? {
+            version if version > Version::BASE && version <= Version::SUPPORTED => Ok(version),
+            Version(tag) => Err(WireError::Tag { what: "active version", tag }),
+        }
+    }
 }
 
 impl Feature {
     /// The first version that has it. This never changes once that version is released.
     const fn since(self) -> Version {
         match self {
-            Feature::PeerRpc => Version(2),
+            Feature::PeerRpc | Feature::StrictDecoding | Feature::OverwriteKeepsFrequency => Version(2),
         }
     }
 }

@@ -14,17 +14,20 @@
 //!   log that it kept for this member, and would have to send the state again.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
-use consensus::{CommittedEntry, Entry, EntryKind};
+use consensus::{CommittedEntry, Entry, EntryKind, FaultModel};
 use disk::StateEngine;
 use spans::WriteTiming;
-use state_machine::{Applier, Content, Executed, Fatal, LeaderTimers, Outcome, StateMachine};
+use state_machine::{
+    Applier, Content, Executed, Fatal, LeaderTimers, Outcome, StateMachine, is_unknown_entry,
+};
 use transport::Peers;
-use types::{Epoch, SessionId, Slot, Time, Wire};
+use types::{Epoch, SessionId, Slot, Time};
 
-use crate::binding::Binding;
+use crate::binding::{Binding, encode_checked};
 use crate::checkpoints::Checkpoints;
 use crate::combining_lock::Worker;
 use crate::errors::{NodeError, with_sources};
@@ -92,7 +95,12 @@ const SESSIONS_OF_A_RUN: u128 = 1 << 32;
 const TIMER_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl<B: Binding> ApplyThread<B> {
-    pub(crate) fn new(mut binding: B, applier: Applier<B::Machine>, node: ApplyStart) -> ApplyThread<B> {
+    pub(crate) fn new(mut binding: B, mut applier: Applier<B::Machine>, node: ApplyStart) -> ApplyThread<B> {
+        let fault_model = node.shared.protocol().name().map(|protocol| protocol.capabilities().fault);
+        if fault_model == Some(FaultModel::Byzantine) {
+            applier.fix_version();
+        }
+        node.checkpoints.report_version(applier.version());
         binding.opened(applier.machine(), node.shared.protocol());
         ApplyThread {
             timers: binding.timers(),
@@ -178,8 +186,17 @@ impl<B: Binding> ApplyThread<B> {
         }
         let started = Instant::now();
         self.binding.before_apply(self.applier.machine_mut());
-        let mut output =
-            self.applier.apply(group.first, &group.entries).map_err(|error| self.failed(&error))?;
+        let mut output = match self.applier.apply(group.first, &group.entries) {
+            Err(error) if is_unknown_entry(&error) => {
+                return Err(NodeError::UnknownEntry { path: self.node.path.clone(), reason: error.reason });
+            }
+            applied => applied.map_err(|error| self.failed(&error))?,
+        };
+        let version = self.applier.version();
+        if self.node.shared.set_version(version) {
+            tracing::info!(keyspace = self.node.shared.keyspace, %version, "a new version is active");
+            self.node.checkpoints.version_raised(&self.applier).map_err(|error| self.failed(&error))?;
+        }
         let (took, metrics) = (started.elapsed(), &self.node.shared.metrics);
         metrics.state_write.record(took);
         metrics.applies_slow.add(u64::from(took > SLOW_APPLY));
@@ -209,6 +226,8 @@ impl<B: Binding> ApplyThread<B> {
         let installed =
             self.node.checkpoints.event(event, &mut self.applier).map_err(|error| self.failed(&error))?;
         let Some(answer) = installed else { return Ok(()) };
+        self.node.shared.set_version(self.applier.version());
+        self.node.checkpoints.report_version(self.applier.version());
         let is_removed = self.tell_members()?;
         self.binding.restored(self.applier.machine());
         self.lead(self.leads_in)?;
@@ -255,7 +274,7 @@ impl<B: Binding> ApplyThread<B> {
             && self.timers_due().is_some_and(|due| due <= now)
             && let Some(command) = self.timers.fire(self.node.shared.clock.now(), self.applier.machine())
         {
-            self.node.core.propose(command.to_bytes(), TIMER_WRITE_TIMEOUT, WriteReply::Timer(epoch));
+            self.node.core.propose(encode_checked(&command), TIMER_WRITE_TIMEOUT, WriteReply::Timer(epoch));
         }
     }
 
@@ -296,6 +315,10 @@ impl<B: Binding> Worker for ApplyThread<B> {
 
     fn end(mut self) {
         self.node.checkpoints.stop();
+        let shared = &self.node.shared;
+        if shared.checkpoints_at_end.load(Ordering::Relaxed) && !shared.has_failed() {
+            self.node.checkpoints.save_at_stop(&self.applier);
+        }
     }
 }
 

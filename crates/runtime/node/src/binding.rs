@@ -1,14 +1,22 @@
 //! What a node must know of a state machine besides [`StateMachine`]: where it lives, its timers, and who hears of its changes.
 
+use bytes::Bytes;
 use consensus_dispatch::ProtocolNumber;
 use disk::StateEngine;
 use state_machine::{Applier, Content, Fatal, LeaderTimers, Output, StateMachine};
-use types::{Epoch, NodeId, Time};
+use types::{Epoch, NodeId, Time, Wire};
 
 use crate::member::Publication;
 
 /// The command of a binding's machine.
 pub type CommandOf<B> = <<B as Binding>::Machine as StateMachine>::Command;
+
+/// A command as it is proposed. One that its own decoder refuses would stop every replica, so it becomes the empty command, which the
+/// machine answers as undecodable.
+pub(crate) fn encode_checked<C: Wire>(command: &C) -> Bytes {
+    let body = command.to_bytes();
+    if C::from_bytes(body.clone()).is_ok() { body } else { Bytes::new() }
+}
 
 /// Where a machine keeps its state.
 pub enum Source<M> {
@@ -88,5 +96,20 @@ pub trait Binding: Send + 'static {
     /// The command that stops all service because the members' states differ and no majority says whose is right.
     fn alarm(_member: NodeId) -> Option<CommandOf<Self>> {
         None
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_that_cannot_be_decoded_is_proposed_as_the_empty_one() {
+        let set_catalog = |version| {
+            let change = kv::ClusterChange::SetCatalog { version, catalog: kv::StoredCatalog::default() };
+            kv::Command::Cluster(change)
+        };
+        assert_eq!(encode_checked(&set_catalog(1)), set_catalog(1).to_bytes());
+        assert_eq!(encode_checked(&set_catalog(0)), Bytes::new());
     }
 }

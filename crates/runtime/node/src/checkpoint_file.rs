@@ -12,6 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Instant;
 
 use bytes::Bytes;
 use disk::DirectoryState;
@@ -19,8 +20,13 @@ use encryption::{Cipher, Key, Keyring};
 use state_machine::{Fatal, StagedChunks};
 use types::Slot;
 
+use crate::state_store::Checkpoint;
+
 const NAME: &str = "checkpoint";
 const NAME_UNFINISHED: &str = "checkpoint.new";
+
+/// An optional checkpoint leaves this much of the disk to the logs, whose failed write would end the process.
+const FREE_BYTES_MIN: u64 = 64 << 20;
 
 /// See the module's description.
 #[derive(Debug)]
@@ -80,12 +86,22 @@ impl CheckpointFile {
     pub(crate) fn save(
         &self,
         at: Slot,
-        mut chunk: impl FnMut(u64) -> Result<Option<Bytes>, Fatal>,
+        chunk: impl FnMut(u64) -> Result<Option<Bytes>, Fatal>,
     ) -> Result<(), Fatal> {
         let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
         if at < *saved {
             return Ok(());
         }
+        let size_bytes = self.replace(chunk).inspect_err(|_| {
+            fs::remove_file(self.directory.join(NAME_UNFINISHED)).ok(); // or the next start removes it
+        })?;
+        *saved = at;
+        self.size_bytes.store(size_bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns the size of the new file.
+    fn replace(&self, mut chunk: impl FnMut(u64) -> Result<Option<Bytes>, Fatal>) -> Result<u64, Fatal> {
         let failed = failed("write its checkpoint");
         let unfinished = self.directory.join(NAME_UNFINISHED);
         let mut file = File::options()
@@ -104,9 +120,37 @@ impl CheckpointFile {
         file.sync_all().map_err(&failed)?;
         fs::rename(&unfinished, self.directory.join(NAME)).map_err(&failed)?;
         sync_directory(&self.directory).map_err(&failed)?;
-        *saved = at;
-        self.size_bytes.store(size_bytes, Ordering::Relaxed);
-        Ok(())
+        Ok(size_bytes)
+    }
+
+    /// As [`save`](CheckpointFile::save), for a checkpoint that nothing depends on. It gives up at `deadline`, or before the disk is full,
+    /// and then leaves the old file as it is.
+    pub(crate) fn try_save(
+        &self,
+        mut checkpoint: Checkpoint,
+        deadline: Option<Instant>,
+    ) -> Result<(), Fatal> {
+        let (at, _) = checkpoint.at();
+        if at <= *self.saved.lock().unwrap_or_else(PoisonError::into_inner) {
+            return Ok(());
+        }
+        let give_up =
+            |reason: &str| Err(Fatal { operation: "write its checkpoint", reason: reason.to_owned() });
+        self.save(at, |index| match checkpoint.chunk(index)? {
+            None => Ok(None),
+            Some(_) if deadline.is_some_and(|deadline| Instant::now() >= deadline) => {
+                give_up("it takes too long")
+            }
+            Some(_) if self.free_bytes().is_some_and(|free| free < FREE_BYTES_MIN) => {
+                give_up("the disk is nearly full")
+            }
+            Some((chunk, _)) => Ok(Some(chunk)),
+        })
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let file_system = rustix::fs::statvfs(&self.directory).ok()?;
+        Some(file_system.f_bavail.saturating_mul(file_system.f_frsize))
     }
 
     pub(crate) fn size_bytes(&self) -> u64 {

@@ -8,17 +8,20 @@
 //!
 //! The helper thread does what takes long, so that entries go on being applied beside it. A machine in memory is written
 //! out whole, so its checkpoint waits until the log has outgrown the last one: at most half of all writes are checkpoints.
+//!
+//! Two checkpoints are taken without the core asking, so that a later program need not replay old entries: when the version is raised, and
+//! at a clean stop. The log is not cut for them, so one that cannot be written is only a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use consensus::{Event, Request, TransferId};
 use disk::is_damage;
-use state_machine::{Applier, Fatal, InstallError, StagedChunks, StateMachine};
+use state_machine::{Applier, Fatal, InstallError, StagedChunks, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
 use crate::checkpoint_file::CheckpointFile;
@@ -28,6 +31,9 @@ use crate::mailbox::Mailbox;
 use crate::shared::Shared;
 use crate::staging::{StageError, Staged};
 use crate::state_store::{Checkpoint, StateStore};
+
+/// How long a stop may spend on its checkpoint. Service managers kill a process after 30 seconds or more.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The apply thread's side.
 pub(crate) struct Checkpoints {
@@ -52,6 +58,10 @@ enum Job {
     Persist { at: Slot },
     /// Write this checkpoint to the file.
     Save { file: Arc<CheckpointFile>, writer: Box<Checkpoint> },
+    /// As `Save`, or `Persist` if there is no file, without an answer to the core.
+    Raised { version: Version, save: Option<(Arc<CheckpointFile>, Box<Checkpoint>)> },
+    /// The jobs before this one have left a checkpoint of this version.
+    Report { version: Version },
     /// A transfer begins with this view.
     Open { transfer: TransferId, writer: Box<Checkpoint> },
     /// Read a chunk.
@@ -111,6 +121,33 @@ impl Checkpoints {
             // A panic there has been printed, and nothing is left that needed the thread.
             thread.join().ok();
         }
+        self.shared.member_version.set_replica(self.shared.cluster_id(), None);
+    }
+
+    /// Writes the last checkpoint of a machine in memory. Call it after [`stop`](Checkpoints::stop).
+    pub(crate) fn save_at_stop<M: StateMachine>(&self, applier: &Applier<M>) {
+        let StateStore::File(file) = &self.shared.store else { return };
+        let deadline = Instant::now() + STOP_TIMEOUT;
+        if let Err(error) =
+            applier.checkpoint().and_then(|writer| file.try_save(writer.boxed(), Some(deadline)))
+        {
+            tracing::warn!(keyspace = self.shared.keyspace, "the next start will replay the log: {error}");
+        }
+    }
+
+    /// The state on disk is of this version.
+    pub(crate) fn report_version(&self, version: Version) {
+        self.helper.post(Job::Report { version });
+    }
+
+    /// The last batch raised the version. Takes a checkpoint.
+    pub(crate) fn version_raised<M: StateMachine>(&self, applier: &Applier<M>) -> Result<(), Fatal> {
+        let save = match &self.shared.store {
+            StateStore::File(file) => Some((file.clone(), Box::new(applier.checkpoint()?.boxed()))),
+            StateStore::Engine(_) | StateStore::Nowhere => None,
+        };
+        self.helper.post(Job::Raised { version: applier.version(), save });
+        Ok(())
     }
 
     /// Entries of so many bytes were applied. Takes the checkpoint that is due.
@@ -127,6 +164,7 @@ impl Checkpoints {
             }
             StateStore::Engine(_) | StateStore::Nowhere => Job::Persist { at },
         });
+        self.report_version(applier.version());
         (self.due, self.log_bytes) = (None, 0);
         Ok(())
     }
@@ -251,6 +289,21 @@ impl Helper {
                 let (at, _) = writer.at();
                 file.save(at, |index| Ok(writer.chunk(index)?.map(|(chunk, _)| chunk)))?;
                 Request::CheckpointDurable { at }
+            }
+            Job::Raised { version, save } => {
+                self.shared.store.persist_engine()?;
+                if let Some(Err(error)) = save.map(|(file, writer)| file.try_save(*writer, None)) {
+                    tracing::warn!(
+                        keyspace = self.shared.keyspace,
+                        "no checkpoint of version {version} yet: {error}"
+                    );
+                    return Ok(());
+                }
+                return self.job(Job::Report { version });
+            }
+            Job::Report { version } => {
+                self.shared.member_version.set_replica(self.shared.cluster_id(), Some(version));
+                return Ok(());
             }
             Job::Open { transfer, writer } => {
                 self.writers.insert(transfer, *writer);

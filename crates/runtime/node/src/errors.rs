@@ -246,6 +246,16 @@ pub enum NodeError {
         /// What the engine said.
         reason: String,
     },
+    /// The log holds an entry that this program does not understand. Skipping it would make this replica diverge.
+    #[error(
+        "the log of {path} needs a newer version of althing: {reason}; upgrade this member, its data is intact"
+    )]
+    UnknownEntry {
+        /// The state's directory.
+        path: String,
+        /// Which entry, and what is unknown.
+        reason: String,
+    },
     /// The state is damaged. The next start rebuilds it, so whoever runs the node should start it again at once.
     #[error("the state in {path} is damaged ({reason}); it is rebuilt at the next start")]
     Rebuild {

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use consensus::{AdminRequest, Refusal, Waiting};
 use consensus_dispatch::ProtocolNumber;
+use state_machine::Version;
 use tokio::sync::oneshot;
 use transport::{PeerRpc, Peers, question_frame};
 use types::NodeId;
@@ -110,6 +111,22 @@ impl Handle {
     /// The cluster's id: a digest of its initial members and token.
     pub fn cluster_id(&self) -> u64 {
         self.shared.cluster_id()
+    }
+
+    /// The group's active version, as far as this replica has applied its log.
+    pub fn version(&self) -> Version {
+        Version(self.shared.version.load(Ordering::Acquire))
+    }
+
+    /// Makes `version` the group's active version, unless that is as high. Every member must be bound to it. Under BFT it has no effect.
+    ///
+    /// # Errors
+    /// [`ProposeError`]; it is safe to try again.
+    pub async fn raise_version(&self, version: Version, timeout: Duration) -> Result<(), ProposeError> {
+        if self.version() < version {
+            self.propose_encoded(version.to_command(), timeout).await?;
+        }
+        Ok(())
     }
 
     async fn propose_encoded(&self, body: Bytes, timeout: Duration) -> Result<Applied, ProposeError> {

@@ -2,10 +2,11 @@
 //!
 //! ```text
 //!   start: check ─▶ who are we? ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ threads
-//!   stop:  drain clients ─▶ core ─▶ connections ─▶ disk (writes and syncs the rest) ─▶ apply ─▶ state synced
+//!   stop:  drain clients ─▶ core ─▶ connections ─▶ disk (writes and syncs the rest) ─▶ apply ─▶ checkpoint, or state synced
 //! ```
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -113,8 +114,15 @@ impl Node {
         }
     }
 
-    /// Stops in good order: clients get their outcomes (within two seconds), everything is written and synced.
-    pub async fn stop(mut self) {
+    /// Stops in good order: clients get their outcomes (within two seconds), everything is written and synced. A machine in memory
+    /// writes a checkpoint if there is time and room, so that the next start, perhaps of another version, has nothing to replay.
+    pub async fn stop(self) {
+        self.shared.checkpoints_at_end.store(true, Ordering::Relaxed);
+        self.retire().await;
+    }
+
+    /// As [`stop`](Node::stop), without the checkpoint: for a replica whose data is about to be removed.
+    pub async fn retire(mut self) {
         let (drained, done) = oneshot::channel();
         if self.port.offer(ClientInput::Drain { drained }).is_ok() {
             self.port.dispatch();
@@ -165,14 +173,19 @@ fn launch<P: Driven>(
         FaultModel::Crash => None,
         FaultModel::Byzantine => Some(bootstrap::keys(config, &mut identified, &listeners)?),
     };
+    let is_bootstrapped = !identified.is_written && identified.identity.is_initial_member;
     let stores = Stores::open(config, identified, opener)?;
     stores.log_report();
     let Stores { identity, member_dir, log, recovery, state, staged, rebuilder, log_path, state_path } =
         stores;
     let id = identity.member;
     if let (None, Some(directory)) = (&config.group, member_dir.clone()) {
-        let stored = MemberIdentity::read_versioned(&directory)?.map_or(Version::UNBOUND, |(_, version)| version);
+        let stored =
+            MemberIdentity::read_versioned(&directory)?.map_or(Version::UNBOUND, |(_, version)| version);
         config.port.version.open(stored, move |version| MemberIdentity::raise_version(&directory, version));
+    }
+    if config.group.is_none() && is_bootstrapped && recovery.created {
+        config.port.version.set_bootstrapped();
     }
 
     let clock = Clock::start();
@@ -194,6 +207,8 @@ fn launch<P: Driven>(
         shared.host = group.hosts.member_of(id);
         shared.hosts = group.hosts.clone();
     }
+    shared.member_version = config.port.version.clone();
+    shared.set_version(state.version);
     let shared = Arc::new(shared);
     shared.metrics.damaged_at_start.add(damaged);
     let rebuilder = rebuilder.map(|rebuilder| rebuilder.attached(&shared));

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -11,8 +11,9 @@ use consensus::{Status, Waiting};
 use consensus_dispatch::ProtocolNumber;
 use os::since_boot;
 use spans::Tick;
-use state_machine::ReadLease;
+use state_machine::{ReadLease, Version};
 use tokio::sync::{mpsc, watch};
+use transport::MemberVersion;
 use types::{NodeId, Now, Time, WallTime};
 
 use crate::digests::Digests;
@@ -117,6 +118,11 @@ pub(crate) struct Shared {
     pub(crate) store: StateStore,
     /// `None` while the state waits for a checkpoint, or is being replaced.
     pub(crate) members: watch::Sender<Option<Arc<AppliedMembers>>>,
+    /// The group's active version, as far as this replica has applied its log.
+    pub(crate) version: AtomicU8,
+    pub(crate) member_version: Arc<MemberVersion>,
+    /// Whether the apply thread writes a checkpoint when it ends.
+    pub(crate) checkpoints_at_end: AtomicBool,
     pub(crate) digests: Digests,
     pub(crate) read_lease: ReadLease,
     /// Whether this member is a learner in the configuration in force.
@@ -156,6 +162,9 @@ impl Shared {
             metrics: Arc::default(),
             store,
             members: watch::channel(members.map(Arc::new)).0,
+            version: AtomicU8::new(Version::BASE.0),
+            member_version: Arc::default(),
+            checkpoints_at_end: AtomicBool::new(false),
             digests: Digests::default(),
             read_lease: ReadLease::default(),
             is_learner: AtomicBool::new(false),
@@ -179,6 +188,16 @@ impl Shared {
     /// The protocol that this member runs.
     pub(crate) fn protocol(&self) -> ProtocolNumber {
         self.identity.protocol
+    }
+
+    /// Publishes the group's active version. Returns whether it has changed.
+    pub(crate) fn set_version(&self, version: Version) -> bool {
+        let has_changed = self.version.swap(version.0, Ordering::AcqRel) != version.0;
+        // The member is bound already, unless its identity file was replaced.
+        if has_changed && let Err(error) = self.member_version.raise(version) {
+            tracing::warn!("cannot bind this member to version {version}: {error}");
+        }
+        has_changed
     }
 
     /// This member was removed: it ends, and never starts again on this data.

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use disk::{StateEngine, is_damage};
 use encryption::Keyring;
-use state_machine::{Applier, Fatal, Header, InstallError, StateMachine};
-use types::{Epoch, NodeId, Slot, Wire};
+use state_machine::{Applier, Fatal, Header, InstallError, StateMachine, Version};
+use types::{Epoch, NodeId, Slot};
 
 use crate::apply_thread::{ApplyStart, ApplyThread, applied_members};
-use crate::binding::{Binding, Source};
+use crate::binding::{Binding, Source, encode_checked};
 use crate::checkpoint_file::CheckpointFile;
 use crate::combining_lock::CombiningLock;
 use crate::errors::{StartError, with_sources};
@@ -26,6 +26,7 @@ pub(crate) type Body = Box<dyn FnOnce() + Send>;
 pub(crate) struct State {
     pub(crate) store: StateStore,
     pub(crate) applied: (Slot, Epoch),
+    pub(crate) version: Version,
     /// `None` while the state waits for a checkpoint.
     pub(crate) members: Option<AppliedMembers>,
     pub(crate) can_apply_inline: InlineCheck,
@@ -84,10 +85,11 @@ impl<B: Binding> OpenState for Opener<B> {
         Ok(State {
             store,
             applied: applier.applied(),
+            version: applier.version(),
             members,
             can_apply_inline: can_apply_inline::<B>,
-            publish: |member| B::publish(member).map(|command| command.to_bytes()),
-            alarm: |member| B::alarm(member).map(|command| command.to_bytes()),
+            publish: |member| B::publish(member).as_ref().map(encode_checked),
+            alarm: |member| B::alarm(member).as_ref().map(encode_checked),
             apply_thread: Box::new(move |start| {
                 let inbox = start.inbox.clone();
                 let lock = CombiningLock::new(&inbox, BlockingBudget::Medium, &start.shared);

@@ -68,13 +68,12 @@ impl Keyspaces {
                 return Ok(next);
             }
             if generation == 0 {
-                self.raise_version().await?;
+                self.ensure_catalog().await?;
                 self.await_zones().await?;
                 continue;
             }
             // A new group commits nothing until all of its initial members are connected.
-            self.check_versions(&initial_members(&catalog, &next, members), Version::BASE, Version::UNBOUND)
-                .await?;
+            self.check_versions(&initial_members(&catalog, &next, members), Version::BASE).await?;
             if self.replace_catalog(generation, &next).await? {
                 return Ok(next);
             }

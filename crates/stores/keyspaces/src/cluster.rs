@@ -28,7 +28,7 @@ pub struct Settings {
     pub models: Vec<Arc<dyn Model>>,
     /// This member's advertised `--listen` ports.
     pub addresses: Vec<ListenerAddress>,
-    /// This member's `--zone`. A member that has one raises the cluster version.
+    /// This member's `--zone`. A member that has one creates the catalog.
     pub zone: Option<String>,
     /// `None` if this process does not offer the model `eventual`.
     pub check_ring: Option<RingCheck>,
@@ -265,6 +265,14 @@ impl Keyspaces {
             if let Err(error) = copied {
                 tracing::warn!("{error}; it will be retried");
             }
+        }
+    }
+
+    /// The cluster id that a group's replicas greet each other with.
+    pub(crate) fn cluster_id_of(&self, group: GroupId) -> u64 {
+        match (self.0.default.cluster_id(), group) {
+            (cluster, GroupId(0)) => cluster,
+            (cluster, GroupId(id)) => node::cluster_id(&[NodeId(cluster), NodeId(id)]),
         }
     }
 

@@ -31,7 +31,7 @@ pub enum KeyspaceError {
     /// The cluster runs PBFT.
     #[error("a cluster that runs pbft has only the keyspace \"default\"")]
     Byzantine,
-    /// Some members run a program that lacks keyspaces.
+    /// Some members run a program that lacks the version which is needed.
     #[error(
         "the cluster is not fully upgraded: an older version of althing runs on {0}; upgrade every member first"
     )]

@@ -74,7 +74,7 @@ impl Host {
             }
         }
         let ids: Vec<_> = self.replicas.keys().copied().collect();
-        self.stop(&ids).await;
+        join_all(self.withdraw(&ids).into_iter().map(node::Node::stop)).await;
         Ok(())
     }
 
@@ -90,7 +90,7 @@ impl Host {
             let groups = self.replicas.values().map(|hosted| &hosted.group);
             let retired = groups.filter(|group| catalog.is_retired(group.id, group.replica));
             let retired: Vec<_> = retired.map(|group| group.id).collect();
-            self.stop(&retired).await;
+            self.retire(&retired).await;
             let stored = self.update_files(&catalog).await?;
             self.start_missing(&catalog, &stored, is_current).await?;
         }
@@ -223,10 +223,15 @@ impl Host {
         self.keyspaces.default_store().id()
     }
 
-    async fn stop(&mut self, ids: &[GroupId]) {
-        let replicas: Vec<_> = ids.iter().filter_map(|id| self.replicas.remove(id)).collect();
+    async fn retire(&mut self, ids: &[GroupId]) {
+        join_all(self.withdraw(ids).into_iter().map(node::Node::retire)).await;
+    }
+
+    /// Takes replicas away from the front-ends, and returns their nodes to be stopped.
+    fn withdraw(&mut self, ids: &[GroupId]) -> Vec<node::Node> {
+        let nodes = ids.iter().filter_map(|id| Some(self.replicas.remove(id)?.node)).collect();
         self.publish_groups();
-        join_all(replicas.into_iter().map(|replica| replica.node.stop())).await;
+        nodes
     }
 
     /// A replica that its group removes ends alone. Any other failure ends the process.
@@ -237,7 +242,7 @@ impl Host {
         }
         tracing::info!(keyspace, group = id.0, "this member was removed from a group");
         self.left.insert((id, self.replicas[&id].group.replica));
-        self.stop(&[id]).await;
+        self.retire(&[id]).await;
         Ok(())
     }
 
@@ -292,10 +297,9 @@ fn group_config(
         true => membership(&group.initial_members),
         false => membership(&group.contacts(&catalog_members(&default.members()))),
     };
-    let cluster = node::cluster_id(&[NodeId(default.cluster_id()), NodeId(group.id.0)]);
     config.group = Some(GroupConfig {
         keyspace: keyspace.name.clone(),
-        cluster,
+        cluster: keyspaces.cluster_id_of(group.id),
         member: replica.id(),
         hosts,
         is_initial_member,

@@ -7,7 +7,8 @@
 //!   status messages between members ──▶ who is up, who leads ──▶ the planner, leadership transfers, Keyspaces::locate
 //! ```
 //!
-//! Until an operator asks for a keyspace, a zone or a drain, there is no catalog, and nothing here proposes or sends anything.
+//! Until an operator asks for a keyspace, a zone or a drain, there is no catalog, and nothing here proposes anything but
+//! a new version (`upgrade`).
 //!
 //! Not here: the rules (`catalog`), and any client protocol.
 
@@ -28,6 +29,7 @@ mod runner;
 mod status;
 mod survivor;
 mod upgrade;
+mod versions;
 
 pub use catalog::{
     Action, Catalog, CatalogError, DEFAULT, EVENTUAL, GROUPS_MAX, Group, GroupId, Keyspace, ListenerAddress,
@@ -44,3 +46,4 @@ pub use node::{Feature, Version};
 pub use observe::is_voter;
 pub use runner::Runner;
 pub use survivor::Survivor;
+pub use upgrade::{GroupVersion, MemberVersions, UpgradeStatus};

@@ -17,7 +17,7 @@ impl Keyspaces {
     /// Whether changes of members have to go through [`remove_member`](Keyspaces::remove_member) and
     /// [`check_new_voter`](Keyspaces::check_new_voter). Ask after a read barrier.
     pub fn has_catalog(&self) -> bool {
-        self.is_raised().unwrap_or(true)
+        self.is_catalog_stored().unwrap_or(true)
     }
 
     /// Whether group 0 needs no more voters. A new member then joins it as a learner, and is [admitted](Keyspaces::admit).

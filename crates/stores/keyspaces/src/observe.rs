@@ -43,12 +43,16 @@ impl Keyspaces {
         }
     }
 
-    /// The groups that this member leads, and the ready ones that run on every member.
+    /// The groups that this member leads, and the ready ones that run on every member. A new group is left out, and so does not become
+    /// ready, until it has the version of group 0.
     fn observed_groups(&self, catalog: &Catalog) -> Vec<Arc<RunningGroup>> {
         let mut groups = self.groups();
         groups.retain(|group| {
             let Some((keyspace, listed)) = catalog.group(group.id) else { return false };
-            group.is_leader() || !keyspace.is_placed() && listed.is_ready()
+            match listed.is_ready() {
+                true => group.is_leader() || !keyspace.is_placed(),
+                false => group.is_leader() && group.node.version() >= self.0.default.version(),
+            }
         });
         groups
     }

@@ -68,7 +68,7 @@ impl Keyspaces {
     /// Gives the members that have started a moment to publish their zones. One that does not is given no replicas until it does.
     pub(crate) async fn await_zones(&self) -> Result<(), KeyspaceError> {
         if self.0.settings.zone.is_some() {
-            self.raise_version().await?;
+            self.ensure_catalog().await?;
         }
         let deadline = Instant::now() + self.timeout();
         loop {

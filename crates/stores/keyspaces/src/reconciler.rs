@@ -1,4 +1,5 @@
-//! Carries out the steps that `catalog` decides on, copies users to the groups that this member leads, and publishes its zone and addresses.
+//! Carries out the steps that `catalog` decides on, copies the version and the users to the groups that this member leads, and
+//! publishes its zone and addresses.
 //!
 //! Every member runs it. While nothing differs from the catalog it only reads local state.
 
@@ -19,7 +20,7 @@ use crate::leadership::NewGroups;
 const IDLE_INTERVAL: Duration = Duration::from_millis(500);
 const BUSY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Between two attempts to raise the cluster version for `--zone`.
+/// Between two attempts to create the catalog for `--zone`.
 const RAISE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long the source of a move keeps its vote at least: time to see the move in the catalog, and to answer the requests that it has taken.
@@ -45,7 +46,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
 async fn raise_for_zone(keyspaces: &Keyspaces) {
     keyspaces.default_store().wait_ready().await;
     let mut last_error = None;
-    while let Err(error) = keyspaces.raise_version().await {
+    while let Err(error) = keyspaces.ensure_catalog().await {
         if last_error.replace(error.clone()).as_ref() != Some(&error) {
             tracing::warn!("--zone has no effect yet: {error}");
         }
@@ -56,9 +57,10 @@ async fn raise_for_zone(keyspaces: &Keyspaces) {
 /// Returns whether more is likely to be due soon.
 async fn pass(keyspaces: &Keyspaces, new_groups: &mut NewGroups) -> Result<bool, KeyspaceError> {
     let default = keyspaces.default_store();
-    if default.waiting().is_some() || !keyspaces.is_raised()? {
+    if default.waiting().is_some() || !keyspaces.is_catalog_stored()? {
         return Ok(false);
     }
+    keyspaces.raise_led_groups().await;
     let groups = keyspaces.groups();
     let outdated = groups.iter().filter(|group| group.is_leader() && group.has_old_users(default));
     let timeout = keyspaces.0.config.election_timeout;

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use crate::cluster::{Keyspaces, Settings};
 use crate::error::GroupFailure;
 use crate::host::Host;
-use crate::{leadership, reconciler, status};
+use crate::{leadership, reconciler, status, upgrade};
 
 /// Runs all groups but group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
 #[derive(Debug)]
@@ -32,6 +32,7 @@ impl Runner {
         background.spawn(reconciler::run(keyspaces.clone()));
         background.spawn(status::run(keyspaces.clone()));
         background.spawn(leadership::run(keyspaces.clone()));
+        background.spawn(upgrade::raise_new_cluster(keyspaces.clone()));
         Runner { keyspaces, rpc_listener, stop, host, background }
     }
 

@@ -1,112 +1,202 @@
-//! Raises the cluster version: the step from which older programs can no longer be members.
+//! Finalizes an upgrade: makes this program's version the active one in every group.
 //!
 //! ```text
-//!   ask every member for its version ──all support it──▶ bind every member to it, durably ──▶ first catalog entry in group 0
+//!   bind every member ──▶ raise group 0 ──▶ each other group's leader raises it ──▶ each replica writes a checkpoint
 //! ```
 //!
-//! An older program would skip that entry and diverge in silence. Binding comes first, so that no member can be downgraded, and no
-//! older one can join, between the check and the entry.
+//! From the entry in group 0 on, the steps follow by themselves, whichever members crash. Before it, they can be repeated.
+//!
+//! A new cluster does the same unasked. It is new only while every member still runs the process that bootstrapped it, so no older
+//! program has ever been a member.
 
-use std::io;
+use std::time::{Duration, Instant};
 
-use catalog::Catalog;
-use consensus::FaultModel;
+use catalog::{DEFAULT, GroupId};
 use futures_util::future::join_all;
-use node::{MemberInfo, Version, VersionAnswer, VersionQuery};
+use node::{MemberInfo, Version, VersionAnswer};
+use types::NodeId;
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
 
-impl Keyspaces {
-    /// Raises the cluster version to this program's, unless it is there. Call it only when an operator asks for something that needs it.
-    ///
-    /// # Errors
-    /// The cluster runs PBFT, or a member is older or does not answer; the error names it.
-    pub async fn raise_version(&self) -> Result<(), KeyspaceError> {
-        if self.is_raised()? {
-            return Ok(());
-        }
-        self.check_not_byzantine()?;
-        let mut members = self.current_members().await?;
-        if self.is_raised()? {
-            return Ok(());
-        }
-        loop {
-            self.check_versions(&members, Version::BASE, Version::UNBOUND).await?;
-            self.check_versions(&members, Version::BASE, Version::BASE).await?;
-            let bound = std::mem::replace(&mut members, self.current_members().await?);
-            if members.iter().all(|member| bound.iter().any(|known| known.id == member.id)) {
-                break;
-            }
-        }
-        self.replace_catalog(0, &Catalog::default()).await.map(drop) // or somebody else has just done it
+/// Between two looks at a finalization that is under way.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Between two questions to the members of a new cluster while one of them is absent.
+const ABSENT_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The versions of a cluster.
+#[derive(Clone, Debug)]
+pub struct UpgradeStatus {
+    /// The active version of group 0.
+    pub version: Version,
+    /// The version that [`Keyspaces::finalize`] activates: this program's, or [`Version::BASE`] under PBFT.
+    pub supported: Version,
+    /// Ascending by id.
+    pub members: Vec<MemberVersions>,
+    /// The ready groups, group 0 first.
+    pub groups: Vec<GroupVersion>,
+}
+
+/// One member in an [`UpgradeStatus`].
+#[derive(Clone, Debug)]
+pub struct MemberVersions {
+    /// Its id.
+    pub id: NodeId,
+    /// Empty if it has never started.
+    pub name: String,
+    /// Its answer, or why there is none.
+    pub answer: Result<VersionAnswer, String>,
+}
+
+/// One group in an [`UpgradeStatus`].
+#[derive(Clone, Debug)]
+pub struct GroupVersion {
+    /// Its id.
+    pub id: GroupId,
+    /// The name of its keyspace.
+    pub keyspace: String,
+    /// Which shard it is, from 0.
+    pub shard: usize,
+    /// The lowest version in the checkpoints of the replicas that answered; `None` if none did.
+    pub version: Option<Version>,
+}
+
+impl UpgradeStatus {
+    /// Whether every group runs the supported version.
+    pub fn is_finalized(&self) -> bool {
+        self.behind().next().is_none()
     }
 
-    pub(crate) fn is_raised(&self) -> Result<bool, KeyspaceError> {
-        Ok(self.0.default.reader().cluster_version().map_err(unavailable)? > 0)
-    }
-
-    pub(crate) fn check_not_byzantine(&self) -> Result<(), KeyspaceError> {
-        match self.0.default.protocol().name().map(|protocol| protocol.capabilities().fault) {
-            Some(FaultModel::Crash) => Ok(()),
-            _ => Err(KeyspaceError::Byzantine),
-        }
-    }
-
-    pub(crate) async fn current_members(&self) -> Result<Vec<MemberInfo>, KeyspaceError> {
-        self.barrier().await?;
-        self.0.default.applied_members().map_err(unavailable)
-    }
-
-    /// Checks that all `members` answer and support this program's version, and binds them to `bind_to`.
-    pub(crate) async fn check_versions(
-        &self,
-        members: &[MemberInfo],
-        needed: Version,
-        bind_to: Version,
-    ) -> Result<(), KeyspaceError> {
-        let (mut older, mut silent) = (Vec::new(), Vec::new());
-        for (member, answer) in members.iter().zip(self.ask_versions(members, bind_to).await) {
-            match answer {
-                Ok(answer) if answer.supported >= needed => {}
-                Ok(_) => older.push(describe(member)),
-                Err(error) => silent.push(format!("{}: {error}", describe(member))),
-            }
-        }
-        match (older.is_empty(), silent.is_empty()) {
-            (false, _) => Err(KeyspaceError::NotUpgraded(older.join(", "))),
-            (true, false) => Err(KeyspaceError::Unreachable(silent.join(", "))),
-            (true, true) => Ok(()),
-        }
-    }
-
-    /// The highest version that each of `members` supports.
-    pub(crate) async fn ask_versions(
-        &self,
-        members: &[MemberInfo],
-        bind_to: Version,
-    ) -> Vec<io::Result<VersionAnswer>> {
-        let default = &self.0.default;
-        let ask = |member: &MemberInfo| {
-            let query = VersionQuery {
-                cluster: default.cluster_id(),
-                protocol: default.protocol(),
-                from: default.id(),
-                to: member.id,
-                peer_urls: member.peer_urls.clone(),
-                bind_to,
-            };
-            let config = self.0.config.clone();
-            tokio::task::spawn_blocking(move || query.ask(&config))
-        };
-        let answers = join_all(members.iter().map(ask)).await;
-        answers.into_iter().map(|answer| answer.map_err(io::Error::other)?).collect()
+    fn behind(&self) -> impl Iterator<Item = &GroupVersion> {
+        self.groups.iter().filter(|group| group.version < Some(self.supported))
     }
 }
 
-fn describe(member: &MemberInfo) -> String {
-    match member.is_started() {
-        true => format!("member {} ({:x})", member.name, member.id.0),
-        false => format!("member {:x}", member.id.0),
+impl Keyspaces {
+    /// Asks every member for its versions.
+    ///
+    /// # Errors
+    /// Group 0 is not available.
+    pub async fn upgrade_status(&self) -> Result<UpgradeStatus, KeyspaceError> {
+        let members = self.current_members().await?;
+        let answers = self.ask_versions(&members, Version::UNBOUND).await;
+        let member = |(MemberInfo { id, name, .. }, answer): (_, std::io::Result<_>)| MemberVersions {
+            id,
+            name,
+            answer: answer.map_err(|error| error.to_string()),
+        };
+        let members: Vec<_> = members.into_iter().zip(answers).map(member).collect();
+        let group = |id, keyspace: &str, shard| {
+            let version = lowest_version(&members, self.cluster_id_of(id));
+            GroupVersion { id, keyspace: keyspace.to_owned(), shard, version }
+        };
+        let mut groups = vec![group(GroupId(0), DEFAULT, 0)];
+        for keyspace in self.stored_catalog()?.1.keyspaces() {
+            let ready = keyspace.groups.iter().enumerate().filter(|(_, listed)| listed.is_ready());
+            groups.extend(ready.map(|(shard, listed)| group(listed.id, &keyspace.name, shard)));
+        }
+        Ok(UpgradeStatus {
+            version: self.0.default.version(),
+            supported: self.supported_version(),
+            members,
+            groups,
+        })
     }
+
+    /// The highest version that this member could activate in this cluster.
+    pub fn supported_version(&self) -> Version {
+        if self.check_not_byzantine().is_ok() { Version::SUPPORTED } else { Version::BASE }
+    }
+
+    /// Activates this program's version in every group, and waits for their checkpoints. No member can be downgraded afterwards.
+    ///
+    /// # Errors
+    /// The cluster runs PBFT, or a member is older or does not answer; the error names it. After `Unfinished`, call it again.
+    pub async fn finalize(&self) -> Result<UpgradeStatus, KeyspaceError> {
+        if self.check_not_byzantine().is_err() {
+            let base = Version::BASE;
+            return Err(KeyspaceError::Invalid(format!("a cluster that runs pbft stays at version {base}")));
+        }
+        self.raise_group_0().await?;
+        let deadline = Instant::now() + self.timeout();
+        loop {
+            let waits_for = match self.upgrade_status().await {
+                Ok(status) => match status.behind().next() {
+                    Some(group) => {
+                        format!("a replica of keyspace {:?} has no checkpoint of it yet", group.keyspace)
+                    }
+                    None => return Ok(status.clone()),
+                },
+                Err(error) => error.to_string(),
+            };
+            if Instant::now() >= deadline {
+                return Err(KeyspaceError::Unfinished(format!(
+                    "version {} is being activated, but that is unfinished: {waits_for}",
+                    Version::SUPPORTED
+                )));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn raise_group_0(&self) -> Result<(), KeyspaceError> {
+        self.bind_members(Version::SUPPORTED).await?;
+        let raised = self.0.default.raise_version(Version::SUPPORTED, self.timeout()).await;
+        self.0.wake_reconciler.notify_one();
+        raised.map_err(|error| {
+            KeyspaceError::Unfinished(format!("{error}: the upgrade is unfinished, so try again"))
+        })
+    }
+
+    /// Raises the groups that this member leads to the version of group 0. One that fails is tried again by the next call.
+    pub(crate) async fn raise_led_groups(&self) {
+        let (groups, version) = (self.groups(), self.0.default.version());
+        let led = groups.iter().filter(|group| group.is_leader());
+        let raises: Vec<_> =
+            led.map(|group| group.node.raise_version(version, self.0.config.election_timeout)).collect();
+        join_all(raises).await;
+    }
+
+    /// Raises group 0 if the cluster is new.
+    ///
+    /// # Errors
+    /// It may be new, and has not been raised.
+    pub(crate) async fn raise_if_new(&self) -> Result<(), KeyspaceError> {
+        if !self.may_be_new() {
+            return Ok(());
+        }
+        let answers = self.ask_versions(&self.current_members().await?, Version::UNBOUND).await;
+        let is_new =
+            |answer: &VersionAnswer| answer.supported >= Version::SUPPORTED && answer.report.is_bootstrapped;
+        if !answers.iter().flatten().all(is_new) {
+            return Ok(());
+        }
+        answers.into_iter().try_for_each(|answer| answer.map(drop)).map_err(unavailable)?;
+        self.raise_group_0().await
+    }
+
+    fn may_be_new(&self) -> bool {
+        self.0.default.version() < self.supported_version()
+            && self.0.config.port.version.report().is_bootstrapped
+    }
+}
+
+/// Raises a new cluster to this program's version, as soon as all of its members run.
+pub(crate) async fn raise_new_cluster(keyspaces: Keyspaces) {
+    keyspaces.0.default.wait_ready().await;
+    while let Err(error) = keyspaces.raise_if_new().await {
+        tracing::debug!("the new cluster is not at the newest version yet: {error}");
+        tokio::time::sleep(ABSENT_INTERVAL).await;
+    }
+}
+
+/// The lowest version among the replicas of the group `cluster`. An older program reports no replicas, and allows no raise.
+fn lowest_version(members: &[MemberVersions], cluster: u64) -> Option<Version> {
+    let of_member =
+        |answer: &VersionAnswer| match answer.report.replicas.iter().find(|it| it.cluster == cluster) {
+            Some(replica) => Some(replica.version),
+            None => (answer.supported <= Version::BASE).then_some(Version::BASE),
+        };
+    members.iter().filter_map(|member| of_member(member.answer.as_ref().ok()?)).min()
 }

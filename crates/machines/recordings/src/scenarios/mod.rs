@@ -5,7 +5,7 @@ pub mod redis;
 pub mod znodes;
 
 use bytes::Bytes;
-use state_machine::{Applier, StateMachine};
+use state_machine::{Applier, StateMachine, Version};
 use types::{Batch, Command, SessionId, WallTime, Wire};
 
 use crate::players::{Player, apply};
@@ -32,11 +32,12 @@ impl<M: StateMachine> Writer<M> {
         let scenario = Scenario { name: name.to_owned(), entries: Vec::new() };
         let mut writer = Writer { scenario, applier: P::empty(), now_ms: 1_800_000_000_000, number: 0 };
         writer.append([Bytes::new()]);
-        // What an applier skips: a retry, a command outside a session, and bytes that are no command or no entry.
+        // What version 1 skips: a retry, a command outside a session, and bytes that are no command or no entry.
         writer.append([Bytes::new(), Bytes::from_static(&[0xfe, 1])]);
         let skipped = |session| Command { session, number: 1, acked_below: 0, body: Bytes::new() };
         writer.append_batch(vec![skipped(SESSION), skipped(SessionId(2))]);
         writer.append_payload(Bytes::from_static(b"?"));
+        writer.append([Version::SUPPORTED.to_command()]);
         writer
     }
 

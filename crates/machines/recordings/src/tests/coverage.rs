@@ -1,6 +1,6 @@
 //! Every command that can be in a log is recorded, and will be at the next release.
 //!
-//! A new variant of a command fails to compile here, and a new Redis command fails the tests. Add it to a scenario, and to [`UNRELEASED`].
+//! A new variant of a command fails to compile here, and a new Redis command fails the tests. Add it to a scenario, and to `UNRELEASED`.
 
 use std::collections::BTreeSet;
 

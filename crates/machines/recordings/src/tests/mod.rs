@@ -1,4 +1,5 @@
 mod coverage;
+mod raise;
 mod replay;
 
 use std::fs;

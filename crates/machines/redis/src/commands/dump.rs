@@ -59,7 +59,7 @@ fn restore(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
         cx.delete(key);
         return Ok(());
     }
-    cx.put(key, value, expires_ms);
+    cx.put_new(key, value, expires_ms);
     let given_usage = match cx.state.settings.policy {
         Policy::Lfu => frequency.map(|frequency| usage::with_frequency(frequency, now_ms)),
         _ => idle_seconds.map(|seconds| usage::last_used_at(now_ms - i64::from(seconds) * 1000)),

@@ -65,7 +65,7 @@ fn type_of(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 
 fn put_entry(cx: &mut Context<'_>, key: &[u8], entry: Entry) {
     let expires_ms = entry.expires_ms();
-    cx.put(key, entry.value, expires_ms);
+    cx.put_new(key, entry.value, expires_ms);
 }
 
 fn rename(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {

@@ -1,6 +1,6 @@
 //! What depends on the log's time, on rights or on replication. Stock clients judge the rest.
 
-use state_machine::{EntryContext, Header, Snapshot as _, StateMachine};
+use state_machine::{EntryContext, Header, Snapshot as _, StateMachine, Version};
 use types::{Slot, WallTime, Wire};
 
 use super::*;
@@ -122,8 +122,15 @@ impl Cache {
     fn apply(&mut self, operations: Vec<Operation>) -> Vec<Reply> {
         let request = Request::Memcached(Batch { rights: self.rights.clone(), quota_bytes: 0, operations });
         let request = Request::from_bytes(request.to_bytes()).unwrap();
-        let (at, mut outcomes) =
-            (EntryContext { slot: Slot(1), wall: WallTime(START_MS + self.elapsed_ms), seed: 0 }, Vec::new());
+        let (at, mut outcomes) = (
+            EntryContext {
+                slot: Slot(1),
+                wall: WallTime(START_MS + self.elapsed_ms),
+                seed: 0,
+                version: Version::SUPPORTED,
+            },
+            Vec::new(),
+        );
         self.machine.apply(&at, vec![Some(request)], &mut outcomes).unwrap();
         outcomes.remove(0).memcached
     }

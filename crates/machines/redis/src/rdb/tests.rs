@@ -1,7 +1,7 @@
 //! Files of our own, whole and damaged. `e2e redis-import` exchanges files with a real Redis.
 
 use bytes::Bytes;
-use state_machine::{EntryContext, StateMachine};
+use state_machine::{EntryContext, StateMachine, Version};
 use types::{Slot, WallTime};
 
 use super::*;
@@ -72,7 +72,10 @@ fn example() -> Bytes {
 }
 
 fn apply(machine: &mut Machine, now_ms: i64, request: Request) -> String {
-    let (at, mut outcomes) = (EntryContext { slot: Slot(1), wall: WallTime(now_ms), seed: 0 }, Vec::new());
+    let (at, mut outcomes) = (
+        EntryContext { slot: Slot(1), wall: WallTime(now_ms), seed: 0, version: Version::SUPPORTED },
+        Vec::new(),
+    );
     machine.apply(&at, vec![Some(request)], &mut outcomes).unwrap();
     String::from_utf8_lossy(&outcomes[0].replies).into_owned()
 }

@@ -7,3 +7,4 @@ mod replica;
 mod reshard;
 mod reshard_simulation;
 mod scripts;
+mod versions;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use redis::{Batch, ClientId, EventKind, Machine, Origin, Outcome, Reader, Request};
-use state_machine::{Applier, Content, Header, StateMachine};
+use state_machine::{Applier, Content, Header, StateMachine, Version};
 use types::{Command, Epoch, SessionId, WallTime, Wire};
 
 pub fn client(member: u64, number: u64) -> ClientId {
@@ -47,6 +47,10 @@ impl Replica {
 
     pub fn apply(&mut self, request: &Request) -> Outcome {
         self.append(request.to_bytes()).expect("the session is open")
+    }
+
+    pub fn raise(&mut self, version: Version) {
+        self.append(version.to_command());
     }
 
     pub fn run_as(&mut self, client: ClientId, commands: &str) -> String {

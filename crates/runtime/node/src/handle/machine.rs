@@ -5,9 +5,10 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use state_machine::StateMachine;
-use types::{Slot, Wire};
+use types::Slot;
 
 use super::Handle;
+use crate::binding::encode_checked;
 use crate::replies::{Applied, ProposeError};
 
 /// Commands and reads of a node's machine. It dereferences to the node's [`Handle`].
@@ -30,7 +31,7 @@ impl<M: StateMachine> MachineHandle<M> {
         command: &M::Command,
         timeout: Duration,
     ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
-        let (node, body) = (&self.node, command.to_bytes());
+        let (node, body) = (&self.node, encode_checked(command));
         async move {
             let Applied { slot, reply, .. } = node.propose_encoded(body, timeout).await?;
             Ok((slot, *reply.downcast().expect("a node runs the machine of its handle")))

@@ -10,7 +10,7 @@ use types::{Slot, Wire};
 
 use super::tests::configs;
 use crate::toy::{self, RING, ToyNode, WAKE};
-use crate::{Config, Durability};
+use crate::{Config, Durability, NodeError, Version};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -151,6 +151,73 @@ async fn a_member_that_skipped_syncs_before_a_reboot_votes_only_after_its_repair
     let _others = [1, 2].map(start);
     until(|| rebooted.1.replication().role != Role::Recovering).await;
     assert_eq!(read(&rebooted).await, items(0..5));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_clean_stop_leaves_nothing_to_replay() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = configs(directory.path(), 1).remove(0);
+    let node = toy::start(&config).unwrap();
+    append(&node, 0..3).await;
+    assert!(!checkpoint_of(directory.path(), 0).exists());
+    node.0.stop().await;
+
+    let (_, contents) =
+        crate::OfflineMember::inspect(&directory.path().join("n0"), toy::ToyBinding::default(), None)
+            .unwrap();
+    assert_eq!((contents.state.lock().unwrap().clone(), contents.unapplied), (items(0..3), Vec::new()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stop_that_cannot_write_its_checkpoint_loses_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let config = configs(directory.path(), 1).remove(0);
+    let node = toy::start(&config).unwrap();
+    append(&node, 0..3).await;
+    let unfinished = checkpoint_of(directory.path(), 0).with_extension("new");
+    std::fs::create_dir(&unfinished).unwrap();
+    node.0.stop().await;
+
+    assert!(!node.1.has_failed() && !checkpoint_of(directory.path(), 0).exists());
+    assert_eq!(read(&toy::start(&config).unwrap()).await, items(0..3));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_raised_version_is_checkpointed_and_reaches_a_member_with_the_leaders_state() {
+    let directory = tempfile::tempdir().unwrap();
+    let configs = compacting(directory.path(), 3);
+    let mut nodes: Vec<_> = configs.iter().map(|config| toy::start(config).unwrap()).collect();
+    append(&nodes[2], 0..1).await;
+    for node in &nodes {
+        read(node).await; // until all know that the cluster is bootstrapped, an election needs every member
+    }
+    drop(nodes.pop());
+    nodes[0].1.raise_version(Version::SUPPORTED, WAIT_MAX).await.unwrap();
+    assert_eq!(nodes[0].1.version(), Version::SUPPORTED);
+    let (mut count, raised_at) = (1, nodes[0].1.replication().applied.plus(3));
+    while nodes.iter().any(|node| node.1.replication().first < raised_at) {
+        append(&nodes[0], count..count + 1).await;
+        count += 1;
+    }
+
+    let late = toy::start(&configs[2]).unwrap();
+    assert_eq!(read(&late).await, items(0..count));
+    assert_eq!((late.1.version(), late.1.metrics().install.snapshot().count), (Version::SUPPORTED, 1));
+    for config in &configs {
+        let member = &config.port.version;
+        until(|| member.report().replicas.iter().map(|it| it.version).eq([Version::SUPPORTED])).await;
+        assert_eq!(member.get(), Version::SUPPORTED);
+    }
+    drop((late, nodes));
+    assert_eq!(toy::start(&configs[2]).unwrap().1.version(), Version::SUPPORTED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_ends_at_a_version_that_it_does_not_support() {
+    let directory = tempfile::tempdir().unwrap();
+    let (node, handle) = toy::start(&configs(directory.path(), 1)[0]).unwrap();
+    assert!(handle.raise_version(Version(Version::SUPPORTED.0 + 1), WAIT_MAX).await.is_err());
+    assert!(matches!(node.failed().await, NodeError::UnknownEntry { .. }));
 }
 
 async fn lease_holder(nodes: &[ToyNode]) -> usize {
