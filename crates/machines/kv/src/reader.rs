@@ -325,7 +325,7 @@ impl<E: Engine> Reader<E> {
         Ok(cluster::catalog(&self.snapshot()?.store)?)
     }
 
-    /// The replicated cluster version, in group 0.
+    /// The version that the catalog needs; 0 while there is none. It is not the group's active version.
     pub fn cluster_version(&self) -> Result<u8, ReadError> {
         Ok(self.snapshot()?.meta.version)
     }

@@ -22,7 +22,7 @@ impl Keyspaces {
         Spec::new(name, model, protocol)
     }
 
-    /// Creates a keyspace, and waits until it serves. The first one raises the cluster version.
+    /// Creates a keyspace, and waits until it serves. The first one creates the catalog.
     ///
     /// # Errors
     /// [`KeyspaceError`]; only after `Unfinished` may the keyspace exist.
@@ -49,7 +49,7 @@ impl Keyspaces {
     }
 
     /// Replaces the catalog by what `change` makes of the current catalog and members, and returns the result. `change` runs again if
-    /// another change came first. The first change raises the cluster version, unless it is refused.
+    /// another change came first. The first change creates the catalog, unless it is refused.
     ///
     /// # Errors
     /// The refusal of `change`, an initial member of a new group does not answer, or group 0 is not available.

@@ -21,7 +21,7 @@ impl Host {
     /// The branches in this member's replica of a keyspace that a client has named.
     ///
     /// # Errors
-    /// As [`keyspace`](Host::keyspace), or the cluster version has not been raised.
+    /// As [`keyspace`](Host::keyspace), or the cluster has no catalog.
     pub fn branches(&self, keyspace: &str) -> Result<Branches, ApiError> {
         let version = self.keyspace(DEFAULT)?.reader().cluster_version().map_err(StoreError::from)?;
         if version < BRANCHES_SINCE {
