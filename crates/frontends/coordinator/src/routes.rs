@@ -1,18 +1,20 @@
-//! What every member does with a request: identify its sender, and take it to the leader.
+//! The routes, and what every member does with an admitted request: take it to the leader.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, StatusCode};
+use http::{Method, Request, StatusCode};
 use kv::Caller;
-use service_kit::{ApiError, Host, StoreError, json};
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Methods, Outcome, handler};
 use spans::Span;
 use tokio::time::Instant;
 
 use crate::api::message::{Call, FORWARD, Head, Reply, unknown_outcome};
+use crate::api::openapi;
 use crate::leader::Leader;
 use crate::{api, gauges, keyspace};
 
@@ -36,6 +38,32 @@ impl Coordinator {
         coordinator
     }
 
+    /// The API. The leader checks the caller's rights again, since the fallbacks and members of older versions pass on any user's
+    /// request. It also answers a trailing slash, a wrong method and an unknown path.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let answer = || handler(self, Coordinator::answer);
+        let route = |method, path: &str, access, operation| {
+            Route::new(Methods::One(method), &format!("{PREFIX}{path}"), access, Some(operation), answer())
+        };
+        vec![
+            route(Method::GET, "transactions", Access::User, openapi::list_transactions()),
+            route(Method::POST, "transactions", Access::User, openapi::run_transaction()),
+            route(Method::POST, "transactions/begin", Access::User, openapi::begin_transaction()),
+            route(Method::GET, "transactions/{id}", Access::User, openapi::show_transaction()),
+            route(Method::POST, "transactions/{id}/operations", Access::User, openapi::execute_operations()),
+            route(Method::POST, "transactions/{id}/commit", Access::User, openapi::commit_transaction()),
+            route(Method::POST, "transactions/{id}/abort", Access::User, openapi::abort_transaction()),
+            route(Method::POST, "transactions/{id}/resolve", Access::Root, openapi::resolve_transaction()),
+            route(Method::GET, "resources", Access::User, openapi::list_resources()),
+            route(Method::POST, "resources", Access::Root, openapi::add_resource()),
+            route(Method::DELETE, "resources/{name}", Access::Root, openapi::remove_resource()),
+            route(Method::POST, "resources/{name}/grant", Access::Root, openapi::grant_resource()),
+            route(Method::POST, "resources/{name}/revoke", Access::Root, openapi::revoke_resource()),
+            Route::fallback(&format!("{PREFIX}transactions"), Access::User, answer()),
+            Route::fallback(&format!("{PREFIX}resources"), Access::User, answer()),
+        ]
+    }
+
     async fn work(self: Arc<Self>) {
         let host = &self.leader.host;
         let store = host.wait_for_system().await;
@@ -51,8 +79,15 @@ impl Coordinator {
         Some(span.scope(pin!(api::answer(&term, &call))).await)
     }
 
-    async fn read(&self, request: Request<Body>) -> Result<Call, ApiError> {
-        let user = match self.leader.host.identify(&request).await?.caller {
+    async fn answer(self: Arc<Self>, identity: Identity, request: Request<Body>) -> Outcome {
+        tokio::select! {
+            result = self.serve(identity.caller, request) => result.map(Reply::into_response),
+            () = self.leader.host.shutdown().requested() => Err(unknown_outcome("this member is stopping")),
+        }
+    }
+
+    async fn read(caller: Caller, request: Request<Body>) -> Result<Call, ApiError> {
+        let user = match caller {
             Caller::User { name, revision } => Some((name.to_string(), revision)),
             Caller::Nobody | Caller::Server => None,
         };
@@ -66,8 +101,8 @@ impl Coordinator {
         Ok(Call { head, body: json::read_bytes(request.into_body(), json::BODY_BYTES_MAX).await? })
     }
 
-    async fn serve(&self, request: Request<Body>) -> Result<Reply, ApiError> {
-        let call = self.read(request).await?;
+    async fn serve(&self, caller: Caller, request: Request<Body>) -> Result<Reply, ApiError> {
+        let call = Coordinator::read(caller, request).await?;
         let give_up = Instant::now() + LEADER_WAIT;
         loop {
             match self.ask_leader(&call).await {
@@ -92,22 +127,7 @@ impl Coordinator {
     }
 }
 
-impl Routes for Coordinator {
-    fn owns(&self, path: &str) -> bool {
-        let first_segment = path.strip_prefix(PREFIX).and_then(|rest| rest.split('/').next());
-        matches!(first_segment, Some("transactions" | "resources"))
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            let result = tokio::select! {
-                result = self.serve(request) => result,
-                () = self.leader.host.shutdown().requested() => Err(unknown_outcome("this member is stopping")),
-            };
-            result.unwrap_or_else(Reply::from).into_response()
-        })
-    }
-
+impl Collector for Coordinator {
     fn write_metrics(&self, text: &mut Text) {
         self.leader.metrics.write(text);
         gauges::write(self.leader.term().as_deref(), text);

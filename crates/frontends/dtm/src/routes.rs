@@ -5,13 +5,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderMap, Request, Response, StatusCode, header};
-use kv::Need;
+use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
-use service_kit::{ApiError, Host, json};
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use service_kit::{ApiError, Host, Route, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Methods, handler, path_parameter};
 
 use crate::commands::Commands;
 use crate::driver;
@@ -25,7 +25,7 @@ use crate::topics::{self, Subscriber};
 
 const PREFIX: &str = "/api/dtmsvr/";
 /// With authentication on, a user needs this role or `root`.
-const ROLE: &str = "dtm";
+const ACCESS: Access = Access::Role("dtm");
 /// dtm's defaults.
 const LIMIT: usize = 100;
 const RESET_AHEAD_SECONDS: u64 = 105;
@@ -40,6 +40,16 @@ pub struct Dtm {
     parents: Parents,
 }
 
+/// An admitted request, without its body.
+struct Call {
+    dtm: Arc<Dtm>,
+    records: Records,
+    request: Request<()>,
+    parameters: Parameters,
+}
+
+type Reply = Result<Value, DtmError>;
+
 /// A request's query. An empty value counts as missing.
 struct Parameters(HashMap<String, String>);
 
@@ -52,33 +62,66 @@ impl Dtm {
         Arc::new(Dtm { host: host.clone(), stats, parents })
     }
 
-    async fn route(&self, request: Request<Body>) -> Result<Value, DtmError> {
-        let identity = self.host.identify(&request).await?;
-        identity.require(&[Need::HaveRole(ROLE)]).map_err(|error| ApiError {
-            message: format!("{error}: this API needs the role {ROLE:?}"),
-            ..error
-        })?;
-        let commands = Commands {
-            host: &self.host,
-            records: Records(self.host.system()?),
-            stats: &self.stats,
-            parents: &self.parents,
-            is_traced: request.headers().contains_key(spans::TRACEPARENT),
+    /// The API. dtm specifies it, so it is not in the OpenAPI document.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let [get, post, delete] =
+            [Method::GET, Method::POST, Method::DELETE].map(|it| move || Methods::One(it.clone()));
+        vec![
+            self.route(post(), "prepare", prepare),
+            self.route(post(), "submit", submit),
+            self.route(post(), "abort", abort),
+            self.route(post(), "registerBranch", register_branch),
+            self.route(post(), "registerTccBranch", register_branch),
+            self.route(post(), "registerXaBranch", register_branch),
+            self.route(post(), "forceStop", force_stop),
+            self.route(post(), "resetNextCronTime", retry_now),
+            self.route(get(), "newGid", new_gid),
+            self.route(get(), "query", query),
+            self.route(get(), "all", all),
+            self.route(get(), "resetCronTime", retry_distant),
+            self.route(get(), "subscribe", subscribe),
+            self.route(get(), "unsubscribe", unsubscribe),
+            self.route(get(), "queryKV", query_topics),
+            self.route(get(), "scanKV", scan_topics),
+            self.route(delete(), "topic/{*topic}", delete_topic),
+            self.route(delete(), "topic/", delete_topic),
+            self.route(Methods::Fallback, "", no_route),
+        ]
+    }
+
+    /// A route that needs the role, and answers in dtm's form.
+    fn route<F>(self: &Arc<Self>, methods: Methods, name: &str, reply: fn(Call, Body) -> F) -> Route
+    where
+        F: Future<Output = Reply> + Send + 'static,
+    {
+        let answer = move |dtm, _, request: Request<Body>| async move {
+            let (head, body) = request.into_parts();
+            let result = async { reply(Call::new(dtm, Request::from_parts(head, ()))?, body).await };
+            Ok(result.await.map_or_else(error_response, |value| json::ok(&value)))
         };
-        let (head, body) = request.into_parts();
-        let name = &head.uri.path()[PREFIX.len()..];
-        if WRITING_GETS.contains(&name) && is_link_or_image(&head.headers) {
+        Route::new(methods, &format!("{PREFIX}{name}"), ACCESS, None, handler(self, answer))
+            .refusing_with(|_, refusal| error_response(refusal.into()))
+    }
+}
+
+impl Call {
+    fn new(dtm: Arc<Dtm>, request: Request<()>) -> Result<Call, DtmError> {
+        let records = Records(dtm.host.system()?);
+        let name = request.uri().path().strip_prefix(PREFIX).unwrap_or_default();
+        if WRITING_GETS.contains(&name) && is_link_or_image(request.headers()) {
             return Err(ApiError::denied("a browser's link or image may not write here").into());
         }
-        match (head.method.as_str(), name.strip_prefix("topic/")) {
-            ("GET", _) => return get(&commands, name, &Parameters::of(head.uri.query())).await,
-            ("POST", _) => post(&commands, name, body).await?,
-            ("DELETE", Some(topic)) => {
-                topics::delete(&commands.records.0, &percent_decode_str(topic).decode_utf8_lossy()).await?
-            }
-            (method, _) => return Err(no_route(method, name)),
+        Ok(Call { dtm, records, parameters: Parameters::of(request.uri().query()), request })
+    }
+
+    fn commands(&self) -> Commands<'_> {
+        Commands {
+            host: &self.dtm.host,
+            records: self.records.clone(),
+            stats: &self.dtm.stats,
+            parents: &self.dtm.parents,
+            is_traced: self.request.headers().contains_key(spans::TRACEPARENT),
         }
-        Ok(success())
     }
 }
 
@@ -89,61 +132,87 @@ fn is_link_or_image(headers: &HeaderMap) -> bool {
     is_browser && !headers.contains_key(header::ORIGIN)
 }
 
-async fn post(commands: &Commands<'_>, name: &str, body: Body) -> Result<(), DtmError> {
-    match name {
-        "prepare" => commands.prepare(&json::read(body).await?).await,
-        "submit" => commands.submit(&json::read(body).await?).await,
-        "abort" => commands.abort(&json::read(body).await?).await,
-        "registerBranch" | "registerTccBranch" | "registerXaBranch" => {
-            commands.register_branch(&json::read(body).await?).await
-        }
-        "forceStop" => commands.force_stop(json::read::<TransRequest>(body).await?.gid()?).await,
-        "resetNextCronTime" => commands.retry_now(json::read::<TransRequest>(body).await?.gid()?).await,
-        _ => Err(no_route("POST", name)),
+async fn prepare(call: Call, body: Body) -> Reply {
+    call.commands().prepare(&json::read(body).await?).await.map(success)
+}
+
+async fn submit(call: Call, body: Body) -> Reply {
+    call.commands().submit(&json::read(body).await?).await.map(success)
+}
+
+async fn abort(call: Call, body: Body) -> Reply {
+    call.commands().abort(&json::read(body).await?).await.map(success)
+}
+
+async fn register_branch(call: Call, body: Body) -> Reply {
+    call.commands().register_branch(&json::read(body).await?).await.map(success)
+}
+
+async fn force_stop(call: Call, body: Body) -> Reply {
+    call.commands().force_stop(json::read::<TransRequest>(body).await?.gid()?).await.map(success)
+}
+
+async fn retry_now(call: Call, body: Body) -> Reply {
+    call.commands().retry_now(json::read::<TransRequest>(body).await?.gid()?).await.map(success)
+}
+
+async fn new_gid(_: Call, _: Body) -> Reply {
+    Ok(json!({ "gid": format!("{:032x}", rand::random::<u128>()), "dtm_result": "SUCCESS" }))
+}
+
+async fn query(Call { records, parameters, .. }: Call, _: Body) -> Reply {
+    queries::query(&records, checked_id("gid", parameters.text("gid"))?).await
+}
+
+async fn all(Call { records, parameters, .. }: Call, _: Body) -> Reply {
+    let filter = parameters.filter()?;
+    records.0.barrier().await?;
+    tokio::task::spawn_blocking(move || queries::all(&records, &filter))
+        .await
+        .map_err(ApiError::unavailable)?
+}
+
+async fn retry_distant(call: Call, _: Body) -> Reply {
+    let ahead = Duration::from_secs(call.parameters.number("timeout", RESET_AHEAD_SECONDS)?);
+    let (count, has_remaining) = call.commands().retry_distant(ahead, call.parameters.limit()?).await?;
+    Ok(json!({ "succeed_count": count, "has_remaining": has_remaining }))
+}
+
+async fn subscribe(call: Call, _: Body) -> Reply {
+    let text = |name| call.parameters.text(name);
+    let subscriber = Subscriber { url: text("url").to_owned(), remark: text("remark").to_owned() };
+    call.commands().check_urls([subscriber.url.as_str()]).await?;
+    topics::subscribe(&call.records.0, text("topic"), &subscriber).await.map(success)
+}
+
+async fn unsubscribe(Call { records, parameters, .. }: Call, _: Body) -> Reply {
+    topics::unsubscribe(&records.0, parameters.text("topic"), parameters.text("url")).await.map(success)
+}
+
+async fn query_topics(Call { records, parameters, .. }: Call, _: Body) -> Reply {
+    match parameters.text("key") {
+        _ if !parameters.names_topics() => Ok(no_rows()),
+        "" => Ok(json!({ "kv": topics::scan(&records.0, "", 0).await?.0 })),
+        topic => Ok(json!({ "kv": topics::query(&records.0, topic).await? })),
     }
 }
 
-async fn get(commands: &Commands<'_>, name: &str, parameters: &Parameters) -> Result<Value, DtmError> {
-    let (records, store) = (&commands.records, &commands.records.0);
-    let names_topics = matches!(parameters.text("cat"), "" | topics::CATEGORY);
-    match name {
-        "newGid" => Ok(json!({ "gid": format!("{:032x}", rand::random::<u128>()), "dtm_result": "SUCCESS" })),
-        "query" => queries::query(records, checked_id("gid", parameters.text("gid"))?).await,
-        "all" => {
-            let (records, filter) = (records.clone(), parameters.filter()?);
-            store.barrier().await?;
-            tokio::task::spawn_blocking(move || queries::all(&records, &filter))
-                .await
-                .map_err(ApiError::unavailable)?
-        }
-        "resetCronTime" => {
-            let ahead = Duration::from_secs(parameters.number("timeout", RESET_AHEAD_SECONDS)?);
-            let (count, has_remaining) = commands.retry_distant(ahead, parameters.limit()?).await?;
-            Ok(json!({ "succeed_count": count, "has_remaining": has_remaining }))
-        }
-        "subscribe" => {
-            let subscriber = Subscriber {
-                url: parameters.text("url").to_owned(),
-                remark: parameters.text("remark").to_owned(),
-            };
-            commands.check_urls([subscriber.url.as_str()]).await?;
-            topics::subscribe(store, parameters.text("topic"), &subscriber).await.map(|()| success())
-        }
-        "unsubscribe" => topics::unsubscribe(store, parameters.text("topic"), parameters.text("url"))
-            .await
-            .map(|()| success()),
-        "queryKV" | "scanKV" if !names_topics => Ok(json!({ "kv": [], "next_position": "" })),
-        "queryKV" => match parameters.text("key") {
-            "" => Ok(json!({ "kv": topics::scan(store, "", 0).await?.0 })),
-            topic => Ok(json!({ "kv": topics::query(store, topic).await? })),
-        },
-        "scanKV" => {
-            let (rows, next_position) =
-                topics::scan(store, parameters.text("position"), parameters.limit()?).await?;
-            Ok(json!({ "kv": rows, "next_position": next_position }))
-        }
-        _ => Err(no_route("GET", name)),
+async fn scan_topics(Call { records, parameters, .. }: Call, _: Body) -> Reply {
+    if !parameters.names_topics() {
+        return Ok(no_rows());
     }
+    let (rows, next_position) =
+        topics::scan(&records.0, parameters.text("position"), parameters.limit()?).await?;
+    Ok(json!({ "kv": rows, "next_position": next_position }))
+}
+
+async fn delete_topic(call: Call, _: Body) -> Reply {
+    let topic = percent_decode_str(path_parameter(&call.request, "topic")).decode_utf8_lossy();
+    topics::delete(&call.records.0, &topic).await.map(success)
+}
+
+async fn no_route(call: Call, _: Body) -> Reply {
+    Err(ApiError::no_route(&call.request).into())
 }
 
 impl Parameters {
@@ -159,6 +228,10 @@ impl Parameters {
     fn number<T: FromStr>(&self, name: &str, default: T) -> Result<T, DtmError> {
         let Some(text) = self.0.get(name) else { return Ok(default) };
         text.parse().map_err(|_| DtmError::Invalid(format!("{name} must be a whole number")))
+    }
+
+    fn names_topics(&self) -> bool {
+        matches!(self.text("cat"), "" | topics::CATEGORY)
     }
 
     fn limit(&self) -> Result<usize, DtmError> {
@@ -178,12 +251,12 @@ impl Parameters {
     }
 }
 
-fn success() -> Value {
+fn success((): ()) -> Value {
     json!({ "dtm_result": "SUCCESS" })
 }
 
-fn no_route(method: &str, name: &str) -> DtmError {
-    ApiError::not_found(format_args!("no route for {method} {PREFIX}{name}")).into()
+fn no_rows() -> Value {
+    json!({ "kv": [], "next_position": "" })
 }
 
 fn error_response(error: DtmError) -> Response<Body> {
@@ -203,17 +276,7 @@ fn error_response(error: DtmError) -> Response<Body> {
     }
 }
 
-impl Routes for Dtm {
-    fn owns(&self, path: &str) -> bool {
-        path.starts_with(PREFIX)
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(
-            async move { self.route(request).await.map_or_else(error_response, |value| json::ok(&value)) },
-        )
-    }
-
+impl Collector for Dtm {
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(text);
     }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use dtm::Dtm;
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
-use service_kit::json;
 use service_kit::testing::{TestCluster, call};
-use serving::http::{Answer, Body, Routes, full_body};
-use serving::prometheus::Text;
+use service_kit::{Identity, Route, RouteTable, json};
+use serving::http::{Body, full_body};
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler};
 
 #[tokio::test]
 async fn a_saga_that_waits_for_its_result_hears_of_success_and_of_compensation() {
@@ -114,7 +115,7 @@ async fn a_message_fans_out_to_a_topic_after_its_check_back() {
     test.until("m", "succeed").await;
     assert_eq!(test.operations(), ["00 msg", "01-01 action", "01-02 action"]);
 
-    assert_eq!(call(test.dtm.clone(), Method::DELETE, "/api/dtmsvr/topic/t", &Value::Null).await.0, 200);
+    assert_eq!(call(test.table(), Method::DELETE, "/api/dtmsvr/topic/t", &Value::Null).await.0, 200);
     assert_eq!(test.get("queryKV?cat=topics&key=t").await["kv"], json!([]));
 }
 
@@ -158,7 +159,20 @@ async fn with_authentication_on_a_user_needs_the_role() {
         test.cluster.enable_authentication(user, "x/").await;
         let request =
             Request::get("/api/dtmsvr/newGid").header("authorization", login).body(full_body("")).unwrap();
-        assert_eq!(test.dtm.clone().answer(request).await.status(), expected);
+        assert_eq!(test.table().answer(request).await.status(), expected);
+    }
+}
+
+#[tokio::test]
+async fn refusals_have_dtms_form_and_come_before_not_found() {
+    let test = Test::start().await;
+    let message = json!({ "message": "no route for POST /api/dtmsvr/query" });
+    assert_eq!(test.post("query", &json!({})).await, (404, message));
+    test.cluster.enable_authentication("ann", "x/").await;
+    for route in ["submit", "query", "nothing", ""] {
+        let (status, answer) = test.post(route, &json!({})).await;
+        let fields: Vec<_> = answer.as_object().unwrap().keys().map(String::as_str).collect();
+        assert_eq!((status, fields), (401, vec!["message"]), "{route}");
     }
 }
 
@@ -169,26 +183,19 @@ struct Service {
     is_healthy: AtomicBool,
 }
 
-impl Routes for Service {
-    fn owns(&self, _path: &str) -> bool {
-        true
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            let (head, body) = request.into_parts();
-            let body = json::read_bytes(body, 1024).await.expect("a small body");
-            let tenant =
-                head.headers.get("x-tenant").and_then(|value| value.to_str().ok()).unwrap_or_default();
-            let line = format!("{} {} {tenant} {}", head.method, head.uri, String::from_utf8_lossy(&body));
-            self.calls.lock().expect("no panic").push(line);
-            let status = match head.uri.path() {
-                "/refuse" => StatusCode::CONFLICT,
-                "/flaky" if !self.is_healthy.load(Ordering::SeqCst) => StatusCode::INTERNAL_SERVER_ERROR,
-                _ => StatusCode::OK,
-            };
-            json::response(status, &"")
-        })
+impl Service {
+    async fn answer(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let (head, body) = request.into_parts();
+        let body = json::read_bytes(body, 1024).await.expect("a small body");
+        let tenant = head.headers.get("x-tenant").and_then(|value| value.to_str().ok()).unwrap_or_default();
+        let line = format!("{} {} {tenant} {}", head.method, head.uri, String::from_utf8_lossy(&body));
+        self.calls.lock().expect("no panic").push(line);
+        let status = match head.uri.path() {
+            "/refuse" => StatusCode::CONFLICT,
+            "/flaky" if !self.is_healthy.load(Ordering::SeqCst) => StatusCode::INTERNAL_SERVER_ERROR,
+            _ => StatusCode::OK,
+        };
+        Ok(json::response(status, &""))
     }
 }
 
@@ -205,8 +212,13 @@ impl Test {
     async fn start() -> Test {
         let (cluster, service_host) = (TestCluster::start().await, TestCluster::start().await);
         let service = Arc::new(Service::default());
-        let address = service_host.serve(service.clone()).await.to_string();
+        let routes = vec![Route::fallback("/", Access::Public, handler(&service, Service::answer))];
+        let address = service_host.serve(service_host.table(routes)).await.to_string();
         Test { dtm: Dtm::start(&cluster.host), cluster, service, address, _service_host: service_host }
+    }
+
+    fn table(&self) -> Arc<RouteTable> {
+        self.cluster.table(self.dtm.routes())
     }
 
     fn url(&self, path: &str) -> String {
@@ -226,13 +238,12 @@ impl Test {
     }
 
     async fn post(&self, route: &str, body: &Value) -> (u16, Value) {
-        let (status, answer) =
-            call(self.dtm.clone(), Method::POST, &format!("/api/dtmsvr/{route}"), body).await;
+        let (status, answer) = call(self.table(), Method::POST, &format!("/api/dtmsvr/{route}"), body).await;
         (status.as_u16(), answer)
     }
 
     async fn get(&self, route: &str) -> Value {
-        call(self.dtm.clone(), Method::GET, &format!("/api/dtmsvr/{route}"), &Value::Null).await.1
+        call(self.table(), Method::GET, &format!("/api/dtmsvr/{route}"), &Value::Null).await.1
     }
 
     async fn until(&self, gid: &str, status: &str) {

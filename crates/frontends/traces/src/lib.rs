@@ -13,6 +13,7 @@
 
 mod cluster;
 mod exporter;
+mod openapi;
 mod otlp;
 mod receiver;
 mod routes;

@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use http::{Method, Request, Response, StatusCode};
-use kv::Need;
-use service_kit::{ApiError, Host, json};
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use service_kit::{ApiError, Host, Identity, Route, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler, path_parameter};
 use spans::{Filter, Reason, Recorder, TraceId};
 
 use crate::cluster::Cluster;
 use crate::exporter::{ExportUrl, Exporter};
+use crate::openapi;
 use crate::receiver::{GRPC_PATH, HTTP_PATH, Receiver, Transport};
 use crate::stats::Stats;
 
@@ -24,7 +25,6 @@ const RIGHT: &str = "/althing/traces";
 
 /// A member's tracing service.
 pub struct Traces {
-    host: Host,
     recorder: &'static Recorder,
     cluster: Cluster,
     receiver: Receiver,
@@ -40,88 +40,86 @@ impl Traces {
             host.spawn(Exporter { host: host.clone(), url, recorder, stats: stats.clone() }.run());
         }
         let (cluster, receiver) = (Cluster::start(host, recorder), Receiver::new(recorder, stats.clone()));
-        Arc::new(Traces { host: host.clone(), recorder, cluster, receiver, stats })
+        Arc::new(Traces { recorder, cluster, receiver, stats })
     }
 
-    async fn receive(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        require_method(&request, &Method::POST)?;
+    /// The query API and the OTLP receiver. A wrong method is reported without a login.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let below = format!("{TRACES_PATH}/");
+        let get = |path: &str, operation, handler| {
+            Route::get(path, Access::Read(RIGHT), operation, handler).refusing_with(refuse_query)
+        };
+        let receive = |path| {
+            Route::post(path, Access::Write(RIGHT), None, handler(self, Traces::receive))
+                .refusing_with(refuse_export)
+        };
+        vec![
+            get(TRACES_PATH, Some(openapi::list_traces()), handler(self, Traces::list)),
+            get(&format!("{below}{{*id}}"), Some(openapi::get_trace()), handler(self, Traces::show)),
+            get(&below, None, handler(self, Traces::show)),
+            receive(HTTP_PATH),
+            receive(GRPC_PATH),
+            Route::any(TRACES_PATH, Access::Public, handler(&Method::GET, wrong_method)),
+            Route::fallback(&below, Access::Public, handler(&Method::GET, wrong_method)),
+            Route::any(HTTP_PATH, Access::Public, handler(&Method::POST, wrong_method)),
+            Route::any(GRPC_PATH, Access::Public, handler(&Method::POST, wrong_method)),
+        ]
+    }
+
+    async fn receive(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        spans::quiet();
         let transport = Transport::of(&request)?;
-        let permitted = self.permit(&request, Need::Write(RIGHT.as_bytes(), b""), "write");
-        let result = match permitted.await {
+        let result = match self.require_tracing() {
             Ok(()) => self.receiver.receive(request, transport).await,
             Err(refusal) => Err(refusal),
         };
         Ok(transport.respond(result))
     }
 
-    async fn query(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        require_method(&request, &Method::GET)?;
-        let permitted = self.permit(&request, Need::Read(RIGHT.as_bytes(), b""), "read");
-        permitted.await?;
-        let Some(id) = trace_id(request.uri().path()).map(str::parse::<TraceId>) else {
-            let filter = filter(&request)?;
-            return Ok(json::ok(&self.cluster.search(filter).await));
-        };
-        let id = id.map_err(ApiError::invalid)?;
-        self.cluster
-            .trace(id)
-            .await
-            .map(|trace| json::ok(&trace))
-            .map_err(|unreachable| not_found(id, &unreachable))
+    async fn list(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        spans::quiet();
+        self.require_tracing()?;
+        let filter = filter(&request)?;
+        Ok(json::ok(&self.cluster.search(filter).await))
     }
 
-    /// The future does not borrow the request, whose body cannot be shared between threads.
-    fn permit<'a>(
-        &'a self,
-        request: &Request<Body>,
-        need: Need<'static>,
-        verb: &'static str,
-    ) -> impl Future<Output = Result<(), ApiError>> + Send + use<'a> {
-        let identity = self.host.identify(request);
-        async move {
-            identity.await?.require(&[Need::User, need]).map_err(|error| match error.status {
-                StatusCode::FORBIDDEN => {
-                    ApiError::denied(format_args!("this needs the right to {verb} the key {RIGHT}"))
-                }
-                _ => error,
-            })?;
-            if self.recorder.is_enabled() {
-                return Ok(());
-            }
-            let message = "tracing is off on this member: start it without --trace-memory=0";
-            Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "tracing_off", message))
+    async fn show(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        spans::quiet();
+        self.require_tracing()?;
+        let id: TraceId = path_parameter(&request, "id").parse().map_err(ApiError::invalid)?;
+        let trace = self.cluster.trace(id).await.map_err(|unreachable| not_found(id, &unreachable))?;
+        Ok(json::ok(&trace))
+    }
+
+    fn require_tracing(&self) -> Result<(), ApiError> {
+        if self.recorder.is_enabled() {
+            return Ok(());
         }
+        let message = "tracing is off on this member: start it without --trace-memory=0";
+        Err(ApiError::new(StatusCode::PRECONDITION_FAILED, "tracing_off", message))
     }
 }
 
-impl Routes for Traces {
-    fn owns(&self, path: &str) -> bool {
-        [TRACES_PATH, HTTP_PATH, GRPC_PATH].contains(&path) || trace_id(path).is_some()
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            spans::quiet();
-            let is_query = request.uri().path().starts_with(TRACES_PATH);
-            let result = if is_query { self.query(request).await } else { self.receive(request).await };
-            result.unwrap_or_else(ApiError::into_response)
-        })
-    }
-
+impl Collector for Traces {
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(self.recorder, text);
     }
 }
 
-fn trace_id(path: &str) -> Option<&str> {
-    path.strip_prefix(TRACES_PATH)?.strip_prefix('/')
+fn refuse_query(_: &Request<Body>, refusal: ApiError) -> Response<Body> {
+    spans::quiet();
+    refusal.into_response()
 }
 
-fn require_method<B>(request: &Request<B>, method: &Method) -> Result<(), ApiError> {
-    if request.method() == method {
-        return Ok(());
-    }
-    let message = format!("this path takes only {method}");
+/// Answers in the request's encoding; with 415 if that is none of OTLP's.
+fn refuse_export(request: &Request<Body>, refusal: ApiError) -> Response<Body> {
+    spans::quiet();
+    Transport::of(request).map_or_else(ApiError::into_response, |transport| transport.respond(Err(refusal)))
+}
+
+async fn wrong_method(allowed: Method, _: Identity, _: Request<Body>) -> Outcome {
+    spans::quiet();
+    let message = format!("this path takes only {allowed}");
     Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message))
 }
 

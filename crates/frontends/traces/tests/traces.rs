@@ -11,7 +11,9 @@ use http::{HeaderMap, Method, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use serde_json::{Value, json};
 use service_kit::testing::{TestCluster, call};
-use serving::http::{Answer, Body, Routes, full_body};
+use service_kit::{Identity, Route, RouteTable};
+use serving::http::{Body, full_body};
+use serving::routes::{Access, Outcome, handler};
 use spans::{Recorder, TracePart};
 use traces::{Encoding, TRACES_PATH, Traces};
 
@@ -119,7 +121,7 @@ async fn with_authentication_on_traces_need_the_rights_of_their_key() {
             status
         );
         let list = Request::get(TRACES_PATH).header(login.0, login.1).body(full_body("")).unwrap();
-        assert_eq!(traces.clone().answer(list).await.status(), status);
+        assert_eq!(traces.answer(list).await.status(), status);
     }
     assert_eq!(post(&traces, GRPC, &[ann], vec![0; 5]).await.trailers["grpc-status"], "7");
 }
@@ -129,8 +131,9 @@ async fn with_authentication_on_traces_need_the_rights_of_their_key() {
 async fn an_export_is_repeated_until_the_collector_takes_it() {
     let (cluster, collector, recorder) =
         (TestCluster::start().await, Arc::new(Collector::default()), recorder());
-    let url = format!("http://{}", cluster.serve(collector.clone()).await);
-    let traces = Traces::start(&cluster.host, recorder, Some(url.parse().unwrap()));
+    let routes = vec![Route::fallback("/", Access::Public, handler(&collector, Collector::answer))];
+    let url = format!("http://{}", cluster.serve(cluster.table(routes)).await);
+    let traces = cluster.table(Traces::start(&cluster.host, recorder, Some(url.parse().unwrap())).routes());
     let mut own = traces::decode(&export(&[span(1, 0, 5)]), Encoding::Json).unwrap().spans;
     (own[0].is_external, own[0].error) = (false, Some("no leader".to_owned()));
     let trace_id = own[0].trace_id;
@@ -152,23 +155,42 @@ async fn an_export_is_repeated_until_the_collector_takes_it() {
     );
 }
 
+#[tokio::test]
+async fn a_wrong_method_or_encoding_is_reported_before_the_login_and_a_wrong_id_after_it() {
+    let (cluster, traces) = start().await;
+    for bad in ["/", "/a/b"] {
+        assert_eq!(get(&traces, bad).await.0, StatusCode::BAD_REQUEST, "{bad}");
+    }
+    cluster.enable_authentication("ann", "x/").await;
+    for rest in ["", "/", "/a", "/a/b"] {
+        assert_eq!(get(&traces, rest).await.0, StatusCode::UNAUTHORIZED, "{rest}");
+        assert_eq!(
+            post(&traces, &format!("{TRACES_PATH}{rest}"), &[], Vec::new()).await.status,
+            405,
+            "{rest}"
+        );
+    }
+    for path in ["/v1/traces", GRPC] {
+        assert_eq!(call(traces.clone(), Method::GET, path, &Value::Null).await.0, 405, "{path}");
+    }
+    assert_eq!(post(&traces, "/v1/traces", &[], Vec::new()).await.status, 415);
+    let refused = post(&traces, "/v1/traces", &[PROTOBUF], Vec::new()).await;
+    assert_eq!(refused.status, 401);
+    assert_eq!(refused.body[..2], [8, 16], "a Status whose code is UNAUTHENTICATED");
+    assert_eq!(post(&traces, GRPC, &[], vec![0; 5]).await.trailers["grpc-status"], "16");
+}
+
 /// Keeps the bodies, and answers the first with 503.
 #[derive(Default)]
 struct Collector(Mutex<Vec<Bytes>>);
 
-impl Routes for Collector {
-    fn owns(&self, _path: &str) -> bool {
-        true
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            let body = request.into_body().collect().await.expect("a whole body").to_bytes();
-            let mut bodies = self.0.lock().expect("no panic");
-            bodies.push(body);
-            let status = if bodies.len() == 1 { 503 } else { 200 };
-            Response::builder().status(status).body(full_body("")).expect("a valid status")
-        })
+impl Collector {
+    async fn answer(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let body = request.into_body().collect().await.expect("a whole body").to_bytes();
+        let mut bodies = self.0.lock().expect("no panic");
+        bodies.push(body);
+        let status = if bodies.len() == 1 { 503 } else { 200 };
+        Ok(Response::builder().status(status).body(full_body("")).expect("a valid status"))
     }
 }
 
@@ -193,21 +215,21 @@ fn recorder() -> &'static Recorder {
     Box::leak(Box::default())
 }
 
-async fn start() -> (TestCluster, Arc<Traces>) {
+async fn start() -> (TestCluster, Arc<RouteTable>) {
     let cluster = TestCluster::start().await;
-    let traces = Traces::start(&cluster.host, recorder(), None);
+    let traces = cluster.table(Traces::start(&cluster.host, recorder(), None).routes());
     (cluster, traces)
 }
 
-async fn get(traces: &Arc<Traces>, rest: &str) -> (StatusCode, Value) {
+async fn get(traces: &Arc<RouteTable>, rest: &str) -> (StatusCode, Value) {
     call(traces.clone(), Method::GET, &format!("{TRACES_PATH}{rest}"), &Value::Null).await
 }
 
-async fn post(traces: &Arc<Traces>, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Sent {
+async fn post(traces: &Arc<RouteTable>, path: &str, headers: &[(&str, &str)], body: Vec<u8>) -> Sent {
     let request =
         headers.iter().fold(Request::post(path), |request, (name, value)| request.header(*name, *value));
     let (head, body) =
-        traces.clone().answer(request.body(full_body(body)).expect("a valid request")).await.into_parts();
+        traces.answer(request.body(full_body(body)).expect("a valid request")).await.into_parts();
     let body = body.collect().await.expect("a whole body");
     Sent {
         status: head.status,

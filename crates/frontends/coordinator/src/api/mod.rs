@@ -2,6 +2,7 @@
 
 mod inspect;
 pub mod message;
+pub mod openapi;
 mod resources;
 mod transactions;
 mod view;

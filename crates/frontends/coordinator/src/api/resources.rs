@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use http::StatusCode;
 use kv::{Need, RequestOp, Revision, TxnRequest};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use service_kit::{ApiError, Identity, ops};
@@ -17,11 +18,16 @@ use crate::rows;
 use crate::term::Term;
 use crate::xid::check_name;
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Add {
+#[schemars(inline)]
+pub struct Add {
+    #[schemars(pattern("^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"))]
     name: String,
+    /// `postgres://`, `mariadb://`, `http://` or `https://`. A database URL may end in `?sslmode=disable`, `require` or `verify-full`.
+    #[schemars(extend("writeOnly" = true))]
     url: String,
+    /// CA certificates in PEM that verify a database.
     ca: Option<String>,
     #[serde(default)]
     roles: BTreeSet<String>,
@@ -30,9 +36,10 @@ struct Add {
     replace: bool,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, expecting = "an object")]
-struct Role {
+#[schemars(inline)]
+pub struct Role {
     role: String,
 }
 

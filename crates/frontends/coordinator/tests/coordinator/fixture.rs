@@ -9,10 +9,11 @@ use base64::prelude::BASE64_STANDARD;
 use coordinator::Coordinator;
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
-use service_kit::json;
 use service_kit::testing::TestCluster;
-use serving::http::{Answer, Body, Routes, full_body};
-use serving::prometheus::Text;
+use service_kit::{Identity, Route, RouteTable, json};
+use serving::http::{Body, full_body};
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler};
 
 pub const HOUR: Duration = Duration::from_secs(3600);
 
@@ -30,6 +31,7 @@ pub struct Fixture {
 #[derive(Clone)]
 pub struct Client {
     coordinator: Arc<Coordinator>,
+    table: Arc<RouteTable>,
     login: Option<String>,
 }
 
@@ -44,7 +46,8 @@ impl Fixture {
     pub async fn start(retention: Duration) -> Fixture {
         let (cluster, elsewhere) = (TestCluster::start().await, TestCluster::start().await);
         let services = Arc::new(Services::default());
-        let address = elsewhere.serve(services.clone()).await;
+        let routes = vec![Route::fallback("/", Access::Public, handler(&services, Services::answer))];
+        let address = elsewhere.serve(elsewhere.table(routes)).await;
         let client = Client::of(&cluster, retention).await;
         for name in ["a", "b", "c"] {
             client.ok("resources", json!({ "name": name, "url": format!("http://{address}/{name}") })).await;
@@ -61,7 +64,8 @@ impl Fixture {
 
 impl Client {
     async fn of(cluster: &TestCluster, retention: Duration) -> Client {
-        let client = Client { coordinator: Coordinator::start(&cluster.host, retention), login: None };
+        let coordinator = Coordinator::start(&cluster.host, retention);
+        let client = Client { table: cluster.table(coordinator.routes()), coordinator, login: None };
         until(async || client.get("resources").await.0 == StatusCode::OK).await;
         client
     }
@@ -76,7 +80,7 @@ impl Client {
         if let Some(login) = &self.login {
             request = request.header("authorization", format!("Basic {login}"));
         }
-        let response = self.coordinator.clone().answer(request.body(full_body(body)).unwrap()).await;
+        let response = self.table.answer(request.body(full_body(body)).unwrap()).await;
         (response.status(), json::read(response.into_body()).await.unwrap())
     }
 
@@ -159,21 +163,15 @@ impl Services {
     }
 }
 
-impl Routes for Services {
-    fn owns(&self, _: &str) -> bool {
-        true
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            let step = request.uri().path()[1..].to_owned();
-            let body = json::read(request.into_body()).await.unwrap();
-            self.calls.lock().unwrap().push((step.clone(), body));
-            while self.status(&step) == HANG {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-            json::response(self.status(&step), &"as told")
-        })
+impl Services {
+    async fn answer(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let step = request.uri().path()[1..].to_owned();
+        let body = json::read(request.into_body()).await.unwrap();
+        self.calls.lock().unwrap().push((step.clone(), body));
+        while self.status(&step) == HANG {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(json::response(self.status(&step), &"as told"))
     }
 }
 

@@ -41,3 +41,14 @@ async fn a_transaction_belongs_to_the_user_who_began_it() {
     assert_eq!(ann.get("transactions").await.1["transactions"].as_array().unwrap().len(), 1);
     assert_eq!(root.get("transactions").await.1["transactions"].as_array().unwrap().len(), 3);
 }
+
+#[tokio::test]
+async fn a_path_that_only_the_leader_resolves_needs_the_same_rights() {
+    let Fixture { client, cluster, .. } = &Fixture::start(HOUR).await;
+    cluster.enable_authentication("ann", "ann/").await;
+    let (root, ann) = (client.as_user("root"), client.as_user("ann"));
+    client.refused("transactions/t/nothing", json!({}), "unauthenticated").await;
+    ann.refused("transactions/t/nothing", json!({}), "not_found").await;
+    ann.refused("resources/a/grant/", json!({ "role": "ann" }), "permission_denied").await;
+    root.ok("resources/a/grant/", json!({ "role": "ann" })).await;
+}
