@@ -12,7 +12,7 @@ use serving::http::{Body, full_body};
 use sha2::{Digest, Sha256};
 
 /// Where the page is.
-const PATH: &str = "/ui";
+pub(crate) const PATH: &str = "/ui";
 
 /// Only our own files and routes, no inline script or style, no framing, and no string ever parsed as markup.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
@@ -35,11 +35,7 @@ struct Asset {
     etag: OnceLock<HeaderValue>,
 }
 
-pub(crate) fn owns(path: &str) -> bool {
-    path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-}
-
-/// Answers a request for a path that this module [`owns`]. The files hold no data, so they need no login.
+/// Answers a request at or below [`PATH`].
 pub(crate) fn answer<B>(request: &Request<B>) -> Result<Response<Body>, ApiError> {
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
         return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", "use GET"));
@@ -158,7 +154,6 @@ mod tests {
     fn other_paths_redirect_or_are_not_found() {
         assert_eq!(get("/ui", ("accept", "*/*")).headers()[header::LOCATION], "ui/");
         assert_eq!(get("/ui/../Cargo.toml", ("accept", "*/*")).status(), StatusCode::NOT_FOUND);
-        assert!(!owns("/uint"));
     }
 
     fn get(path: &str, (name, value): (&str, &str)) -> Response<Body> {

@@ -17,6 +17,7 @@
 mod assets;
 mod cluster;
 mod keys;
+mod openapi;
 mod routes;
 mod session;
 

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use http::{Method, Request, Response};
+use http::Request;
 use keyspaces::{Catalog, Keyspaces};
-use service_kit::{ApiError, Host, json};
-use serving::http::{Answer, Body, Routes};
+use service_kit::{ApiError, Host, Identity, Route, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler};
 
 use crate::cluster::{Cluster, MetricsSource};
 use crate::keys::{self, Query};
-use crate::{assets, session};
+use crate::{assets, openapi, session};
 
 const API_PATH: &str = "/althing/v1/dashboard/";
 
@@ -21,38 +22,60 @@ pub struct Dashboard {
 }
 
 impl Dashboard {
-    /// Starts answering the other members' dashboards, and returns the routes of this one.
+    /// Starts answering the other members' dashboards.
     pub fn start(host: &Host, keyspaces: Keyspaces, metrics: MetricsSource) -> Arc<Dashboard> {
         let cluster = Cluster::start(host, keyspaces.clone(), metrics);
         Arc::new(Dashboard { host: host.clone(), keyspaces, cluster })
     }
 
-    async fn route(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        let Dashboard { host, keyspaces, cluster } = self;
-        let Some(path) = request.uri().path().strip_prefix(API_PATH).map(str::to_owned) else {
-            return assets::answer(&request);
-        };
-        if (request.method(), path.as_str()) == (&Method::POST, "session") {
-            return Ok(json::ok(&session::log_in(host, keyspaces, request).await?));
-        }
-        let request = request.map(drop);
-        if (request.method(), path.as_str()) == (&Method::GET, "session") {
-            return Ok(json::ok(&session::current(host, &request).await?));
-        }
-        let identity = host.identify(&request).await?;
-        Ok(match (request.method(), path.as_str()) {
-            (&Method::GET, "cluster") => json::ok(&cluster.overview().await),
-            (&Method::GET, "gateways") => json::ok(&cluster.gateways(&identity).await),
-            (&Method::GET, "keys") => {
-                json::ok(&keys::list(host, keyspaces, &identity, Query::of(&request)?).await?)
-            }
-            (&Method::GET, "value") => {
-                json::ok(&keys::value(host, keyspaces, &identity, Query::of(&request)?).await?)
-            }
-            (method, _) => {
-                return Err(ApiError::not_found(format_args!("no route for {method} {API_PATH}{path}")));
-            }
-        })
+    /// The page and its API. The files hold no data, so they need no login.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let at = |name: &str| format!("{API_PATH}{name}");
+        let get = |name, access, operation, handler| Route::get(&at(name), access, Some(operation), handler);
+        let log_in = handler(self, Dashboard::log_in);
+        let no_route = handler(&(), async |(), _, request| Err(ApiError::no_route(&request)));
+        [
+            Route::fallback(
+                assets::PATH,
+                Access::Public,
+                handler(&(), async |(), _, request| assets::answer(&request)),
+            ),
+            Route::post(&at("session"), Access::Public, Some(openapi::dashboard_log_in()), log_in),
+            get("session", Access::Optional, openapi::dashboard_session(), handler(self, Dashboard::session)),
+            get("cluster", Access::User, openapi::dashboard_cluster(), handler(self, Dashboard::overview)),
+            get("gateways", Access::User, openapi::dashboard_gateways(), handler(self, Dashboard::gateways)),
+            get("keys", Access::User, openapi::dashboard_keys(), handler(self, Dashboard::keys)),
+            get("value", Access::User, openapi::dashboard_value(), handler(self, Dashboard::value)),
+            Route::fallback(API_PATH, Access::User, no_route),
+        ]
+        .map(|route| route.with_headers(assets::add_security_headers))
+        .into()
+    }
+
+    async fn log_in(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&session::log_in(&self.host, request).await?))
+    }
+
+    async fn session(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
+        Ok(json::ok(&session::current(&self.host, &caller)))
+    }
+
+    async fn overview(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.cluster.overview().await))
+    }
+
+    async fn gateways(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.cluster.gateways(&caller).await))
+    }
+
+    async fn keys(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let query = Query::of(&request)?;
+        Ok(json::ok(&keys::list(&self.host, &self.keyspaces, &caller, query).await?))
+    }
+
+    async fn value(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let query = Query::of(&request)?;
+        Ok(json::ok(&keys::value(&self.host, &self.keyspaces, &caller, query).await?))
     }
 }
 
@@ -62,19 +85,5 @@ pub fn browsed_shard(request: &Request<Body>, catalog: &Catalog) -> Option<(Stri
         "keys" => Some(Query::of(request).ok()?.listed_shard()),
         "value" => Some(Query::of(request).ok()?.shard_of_key(catalog)),
         _ => None,
-    }
-}
-
-impl Routes for Dashboard {
-    fn owns(&self, path: &str) -> bool {
-        assets::owns(path) || path.starts_with(API_PATH)
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            let mut response = self.route(request).await.unwrap_or_else(ApiError::into_response);
-            assets::add_security_headers(response.headers_mut());
-            response
-        })
     }
 }

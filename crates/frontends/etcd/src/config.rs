@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use forwarding::Forwarder;
 use keyspaces::Keyspaces;
-use serving::access_log::AccessLog;
+use service_kit::{RouteTable, Users};
 use serving::admission::{Prefixes, Priority};
-use serving::http::{AllowList, Keepalive, RouteTable};
-use serving::login::{Jwt, Passwords, Tokens};
+use serving::http::{AllowList, Keepalive};
+use serving::login::Jwt;
+use serving::prometheus::Collector;
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 
@@ -74,14 +75,14 @@ pub struct ServerConfig {
     pub auto_compaction: Option<AutoCompaction>,
     /// The other APIs on this port.
     pub routes: RouteTable,
+    /// The other series on `/metrics`.
+    pub collectors: Vec<Arc<dyn Collector>>,
     /// The cluster's other keyspaces; `None`: only `default` is served.
     pub keyspaces: Option<Keyspaces>,
     /// Reaches the keyspaces that other members host.
     pub forwarder: Option<Forwarder>,
-    /// The member's tokens and password checks, if other APIs share them.
-    pub login: Option<(Arc<Tokens>, Arc<Passwords>)>,
-    /// Where logins, denials and reads are recorded for intrusion detection.
-    pub access_log: Arc<AccessLog>,
+    /// The member's users, if other ports share their tokens and the pause after wrong passwords.
+    pub users: Option<Users>,
 }
 
 /// How much history is kept.
@@ -123,10 +124,10 @@ impl Default for ServerConfig {
             certificates: Vec::new(),
             auto_compaction: None,
             routes: RouteTable::default(),
+            collectors: Vec::new(),
             keyspaces: None,
             forwarder: None,
-            login: None,
-            access_log: Arc::default(),
+            users: None,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use keyspaces::{Keyspaces, RunningGroup};
 use kv::{Alarm, AlarmKind};
 use kv_store::{Handle, StateEngine};
+use service_kit::Accounts;
 use serving::Shutdown;
 use serving::login::{Passwords, Tokens};
 use tonic::Status;
@@ -27,8 +28,8 @@ use crate::watch_hub::page_cache::PageCache;
 pub(crate) struct ServerContext {
     pub(crate) handle: Handle,
     reader: kv::Reader<StateEngine>,
-    pub(crate) tokens: Arc<Tokens>,
-    pub(crate) passwords: Arc<Passwords>,
+    /// The cluster's users, whichever keyspace this is.
+    pub(crate) accounts: Accounts,
     pub(crate) config: ServerConfig,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) hub: Arc<Hub>,
@@ -59,14 +60,17 @@ impl ServerContext {
         other: Option<OtherKeyspace>,
         shutdown: Shutdown,
     ) -> ServerContext {
-        let (tokens, passwords) = config.login.clone().unwrap_or_else(|| {
-            let tokens = Tokens::new(config.auth_token_ttl, config.jwt.clone());
-            (Arc::new(tokens), Arc::new(Passwords::new(config.bcrypt_cost)))
-        });
+        let accounts = match (&other, &config.users) {
+            (Some(other), _) => other.default.accounts.clone(),
+            (None, Some(users)) => users.accounts().clone(),
+            (None, None) => {
+                let tokens = Tokens::new(config.auth_token_ttl, config.jwt.clone());
+                Accounts::new(&handle, tokens, Passwords::new(config.bcrypt_cost))
+            }
+        };
         ServerContext {
             reader: handle.reader(),
-            tokens,
-            passwords,
+            accounts,
             hub: Arc::new(Hub::new(handle.revision(), config.receive_bytes_max())),
             // As many as there are threads for clients: that leaves processors for everything else.
             pages: PageCache::new(tokio::runtime::Handle::current().metrics().num_workers()),

@@ -13,26 +13,27 @@ use crate::{endpoints, gateway};
 
 /// Answers a request that is not gRPC.
 pub(crate) async fn answer(context: Arc<ServerContext>, mut request: Request<RequestBody>) -> Response<Body> {
-    let routes = context.config.routes.find(request.uri().path());
+    let is_gateway = gateway::owns_path(request.uri().path());
+    let is_other_api = !is_gateway && context.config.routes.owns(request.uri().path());
     let cors = match request.extensions().get::<Forwarded>() {
         // The member that the client addressed has checked it, by its own host names.
         Some(Forwarded) => None,
-        None => match admit(&context, &mut request, routes.is_some()) {
+        None => match admit(&context, &mut request, is_other_api) {
             Ok(cors) => Some(cors),
             Err(rejection) => return rejected(rejection),
         },
     };
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
-    } else if gateway::owns_path(request.uri().path()) {
+    } else if is_gateway {
         gateway::answer(context, request).await
-    } else if let Some(routes) = routes {
+    } else if is_other_api {
         let attempt = HttpAttempt::of(&request);
-        let response = delegate(routes, request).await;
+        let response = delegate(&context.config.routes, request).await;
         attempt.answered(&context, response.status());
         response
     } else {
-        endpoints::answer(&context, &request).await
+        endpoints::answer(context, request).await
     };
     if let Some(cors) = cors {
         cors.apply(response.headers_mut());

@@ -5,8 +5,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use keyspaces::{DEFAULT, ETCD, KeyspaceError, Keyspaces, OpenKeyspace};
+use service_kit::RouteTable;
 use serving::Tasks;
-use serving::http::RouteTable;
 
 use crate::background;
 use crate::config::ServerConfig;
@@ -77,6 +77,7 @@ impl Contexts {
         let config = ServerConfig {
             quota_bytes: keyspaces::quota_bytes(&open.keyspace).unwrap_or(self.default.config.quota_bytes),
             routes: RouteTable::default(),
+            collectors: Vec::new(),
             ..self.default.config.clone()
         };
         let (id, mut tasks) = (group.id, Tasks::default());

@@ -62,6 +62,7 @@ mod watch_hub;
 
 pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ServerConfig};
 pub use dial::{connect, probe_tls};
+pub use endpoints::endpoint_routes;
 pub use inspector::Inspector;
 pub use listener::{Listener, ListenerKind};
 pub use proto::API_DESCRIPTION;

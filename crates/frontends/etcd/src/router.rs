@@ -21,9 +21,9 @@ pub(crate) async fn route(
     request: &mut Request<RequestBody>,
 ) -> Response<Body> {
     let Some(method) = Method::find(request.uri().path()) else {
-        return match context.config.routes.find(request.uri().path()) {
-            Some(routes) => Box::pin(grpc::delegate(routes, std::mem::take(request))).await,
-            None => unknown(request.uri().path()).into_http(),
+        return match context.config.routes.owns(request.uri().path()) {
+            true => Box::pin(grpc::delegate(&context.config.routes, std::mem::take(request))).await,
+            false => unknown(request.uri().path()).into_http(),
         };
     };
     let context = match &context.other {

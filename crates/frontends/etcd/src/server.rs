@@ -168,8 +168,7 @@ impl Connection {
         let (default, kind) = (&self.contexts.default, self.kind);
         let named = named_keyspace(&request).cloned();
         // The other APIs belong to the cluster, and name keyspaces in their own way.
-        let is_other_api =
-            self.keyspace.is_none() && default.config.routes.find(request.uri().path()).is_some();
+        let is_other_api = self.keyspace.is_none() && default.config.routes.owns(request.uri().path());
         let name = match &named {
             _ if is_other_api => DEFAULT.into(),
             Some(value) => String::from_utf8_lossy(value.as_bytes()),
@@ -275,7 +274,7 @@ async fn answer_http(
 ) -> Response<Body> {
     match refuse_http(&context, &request, kind) {
         Some(refusal) => refusal,
-        None if kind == ListenerKind::Metrics => endpoints::answer(&context, &request).await,
+        None if kind == ListenerKind::Metrics => endpoints::answer(context, request).await,
         None => http_router::answer(context, request).await,
     }
 }

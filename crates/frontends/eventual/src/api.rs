@@ -1,4 +1,4 @@
-//! Finds a request's keyspace, caller and handler.
+//! The routes, and the keyspace and query of a request.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,16 +7,17 @@ use std::sync::Arc;
 use anti_entropy::PARTITIONS;
 use bytes::Bytes;
 use eventual_store::{MemberStatus, Store, Stores};
-use http::{Method, Request, Response, StatusCode};
+use http::Request;
 use percent_encoding::percent_decode_str;
-use service_kit::{ApiError, Identity, Users, json};
+use service_kit::{ApiError, Identity, Route, Users, json};
 use serving::Peer;
 use serving::access_log::Client;
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Intercepted, Interceptor, Outcome, Pending, handler, path_parameter};
 
 use crate::messages::{MemberInfo, PATH, ReplicaInfo, RingInfo};
-use crate::{backup, keys, metrics, refusal};
+use crate::{backup, keys, metrics, openapi, refusal};
 
 /// The API of all eventual keyspaces of a member.
 pub struct Api {
@@ -42,45 +43,97 @@ impl Api {
         Api { users: users.local(), stores }
     }
 
-    async fn route(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        let (head, body) = request.into_parts();
-        let path = head.uri.path()[PATH.len()..].trim_start_matches('/');
-        let (name, resource) = path.split_once('/').unwrap_or((path, ""));
-        // First, because it waits until this member's copy of the users may be used.
-        let store = self.stores.open(name).await.map_err(refusal::of_open)?;
-        let peer = head.extensions.get::<Peer>().cloned();
-        let identity = self.users.identify(&head.headers, peer.as_ref()).await?;
-        let query = Query::parse(head.uri.query().unwrap_or_default());
-        let call = Call { store, identity, query, users: &self.users, peer };
+    /// The API. A handler checks the caller's rights to its keys.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let at = |rest: &str| format!("{PATH}/{{keyspace}}{rest}");
+        let (user, root, key) = (Access::LocalUser, Access::LocalRoot, at("/keys/{*key}"));
+        let (ring, not_allowed) = (handler(self, Api::ring), handler(self, Api::not_allowed));
+        let mut routes = vec![
+            Route::get(&at(""), user, Some(openapi::show_eventual_ring()), ring.clone()),
+            Route::get(&at("/"), user, None, ring),
+            Route::get(&at("/keys"), user, Some(openapi::list_eventual_keys()), handler(self, Api::list)),
+            Route::get(&key, user, Some(openapi::get_eventual_key()), handler(self, Api::get)),
+            Route::put(&key, user, Some(openapi::put_eventual_key()), handler(self, Api::put)),
+            Route::delete(&key, user, Some(openapi::delete_eventual_key()), handler(self, Api::delete)),
+            Route::get(&at("/rows"), root, Some(openapi::export_eventual_rows()), handler(self, Api::export)),
+            Route::post(
+                &at("/rows"),
+                root,
+                Some(openapi::import_eventual_rows()),
+                handler(self, Api::import),
+            ),
+            Route::any(
+                &at("/keys/"),
+                user,
+                handler(&(), async |(), _, _| Err(ApiError::invalid("the key is empty"))),
+            ),
+            Route::fallback(&format!("{PATH}/"), user, handler(self, Api::not_found)),
+        ];
+        let known = ["", "/", "/keys", "/keys/{*key}", "/rows"];
+        routes.extend(known.map(|rest| Route::any(&at(rest), user, not_allowed.clone())));
+        routes.into_iter().map(|route| route.intercepted(self.clone())).collect()
+    }
 
-        let key = resource.strip_prefix("keys/").map(decode);
-        match (&head.method, resource, key) {
-            (_, _, Some(key)) if key.is_empty() => Err(ApiError::invalid("the key is empty")),
-            (&Method::GET, _, Some(key)) => keys::get(call, key).await,
-            (&Method::PUT, _, Some(key)) => keys::put(call, key, body).await,
-            (&Method::DELETE, _, Some(key)) => keys::delete(call, key).await,
-            (&Method::GET, "", _) => Ok(json::ok(&describe(&call.store))),
-            (&Method::GET, "keys", _) => keys::list(call).await,
-            (&Method::GET, "rows", _) => backup::export(call).await,
-            (&Method::POST, "rows", _) => backup::import(call, body).await,
-            (method, "" | "keys" | "rows", _) | (method, _, Some(_)) => {
-                let message = format!("{method} is not allowed on {}", head.uri.path());
-                Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message))
-            }
-            _ => Err(ApiError::not_found(format_args!("there is no {}", head.uri.path()))),
-        }
+    async fn ring(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&describe(&self.call(caller, &request).store)))
+    }
+
+    async fn list(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        keys::list(self.call(caller, &request)).await
+    }
+
+    async fn get(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        keys::get(self.call(caller, &request), key_of(&request)).await
+    }
+
+    async fn put(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        keys::put(self.call(caller, &request), key_of(&request), request.into_body()).await
+    }
+
+    async fn delete(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        keys::delete(self.call(caller, &request), key_of(&request)).await
+    }
+
+    async fn export(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        backup::export(self.call(caller, &request)).await
+    }
+
+    async fn import(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        backup::import(self.call(caller, &request), request.into_body()).await
+    }
+
+    async fn not_allowed(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Err(ApiError::method_not_allowed(&request))
+    }
+
+    async fn not_found(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Err(ApiError::not_found(format_args!("there is no {}", request.uri().path())))
+    }
+
+    fn call(&self, identity: Identity, request: &Request<Body>) -> Call<'_> {
+        let store = request.extensions().get::<Store>().expect("every route is intercepted").clone();
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        Call { store, identity, query, users: &self.users, peer: request.extensions().get::<Peer>().cloned() }
     }
 }
 
-impl Routes for Api {
-    fn owns(&self, path: &str) -> bool {
-        path.strip_prefix(PATH).is_some_and(|rest| rest.starts_with('/'))
+/// Opens the keyspace before the login, because that waits until this member's copy of the users may be used.
+impl Interceptor for Api {
+    fn intercept(&self, mut request: Request<Body>) -> Pending<'_, Intercepted> {
+        Box::pin(async move {
+            let path = request.uri().path()[PATH.len()..].trim_start_matches('/');
+            match self.stores.open(path.split('/').next().unwrap_or_default()).await {
+                Ok(store) => {
+                    request.extensions_mut().insert(store);
+                    Intercepted::Continue(request)
+                }
+                Err(error) => Intercepted::Answered(refusal::of_open(error).into_response()),
+            }
+        })
     }
+}
 
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move { self.route(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-
+impl Collector for Api {
     fn write_metrics(&self, text: &mut Text) {
         metrics::write(text, &self.stores);
     }
@@ -125,6 +178,10 @@ impl Query {
         let parsed = self.bytes(name).map(|bytes| String::from_utf8_lossy(bytes).parse()).transpose();
         parsed.map_err(|error| ApiError::invalid(format_args!("invalid parameter {name}: {error}")))
     }
+}
+
+fn key_of(request: &Request<Body>) -> Bytes {
+    decode(path_parameter(request, "key"))
 }
 
 fn decode(encoded: &str) -> Bytes {

@@ -5,7 +5,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eventual_store::{Row, Source};
 use http::Response;
-use kv::Need;
 use service_kit::{ApiError, json};
 use serving::http::Body;
 use types::Wire;
@@ -15,11 +14,10 @@ use crate::messages::RowPage;
 use crate::refusal;
 
 /// The largest record, in base64, and room for the rest of its page.
-const PAGE_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
+pub(crate) const PAGE_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
 pub(crate) async fn export(call: Call<'_>) -> Result<Response<Body>, ApiError> {
     call.query.allow_only(&["cursor"])?;
-    call.identity.require(&[Need::Root])?;
     let cursor = call.query.value("cursor")?.unwrap_or_default();
     let page = call.store.list(cursor, Source::Complete).await.map_err(refusal::of_request)?;
     let rows = STANDARD.encode(page.rows.to_bytes());
@@ -27,7 +25,6 @@ pub(crate) async fn export(call: Call<'_>) -> Result<Response<Body>, ApiError> {
 }
 
 pub(crate) async fn import(call: Call<'_>, body: Body) -> Result<Response<Body>, ApiError> {
-    call.identity.require(&[Need::Root])?;
     let body = json::read_bytes(body, PAGE_BYTES_MAX).await?;
     let rows = decode(&body).ok_or_else(|| ApiError::invalid("the body is not a page of a backup"))?;
     let count = rows.len();

@@ -16,6 +16,9 @@ mod backup;
 mod keys;
 pub mod messages;
 mod metrics;
+mod openapi;
 mod refusal;
+mod stream;
 
 pub use api::Api;
+pub use stream::EventualBackup;

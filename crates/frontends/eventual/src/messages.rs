@@ -6,25 +6,29 @@ use anti_entropy::{Record, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A keyspace is at `PATH/NAME`.
 pub const PATH: &str = "/althing/v1/eventual";
 
 /// Bytes. In JSON they are a string if they are UTF-8, and otherwise `{"base64": "…"}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(into = "EncodedBlob", try_from = "EncodedBlob")]
+#[schemars(rename = "EventualBytes")]
 pub struct Blob(pub Bytes);
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged)]
+#[schemars(inline)]
 enum EncodedBlob {
     Text(String),
     Binary { base64: String },
 }
 
 /// What a key holds.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventualEntry")]
 pub struct Entry {
     /// The key.
     pub key: Blob,
@@ -37,8 +41,9 @@ pub struct Entry {
 }
 
 /// The contents of a key, by its type.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "lowercase")]
+#[schemars(inline)]
 pub enum Contents {
     /// Nothing: the key was deleted.
     None,
@@ -60,37 +65,41 @@ pub enum Contents {
 }
 
 /// The answer to a write.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventualWritten")]
 pub struct Written {
     /// Whether the write created the key, or deleted the last of its values.
     pub changed: bool,
-    /// What the key holds now. Left out for a caller who may not read it.
+    /// What the key holds now. Null for a caller who may not read it.
     pub entry: Option<Entry>,
 }
 
 /// One page of keys, in the order of the ring.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub struct KeyPage {
     /// It may be empty although more pages follow.
     pub entries: Vec<Entry>,
-    /// The cursor of the next page; `None` after the last.
+    /// The cursor of the next page; null after the last.
     pub next: Option<String>,
     /// The members whose keys are missing.
     pub unreachable: Vec<String>,
 }
 
 /// One page of a backup.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventualRows")]
 pub struct RowPage {
     /// Keys and records in their stored form, in base64.
     pub rows: String,
-    /// The cursor of the next page; `None` after the last.
+    /// The cursor of the next page; null after the last.
     #[serde(default)]
     pub next: Option<String>,
 }
 
 /// A keyspace, as the member that answers sees it.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "EventualRing")]
 pub struct RingInfo {
     /// Its name.
     pub keyspace: String,
@@ -105,7 +114,8 @@ pub struct RingInfo {
 }
 
 /// A member of a ring.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub struct MemberInfo {
     /// In hexadecimal.
     pub id: String,
@@ -118,7 +128,8 @@ pub struct MemberInfo {
 }
 
 /// What one member holds.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub struct ReplicaInfo {
     /// Keys with a value.
     pub keys: u64,

@@ -10,7 +10,7 @@ use locks::{Locks, PATH};
 use serde_json::{Value, json};
 use service_kit::testing::{OTHER, TestCluster, call};
 use service_kit::{DEFAULT, Store, ops};
-use serving::http::{Routes, full_body};
+use serving::http::full_body;
 use tokio::task::JoinHandle;
 
 #[tokio::test]
@@ -236,7 +236,7 @@ async fn bad_requests_are_refused_and_write_nothing() {
 /// Calls the API about the lock `l`, unless a request names another.
 #[derive(Clone)]
 struct Api {
-    routes: Arc<dyn Routes>,
+    routes: Arc<service_kit::RouteTable>,
     store: Store,
 }
 

@@ -14,6 +14,7 @@
 
 mod exchange;
 mod messages;
+mod openapi;
 mod routes;
 mod sampler;
 mod source;

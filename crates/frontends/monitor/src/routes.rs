@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use anomaly::{Cause, EVENTS_MAX};
-use http::{Method, Request, Response, StatusCode};
-use kv::Need;
-use service_kit::{ApiError, json};
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use http::Request;
+use service_kit::{ApiError, Identity, Route, json};
+use serving::http::Body;
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Outcome, handler};
 
 use crate::messages::EventList;
+use crate::openapi;
 use crate::state::Monitor;
 
 /// Where the events are listed.
@@ -20,15 +21,7 @@ const LIMIT_DEFAULT: usize = 100;
 /// Rounds in which one request fetches events that this member lacks. The next request goes on from there.
 const ROUNDS_MAX: usize = 3;
 
-impl Routes for Monitor {
-    fn owns(&self, path: &str) -> bool {
-        path == PATH
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move { self.list(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-
+impl Collector for Monitor {
     fn write_metrics(&self, text: &mut Text) {
         let state = self.state();
         let mut open = BTreeMap::new();
@@ -57,12 +50,16 @@ impl Routes for Monitor {
 }
 
 impl Monitor {
-    async fn list(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        self.host.identify(&request).await?.require(&[Need::Root])?;
-        if request.method() != Method::GET {
-            let message = format!("{} is not allowed on {PATH}", request.method());
-            return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message));
-        }
+    /// The API, which is for `root` only.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let refuse = async |(), _, request| Err(ApiError::method_not_allowed(&request));
+        vec![
+            Route::get(PATH, Access::Root, Some(openapi::list_anomalies()), handler(self, Monitor::list)),
+            Route::any(PATH, Access::Root, handler(&(), refuse)),
+        ]
+    }
+
+    async fn list(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
         let limit = json::query(&request, "limit").map_or(Ok(LIMIT_DEFAULT), |text| parse_limit(&text))?;
         let mut round = self.round(false).await;
         for _ in 1..ROUNDS_MAX {
@@ -89,6 +86,7 @@ fn parse_limit(text: &str) -> Result<usize, ApiError> {
 mod tests {
     use std::time::Duration;
 
+    use http::{Method, StatusCode};
     use serde_json::Value;
     use service_kit::testing::{TestCluster, call};
 
@@ -99,7 +97,8 @@ mod tests {
         let cluster = TestCluster::start().await;
         let monitor = Monitor::new(cluster.host.clone());
         monitor.start_exchange();
-        let get = async |path: &str| call(monitor.clone(), Method::GET, path, &Value::Null).await;
+        let table = cluster.table(monitor.routes());
+        let get = async |path: &str| call(table.clone(), Method::GET, path, &Value::Null).await;
         assert_eq!(get(PATH).await.1, serde_json::json!({ "events": [], "unanswered": [] }));
         assert_eq!(get(&format!("{PATH}?limit=0")).await.0, StatusCode::BAD_REQUEST);
 
@@ -130,7 +129,7 @@ mod tests {
         for (login, status) in [("YWxpY2U6YWxpY2U=", StatusCode::FORBIDDEN), ("cm9vdDpyb290", StatusCode::OK)]
         {
             let request = Request::get(PATH).header("authorization", format!("Basic {login}"));
-            let response = monitor.clone().answer(request.body(serving::http::full_body("")).unwrap()).await;
+            let response = table.answer(request.body(serving::http::full_body("")).unwrap()).await;
             assert_eq!(response.status(), status);
         }
     }

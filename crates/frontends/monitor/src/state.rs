@@ -9,7 +9,7 @@ use anomaly::{Cause, EventLog, Observer};
 use service_kit::Host;
 use tokio::sync::Notify;
 
-/// One member's anomaly and intrusion detection. Mount it as [`Routes`](serving::http::Routes), and [`start`](Monitor::start) it.
+/// One member's anomaly and intrusion detection. Serve its [`routes`](Monitor::routes), and [`start`](Monitor::start) it.
 pub struct Monitor {
     pub(crate) host: Host,
     state: Mutex<State>,

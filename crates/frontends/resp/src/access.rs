@@ -5,7 +5,7 @@ use std::sync::Arc;
 use kv::{AuthStatus, Caller, ROOT};
 use redis::{Error, Result, Rights, Spec, flag};
 use redis_store::rights_from;
-use service_kit::{LoginError, Users};
+use service_kit::{Accounts, Granted, LoginError, Users};
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 
@@ -30,6 +30,7 @@ pub(crate) struct Login {
     /// The state of users and roles that `grant` follows from.
     checked: Option<AuthStatus>,
     users: kv::Reader<kv_store::StateEngine>,
+    accounts: Accounts,
 }
 
 impl Login {
@@ -41,7 +42,14 @@ impl Login {
     /// The same for any port. `table` reads the keyspace that holds `users`.
     pub(crate) fn among(users: &Users, table: kv::Reader<kv_store::StateEngine>, peer: Peer) -> Login {
         let caller = users.certified(&peer).unwrap_or_default();
-        let mut login = Login { peer, caller, grant: Grant::Nothing, checked: None, users: table };
+        let mut login = Login {
+            peer,
+            caller,
+            grant: Grant::Nothing,
+            checked: None,
+            users: table,
+            accounts: users.accounts().clone(),
+        };
         login.refresh();
         login
     }
@@ -101,7 +109,7 @@ impl Login {
         if self.checked == Some(status) {
             return false;
         }
-        let grant = if status.enabled { self.look_up() } else { Ok(Grant::Everything) };
+        let grant = self.look_up();
         self.checked = grant.is_ok().then_some(status);
         let grant = grant.unwrap_or(Grant::Nothing);
         std::mem::replace(&mut self.grant, grant) != self.grant
@@ -144,17 +152,10 @@ impl Login {
     }
 
     fn look_up(&self) -> std::result::Result<Grant, kv::ReadError> {
-        let Caller::User { name, revision } = &self.caller else { return Ok(Grant::Nothing) };
-        let Some(user) = self.users.user(name)?.filter(|user| user.since <= *revision) else {
-            return Ok(Grant::Nothing);
-        };
-        if user.roles.iter().any(|role| role == ROOT) {
-            return Ok(Grant::Everything);
-        }
-        let mut permissions = Vec::new();
-        for role in &user.roles {
-            permissions.extend(self.users.role(role)?.unwrap_or_default());
-        }
-        Ok(Grant::Some(rights_from(&permissions)))
+        Ok(match self.accounts.granted(&self.caller)? {
+            Granted::Nothing => Grant::Nothing,
+            Granted::Some(permissions) => Grant::Some(rights_from(&permissions)),
+            Granted::Everything => Grant::Everything,
+        })
     }
 }

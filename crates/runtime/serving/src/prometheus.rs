@@ -11,6 +11,12 @@ pub trait Collector: Send + Sync + 'static {
     fn write_metrics(&self, text: &mut Text);
 }
 
+impl std::fmt::Debug for dyn Collector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Collector")
+    }
+}
+
 /// A page being written.
 #[derive(Debug, Default)]
 pub struct Text {

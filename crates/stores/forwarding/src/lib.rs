@@ -23,4 +23,4 @@ mod users;
 pub use forwarder::{ForwardError, Forwarder, Incoming};
 pub use http_client::{API_PROTOCOL, Upstreams};
 pub use origin::{Forwarded, Origin};
-pub use routes::{FindTarget, ForwardingRoutes, Target};
+pub use routes::{FindTarget, Target};

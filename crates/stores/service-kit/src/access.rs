@@ -18,7 +18,7 @@ impl Login<Identity> for Users {
             let identity = match access {
                 Access::Public => self.identity(Caller::Nobody),
                 Access::Optional if self.is_enabled() && !has_credentials => self.identity(Caller::Nobody),
-                Access::LocalUser => self.local().identify(headers, peer).await?,
+                Access::LocalUser | Access::LocalRoot => self.local().identify(headers, peer).await?,
                 _ => self.identify(headers, peer).await?,
             };
             authorize(&identity, access).map(|()| identity)
@@ -43,6 +43,6 @@ fn authorize(identity: &Identity, access: Access) -> Result<(), ApiError> {
         }),
         Access::Read(key) => require_key(Need::Read(key.as_bytes(), b""), "read", key),
         Access::Write(key) => require_key(Need::Write(key.as_bytes(), b""), "write", key),
-        Access::Root => identity.require(&[Need::Root]),
+        Access::Root | Access::LocalRoot => identity.require(&[Need::Root]),
     }
 }

@@ -13,6 +13,8 @@
 //! Not here: any service's rows or routes.
 
 mod access;
+mod accounts;
+mod backup;
 mod branches;
 mod compactor;
 mod error;
@@ -26,6 +28,8 @@ pub mod testing;
 mod users;
 mod watch;
 
+pub use accounts::{AccountError, Accounts, Granted};
+pub use backup::{Backup, BackupMethod};
 pub use branches::Branches;
 pub use compactor::compact_system;
 pub use error::{ApiError, StoreError};

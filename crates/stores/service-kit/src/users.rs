@@ -7,11 +7,12 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::{HeaderMap, StatusCode};
-use kv::{Caller, Need, Permission, Secret};
+use kv::{AuthError, Caller, KvError, Need, Permission};
 use serving::Peer;
 use serving::access_log::{AccessLog, Client};
 use serving::login::{Bearer, PasswordError, Passwords, Tokens};
 
+use crate::accounts::{AccountError, Accounts, Granted};
 use crate::error::{ApiError, StoreError};
 use crate::store::Store;
 
@@ -27,6 +28,9 @@ pub enum LoginError {
     /// The token is forged, has expired, or is older than its user's password.
     #[error("invalid or expired token")]
     InvalidToken,
+    /// No token can be issued: authentication is off, or there is no key to sign it.
+    #[error(transparent)]
+    NoToken(AccountError),
     /// The password was not checked.
     #[error(transparent)]
     Password(#[from] PasswordError),
@@ -35,23 +39,33 @@ pub enum LoginError {
     Store(#[from] StoreError),
 }
 
+impl From<AccountError> for LoginError {
+    fn from(error: AccountError) -> LoginError {
+        match error {
+            AccountError::WrongPassword => LoginError::WrongPassword,
+            AccountError::AuthenticationOff | AccountError::NoSigningKey => LoginError::NoToken(error),
+            AccountError::Password(error) => LoginError::Password(error),
+            AccountError::Read(error) => LoginError::Store(error.into()),
+        }
+    }
+}
+
 impl From<LoginError> for ApiError {
     fn from(error: LoginError) -> ApiError {
         match error {
             LoginError::WrongPassword | LoginError::InvalidToken => ApiError::unauthenticated(error),
             LoginError::Password(_) => ApiError::new(StatusCode::TOO_MANY_REQUESTS, "too_many_logins", error),
+            LoginError::NoToken(_) => ApiError::conflict(error),
             LoginError::Store(error) => error.into(),
         }
     }
 }
 
 /// The cluster's users. One member has one, so that all its ports share tokens and the pause after wrong passwords.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Users {
     store: Store,
-    tokens: Arc<Tokens>,
-    passwords: Arc<Passwords>,
-    access_log: Arc<AccessLog>,
+    accounts: Accounts,
     /// Whether this member's copy is used when no quorum confirms it.
     is_local: bool,
 }
@@ -62,12 +76,12 @@ pub struct Identity {
     /// For [`Store::by`].
     pub caller: Caller,
     users: Store,
+    accounts: Accounts,
 }
 
 impl Users {
     pub(crate) fn new(store: Store, tokens: Tokens, passwords: Passwords) -> Users {
-        let (tokens, passwords) = (Arc::new(tokens), Arc::new(passwords));
-        Users { store, tokens, passwords, access_log: Arc::default(), is_local: false }
+        Users { accounts: Accounts::new(store.handle(), tokens, passwords), store, is_local: false }
     }
 
     /// The same users, for a service that stays available without a quorum: callers are checked against this member's copy, which
@@ -79,17 +93,17 @@ impl Users {
 
     /// Where every port records denials and reads, for intrusion detection. Logins are recorded here.
     pub fn access_log(&self) -> &Arc<AccessLog> {
-        &self.access_log
+        self.accounts.access_log()
     }
 
-    /// The tokens and the password checks, for an API that logs in by itself.
-    pub fn login(&self) -> (Arc<Tokens>, Arc<Passwords>) {
-        (self.tokens.clone(), self.passwords.clone())
+    /// The checks that need no quorum.
+    pub fn accounts(&self) -> &Accounts {
+        &self.accounts
     }
 
     /// Whether authentication is on, as far as this member knows.
     pub fn is_enabled(&self) -> bool {
-        self.store.reader().auth_status().enabled
+        self.accounts.is_enabled()
     }
 
     /// Identifies an HTTP client: by `Authorization` (a token, or `Basic`), `token` or `X-Consul-Token`, else by its certificate.
@@ -122,19 +136,19 @@ impl Users {
         let identity = self.identity(caller);
         identity.require(&[Need::User])?;
         if let Some(peer) = peer {
-            self.access_log.authenticated(Client { address: peer.address.ip(), user: identity.name() });
+            self.access_log().authenticated(Client { address: peer.address.ip(), user: identity.name() });
         }
         Ok(identity)
     }
 
     /// The user that a client's certificate names.
     pub fn certified(&self, peer: &Peer) -> Option<Caller> {
-        let revision = self.store.reader().auth_status().revision;
-        let name = peer.common_name.clone()?;
+        let caller = self.accounts.check_certificate(peer)?;
         if self.is_enabled() {
-            self.access_log.authenticated(Client { address: peer.address.ip(), user: Some(&name) });
+            self.access_log()
+                .authenticated(Client { address: peer.address.ip(), user: peer.common_name.as_deref() });
         }
-        Some(Caller::User { name, revision })
+        Some(caller)
     }
 
     /// Checks a password.
@@ -143,21 +157,22 @@ impl Users {
     /// [`LoginError`].
     pub async fn log_in(&self, from: IpAddr, name: &str, password: String) -> Result<Caller, LoginError> {
         self.barrier().await?;
-        let reader = self.store.reader();
-        // Read before the password: if that changes in between, the login is void.
-        let revision = reader.auth_status().revision;
-        let user = reader.user(name).map_err(StoreError::from)?;
-        let hash = user.and_then(|user| user.password).map(|Secret(hash)| hash);
-        let checked = self.passwords.check(from, name, password, hash).await;
-        // Clients may be given passwords before authentication is turned on.
-        if self.is_enabled() {
-            self.access_log.password_checked(Client { address: from, user: Some(name) }, checked);
-        }
-        if !checked? {
-            tracing::info!(target: "audit", %from, user = name, "a wrong name or password");
-            return Err(LoginError::WrongPassword);
-        }
-        Ok(Caller::User { name: name.into(), revision })
+        let Bearer { name, revision } = self.accounts.check_password(from, name, password).await?;
+        Ok(Caller::User { name, revision })
+    }
+
+    /// Exchanges a password for the token that etcd's `Authenticate` gives too.
+    ///
+    /// # Errors
+    /// [`LoginError`].
+    pub async fn issue_token(
+        &self,
+        from: IpAddr,
+        name: &str,
+        password: String,
+    ) -> Result<String, LoginError> {
+        self.barrier().await?;
+        Ok(self.accounts.issue_token(from, name, password).await?)
     }
 
     /// The user of a token.
@@ -165,19 +180,18 @@ impl Users {
     /// # Errors
     /// [`LoginError`].
     pub async fn verify(&self, token: &str) -> Result<Caller, LoginError> {
-        let mut bearer = self.look_up(token)?;
-        if bearer.is_none() {
-            // Another member may know users that this one has not applied yet.
-            self.barrier().await?;
-            bearer = self.look_up(token)?;
+        let check = || self.accounts.check_token(token).map_err(StoreError::from);
+        if let Some(caller) = check()? {
+            return Ok(caller);
         }
-        let Bearer { name, revision } = bearer.ok_or(LoginError::InvalidToken)?;
-        Ok(Caller::User { name, revision })
+        // Another member may know users that this one has not applied yet.
+        self.barrier().await?;
+        check()?.ok_or(LoginError::InvalidToken)
     }
 
     /// What is needed to check the rights of `caller`.
     pub fn identity(&self, caller: Caller) -> Identity {
-        Identity { users: self.store.by(&caller), caller }
+        Identity { users: self.store.by(&caller), accounts: self.accounts.clone(), caller }
     }
 
     /// Waits for changes of users that were acknowledged by other members.
@@ -189,21 +203,6 @@ impl Users {
             tokio::time::timeout(LOCAL_BARRIER_TIMEOUT, self.store.barrier()).await.ok();
         }
         Ok(())
-    }
-
-    fn look_up(&self, token: &str) -> Result<Option<Bearer>, StoreError> {
-        let reader = self.store.reader();
-        let revision = reader.auth_status().revision;
-        if let Some(bearer) = self.tokens.recall(token, revision) {
-            return Ok(Some(bearer));
-        }
-        let Some(secret) = reader.token_secret()? else { return Ok(None) };
-        let Some(found) = self.tokens.verify(&secret.0, token) else { return Ok(None) };
-        if reader.user(&found.0.name)?.is_none_or(|user| user.since > found.0.revision) {
-            return Ok(None);
-        }
-        self.tokens.remember(token, &found, revision);
-        Ok(Some(found.0))
     }
 }
 
@@ -229,15 +228,16 @@ impl Identity {
     /// # Errors
     /// The login is void, or authentication was turned on since an anonymous caller was identified.
     pub fn permissions(&self) -> Result<Option<Vec<Permission>>, StoreError> {
-        if self.users.permit(&[Need::Root]).is_ok() {
-            return Ok(None);
+        match self.accounts.granted(&self.caller)? {
+            Granted::Everything => Ok(None),
+            Granted::Some(permissions) => Ok(Some(permissions)),
+            // The state machine knows the precise refusal.
+            Granted::Nothing => Err(self
+                .users
+                .permit(&[Need::User])
+                .err()
+                .unwrap_or(KvError::Auth(AuthError::OldRevision).into())),
         }
-        self.users.permit(&[Need::User])?;
-        let (reader, mut permissions) = (self.users.reader(), Vec::new());
-        for role in reader.user(self.name().unwrap_or_default())?.map(|user| user.roles).unwrap_or_default() {
-            permissions.extend(reader.role(&role)?.unwrap_or_default());
-        }
-        Ok(Some(permissions))
     }
 }
 

@@ -1,6 +1,5 @@
 //! The kit against a real member.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use http::{HeaderMap, Request, StatusCode};
 use kv::{Command, KvError, Need};
 use service_kit::testing::TestCluster;
 use service_kit::{AllowList, Outbound, OutboundError, StoreError, json, ops};
-use serving::http::{Answer, Body, Routes};
+use serving::routes::{Access, Route, handler};
 
 #[tokio::test]
 async fn a_watch_delivers_history_and_then_new_changes_once_each() {
@@ -66,17 +65,9 @@ async fn with_authentication_on_a_caller_needs_a_login_and_the_right() {
 
 #[tokio::test]
 async fn an_outbound_call_reaches_only_what_is_allowed() {
-    struct Hello;
-    impl Routes for Hello {
-        fn owns(&self, _path: &str) -> bool {
-            true
-        }
-        fn answer(self: Arc<Self>, _request: Request<Body>) -> Answer {
-            Box::pin(async { json::ok(&"hello") })
-        }
-    }
+    let hello = Route::get("/", Access::Public, None, handler(&(), async |(), _, _| Ok(json::ok(&"hello"))));
     let cluster = TestCluster::start().await;
-    let url = format!("http://{}/", cluster.serve(Arc::new(Hello)).await);
+    let url = format!("http://{}/", cluster.serve(cluster.table(vec![hello])).await);
     let call = async |outbound: &Outbound| {
         outbound.http(Request::get(&url).body(Bytes::new()).unwrap(), Duration::from_secs(30)).await
     };

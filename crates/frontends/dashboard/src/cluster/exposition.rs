@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// A page in Prometheus' text format, by the names of its samples.
@@ -15,7 +16,8 @@ pub(super) struct Sample<'a> {
 }
 
 /// Counts of durations. Those of several members can be added, unlike their quantiles.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Histogram {
     /// The buckets' upper bounds in seconds, ascending.
     bounds: Vec<f64>,

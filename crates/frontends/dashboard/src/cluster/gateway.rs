@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::exposition::{Exposition, Histogram, Sample};
@@ -9,8 +10,9 @@ use super::exposition::{Exposition, Histogram, Sample};
 /// Routes in one answer, which shares a connection with heartbeats.
 const ROUTES_MAX: usize = 200;
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(inline)]
 pub(crate) struct GatewayFigures {
     /// When they were read, in seconds since 1970 by this member's clock.
     read_at: f64,
@@ -18,8 +20,9 @@ pub(crate) struct GatewayFigures {
     pub(super) routes: Vec<RouteFigures>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
+#[schemars(inline)]
 pub(super) struct RouteFigures {
     pub(super) name: String,
     /// Of all finished requests.
@@ -33,8 +36,9 @@ pub(super) struct RouteFigures {
     backends: BTreeMap<String, f64>,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
+#[schemars(inline)]
 enum Breaker {
     #[default]
     Closed,

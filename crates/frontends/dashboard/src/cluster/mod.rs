@@ -12,6 +12,7 @@ use consensus_dispatch::ProtocolNumber;
 use keyspaces::{DEFAULT, ETCD, Keyspaces, LocatedKeyspace};
 use kv::Need;
 use rpc::{Cause, Codec, Method};
+use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{Host, Identity};
 
@@ -52,7 +53,8 @@ pub(crate) struct Cluster {
 }
 
 /// The answer of `GET cluster`. Ids are hexadecimal.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Overview {
     cluster_id: String,
     served_by: String,
@@ -60,7 +62,8 @@ pub(crate) struct Overview {
     keyspaces: Vec<Keyspace>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 struct Member {
     id: String,
     /// Empty until it has started once.
@@ -71,11 +74,14 @@ struct Member {
     zone: Option<String>,
     is_draining: bool,
     state: State,
+    /// Totals from the member's /metrics, as the page needs them.
+    #[schemars(with = "Option<serde_json::Map<String, serde_json::Value>>")]
     figures: Option<Figures>,
 }
 
-#[derive(Clone, Copy, Serialize)]
+#[derive(Clone, Copy, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
+#[schemars(inline)]
 enum State {
     Up,
     /// There is no connection to it.
@@ -84,24 +90,27 @@ enum State {
     Silent,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 struct Keyspace {
     name: String,
     model: String,
     consensus: String,
-    /// `None` if it is on every member.
+    /// Null if it is on every member.
     replicas: Option<u32>,
     /// Of each shard, as this member knows.
     leaders: Vec<Option<String>>,
 }
 
 /// The answer of `GET gateways`.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Gateways {
     gateways: Vec<Gateway>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 struct Gateway {
     /// The id of the member that runs it.
     member: String,

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 use keyspaces::{DEFAULT, Keyspaces};
 use kv::{KeyRange, Permission, PermissionKind, RangeRequest};
+use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Host, Identity, StoreError, ops};
 
 use super::{Entry, Excerpt, Listing, PAGE_LEN, Query, VALUE_BYTES_MAX, text};
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Value {
     value: Excerpt,
     create_revision: i64,

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::Request;
 use keyspaces::{Catalog, DEFAULT, Keyspaces, ShardLocation};
 use redis_store::Shard;
+use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Host, Identity, json};
 
@@ -32,14 +33,16 @@ pub(crate) struct Query {
 }
 
 /// A page of keys.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Listing {
     entries: Vec<Entry>,
     /// The cursor of the next page, if there is one.
     next: Option<String>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(inline)]
 struct Entry {
     key: String,
     /// `key` or `folder` in etcd, and the type in Redis.
@@ -47,8 +50,9 @@ struct Entry {
 }
 
 /// A value, by the model of its keyspace.
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
 #[serde(tag = "model", rename_all = "lowercase")]
+#[schemars(inline)]
 pub(crate) enum Value {
     Etcd(etcd::Value),
     Redis(redis::Value),

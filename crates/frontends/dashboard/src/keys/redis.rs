@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use redis::{Access, Batch, Rights, ShardPosition, StateGuard};
 use redis_store::{Shard, rights_from, unix_ms};
+use schemars::JsonSchema;
 use serde::Serialize;
 use service_kit::{ApiError, Identity};
 
@@ -18,7 +19,8 @@ const STEPS_MAX: usize = 250;
 const ITEMS_MAX: usize = 100;
 const ITEM_BYTES_MAX: usize = 1 << 10;
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Value {
     /// As `TYPE` names it.
     kind: String,
@@ -31,7 +33,8 @@ pub(crate) struct Value {
     items: Vec<Item>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 struct Item {
     /// A field, a score, an index or an entry's id; nothing in a set.
     label: Option<Excerpt>,

@@ -4,10 +4,12 @@
 use std::fmt::Write;
 
 use bytes::Bytes;
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// The start of a value.
-#[derive(Debug, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Excerpt {
     /// As it is, or spelled like a key if it is binary.
     text: String,

@@ -32,14 +32,14 @@ pub(crate) fn note_denial(
 ) {
     let is_denial = status.code() == Code::PermissionDenied || status.message() == errors::USER_EMPTY.1;
     if is_denial && let Some(client) = client(peer, caller) {
-        context.config.access_log.denied(client, "etcd", method.describe().1);
+        context.accounts.access_log().denied(client, "etcd", method.describe().1);
     }
 }
 
 /// Records that a call read `count` keys, from `first_key` on.
 pub(crate) fn note_keys(context: &ServerContext, call: &Call, first_key: &[u8], count: u64) {
     if let Some(client) = client(call.peer, &call.caller) {
-        context.config.access_log.read(client, first_key, count);
+        context.accounts.access_log().read(client, first_key, count);
     }
 }
 
@@ -83,7 +83,7 @@ impl HttpAttempt {
         let is_denial =
             status == StatusCode::FORBIDDEN || (status == StatusCode::UNAUTHORIZED && !self.has_credentials);
         if is_denial && let Some(client) = client(self.peer, &Caller::Nobody) {
-            context.config.access_log.denied(client, "http", self.uri.path());
+            context.accounts.access_log().denied(client, "http", self.uri.path());
         }
     }
 }

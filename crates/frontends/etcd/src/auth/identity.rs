@@ -1,9 +1,9 @@
 //! Identifies the caller from a token or a client certificate, and checks its access level.
 
-use http::{Extensions, HeaderMap, Request};
+use http::request::Parts;
+use http::{Extensions, HeaderMap};
 use kv::{Caller, Need};
 use serving::Peer;
-use serving::login::Bearer;
 use tonic::{Code, Status};
 
 use super::access::{AccessLevel, access_level};
@@ -45,16 +45,16 @@ pub(crate) async fn admit(
 }
 
 /// Admits a request for a page that takes role `root` while authentication is on.
-pub(crate) async fn admit_root<B: Sync>(context: &ServerContext, request: &Request<B>) -> Result<(), Status> {
+pub(crate) async fn admit_root(context: &ServerContext, request: &Parts) -> Result<(), Status> {
     let context = context.cluster();
     if !context.auth_status().enabled {
         return Ok(());
     }
-    let admitted = match identify(context, request.headers(), request.extensions()).await {
+    let admitted = match identify(context, &request.headers, &request.extensions).await {
         Ok(caller) => permit(context, &caller, &[Need::Root]).await,
         Err(refusal) => Err(refusal),
     };
-    admitted.inspect_err(|status| note_refusal(request.uri().path(), request.extensions(), status))
+    admitted.inspect_err(|status| note_refusal(request.uri.path(), &request.extensions, status))
 }
 
 /// A keyspace checks rights against its own copy of the users, which must be the one that identifies callers.
@@ -70,8 +70,7 @@ pub(crate) async fn sync_users(context: &ServerContext, method: Method) -> Resul
     }
 }
 
-/// Nobody is refused for what this member has not heard of yet: that they may by now, or that users are no longer told
-/// apart.
+/// Before refusing, waits for the latest state: the right may have been granted, or authentication turned off, on another member.
 async fn permit(context: &ServerContext, caller: &Caller, needs: &[Need<'_>]) -> Result<(), Status> {
     let permitted = || context.reader_by(caller).permit(needs).map_err(errors::of_read);
     match permitted() {
@@ -95,7 +94,7 @@ async fn identify(
 ) -> Result<Caller, Status> {
     let caller = find_caller(context, headers, extensions).await?;
     if let Some(client) = client(extensions.get::<Peer>().map(|peer| peer.address), &caller) {
-        context.config.access_log.authenticated(client);
+        context.accounts.access_log().authenticated(client);
     }
     Ok(caller)
 }
@@ -106,36 +105,17 @@ async fn find_caller(
     headers: &HeaderMap,
     extensions: &Extensions,
 ) -> Result<Caller, Status> {
-    let context = context.cluster();
     let Some(token) = token(headers) else {
-        let name = extensions.get::<Peer>().and_then(|peer| peer.common_name.clone());
-        let revision = context.auth_status().revision;
-        return Ok(name.map_or(Caller::Nobody, |name| Caller::User { name, revision }));
+        let certified = extensions.get::<Peer>().and_then(|peer| context.accounts.check_certificate(peer));
+        return Ok(certified.unwrap_or_default());
     };
-    let caller = |Bearer { name, revision }| Caller::User { name, revision };
-    if let Some(bearer) = context.tokens.recall(token, context.auth_status().revision) {
-        return Ok(caller(bearer));
+    let check = || context.accounts.check_token(token).map_err(errors::of_read);
+    if let Some(caller) = check()? {
+        return Ok(caller);
     }
-    if let Some(bearer) = look_up(context, token)? {
-        return Ok(caller(bearer));
-    }
-    // Another member may know users that have not come here yet.
-    context.barrier(&Call::internal()).await?;
-    look_up(context, token)?.map(caller).ok_or_else(|| errors::INVALID_AUTH_TOKEN.into())
-}
-
-/// Whose token it is, if they still are who they were.
-fn look_up(context: &ServerContext, token: &str) -> Result<Option<Bearer>, Status> {
-    let revision = context.auth_status().revision;
-    let Some(secret) = context.own_reader().token_secret().map_err(errors::of_read)? else { return Ok(None) };
-    let Some(found) = context.tokens.verify(&secret.0, token) else { return Ok(None) };
-    let bearer = &found.0;
-    let user = context.own_reader().user(&bearer.name).map_err(errors::of_read)?;
-    if user.is_none_or(|user| user.since > bearer.revision) {
-        return Ok(None);
-    }
-    context.tokens.remember(token, &found, revision);
-    Ok(Some(found.0))
+    // Another member may know users that this one has not applied yet.
+    context.cluster().barrier(&Call::internal()).await?;
+    check()?.ok_or_else(|| errors::INVALID_AUTH_TOKEN.into())
 }
 
 /// Clients of gRPC say `token`, those of HTTP `authorization`, some with "Bearer" before it.

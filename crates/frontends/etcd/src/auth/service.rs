@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use kv::{AuthChange, Permission, PermissionKind, ROOT, Secret};
-use serving::access_log::Client;
-use serving::login::{self, Bearer};
+use service_kit::AccountError;
+use serving::login;
 use tonic::Status;
 
 use crate::call::Call;
@@ -89,7 +89,7 @@ pub(crate) async fn user_add(
         true if request.password.is_empty() && !request.hashed_password.is_empty() => {
             Some(Secret(login::decode_hash(&request.hashed_password).map_err(errors::of_password)?))
         }
-        true => Some(Secret(context.passwords.hash(request.password).await.map_err(errors::of_password)?)),
+        true => Some(Secret(context.accounts.hash(request.password).await.map_err(errors::of_password)?)),
         false => None,
     };
     let header = change(context, &call, AuthChange::UserAdd { name: request.name, password }).await?;
@@ -101,7 +101,7 @@ pub(crate) async fn user_change_password(
     call: Call,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-    let password = Secret(context.passwords.hash(request.password).await.map_err(errors::of_password)?);
+    let password = Secret(context.accounts.hash(request.password).await.map_err(errors::of_password)?);
     let header =
         change(context, &call, AuthChange::UserChangePassword { name: request.name, password }).await?;
     Ok(pb::AuthUserChangePasswordResponse { header })
@@ -125,24 +125,15 @@ pub(crate) async fn authenticate(
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse, Status> {
     context.barrier(&call).await?;
-    let status = context.auth_status();
-    if !status.enabled {
-        return Err(errors::AUTH_NOT_ENABLED.into());
-    }
-    let user = context.own_reader().user(&request.name).map_err(errors::of_read)?;
-    let hash = user.and_then(|user| user.password).map(|Secret(hash)| hash);
     let from = call.peer.map_or(IpAddr::V4(Ipv4Addr::UNSPECIFIED), |peer| peer.ip());
-    let checked = context.passwords.check(from, &request.name, request.password, hash).await;
-    context.config.access_log.password_checked(Client { address: from, user: Some(&request.name) }, checked);
-    if !checked.map_err(errors::of_password)? {
-        tracing::info!(target: "audit", %from, user = request.name, "a wrong name or password");
-        return Err(errors::AUTH_FAILED.into());
-    }
-    let secret =
-        context.own_reader().token_secret().map_err(errors::of_read)?.ok_or(errors::AUTH_NOT_ENABLED)?;
-    // Of before the password was looked up: should it have changed since, the token is void.
-    let bearer = Bearer { name: request.name.into(), revision: status.revision };
-    let token = context.tokens.issue(&secret.0, &bearer).ok_or(errors::VERIFY_ONLY)?;
+    let issued = context.accounts.issue_token(from, &request.name, request.password).await;
+    let token = issued.map_err(|error| match error {
+        AccountError::WrongPassword => errors::AUTH_FAILED.into(),
+        AccountError::AuthenticationOff => errors::AUTH_NOT_ENABLED.into(),
+        AccountError::NoSigningKey => errors::VERIFY_ONLY.into(),
+        AccountError::Password(error) => errors::of_password(error),
+        AccountError::Read(error) => errors::of_read(error),
+    })?;
     Ok(pb::AuthenticateResponse { header: Some(context.header_now()), token })
 }
 

@@ -2,9 +2,10 @@
 //!
 //! They reveal the command line and cost processor time, so they take `root` while authentication is on, on every port.
 
+use http::request::Parts;
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use serde::Serialize;
-use serving::http::query_values;
+use serving::http::{ApiError, Body, query_values};
 use serving::{process, profile};
 use tonic::Code;
 
@@ -12,7 +13,6 @@ use super::response::{JSON, TEXT, response};
 use crate::auth;
 use crate::config::ETCD_API_VERSION;
 use crate::context::ServerContext;
-use crate::grpc::{Body, RequestBody};
 
 /// Where programs of Go tell their variables; names are etcd's where it has the same.
 #[derive(Serialize)]
@@ -42,27 +42,33 @@ struct Replication {
     consensus: String,
 }
 
-/// The answer to a request that may not see these pages; `None` if it may.
-pub(super) async fn refusal(
-    context: &ServerContext,
-    request: &Request<RequestBody>,
-) -> Option<Response<Body>> {
-    let status = auth::admit_root(context, request).await.err()?;
-    let code = match status.code() {
-        // A request without credentials is an invalid argument in etcd's API.
-        Code::InvalidArgument | Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        _ => StatusCode::SERVICE_UNAVAILABLE,
-    };
-    let text = format!(
-        "{}\n/debug/ takes role root: send such a user's token as `Authorization: TOKEN`\n",
-        status.message()
-    );
-    let mut response = response(code, TEXT, text);
-    if code == StatusCode::UNAUTHORIZED {
+/// Refuses a request that may not see these pages.
+pub(super) async fn admit(context: &ServerContext, request: &Parts) -> Result<(), ApiError> {
+    // The authentication state of a member that is catching up may be an old one.
+    if let Some(waiting) = context.handle.waiting() {
+        return Err(ApiError::unavailable(crate::catch_up::reason(waiting)));
+    }
+    auth::admit_root(context, request).await.map_err(|status| {
+        let text = format!(
+            "{}\n/debug/ takes role root: send such a user's token as `Authorization: TOKEN`",
+            status.message()
+        );
+        match status.code() {
+            // A request without credentials is an invalid argument in etcd's API.
+            Code::InvalidArgument | Code::Unauthenticated => ApiError::unauthenticated(text),
+            Code::PermissionDenied => ApiError::denied(text),
+            _ => ApiError::unavailable(text),
+        }
+    })
+}
+
+/// A refusal in plain text.
+pub(super) fn refuse(_: &Request<Body>, refusal: ApiError) -> Response<Body> {
+    let mut response = response(refusal.status, TEXT, refusal.message + "\n");
+    if refusal.status == StatusCode::UNAUTHORIZED {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
-    Some(response)
+    response
 }
 
 pub(super) fn variables(context: &ServerContext) -> Response<Body> {
@@ -91,7 +97,7 @@ pub(super) fn variables(context: &ServerContext) -> Response<Body> {
 }
 
 /// `/debug/pprof/profile?seconds=30`, for `go tool pprof` and whatever else reads its files.
-pub(super) async fn profile(context: &ServerContext, request: &Request<RequestBody>) -> Response<Body> {
+pub(super) async fn profile(context: &ServerContext, request: &Request<()>) -> Response<Body> {
     let seconds = query_values(request, "seconds").next().map_or(Some(30), |text| text.parse().ok());
     let Some(seconds) = seconds.filter(|seconds| (1..=300).contains(seconds)) else {
         return response(StatusCode::BAD_REQUEST, TEXT, "seconds is a number from 1 to 300\n");

@@ -8,12 +8,11 @@
 use http::{Request, Response, StatusCode};
 use kv::AlarmKind;
 use node::StateFault;
-use serving::http::query_values;
+use serving::http::{Body, query_values};
 
 use super::response::{JSON, TEXT, response};
 use crate::call::Call;
 use crate::context::ServerContext;
-use crate::grpc::{Body, RequestBody};
 use crate::maintenance;
 
 /// One thing that can be wrong.
@@ -25,8 +24,8 @@ pub(super) enum Check {
     NonLearner,
 }
 
-const LIVEZ: &[Check] = &[Check::SerializableRead];
-const READYZ: &[Check] =
+pub(super) const LIVEZ: &[Check] = &[Check::SerializableRead];
+pub(super) const READYZ: &[Check] =
     &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead, Check::NonLearner];
 
 impl Check {
@@ -63,25 +62,17 @@ impl Check {
     }
 }
 
-/// The checks that a path stands for: all of its kind, or the one that it names.
-pub(super) fn checks(path: &str) -> Option<&'static [Check]> {
-    let (all, rest) = match (path.strip_prefix("/livez"), path.strip_prefix("/readyz")) {
-        (Some(rest), _) => (LIVEZ, rest),
-        (_, Some(rest)) => (READYZ, rest),
-        _ => return None,
-    };
-    match rest.strip_prefix('/') {
-        Some(name) => all.chunks(1).find(|check| check[0].name() == name),
-        None => rest.is_empty().then_some(all),
-    }
+/// The path `base` with all its checks, and the path of each one below it.
+pub(super) fn paths(
+    base: &'static str,
+    all: &'static [Check],
+) -> impl Iterator<Item = (String, &'static [Check])> {
+    let each = all.chunks(1).map(move |check| (format!("{base}/{}", check[0].name()), check));
+    [(base.to_owned(), all)].into_iter().chain(each)
 }
 
 /// Does all `checks` but those that the query excludes.
-pub(super) async fn run(
-    context: &ServerContext,
-    request: &Request<RequestBody>,
-    checks: &[Check],
-) -> Response<Body> {
+pub(super) async fn run(context: &ServerContext, request: &Request<()>, checks: &[Check]) -> Response<Body> {
     let excluded: Vec<&str> = query_values(request, "exclude").collect();
     let (mut lines, mut is_well) = (String::new(), true);
     for check in checks.iter().filter(|check| !excluded.contains(&check.name())) {
@@ -102,7 +93,7 @@ pub(super) async fn run(
 }
 
 /// `{"health":"true","reason":""}`, with status 503 if it is "false".
-pub(super) async fn health(context: &ServerContext, request: &Request<RequestBody>) -> Response<Body> {
+pub(super) async fn health(context: &ServerContext, request: &Request<()>) -> Response<Body> {
     let unhealthy = unhealthy(context, request).await;
     count(context, unhealthy.is_none());
     match unhealthy {
@@ -114,7 +105,7 @@ pub(super) async fn health(context: &ServerContext, request: &Request<RequestBod
     }
 }
 
-async fn unhealthy(context: &ServerContext, request: &Request<RequestBody>) -> Option<String> {
+async fn unhealthy(context: &ServerContext, request: &Request<()>) -> Option<String> {
     let excluded: Vec<&str> = query_values(request, "exclude").collect();
     let is_serializable = query_values(request, "serializable").next() == Some("true");
     // The serializable check is a liveness probe: a restart would not cure damage, and would interrupt a rebuild.

@@ -27,7 +27,9 @@ pub(crate) fn page(context: &ServerContext) -> String {
     clients(&mut text, &context.metrics);
     peers(&mut text, context);
     rpcs(&mut text, &context.metrics);
-    context.config.routes.write_metrics(&mut text);
+    for collector in &context.config.collectors {
+        collector.write_metrics(&mut text);
+    }
     serving::process::write_metrics(&mut text);
     text.finish()
 }

@@ -1,9 +1,8 @@
 //! The responses of the endpoints.
 
 use bytes::Bytes;
-use http::{Response, StatusCode};
-
-use crate::grpc::{Body, http_response};
+use http::{HeaderValue, Response, StatusCode, header};
+use serving::http::{Body, full_body};
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
@@ -13,5 +12,8 @@ pub(super) fn response(
     content_type: &'static str,
     body: impl Into<Bytes>,
 ) -> Response<Body> {
-    http_response(status, content_type, Body::Plain(body.into()))
+    let mut response = Response::new(full_body(body));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
 }

@@ -1,11 +1,10 @@
 //! Passes a request to another API on the same port.
 
 use std::pin::pin;
-use std::sync::Arc;
 
 use http::{Method, Request, Response};
 use http_body_util::BodyExt;
-use serving::http::Routes;
+use service_kit::RouteTable;
 use spans::Span;
 use tonic::Status;
 
@@ -13,7 +12,7 @@ use super::body::Body;
 use super::request_body::RequestBody;
 
 /// Lets another API answer, in a span that lasts until the head of the response.
-pub(crate) async fn delegate(routes: Arc<dyn Routes>, request: Request<RequestBody>) -> Response<Body> {
+pub(crate) async fn delegate(routes: &RouteTable, request: Request<RequestBody>) -> Response<Body> {
     let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
     let mut span = begin_span(&request);
     let response = span.scope(pin!(async { routes.answer(request).await })).await;
@@ -21,7 +20,12 @@ pub(crate) async fn delegate(routes: Arc<dyn Routes>, request: Request<RequestBo
     if response.status().is_server_error() {
         span.fail(response.status());
     }
-    response.map(|body| Body::Other(Box::pin(body.map_err(|error| Status::internal(error.to_string())))))
+    response.map(from_routes)
+}
+
+/// The body of a response from a route table.
+pub(crate) fn from_routes(body: serving::http::Body) -> Body {
+    Body::Other(Box::pin(body.map_err(|error| Status::internal(error.to_string()))))
 }
 
 fn begin_span<B>(request: &Request<B>) -> Span {

@@ -32,7 +32,7 @@ use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 
 pub(crate) use body::{Body, chunked_message, http_response, of_chunks, of_messages};
-pub(crate) use delegate::delegate;
+pub(crate) use delegate::{delegate, from_routes};
 pub(crate) use frame::encode_beginning;
 pub(crate) use request_body::RequestBody;
 #[cfg(feature = "fuzzing")]

@@ -3,16 +3,19 @@
 use std::io;
 use std::str::FromStr;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use service_kit::{ApiError, StoreError, json};
+use service_kit::{ApiError, Backup, StoreError, json};
 use serving::http::Body;
+use serving::routes::Pending;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use znode_store::Store;
 use znodes::{Command, Import, ImportError};
+
+use super::Api;
 
 /// The largest part of a file that one request may bring.
 pub const IMPORT_PART_BYTES_MAX: usize = 1 << 20;
@@ -20,26 +23,70 @@ pub const IMPORT_PART_BYTES_MAX: usize = 1 << 20;
 /// Chunks that an export may be ahead of its client.
 const CHUNKS_AHEAD: usize = 4;
 
+impl Backup for Api {
+    fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
+        Box::pin(async move { Ok(self.open(keyspace).await?.replica().statistics().is_empty) })
+    }
+
+    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
+        Box::pin(async move { Ok(stream(&self.open(keyspace).await?)) })
+    }
+
+    fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(self.import_image(keyspace, data))
+    }
+}
+
+impl Api {
+    /// Loads an image whole or not at all.
+    async fn import_image(&self, keyspace: &str, mut image: Body) -> Result<(), ApiError> {
+        let (store, upload) = (self.open(keyspace).await?, rand::random());
+        let (mut pending, mut index) = (BytesMut::new(), 0);
+        loop {
+            while pending.len() < IMPORT_PART_BYTES_MAX
+                && let Some(frame) = image.frame().await
+            {
+                pending.extend_from_slice(&frame.map_err(ApiError::invalid)?.into_data().unwrap_or_default());
+            }
+            let part = pending.split_to(pending.len().min(IMPORT_PART_BYTES_MAX)).freeze();
+            let is_end = part.is_empty();
+            load(&store, upload, index, part).await?;
+            if is_end {
+                return Ok(());
+            }
+            index += 1;
+        }
+    }
+}
+
 pub(super) fn export(store: &Store) -> Response<Body> {
+    let mut response = Response::new(stream(store));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    response
+}
+
+fn stream(store: &Store) -> Body {
     let export = store.replica().export();
     let (chunks, receiver) = mpsc::channel::<io::Result<Frame<Bytes>>>(CHUNKS_AHEAD);
     // It ends when the client leaves.
     tokio::task::spawn_blocking(move || {
         export.write(|chunk| chunks.blocking_send(Ok(Frame::data(chunk.into())))).is_ok()
     });
-    let mut response = Response::new(StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync());
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
-    response
+    StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync()
 }
 
 /// Takes one part of a file. An empty part ends the file, and loads it.
 pub(super) async fn import(store: &Store, request: Request<Body>) -> Result<Response<Body>, ApiError> {
     let (upload, index) = (number(&request, "upload")?, number(&request, "part")?);
-    let part = Some(json::read_bytes(request.into_body(), IMPORT_PART_BYTES_MAX).await?)
-        .filter(|part| !part.is_empty());
+    load(store, upload, index, json::read_bytes(request.into_body(), IMPORT_PART_BYTES_MAX).await?).await?;
+    Ok(json::ok(&serde_json::json!({})))
+}
+
+async fn load(store: &Store, upload: u64, index: u32, part: Bytes) -> Result<(), ApiError> {
+    let part = Some(part).filter(|part| !part.is_empty());
     let step = Import { upload, index, part, quota_bytes: store.quota_bytes().unwrap_or(u64::MAX) };
     match store.propose(&Command::Import(step)).await.map_err(StoreError::from)? {
-        Ok(()) => Ok(json::ok(&serde_json::json!({}))),
+        Ok(()) => Ok(()),
         Err(error @ ImportError::Image(_)) => Err(ApiError::invalid(error)),
         Err(error) => Err(ApiError::conflict(error)),
     }

@@ -2,15 +2,17 @@
 
 mod browse;
 mod image;
+mod openapi;
 
 use std::sync::Arc;
 
-use http::{Request, Response};
+use http::Request;
 use keyspaces::{KeyspaceError, Keyspaces};
-use kv::Need;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use service_kit::{ApiError, Host, StoreError, json};
-use serving::http::{Answer, Body, Routes};
+use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler, path_parameter};
 use znode_store::Store;
 
 pub use image::IMPORT_PART_BYTES_MAX;
@@ -20,14 +22,15 @@ pub const API_PATH: &str = "/althing/v1/zookeeper/";
 
 /// The HTTP API of ZooKeeper keyspaces.
 pub struct Api {
-    /// Identifies callers.
+    /// Has the users.
     pub host: Host,
     /// Finds the keyspace.
     pub keyspaces: Keyspaces,
 }
 
 /// What a keyspace holds.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub struct Summary {
     /// All nodes, ZooKeeper's own included.
     pub nodes: usize,
@@ -39,42 +42,64 @@ pub struct Summary {
     pub bytes: u64,
     /// The quota, if there is one.
     pub quota_bytes: Option<u64>,
-    /// The last zxid, in hexadecimal.
+    /// The last zxid, in hexadecimal, such as 0x1f.
     pub zxid: String,
     /// Whether there are only ZooKeeper's own nodes.
     pub is_empty: bool,
 }
 
-impl Routes for Api {
-    fn owns(&self, path: &str) -> bool {
-        path.starts_with(API_PATH)
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move { self.route(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-}
-
 impl Api {
-    async fn route(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        let identity = self.host.identify(&request).await?;
-        let (method, path) = (request.method().clone(), request.uri().path().to_owned());
-        let rest = &path[API_PATH.len()..];
-        let (name, route) = rest.split_once('/').unwrap_or((rest, ""));
-        let store = self.open(name).await?;
-        match (method.as_str(), route) {
-            ("GET", "") => Ok(json::ok(&summary(&store))),
-            ("GET", "node") => browse::node(&store, self.host.users(), &identity, &request),
-            ("GET", "image") => {
-                identity.require(&[Need::Root])?;
-                Ok(image::export(&store))
-            }
-            ("POST", "import") => {
-                identity.require(&[Need::Root])?;
-                image::import(&store, request).await
-            }
-            _ => Err(ApiError::not_found(format_args!("no route for {method} {path}"))),
-        }
+    /// The API.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let at = |rest: &str| format!("{API_PATH}{{keyspace}}{rest}");
+        let summarize = handler(self, Api::summarize);
+        vec![
+            Route::get(
+                &at(""),
+                Access::User,
+                Some(openapi::summarize_zookeeper_keyspace()),
+                summarize.clone(),
+            ),
+            Route::get(&at("/"), Access::User, None, summarize),
+            Route::get(&at("/node"), Access::User, Some(openapi::read_znode()), handler(self, Api::node)),
+            Route::get(
+                &at("/image"),
+                Access::Root,
+                Some(openapi::export_znodes()),
+                handler(self, Api::export),
+            ),
+            Route::post(
+                &at("/import"),
+                Access::Root,
+                Some(openapi::import_znodes_part()),
+                handler(self, Api::import),
+            ),
+            Route::fallback(API_PATH, Access::User, handler(self, Api::no_route)),
+        ]
+    }
+
+    async fn summarize(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&summary(&self.open(path_parameter(&request, "keyspace")).await?)))
+    }
+
+    async fn node(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let store = self.open(path_parameter(&request, "keyspace")).await?;
+        browse::node(&store, self.host.users(), &caller, &request)
+    }
+
+    async fn export(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(image::export(&self.open(path_parameter(&request, "keyspace")).await?))
+    }
+
+    async fn import(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let store = self.open(path_parameter(&request, "keyspace")).await?;
+        image::import(&store, request).await
+    }
+
+    async fn no_route(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let name = request.uri().path()[API_PATH.len()..].split('/').next().unwrap_or_default();
+        self.open(name).await?;
+        Err(ApiError::no_route(&request))
     }
 
     /// The keyspace, with every write that was acknowledged before this call.

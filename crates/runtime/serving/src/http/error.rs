@@ -51,6 +51,12 @@ impl ApiError {
         ApiError::not_found(format_args!("no route for {} {}", request.method(), request.uri().path()))
     }
 
+    /// 405: the path has no route for this method.
+    pub fn method_not_allowed<B>(request: &Request<B>) -> ApiError {
+        let message = format!("{} is not allowed on {}", request.method(), request.uri().path());
+        ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
+    }
+
     /// 409: the request contradicts the current state.
     pub fn conflict(message: impl Display) -> ApiError {
         ApiError::new(StatusCode::CONFLICT, "conflict", message)

@@ -19,7 +19,7 @@ pub use cross_site::SiteGuard;
 pub use error::ApiError;
 pub(crate) use error::ErrorBody;
 pub use handshake::{Rewound, hold_handshake};
-pub use routes::{Answer, Body, RouteTable, Routes, full_body};
+pub use routes::{Answer, Body, Routes, full_body};
 pub use server::{Keepalive, Settings, serve};
 
 /// The values of a query parameter, not percent-decoded. A parameter without `=` has the empty value.

@@ -1,6 +1,5 @@
 //! The table of HTTP APIs that share the client port.
 
-use std::fmt;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -10,7 +9,7 @@ use http::{Request, Response};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Full};
 
-use crate::prometheus::{Collector, Text};
+use crate::prometheus::Text;
 
 /// The body of a request to [`Routes`], or of their response. It may be a stream, with trailers.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -33,44 +32,4 @@ pub trait Routes: Send + Sync + 'static {
 
     /// Adds this API's series to `/metrics`.
     fn write_metrics(&self, _text: &mut Text) {}
-}
-
-/// The APIs of one port. The first that owns a path answers it.
-#[derive(Clone, Default)]
-pub struct RouteTable {
-    apis: Vec<Arc<dyn Routes>>,
-    collectors: Vec<Arc<dyn Collector>>,
-}
-
-impl RouteTable {
-    /// Adds an API.
-    pub fn mount(&mut self, routes: Arc<dyn Routes>) {
-        self.apis.push(routes);
-    }
-
-    /// Adds series to `/metrics`.
-    pub fn collect(&mut self, collector: Arc<dyn Collector>) {
-        self.collectors.push(collector);
-    }
-
-    /// The API that owns `path`.
-    pub fn find(&self, path: &str) -> Option<Arc<dyn Routes>> {
-        self.apis.iter().find(|routes| routes.owns(path)).cloned()
-    }
-
-    /// Adds the series of every API to `/metrics`.
-    pub fn write_metrics(&self, text: &mut Text) {
-        for collector in &self.collectors {
-            collector.write_metrics(text);
-        }
-        for routes in &self.apis {
-            routes.write_metrics(text);
-        }
-    }
-}
-
-impl fmt::Debug for RouteTable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RouteTable({} APIs)", self.apis.len())
-    }
 }

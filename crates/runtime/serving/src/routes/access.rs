@@ -16,6 +16,8 @@ pub enum Access {
     User,
     /// Any user in this member's copy of the users, for a route that stays available without a quorum.
     LocalUser,
+    /// A user with the role `root` in this member's copy of the users.
+    LocalRoot,
     /// A user with this role, or `root`.
     Role(&'static str),
     /// A user who may read this key.

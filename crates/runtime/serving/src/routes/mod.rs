@@ -1,7 +1,7 @@
 //! The route table: every HTTP route of a port, with its access rule and its OpenAPI description.
 //!
 //! ```text
-//!   request ──▶ axum picks the Route ──▶ forwarded, if it belongs elsewhere ──▶ Login checks its Access ──▶ handler(caller, request)
+//!   request ──▶ axum picks the Route ──▶ its Interceptor, if any ──▶ Login checks its Access ──▶ handler(caller, request)
 //! ```
 //!
 //! Invariants:
@@ -16,10 +16,12 @@ mod operation;
 mod pattern;
 mod route;
 mod table;
+#[cfg(test)]
+mod tests;
 
 pub use access::{Access, Login, NoLogin};
 pub use openapi::{OPENAPI_PATH, with_openapi};
 pub use operation::{Operation, Schema};
 pub use pattern::path_parameter;
-pub use route::{Forward, Forwarding, Handler, Methods, Outcome, Pending, Route, handler};
+pub use route::{Handler, Intercepted, Interceptor, Methods, Outcome, Pending, Route, handler};
 pub use table::{RouteError, RouteTable};

@@ -170,6 +170,6 @@ fn access_text(access: Access) -> String {
         Access::Role(role) => format!("role {role}"),
         Access::Read(key) => format!("read {key}"),
         Access::Write(key) => format!("write {key}"),
-        Access::Root => "root".to_owned(),
+        Access::Root | Access::LocalRoot => "root".to_owned(),
     }
 }

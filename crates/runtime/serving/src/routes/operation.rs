@@ -19,6 +19,10 @@ enum Source {
 impl Schema {
     /// Any text.
     pub const STRING: Schema = Schema::of::<String>();
+    /// A whole number.
+    pub const INTEGER: Schema = Schema::literal(r#"{"type": "integer"}"#, &[]);
+    /// Anything, such as the bytes of a file.
+    pub const ANY: Schema = Schema::literal("{}", &[]);
     /// The body of every refusal.
     pub const ERROR: Schema = Schema::of::<crate::http::ErrorBody>();
 

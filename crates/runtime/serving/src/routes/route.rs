@@ -45,17 +45,17 @@ pub enum Methods {
     Fallback,
 }
 
-/// Sends requests to the member that can answer them. That member checks the access rule.
-pub trait Forward: Send + Sync + 'static {
-    /// Has another member answer the request, or gives it back.
-    fn forward(&self, request: Request<Body>) -> Pending<'_, Forwarding>;
+/// Sees a request before the login, to forward it to the member that checks and answers it, or to wait until this one can.
+pub trait Interceptor: Send + Sync + 'static {
+    /// Answers the request or gives it back. It has no caller, so it must not answer with data of this member.
+    fn intercept(&self, request: Request<Body>) -> Pending<'_, Intercepted>;
 }
 
-/// What became of a request that might belong to another member.
-pub enum Forwarding {
+/// What became of a request that an [`Interceptor`] has seen.
+pub enum Intercepted {
     /// This member answers it.
-    Local(Request<Body>),
-    /// The other member's answer, or why there is none.
+    Continue(Request<Body>),
+    /// Another member's answer, or why there is none.
     Answered(Response<Body>),
 }
 
@@ -72,7 +72,7 @@ pub struct Route<C> {
     handler: Handler<C>,
     refuse: fn(&Request<Body>, ApiError) -> Response<Body>,
     add_headers: fn(&mut HeaderMap),
-    forward: Option<Arc<dyn Forward>>,
+    interceptor: Option<Arc<dyn Interceptor>>,
 }
 
 impl<C: 'static> Route<C> {
@@ -93,7 +93,7 @@ impl<C: 'static> Route<C> {
             handler,
             refuse,
             add_headers: |_| {},
-            forward: None,
+            interceptor: None,
         }
     }
 
@@ -139,19 +139,19 @@ impl<C: 'static> Route<C> {
         Route { add_headers, ..self }
     }
 
-    /// Offers each request to `forward` first.
+    /// Offers each request to `interceptor` before the login.
     #[must_use]
-    pub fn forwarded(self, forward: Arc<dyn Forward>) -> Route<C> {
-        Route { forward: Some(forward), ..self }
+    pub fn intercepted(self, interceptor: Arc<dyn Interceptor>) -> Route<C> {
+        Route { interceptor: Some(interceptor), ..self }
     }
 
     /// The one way to a handler (AccessFirst).
     pub(super) async fn answer(&self, login: &dyn Login<C>, mut request: Request<Body>) -> Response<Body> {
         request.extensions_mut().insert(Pattern(self.path.clone()));
-        if let Some(forward) = &self.forward {
-            request = match forward.forward(request).await {
-                Forwarding::Local(request) => request,
-                Forwarding::Answered(response) => return response,
+        if let Some(interceptor) = &self.interceptor {
+            request = match interceptor.intercept(request).await {
+                Intercepted::Continue(request) => request,
+                Intercepted::Answered(response) => return response,
             };
         }
         let (head, body) = request.into_parts();

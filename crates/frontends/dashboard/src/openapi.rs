@@ -1,0 +1,75 @@
+//! The OpenAPI operations of the dashboard.
+
+use serving::routes::{Operation, Schema};
+
+use crate::cluster::{Gateways, Overview};
+use crate::keys::{Listing, Value};
+use crate::session::{Credentials, Login, Session};
+
+/// `GET /althing/v1/dashboard/session`.
+pub(crate) fn dashboard_session() -> Operation {
+    Operation::new("dashboard", "dashboardSession", "Who the caller is; answers without credentials too")
+        .response(200, "The caller.", Schema::of::<Session>())
+}
+
+/// `POST /althing/v1/dashboard/session`.
+pub(crate) fn dashboard_log_in() -> Operation {
+    Operation::new("dashboard", "dashboardLogIn", "Exchange a password for a token")
+        .body(Schema::of::<Credentials>())
+        .response(200, "The token.", Schema::of::<Login>())
+}
+
+/// `GET /althing/v1/dashboard/cluster`.
+pub(crate) fn dashboard_cluster() -> Operation {
+    Operation::new(
+        "dashboard",
+        "dashboardCluster",
+        "Every member's state and counters, and the keyspaces' leaders; needs no quorum",
+    )
+    .response(200, "Ids are hexadecimal.", Schema::of::<Overview>())
+}
+
+/// `GET /althing/v1/dashboard/gateways`.
+pub(crate) fn dashboard_gateways() -> Operation {
+    Operation::new(
+        "dashboard",
+        "dashboardGateways",
+        "The counters and breakers of each member's gateway, for the routes that the caller may read",
+    )
+    .response(200, "Up to 200 routes for each gateway.", Schema::of::<Gateways>())
+}
+
+/// `GET /althing/v1/dashboard/keys`.
+pub(crate) fn dashboard_keys() -> Operation {
+    Operation::new(
+        "dashboard",
+        "dashboardKeys",
+        "List a page of the keys that the caller may read, as this member has applied them",
+    )
+    .query("keyspace", Schema::STRING, "An etcd or Redis keyspace; by default `default`.")
+    .query("db", Schema::INTEGER, "The Redis database; by default 0.")
+    .query("prefix", Schema::STRING, "Only keys that start with this. \\xNN is a byte, and \\\\ a backslash.")
+    .query("cursor", Schema::STRING, "The previous page's next.")
+    .response(
+        200,
+        "In etcd, keys that share their next segment up to a slash are one folder.",
+        Schema::of::<Listing>(),
+    )
+}
+
+/// `GET /althing/v1/dashboard/value`.
+pub(crate) fn dashboard_value() -> Operation {
+    Operation::new(
+        "dashboard",
+        "dashboardValue",
+        "Read the start of one value, as this member has applied it",
+    )
+    .query("keyspace", Schema::STRING, "An etcd or Redis keyspace; by default `default`.")
+    .query("db", Schema::INTEGER, "The Redis database; by default 0.")
+    .required_query("key", Schema::STRING, "The key. \\xNN is a byte, and \\\\ a backslash.")
+    .response(
+        200,
+        "An etcd key has its revisions and lease too; a Redis key its kind, len, ttl_ms and up to 100 items.",
+        Schema::of::<Value>(),
+    )
+}

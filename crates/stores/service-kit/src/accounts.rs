@@ -1,0 +1,178 @@
+//! The one check of passwords, tokens, certificates and roles, for every port of a member.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use kv::{Caller, Permission, ROOT, ReadError, Secret};
+use kv_store::{Handle, StateEngine};
+use serving::Peer;
+use serving::access_log::{AccessLog, Client};
+use serving::login::{Bearer, PasswordError, Passwords, Tokens};
+
+/// This member's copy of the users. Nothing here waits for a quorum: [`Users`](crate::Users) does, and etcd's API does with its own
+/// deadlines and errors. Clones share the tokens and the pause after wrong passwords.
+#[derive(Clone)]
+pub struct Accounts(Arc<Parts>);
+
+struct Parts {
+    reader: kv::Reader<StateEngine>,
+    tokens: Tokens,
+    passwords: Passwords,
+    access_log: Arc<AccessLog>,
+}
+
+/// Why a password or a request for a token was refused.
+#[derive(Debug, thiserror::Error)]
+pub enum AccountError {
+    /// The name or the password is wrong.
+    #[error("wrong user name or password")]
+    WrongPassword,
+    /// There are no tokens while authentication is off.
+    #[error("authentication is off")]
+    AuthenticationOff,
+    /// `--auth-token jwt` has only a public key.
+    #[error("this member has no key to sign tokens with")]
+    NoSigningKey,
+    /// The password was not checked.
+    #[error(transparent)]
+    Password(#[from] PasswordError),
+    /// The users cannot be read.
+    #[error(transparent)]
+    Read(#[from] ReadError),
+}
+
+/// What a caller's roles allow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Granted {
+    /// Authentication is on, and the caller is anonymous or its login is void.
+    Nothing,
+    /// The permissions of all its roles.
+    Some(Vec<Permission>),
+    /// It has the role `root`, or authentication is off.
+    Everything,
+}
+
+impl Accounts {
+    /// The users in the keyspace `default`.
+    pub fn new(default: &Handle, tokens: Tokens, passwords: Passwords) -> Accounts {
+        let reader = default.reader().by(Caller::Server);
+        Accounts(Arc::new(Parts { reader, tokens, passwords, access_log: Arc::default() }))
+    }
+
+    /// Where every port records logins, denials and reads, for intrusion detection.
+    pub fn access_log(&self) -> &Arc<AccessLog> {
+        &self.0.access_log
+    }
+
+    /// Whether authentication is on.
+    pub fn is_enabled(&self) -> bool {
+        self.0.reader.auth_status().enabled
+    }
+
+    /// The hash to store for a new password.
+    ///
+    /// # Errors
+    /// [`PasswordError`].
+    pub async fn hash(&self, password: String) -> Result<bytes::Bytes, PasswordError> {
+        self.0.passwords.hash(password).await
+    }
+
+    /// Checks a password.
+    ///
+    /// # Errors
+    /// It is wrong, or could not be checked.
+    pub async fn check_password(
+        &self,
+        from: IpAddr,
+        name: &str,
+        password: String,
+    ) -> Result<Bearer, AccountError> {
+        // Read before the password: if that changes in between, the login is void.
+        let revision = self.0.reader.auth_status().revision;
+        let hash = self.0.reader.user(name)?.and_then(|user| user.password).map(|Secret(hash)| hash);
+        let checked = self.0.passwords.check(from, name, password, hash).await;
+        // Clients may be given passwords before authentication is turned on.
+        if self.is_enabled() {
+            self.0.access_log.password_checked(Client { address: from, user: Some(name) }, checked);
+        }
+        if !checked? {
+            tracing::info!(target: "audit", %from, user = name, "a wrong name or password");
+            return Err(AccountError::WrongPassword);
+        }
+        Ok(Bearer { name: name.into(), revision })
+    }
+
+    /// Exchanges a password for a token.
+    ///
+    /// # Errors
+    /// [`AccountError`].
+    pub async fn issue_token(
+        &self,
+        from: IpAddr,
+        name: &str,
+        password: String,
+    ) -> Result<String, AccountError> {
+        if !self.is_enabled() {
+            return Err(AccountError::AuthenticationOff);
+        }
+        let bearer = self.check_password(from, name, password).await?;
+        let secret = self.0.reader.token_secret()?.ok_or(AccountError::AuthenticationOff)?;
+        self.0.tokens.issue(&secret.0, &bearer).ok_or(AccountError::NoSigningKey)
+    }
+
+    /// The user of a token; `None` if it is forged, has expired, is older than its user's password, or names an unknown user.
+    ///
+    /// # Errors
+    /// The users cannot be read.
+    pub fn check_token(&self, token: &str) -> Result<Option<Caller>, ReadError> {
+        let Parts { reader, tokens, .. } = &*self.0;
+        let caller = |Bearer { name, revision }| Some(Caller::User { name, revision });
+        let revision = reader.auth_status().revision;
+        if let Some(bearer) = tokens.recall(token, revision) {
+            return Ok(caller(bearer));
+        }
+        let Some(secret) = reader.token_secret()? else { return Ok(None) };
+        let Some(found) = tokens.verify(&secret.0, token) else { return Ok(None) };
+        if reader.user(&found.0.name)?.is_none_or(|user| user.since > found.0.revision) {
+            return Ok(None);
+        }
+        tokens.remember(token, &found, revision);
+        Ok(caller(found.0))
+    }
+
+    /// The user that a client's certificate names.
+    pub fn check_certificate(&self, peer: &Peer) -> Option<Caller> {
+        let name = peer.common_name.clone()?;
+        Some(Caller::User { name, revision: self.0.reader.auth_status().revision })
+    }
+
+    /// What the roles of `caller` allow now.
+    ///
+    /// # Errors
+    /// The users cannot be read.
+    pub fn granted(&self, caller: &Caller) -> Result<Granted, ReadError> {
+        let (name, revision) = match caller {
+            _ if !self.is_enabled() => return Ok(Granted::Everything),
+            Caller::Server => return Ok(Granted::Everything),
+            Caller::Nobody => return Ok(Granted::Nothing),
+            Caller::User { name, revision } => (name, *revision),
+        };
+        let Some(user) = self.0.reader.user(name)?.filter(|user| user.since <= revision) else {
+            return Ok(Granted::Nothing);
+        };
+        if user.roles.iter().any(|role| role == ROOT) {
+            return Ok(Granted::Everything);
+        }
+        let mut permissions = Vec::new();
+        for role in &user.roles {
+            permissions.extend(self.0.reader.role(role)?.unwrap_or_default());
+        }
+        Ok(Granted::Some(permissions))
+    }
+}
+
+impl std::fmt::Debug for Accounts {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Accounts")
+    }
+}
