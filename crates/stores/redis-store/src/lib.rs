@@ -7,6 +7,7 @@
 //!
 //! Not here: any client protocol.
 
+mod backup;
 mod binding;
 mod export;
 mod layout;
@@ -19,8 +20,8 @@ mod rights;
 mod service;
 mod shard;
 
+pub use backup::{RdbKeyspace, RedisBackup, check_databases, import_batches};
 pub use binding::Listener;
-pub use export::RdbExport;
 pub use layout::layout_of;
 pub use link::{Link, Observer};
 pub use model::{MODEL, RedisModel};

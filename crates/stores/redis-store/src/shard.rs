@@ -51,6 +51,15 @@ pub enum RunError {
     Unknown,
 }
 
+impl From<RunError> for service_kit::ApiError {
+    fn from(error: RunError) -> service_kit::ApiError {
+        match error {
+            RunError::Unavailable(reason) => service_kit::StoreError::Unavailable(reason).into(),
+            RunError::Unknown => service_kit::StoreError::Unknown.into(),
+        }
+    }
+}
+
 /// What front-ends look up in a shard, as one replica has applied it.
 #[derive(Clone, Debug)]
 pub struct Summary {

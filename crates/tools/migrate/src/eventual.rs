@@ -17,10 +17,11 @@ use eventual::messages::RowPage;
 use eventual_store::Row;
 use serde_json::json;
 use sha2::{Digest, Sha256};
-use tempfile::NamedTempFile;
+use tonic::async_trait;
 use types::Wire;
 
-use crate::file::{magic, unreadable};
+use crate::file::{magic, replace, unreadable, unwritable};
+use crate::format::{BackupFile, Format, Verified};
 use client::Client;
 use client::eventual::Target;
 use report::failure::{Failure, Outcome};
@@ -41,25 +42,69 @@ struct Pages {
     digest: Sha256,
 }
 
-impl Backup {
-    /// Whether the file starts like one.
-    ///
-    /// # Errors
-    /// It cannot be read or decrypted.
-    pub fn is_backup(path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
+/// The keys and versions of an eventual keyspace.
+pub struct EventualFormat;
+
+#[async_trait(?Send)]
+impl Format for EventualFormat {
+    fn model(&self) -> Option<&'static str> {
+        Some(keyspaces::EVENTUAL)
+    }
+
+    fn extension(&self) -> &'static str {
+        "eventual"
+    }
+
+    fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
         Ok(magic(path, keys)? == Some(MAGIC))
     }
 
-    /// Saves a keyspace. The file gets its name only once it is verified and durable.
-    ///
-    /// # Errors
-    /// A member of the ring does not answer, or the file cannot be written.
-    pub async fn save(target: &Target, path: &Path, keys: Option<&Keyring>) -> Result<Backup, Failure> {
-        let cannot = |error| Failure::new(format_args!("cannot write {}: {error}", path.display()));
-        let directory =
-            path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let mut file = NamedTempFile::new_in(directory).map_err(cannot)?;
-        let (mut writer, mut digest) = (FileWriter::new(&mut file, keys).map_err(cannot)?, Sha256::new());
+    async fn matches_keyspace(&self, client: &Client) -> Result<bool, Failure> {
+        Ok(Target::find(client).await?.is_some())
+    }
+
+    async fn save(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
+        let target = Target::open(client).await?;
+        let verified = replace(path, async |file| {
+            Backup::write(&target, file.as_file_mut(), path, keys).await?;
+            Backup::read(file.path(), keys)
+        });
+        Ok(Box::new(Backup { path: path.to_owned(), ..verified.await? }))
+    }
+
+    fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
+        Ok(Box::new(Backup::read(path, keys)?))
+    }
+}
+
+#[async_trait(?Send)]
+impl BackupFile for Backup {
+    fn model(&self) -> &str {
+        keyspaces::EVENTUAL
+    }
+
+    fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+        self.print(client, what, keyspace)
+    }
+
+    async fn check_target(&self, client: &Client) -> Result<(), Failure> {
+        Backup::empty_target(client).await.map(drop)
+    }
+
+    async fn restore(&self, client: &Client) -> Result<(), Failure> {
+        self.upload(client).await
+    }
+}
+
+impl Backup {
+    async fn write(
+        target: &Target,
+        file: &mut File,
+        path: &Path,
+        keys: Option<&Keyring>,
+    ) -> Result<(), Failure> {
+        let cannot = |error| unwritable(path, &error);
+        let (mut writer, mut digest) = (FileWriter::new(file, keys).map_err(cannot)?, Sha256::new());
         let mut write = |bytes: &[u8]| {
             digest.update(bytes);
             writer.write_all(bytes).map_err(cannot)
@@ -76,13 +121,7 @@ impl Backup {
             cursor = next;
         }
         write(&0_u32.to_le_bytes())?;
-        writer.write_all(&digest.finalize()).and_then(|()| writer.finish()).map_err(cannot)?;
-
-        let verified = Backup::read(file.path(), keys)?;
-        file.as_file().sync_all().map_err(cannot)?;
-        file.persist(path).map_err(|error| cannot(error.error))?;
-        File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
-        Ok(Backup { path: path.to_owned(), ..verified })
+        writer.write_all(&digest.finalize()).and_then(|()| writer.finish()).map_err(cannot)
     }
 
     /// Verifies a file.
@@ -127,7 +166,7 @@ impl Backup {
     ///
     /// # Errors
     /// As for [`empty_target`](Backup::empty_target), or the keyspace refuses a page.
-    pub async fn restore(&self, client: &Client) -> Result<(), Failure> {
+    async fn upload(&self, client: &Client) -> Result<(), Failure> {
         let target = Backup::empty_target(client).await?;
         let cannot = |error| unreadable(self.path.display(), error);
         let mut pages = Pages::open(&self.path, self.encryption.as_ref()).map_err(cannot)?;
@@ -143,7 +182,7 @@ impl Backup {
     ///
     /// # Errors
     /// Standard output cannot be written.
-    pub fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+    fn print(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
         if !client.json {
             return output::line(format_args!("{what}: {} keys of an eventual keyspace", self.keys));
         }

@@ -48,7 +48,7 @@ impl Dump {
     ///
     /// # Errors
     /// Standard output cannot be written.
-    pub fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+    pub fn print(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
         let (file, now_ms) = (&self.0, redis_store::unix_ms());
         let expired = file.keys.iter().filter(|key| key.expires_ms.is_some_and(|ms| ms < now_ms)).count();
         let (keys, libraries) = (file.keys.len() - expired, file.libraries.len());

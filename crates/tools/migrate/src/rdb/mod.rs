@@ -1,45 +1,116 @@
-//! RDB files into and out of Redis keyspaces: `althing import`, `althing snapshot`, and the API that they call.
+//! RDB files into and out of Redis keyspaces.
 //!
 //! ```text
-//!   a file, or source.rs: redis:// ──▶ Dump (verified whole) ──▶ upload.rs ──▶ a member  ──▶ the shards' logs
-//!   a file ◀── download.rs ◀── a member  ◀── the shards' states
+//!   a file, or source.rs: redis:// ──▶ Dump (verified whole) ──▶ upload.rs ──▶ the keyspace's API ──▶ a file
 //! ```
 
-mod download;
 mod dump;
 mod source;
-mod target;
 mod upload;
 
-pub use download::{save, save_body};
-pub use dump::Dump;
-pub use target::Target;
-pub use upload::upload;
+pub use source::is_url;
 
-use encryption::Keyring;
+use std::path::Path;
 
 use client::Client;
+use client::rdb::Contents;
+use encryption::Keyring;
 use report::failure::{Failure, Outcome};
+use tonic::async_trait;
 
-/// Whether `althing import` was given an RDB file or the URL of a Redis server.
-///
-/// # Errors
-/// The file cannot be read or decrypted.
-pub fn is_source(source: &str, keys: Option<&Keyring>) -> Result<bool, Failure> {
-    Ok(source::is_url(source) || Dump::is_rdb(source.as_ref(), keys)?)
+use crate::file::save_body;
+use crate::format::{BackupFile, Format, Verified};
+use crate::target;
+use dump::Dump;
+use upload::upload;
+
+type Target = target::Target<Contents>;
+
+impl target::Contents for Contents {
+    const MODEL: &str = redis_store::MODEL;
+    const TITLE: &str = "Redis";
+    const PATH: &str = client::rdb::PATH;
+    const HOW_TO_EMPTY: &str = "use a new keyspace, or empty it with FLUSHALL and FUNCTION FLUSH";
+
+    fn describe(&self) -> Option<String> {
+        let Contents { keys, libraries, .. } = *self;
+        (keys > 0 || libraries > 0).then(|| format!("{keys} keys and {libraries} function libraries"))
+    }
 }
 
-/// Imports into the client's keyspace, or into `redis`.
+/// Redis's own file format.
+pub struct RdbFormat;
+
+#[async_trait(?Send)]
+impl Format for RdbFormat {
+    fn model(&self) -> Option<&'static str> {
+        Some(redis_store::MODEL)
+    }
+
+    fn extension(&self) -> &'static str {
+        "rdb"
+    }
+
+    fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
+        Dump::is_rdb(path, keys)
+    }
+
+    async fn matches_keyspace(&self, client: &Client) -> Result<bool, Failure> {
+        Ok(Target::find(client).await?.is_some())
+    }
+
+    async fn save(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
+        let body = Target::open(client).await?.get("rdb").await?;
+        Ok(Box::new(save_body(body, path, keys, Dump::read).await?))
+    }
+
+    fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
+        Ok(Box::new(Dump::read(path, keys)?))
+    }
+
+    async fn import(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
+        import(client, async { Dump::read(path, keys) }).await
+    }
+}
+
+#[async_trait(?Send)]
+impl BackupFile for Dump {
+    fn model(&self) -> &str {
+        redis_store::MODEL
+    }
+
+    fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+        self.print(client, what, keyspace)
+    }
+
+    async fn check_target(&self, client: &Client) -> Result<(), Failure> {
+        Target::empty(client).await.map(drop)
+    }
+
+    async fn restore(&self, client: &Client) -> Result<(), Failure> {
+        upload(&Target::empty(client).await?, self).await
+    }
+
+    fn require_checksum(&self, name: &str) -> Result<(), Failure> {
+        match self.is_verified() {
+            true => Ok(()),
+            false => Err(Failure::new(format_args!("{name} has no checksum: it is damaged"))),
+        }
+    }
+}
+
+/// Imports the data of a running Redis into the client's keyspace, or into `redis`.
 ///
 /// # Errors
-/// The source cannot be read or is damaged, the keyspace is not empty, or it refuses something.
-pub async fn import(client: &Client, source: &str, keys: Option<&Keyring>) -> Outcome {
+/// The source cannot be read, the keyspace is not empty, or it refuses something.
+pub async fn import_url(client: &Client, url: &str) -> Outcome {
+    import(client, source::fetch(url)).await
+}
+
+/// The keyspace is checked first, since the source may take long to read.
+async fn import(client: &Client, dump: impl Future<Output = Result<Dump, Failure>>) -> Outcome {
     let target = Target::empty(client).await?;
-    let dump = if source::is_url(source) {
-        source::fetch(source).await?
-    } else {
-        Dump::read(source.as_ref(), keys)?
-    };
+    let dump = dump.await?;
     upload(&target, &dump).await?;
-    dump.report(client, "imported", None)
+    dump.print(client, "imported", None)
 }

@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use url::Url;
 
-use super::download::{SILENCE_MAX, bytes_bar};
 use super::dump::Dump;
+use crate::file::{SILENCE_MAX, bytes_bar};
 use report::failure::Failure;
 
 const PORT: u16 = 6379;
@@ -31,7 +31,8 @@ struct Server {
 
 struct Connection<S>(BufReader<S>);
 
-pub(super) fn is_url(source: &str) -> bool {
+/// Whether `source` names a Redis server.
+pub fn is_url(source: &str) -> bool {
     source.starts_with("redis://") || source.starts_with("rediss://")
 }
 

@@ -1,30 +1,104 @@
-//! Backups of ZooKeeper keyspaces, and loading an image into one: `althing snapshot` and `althing import`.
+//! Backups of ZooKeeper keyspaces, and loading an image into one.
 //!
 //! ```text
-//!   a file ◀── download ◀── the keyspace's API ◀── upload ◀── Image (verified whole) ◀── a file
+//!   a file ──▶ Image (verified whole) ──▶ upload ──▶ the keyspace's API ──▶ a file
 //! ```
 
 mod file;
-mod target;
-mod transfer;
 
-pub use file::{is_image, read, report};
-pub use target::Target;
-pub use transfer::{save, upload};
+pub use file::report;
 
 use std::path::Path;
 
-use encryption::Keyring;
-
+use bytes::Bytes;
 use client::Client;
-use report::failure::Outcome;
+use encryption::Keyring;
+use report::failure::{Failure, Outcome};
+use report::output;
+use tonic::async_trait;
+use znodes::Image;
+use zookeeper::{IMPORT_PART_BYTES_MAX, Summary};
 
-/// Restores a backup into the client's keyspace, or into `zookeeper`.
+use crate::file::save_body;
+use crate::format::{BackupFile, Format, Verified};
+use crate::target;
+
+/// A ZooKeeper keyspace that exists.
+pub type Target = target::Target<Summary>;
+
+impl target::Contents for Summary {
+    const MODEL: &str = znode_store::MODEL;
+    const TITLE: &str = "ZooKeeper";
+    const PATH: &str = zookeeper::API_PATH;
+    const HOW_TO_EMPTY: &str = "use a new keyspace, or delete this one and create it again";
+
+    fn describe(&self) -> Option<String> {
+        (!self.is_empty).then(|| format!("{} nodes", self.nodes))
+    }
+}
+
+/// The nodes and sessions of a ZooKeeper keyspace.
+pub struct ImageFormat;
+
+#[async_trait(?Send)]
+impl Format for ImageFormat {
+    fn model(&self) -> Option<&'static str> {
+        Some(znode_store::MODEL)
+    }
+
+    fn extension(&self) -> &'static str {
+        "znodes"
+    }
+
+    fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
+        file::is_image(path, keys)
+    }
+
+    async fn matches_keyspace(&self, client: &Client) -> Result<bool, Failure> {
+        Ok(Target::find(client).await?.is_some())
+    }
+
+    async fn save(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
+        let body = Target::open(client).await?.get("image").await?;
+        Ok(Box::new(save_body(body, path, keys, file::read).await?))
+    }
+
+    fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
+        Ok(Box::new(file::read(path, keys)?))
+    }
+}
+
+#[async_trait(?Send)]
+impl BackupFile for Image {
+    fn model(&self) -> &str {
+        znode_store::MODEL
+    }
+
+    fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+        report(client, self, what, keyspace)
+    }
+
+    async fn check_target(&self, client: &Client) -> Result<(), Failure> {
+        Target::empty(client).await.map(drop)
+    }
+
+    async fn restore(&self, client: &Client) -> Result<(), Failure> {
+        upload(&Target::empty(client).await?, self).await
+    }
+}
+
+/// Loads an image into an empty keyspace, whole or not at all.
 ///
 /// # Errors
-/// The file cannot be read or is damaged, the keyspace is not empty, or it refuses the file.
-pub async fn restore(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
-    let image = read(path, keys)?;
-    upload(&Target::empty(client).await?, &image).await?;
-    report(client, &image, "imported", None)
+/// The keyspace refuses it, or does not answer.
+pub async fn upload(target: &Target, image: &Image) -> Result<(), Failure> {
+    let (file, upload) = (Bytes::from(image.to_file()), rand::random::<u64>());
+    let parts = file.chunks(IMPORT_PART_BYTES_MAX);
+    let bar = output::progress_bar(parts.len() as u64, "MiB");
+    // An empty part ends the file.
+    for (index, part) in bar.wrap_iter(parts).chain([&[][..]]).enumerate() {
+        target.post(&format!("import?upload={upload}&part={index}"), &[file.slice_ref(part)]).await?;
+    }
+    bar.finish_and_clear();
+    Ok(())
 }

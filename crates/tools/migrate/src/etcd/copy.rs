@@ -87,7 +87,7 @@ fn merged(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::import::batch::{of_revision, revision_of};
+    use crate::etcd::batch::{of_revision, revision_of};
 
     #[test]
     fn inferred_deletes_fit_into_the_compacted_revisions() {

@@ -1,7 +1,6 @@
 //! Downloading the snapshot of a running member, etcd's or ours.
 
 use std::fs::File;
-use std::path::Path;
 
 use encryption::{FileWriter, Keyring};
 use etcd::proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
@@ -12,26 +11,6 @@ use super::remote::probe;
 use super::snapshot::Snapshot;
 use client::{Channel, Client, refused};
 use report::failure::Failure;
-
-/// Saves the snapshot. The file gets its name only once it is verified and durable, so a failure leaves an older backup in place.
-///
-/// # Errors
-/// As for [`download`].
-pub(super) async fn save(channel: Channel, path: &Path, keys: Option<&Keyring>) -> Result<Snapshot, Failure> {
-    let cannot = |error| Failure::new(format_args!("cannot write {}: {error}", path.display()));
-    let directory = parent(path);
-    let mut file = NamedTempFile::new_in(directory).map_err(cannot)?;
-    let snapshot = download(channel, &mut file, keys).await?;
-    file.as_file().sync_all().map_err(cannot)?;
-    file.persist(path).map_err(|error| cannot(error.error))?;
-    File::open(directory).and_then(|directory| directory.sync_all()).map_err(cannot)?;
-    Ok(snapshot)
-}
-
-/// The directory that holds `path`.
-pub(super) fn parent(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
 
 /// Makes the member apply all that has been acknowledged, by a linearizable read.
 ///

@@ -14,9 +14,8 @@ use keyspaces::{DEFAULT, EVENTUAL, RESTORING_OPTION, SYSTEM};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::backup_file::BackupFile;
-use super::download::parent;
-use super::target::Target;
+use crate::file::parent;
+use crate::format::{self, Verified};
 use client::Client;
 use client::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
 use client::placement::{DrainState, Placement, Role};
@@ -52,7 +51,7 @@ impl Entry {
         // A manifest's name must not lead out of the directory.
         keyspaces::check_name(&self.name)
             .map_err(|rule| Failure::new(format_args!("keyspace {:?}: {rule}", self.name)))?;
-        Ok(directory.join(&self.name).with_extension(BackupFile::extension(&self.model)?))
+        Ok(directory.join(&self.name).with_extension(format::of_model(&self.model).extension()))
     }
 }
 
@@ -87,13 +86,8 @@ pub async fn save(client: &Client, directory: &Path, keys: Option<&Keyring>) -> 
     let manifest = Manifest { format: FORMAT, keyspaces: ready.map(entry).collect() };
     let mut files = Vec::new();
     for entry in &manifest.keyspaces {
-        let saved = BackupFile::save(
-            &client.in_keyspace(&entry.name),
-            &entry.model,
-            &entry.path(partial.path())?,
-            keys,
-        )
-        .await;
+        let (client, path) = (client.in_keyspace(&entry.name), entry.path(partial.path())?);
+        let saved = format::of_model(&entry.model).save_latest(&client, &path, keys).await;
         files.push(saved.map_err(|failure| of_keyspace(entry, &failure))?);
     }
     let mut file = File::create(partial.path().join(MANIFEST)).map_err(cannot)?;
@@ -135,14 +129,14 @@ pub(super) async fn restore(client: &Client, directory: &Path, keys: Option<&Key
     report(client, &backup)
 }
 
-async fn write(client: &Client, backup: &[(Entry, BackupFile)], missing: &[&Entry]) -> Result<(), Failure> {
+async fn write(client: &Client, backup: &[(Entry, Verified)], missing: &[&Entry]) -> Result<(), Failure> {
     let patient = client.with_timeout(CHANGE_TIMEOUT);
     for entry in missing {
         let created = patient.api_send::<Value>(Method::POST, PATH, &create_request(entry)).await;
         created.map_err(|failure| of_keyspace(entry, &failure.into()))?;
     }
     for (entry, file) in backup {
-        file.restore_data(&client.in_keyspace(&entry.name))
+        file.restore(&client.in_keyspace(&entry.name))
             .await
             .map_err(|failure| of_keyspace(entry, &failure))?;
     }
@@ -150,8 +144,8 @@ async fn write(client: &Client, backup: &[(Entry, BackupFile)], missing: &[&Entr
         patient.api_send::<Value>(Method::POST, &format!("{PATH}/{SYSTEM}/restored"), &()).await?;
     }
     // Last, because it may turn authentication on.
-    match backup.iter().find(|(entry, _)| entry.name == DEFAULT).and_then(|(_, file)| file.auth()) {
-        Some(auth) => Target::of(client).finish(&[], auth).await,
+    match backup.iter().find(|(entry, _)| entry.name == DEFAULT) {
+        Some((_, file)) => file.restore_users(client).await,
         None => Ok(()),
     }
 }
@@ -159,7 +153,7 @@ async fn write(client: &Client, backup: &[(Entry, BackupFile)], missing: &[&Entr
 async fn check_target(
     client: &Client,
     entry: &Entry,
-    file: &BackupFile,
+    file: &Verified,
     found: &KeyspaceInfo,
 ) -> Result<(), Failure> {
     if entry.name == SYSTEM {
@@ -217,7 +211,7 @@ fn create_request(entry: &Entry) -> CreateRequest {
     }
 }
 
-fn read(directory: &Path, keys: Option<&Keyring>) -> Result<Vec<(Entry, BackupFile)>, Failure> {
+fn read(directory: &Path, keys: Option<&Keyring>) -> Result<Vec<(Entry, Verified)>, Failure> {
     let path = directory.join(MANIFEST);
     let refuse =
         |why: &dyn std::fmt::Display| Failure::new(format_args!("cannot read {}: {why}", path.display()));
@@ -230,14 +224,24 @@ fn read(directory: &Path, keys: Option<&Keyring>) -> Result<Vec<(Entry, BackupFi
         )));
     }
     let verified = |entry: Entry| {
-        let file = BackupFile::read(&entry.model, &entry.path(directory)?, keys)?;
+        let path = entry.path(directory)?;
+        let (file, name) = (format::of_model(&entry.model).read(&path, keys)?, path.display().to_string());
+        file.require_checksum(&name)?;
+        if file.model() != entry.model {
+            let (found, listed) = (file.model(), &entry.model);
+            return Err(Failure::new(format_args!(
+                "{name} has the model {found}, and the manifest says {listed}"
+            )));
+        }
         Ok((entry, file))
     };
     manifest.keyspaces.into_iter().map(verified).collect()
 }
 
-fn report(client: &Client, backup: &[(Entry, BackupFile)]) -> Outcome {
-    backup.iter().try_for_each(|(entry, file)| file.report(client, &entry.name).map(drop))?;
+fn report(client: &Client, backup: &[(Entry, Verified)]) -> Outcome {
+    backup
+        .iter()
+        .try_for_each(|(entry, file)| file.report(client, &entry.name, Some(&entry.name)).map(drop))?;
     Ok(ExitCode::SUCCESS)
 }
 

@@ -1,0 +1,171 @@
+//! Serves `/althing/v1/backup/KEYSPACE`: the export and import of a keyspace of any model. [`client::backup`] has the format.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::backup::{Decoder, Encoder, PATH};
+use forwarding::{Forwarder, Target};
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use http::{HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use keyspaces::{DEFAULT, ETCD, Keyspaces};
+use service_kit::{ApiError, Backup, BackupMethod, Identity, Route, json};
+use serving::http::Body;
+use serving::routes::{Access, Operation, Outcome, Schema, handler};
+
+use crate::keyspace::refusal;
+
+const MEDIA_TYPE: &str = "application/octet-stream";
+/// The longest silence in an upload.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// The API for backups.
+pub struct BackupRoutes {
+    /// Finds the keyspace.
+    pub keyspaces: Keyspaces,
+    /// Reaches the hosts of a placed keyspace.
+    pub forwarder: Forwarder,
+    /// By the name of the model.
+    pub models: BTreeMap<String, BackupMethod>,
+}
+
+impl BackupRoutes {
+    /// Both need role `root`.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let path = format!("{PATH}{{keyspace}}");
+        let routes = vec![
+            Route::get(&path, Access::Root, Some(describe_export()), handler(self, Self::export)),
+            Route::put(&path, Access::Root, Some(describe_import()), handler(self, Self::import)),
+        ];
+        self.forwarder.to_hosts(routes, |request, _| Some(Target::first_shard(keyspace_of(request))))
+    }
+
+    async fn export(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let name = keyspace_of(&request);
+        let (model, backup) = self.find(&name).await?;
+        let (encoder, header) = Encoder::start(&model).map_err(ApiError::conflict)?;
+        let mut response = Response::new(encode(encoder, header, backup.export(&name).await?));
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        Ok(response)
+    }
+
+    async fn import(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = keyspace_of(&request);
+        let is_dry_run = json::query(&request, "dry_run").map_or(Ok(false), |text| text.parse());
+        let is_dry_run =
+            is_dry_run.map_err(|_| ApiError::invalid("the parameter dry_run must be true or false"))?;
+        let (model, backup) = self.find(&name).await?;
+        let (mut body, mut decoder) = (request.into_body(), Decoder::default());
+        while decoder.model().is_none() {
+            if !receive(&mut body, &mut decoder).await.map_err(ApiError::invalid)? {
+                return Err(ApiError::invalid("the body is not the backup of a keyspace"));
+            }
+        }
+        if let Some(other) = decoder.model().filter(|other| *other != model) {
+            return Err(ApiError::conflict(format_args!(
+                "the keyspace {name:?} has the model {model}, and the backup {other}"
+            )));
+        }
+        if !backup.is_empty(&name).await? {
+            return Err(ApiError::conflict(format_args!("the keyspace {name:?} is not empty")));
+        }
+        if !is_dry_run {
+            backup.import(&name, decode(decoder, body)).await.map_err(after_partial_import)?;
+            tracing::info!(target: "audit", by = caller.name(), keyspace = name, "restored a keyspace");
+        }
+        Ok(json::ok(&serde_json::json!({})))
+    }
+
+    /// The keyspace's model, and what exports and imports it.
+    async fn find(&self, name: &str) -> Result<(String, &dyn Backup), ApiError> {
+        let model = match name {
+            DEFAULT => ETCD.to_owned(),
+            _ => self.keyspaces.locate_current(name).await.map_err(refusal)?.keyspace.model,
+        };
+        match self.models.get(&model) {
+            Some(BackupMethod::Streams(backup)) => Ok((model, backup.as_ref())),
+            Some(BackupMethod::ByClient) => Err(ApiError::conflict(format_args!(
+                "the keyspace {name:?} has the model {model}, which is backed up by its own API: use althing snapshot"
+            ))),
+            None => Err(ApiError::conflict(format_args!("this member does not have the model {model}"))),
+        }
+    }
+}
+
+fn keyspace_of(request: &Request<Body>) -> String {
+    request.uri().path().strip_prefix(PATH).unwrap_or_default().to_owned()
+}
+
+/// 503 tells a client that its request had no effect, which is not known once an import has begun.
+fn after_partial_import(error: ApiError) -> ApiError {
+    match error.status {
+        StatusCode::SERVICE_UNAVAILABLE => {
+            ApiError::new(StatusCode::GATEWAY_TIMEOUT, "unknown_outcome", error)
+        }
+        _ => error,
+    }
+}
+
+/// The checksum follows only if `data` has ended without an error.
+fn encode(encoder: Encoder, header: Bytes, data: Body) -> Body {
+    let rest = stream::try_unfold(Some((encoder, data)), |state| async move {
+        let Some((mut encoder, mut data)) = state else { return Ok(None) };
+        let Some(frame) = data.frame().await else { return Ok(Some((encoder.finish(), None))) };
+        let chunk = frame?.into_data().unwrap_or_default();
+        encoder.update(&chunk);
+        io::Result::Ok(Some((chunk, Some((encoder, data)))))
+    });
+    BodyExt::boxed_unsync(StreamBody::new(stream::iter([Ok(header)]).chain(rest).map_ok(Frame::data)))
+}
+
+/// The model's data. It ends with an error unless the checksum matches.
+fn decode(decoder: Decoder, body: Body) -> Body {
+    let data = stream::try_unfold((decoder, body), |(mut decoder, mut body)| async move {
+        loop {
+            let data = decoder.take_data();
+            if !data.is_empty() {
+                return Ok(Some((Frame::data(data), (decoder, body))));
+            }
+            if !receive(&mut body, &mut decoder).await? {
+                return decoder.finish().map(|_| None);
+            }
+        }
+    });
+    BodyExt::boxed_unsync(StreamBody::new(data))
+}
+
+/// Moves one frame into the decoder. False at the end.
+async fn receive(body: &mut Body, decoder: &mut Decoder) -> io::Result<bool> {
+    let Some(frame) = tokio::time::timeout(SILENCE_MAX, body.frame()).await? else { return Ok(false) };
+    decoder.push(&frame?.into_data().unwrap_or_default())?;
+    Ok(true)
+}
+
+fn describe_export() -> Operation {
+    Operation::new("backup", "exportKeyspace", "Download the backup of a keyspace")
+        .path("keyspace", Schema::STRING, "A keyspace of any model but etcd.")
+        .response_as(
+            200,
+            "The file. It ends with a checksum, which althing snapshot status verifies.",
+            MEDIA_TYPE,
+            Schema::ANY,
+        )
+        .error(404, "There is no such keyspace.")
+        .error(409, "The model is backed up by its own API.")
+}
+
+fn describe_import() -> Operation {
+    Operation::new("backup", "importKeyspace", "Restore a backup into an empty keyspace")
+        .description("The checksum is compared at the end, so a damaged upload may be restored in part.")
+        .path("keyspace", Schema::STRING, "A keyspace of the backup's model.")
+        .query("dry_run", Schema::of::<bool>(), "Only check the model, and that the keyspace is empty.")
+        .body_as(MEDIA_TYPE, Schema::ANY)
+        .status(200, "Restored.")
+        .error(400, "The backup is damaged or truncated.")
+        .error(404, "There is no such keyspace.")
+        .error(409, "The keyspace has another model, or is not empty.")
+}

@@ -1,0 +1,198 @@
+//! A keyspace as an RDB file: out of its shards and into them, wherever they run.
+
+use std::io;
+
+use futures_util::stream::try_unfold;
+use http_body_util::{BodyExt, StreamBody};
+use hyper::body::Frame;
+use keyspaces::{Keyspace, KeyspaceError, Keyspaces};
+use redis::reshard::Layout;
+use redis::{Import, Part, RdbFile, slot_of};
+use service_kit::{ApiError, Backup, Host};
+use serving::http::Body;
+use serving::routes::Pending;
+
+use crate::export::RdbExport;
+use crate::link::Link;
+use crate::reshard::{ReshardError, current_layout};
+use crate::shard::Mode;
+
+/// Of a batch, and of a part of a large value.
+const BATCH_BYTES: usize = 1 << 20;
+/// What a part takes besides its key and bytes, generously, so that a batch of small keys is applied quickly.
+const PART_OVERHEAD: usize = 200;
+
+/// A Redis keyspace that exists.
+pub struct RdbKeyspace<'a> {
+    host: &'a Host,
+    keyspaces: &'a Keyspaces,
+    keyspace: Keyspace,
+    /// Its shards when it was opened.
+    pub layout: Layout,
+}
+
+/// Backs up Redis keyspaces as RDB files.
+pub struct RedisBackup {
+    /// Reaches the shards.
+    pub host: Host,
+    /// Finds the keyspace.
+    pub keyspaces: Keyspaces,
+}
+
+impl Backup for RedisBackup {
+    fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
+        Box::pin(async move {
+            Ok(RdbKeyspace::open(&self.host, &self.keyspaces, keyspace).await?.count().await? == (0, 0))
+        })
+    }
+
+    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
+        Box::pin(
+            async move { RdbKeyspace::open(&self.host, &self.keyspaces, keyspace).await?.export().await },
+        )
+    }
+
+    fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(
+            async move { RdbKeyspace::open(&self.host, &self.keyspaces, keyspace).await?.import(data).await },
+        )
+    }
+}
+
+impl<'a> RdbKeyspace<'a> {
+    /// Finds the keyspace.
+    ///
+    /// # Errors
+    /// There is none, or the catalog is not available.
+    pub async fn open(
+        host: &'a Host,
+        keyspaces: &'a Keyspaces,
+        name: &str,
+    ) -> Result<RdbKeyspace<'a>, ApiError> {
+        let (keyspace, layout) = current_layout(keyspaces, name).await.map_err(|error| match error {
+            ReshardError::NotRedis(_) | ReshardError::Keyspace(KeyspaceError::NotFound(_)) => {
+                ApiError::not_found(format_args!("there is no Redis keyspace {name:?}"))
+            }
+            other => ApiError::unavailable(other),
+        })?;
+        Ok(RdbKeyspace { host, keyspaces, keyspace, layout })
+    }
+
+    /// The numbers of keys and of function libraries.
+    ///
+    /// # Errors
+    /// A shard does not answer.
+    pub async fn count(&self) -> Result<(usize, usize), ApiError> {
+        let (mut keys, mut libraries) = (0, 0);
+        for shard in 0..self.layout.shard_count() {
+            let statistics = self.link(shard).current_summary().await?.statistics;
+            keys += statistics.keys.iter().map(|(keys, _)| keys).sum::<usize>();
+            libraries = libraries.max(statistics.libraries);
+        }
+        Ok((keys, libraries))
+    }
+
+    /// An RDB file, which is produced as it is read.
+    ///
+    /// # Errors
+    /// A shard does not answer.
+    pub async fn export(&self) -> Result<Body, ApiError> {
+        let export = RdbExport::open(self.host, self.keyspaces, &self.keyspace).await?;
+        let chunks = try_unfold(export, |mut export| async move {
+            let chunk = export.next_chunk().await.map_err(io::Error::other)?;
+            Ok(chunk.map(|chunk| (Frame::data(chunk), export)))
+        });
+        Ok(StreamBody::new(chunks).boxed_unsync())
+    }
+
+    /// Loads an RDB file. It is held in memory, as its data will be, and is verified before anything is written.
+    ///
+    /// # Errors
+    /// It is damaged or does not fit the keyspace, or as for [`apply`](RdbKeyspace::apply).
+    async fn import(&self, file: Body) -> Result<(), ApiError> {
+        let bytes = file.collect().await.map_err(ApiError::invalid)?.to_bytes();
+        let parsed = tokio::task::spawn_blocking(|| RdbFile::parse(bytes)).await;
+        let file = parsed.map_err(ApiError::unavailable)?.map_err(ApiError::invalid)?;
+        check_databases(&file, self.layout.is_cluster()).map_err(ApiError::conflict)?;
+        for import in import_batches(&file).flatten() {
+            self.apply(import).await?;
+        }
+        Ok(())
+    }
+
+    /// Gives each shard its keys, and all of them the libraries and settings.
+    ///
+    /// # Errors
+    /// The keyspace is being resharded, or a shard refuses or does not answer.
+    pub async fn apply(&self, mut common: Import) -> Result<(), ApiError> {
+        let RdbKeyspace { keyspace, layout, .. } = self;
+        if layout.reshard.is_some() {
+            return Err(ApiError::conflict(format_args!(
+                "keyspace {:?} is being resharded; import when that is done",
+                keyspace.name
+            )));
+        }
+        let parts = std::mem::take(&mut common.parts);
+        let mut imports = vec![common; layout.shard_count()];
+        for part in parts {
+            imports[layout.map.shard_of(slot_of(&part.key))].parts.push(part);
+        }
+        for (shard, import) in
+            imports.into_iter().enumerate().filter(|(_, import)| *import != Import::default())
+        {
+            let mut request = redis::Request::Import { import, quota_bytes: 0 };
+            let outcome = self.link(shard).run(&mut request, Mode::Log).await?;
+            if !outcome.replies.is_empty() {
+                return Err(ApiError::conflict(String::from_utf8_lossy(&outcome.replies)));
+            }
+        }
+        Ok(())
+    }
+
+    fn link(&self, shard: usize) -> Link {
+        Link::new(self.host, self.keyspaces, &self.keyspace, shard, None)
+    }
+}
+
+/// Refuses a file with several databases for a keyspace that is a Redis Cluster.
+///
+/// # Errors
+/// Says which database has keys.
+pub fn check_databases(file: &RdbFile, is_cluster: bool) -> Result<(), String> {
+    match file.keys.iter().find(|key| key.db != 0 && is_cluster) {
+        Some(key) => Err(format!(
+            "the source has keys in database {}, but a keyspace with shards has only database 0",
+            key.db
+        )),
+        None => Ok(()),
+    }
+}
+
+/// Splits a file into the imports that load it, in order. Each item holds whole values, so it may be repeated from its start.
+pub fn import_batches(file: &RdbFile) -> impl Iterator<Item = Vec<Import>> + Send {
+    let of_parts = |parts| Import { parts, ..Import::default() };
+    let (mut keys, mut pending, mut pending_bytes) = (file.keys.iter(), Vec::new(), 0);
+    let values = std::iter::from_fn(move || {
+        for key in keys.by_ref() {
+            let parts: Vec<Part> = file.parts(key, BATCH_BYTES).collect();
+            if parts.len() > 1 {
+                return Some(parts.into_iter().map(|part| of_parts(vec![part])).collect());
+            }
+            pending_bytes += PART_OVERHEAD + key.name.len() + parts[0].bytes.len();
+            pending.extend(parts);
+            if pending_bytes >= BATCH_BYTES {
+                break;
+            }
+        }
+        pending_bytes = 0;
+        (!pending.is_empty()).then(|| vec![of_parts(std::mem::take(&mut pending))])
+    });
+    let libraries = file
+        .libraries
+        .clone()
+        .into_iter()
+        .map(|code| vec![Import { libraries: vec![code], ..Import::default() }]);
+    // Last, because a memory limit would get in the way of a full cache.
+    let settings = vec![Import { settings: file.settings.clone(), ..Import::default() }];
+    libraries.chain(values).chain([settings])
+}

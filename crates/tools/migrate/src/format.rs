@@ -1,0 +1,113 @@
+//! The table of file formats. Each holds one keyspace.
+
+use std::path::Path;
+
+use client::Client;
+use encryption::Keyring;
+use report::failure::{Failure, Outcome};
+use tonic::async_trait;
+
+use crate::etcd::EtcdFormat;
+use crate::eventual::EventualFormat;
+use crate::generic::GenericFormat;
+use crate::rdb::RdbFormat;
+use crate::znode_image::ImageFormat;
+
+/// In the order in which a keyspace is asked for its format. An eventual one comes first, because it answers without a quorum.
+/// etcd's files have no magic bytes, so that format comes last and takes whatever is left.
+const FORMATS: [&dyn Format; 5] = [&EventualFormat, &RdbFormat, &ImageFormat, &GenericFormat, &EtcdFormat];
+
+/// A file that has been read whole and found sound.
+pub type Verified = Box<dyn BackupFile>;
+
+/// A kind of backup file.
+#[async_trait(?Send)]
+pub trait Format {
+    /// The model whose keyspaces it holds; `None` for every model without a format of its own.
+    fn model(&self) -> Option<&'static str>;
+
+    /// Of its files in a directory.
+    fn extension(&self) -> &'static str;
+
+    /// Whether a file starts like one of this format.
+    fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure>;
+
+    /// Whether the client's keyspace is saved in this format.
+    async fn matches_keyspace(&self, client: &Client) -> Result<bool, Failure>;
+
+    /// Saves the client's keyspace. The file gets its name only once it is verified and durable.
+    async fn save(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure>;
+
+    /// The same, with every write that was acknowledged before this call. Only etcd's `save` promises less, to work without a quorum.
+    async fn save_latest(
+        &self,
+        client: &Client,
+        path: &Path,
+        keys: Option<&Keyring>,
+    ) -> Result<Verified, Failure> {
+        self.save(client, path, keys).await
+    }
+
+    /// Reads a file whole, and compares its checksum if it has one.
+    fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure>;
+
+    /// Restores a file into the client's keyspace, and says what it held.
+    async fn import(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
+        let file = self.read(path, keys)?;
+        file.restore(client).await?;
+        file.report(client, "imported", None)
+    }
+}
+
+/// One keyspace's backup.
+#[async_trait(?Send)]
+pub trait BackupFile {
+    /// The model of the keyspace.
+    fn model(&self) -> &str;
+
+    /// Refuses a file without a checksum, which some formats allow. `name` is the file's.
+    fn require_checksum(&self, _name: &str) -> Result<(), Failure> {
+        Ok(())
+    }
+
+    /// Says what it holds. `what` heads the line for people; JSON names the `keyspace` of a backup that has several.
+    fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome;
+
+    /// Refuses the client's keyspace unless it is empty.
+    async fn check_target(&self, client: &Client) -> Result<(), Failure>;
+
+    /// Writes all but users and roles into the client's keyspace, which must be empty.
+    async fn restore(&self, client: &Client) -> Result<(), Failure>;
+
+    /// Writes the users and roles that it holds, and may turn authentication on.
+    async fn restore_users(&self, _client: &Client) -> Result<(), Failure> {
+        Ok(())
+    }
+}
+
+/// The format in which a model's keyspaces are saved.
+pub fn of_model(model: &str) -> &'static dyn Format {
+    FORMATS.into_iter().find(|format| format.model() == Some(model)).unwrap_or(&GenericFormat)
+}
+
+/// The format of a file.
+pub fn of_file(path: &Path, keys: Option<&Keyring>) -> Result<&'static dyn Format, Failure> {
+    for format in FORMATS {
+        if format.matches_file(path, keys)? {
+            return Ok(format);
+        }
+    }
+    Ok(&EtcdFormat)
+}
+
+/// The format in which the client's keyspace is saved. That of `default` is known without asking.
+pub async fn of_keyspace(client: &Client) -> Result<&'static dyn Format, Failure> {
+    if client.keyspace().is_some_and(|name| name != keyspaces::DEFAULT) {
+        for format in FORMATS {
+            if format.matches_keyspace(client).await? {
+                return Ok(format);
+            }
+        }
+    }
+    Ok(&EtcdFormat)
+}
