@@ -12,7 +12,7 @@ use http_body_util::BodyExt;
 use kv::{AuthChange, Command, Permission, PermissionKind, ROOT, Secret};
 use kv_store::{Cluster, Config, Handle, Node, Storage};
 use serde_json::Value;
-use serving::http::{Routes, Settings, full_body};
+use serving::http::{Settings, full_body};
 use serving::login::{Passwords, Tokens};
 use serving::{Peer, Tasks};
 use tokio::net::TcpListener;
@@ -20,6 +20,7 @@ use tokio::net::TcpListener;
 use crate::host::{DEFAULT, Directory, Host, HostSettings, SYSTEM};
 use crate::outbound::Outbound;
 use crate::store::StoreLimits;
+use crate::{Route, RouteTable};
 
 /// A second keyspace for users' keys.
 pub const OTHER: &str = "other";
@@ -90,12 +91,12 @@ impl TestCluster {
     }
 
     /// The table of `routes`, with this cluster's login.
-    pub fn table(&self, routes: Vec<crate::Route>) -> Arc<crate::RouteTable> {
+    pub fn table(&self, routes: Vec<Route>) -> Arc<RouteTable> {
         Arc::new(self.host.route_table(routes).expect("no routes clash"))
     }
 
     /// Serves `routes` on a loopback port until the services are restarted or the cluster is dropped.
-    pub async fn serve(&self, routes: Arc<dyn Routes>) -> SocketAddr {
+    pub async fn serve(&self, routes: Arc<RouteTable>) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("an address");
         let host = self.host.clone();
@@ -106,7 +107,7 @@ impl TestCluster {
                     let peer = Peer { address, is_secure: false, common_name: None };
                     serving::http::serve(stream, peer, HTTP, &shutdown, |request| {
                         let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
-                        let answer = routes.clone().answer(request);
+                        let answer = routes.answer(request);
                         async move { Ok::<_, Infallible>(answer.await) }
                     })
                     .await;
@@ -126,7 +127,7 @@ const HTTP: Settings = Settings {
 };
 
 /// Sends a JSON request straight to `routes`. A response that is not JSON is returned as a string.
-pub async fn call(routes: Arc<dyn Routes>, method: Method, path: &str, body: &Value) -> (StatusCode, Value) {
+pub async fn call(routes: Arc<RouteTable>, method: Method, path: &str, body: &Value) -> (StatusCode, Value) {
     let body = if body.is_null() { String::new() } else { body.to_string() };
     let request = Request::builder().method(method).uri(path).body(full_body(body)).expect("a valid path");
     let (head, body) = routes.answer(request).await.into_parts();
