@@ -98,7 +98,12 @@ impl Keyspaces {
                 bind_to,
             };
             let config = self.0.config.clone();
-            tokio::task::spawn_blocking(move || query.ask(&config))
+            // The question is not signed, so the member would report it as an intrusion.
+            let needs_signature = query.to != query.from && self.check_not_byzantine().is_err();
+            tokio::task::spawn_blocking(move || match needs_signature {
+                true => Err(io::Error::other("not asked under pbft")),
+                false => query.ask(&config),
+            })
         };
         let answers = join_all(members.iter().map(ask)).await;
         answers.into_iter().map(|answer| answer.map_err(io::Error::other)?).collect()

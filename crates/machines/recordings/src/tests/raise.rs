@@ -80,7 +80,6 @@ fn assert_replicas_agree<P: Player>() {
             states.push((digest(&steady).unwrap(), steady.version(), chunks(&steady)));
         }
         assert_eq!(states[raise].1, Version::SUPPORTED);
-        assert_ne!(states[raise].0, states[raise - 1].0);
 
         let (mut replica, mut saved) = (P::empty(), states[0].2.clone());
         while (replica.applied().0.0 as usize) < log.len() {

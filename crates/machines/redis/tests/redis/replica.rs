@@ -38,19 +38,20 @@ pub struct Replica {
 
 impl Replica {
     pub fn new() -> Replica {
+        Replica::at(Version::SUPPORTED)
+    }
+
+    pub fn at(version: Version) -> Replica {
         let applier = Applier::new(Machine::default(), Header::default());
         let mut replica =
             Replica { applier, now_ms: 1_700_000_000_000, quota_bytes: 0, events: Vec::new(), number: 0 };
         replica.append(Bytes::new());
+        replica.append(version.to_command());
         replica
     }
 
     pub fn apply(&mut self, request: &Request) -> Outcome {
         self.append(request.to_bytes()).expect("the session is open")
-    }
-
-    pub fn raise(&mut self, version: Version) {
-        self.append(version.to_command());
     }
 
     pub fn run_as(&mut self, client: ClientId, commands: &str) -> String {

@@ -25,9 +25,8 @@ fn a_key_that_takes_the_place_of_another_does_not_inherit_its_frequency() {
 }
 
 fn frequency_after(version: Version, commands: &str) -> String {
-    let mut replica = Replica::new();
+    let mut replica = Replica::at(version);
     replica.run(HOT_KEY);
-    replica.raise(version);
     replica.run(commands);
     replica.run("object freq k")
 }

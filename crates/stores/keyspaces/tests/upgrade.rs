@@ -1,0 +1,148 @@
+//! Which version a cluster runs, on real members in one process.
+
+#![expect(clippy::unwrap_used, reason = "the helpers of tests")]
+
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use keyspaces::{ETCD, Feature, KeyspaceError, Keyspaces, Runner, Settings, Version};
+use kv_store::{Cluster, Config, Node, Storage};
+
+const WAIT_MAX: Duration = Duration::from_secs(60);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_and_its_keyspaces_start_at_the_newest_version() {
+    let members = Members::start(3).await;
+    let keyspaces = members.at(0);
+    until(async || keyspaces.upgrade_status().await.is_ok_and(|status| status.is_finalized())).await;
+    assert!(!keyspaces.has_catalog());
+    assert!((0..3).all(|index| members.at(index).has(Feature::PeerRpc)));
+
+    keyspaces.create(&keyspaces.default_spec("events", ETCD)).await.unwrap();
+    let group = keyspaces.open("events").await.unwrap().groups.remove(0);
+    group.node.read_barrier(WAIT_MAX).await.unwrap();
+    assert_eq!(group.node.version(), Version::SUPPORTED);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_existing_cluster_keeps_its_version_until_it_is_finalized_with_every_member() {
+    let mut members = Members::existing(3).await;
+    let keyspaces = members.at(0);
+    keyspaces.create(&keyspaces.default_spec("events", ETCD)).await.unwrap();
+    let placed = keyspaces::Spec { replicas: Some(1), ..keyspaces.default_spec("placed", ETCD) };
+    keyspaces.create(&placed).await.unwrap();
+
+    members.stop(2).await;
+    until(async || keyspaces.upgrade_status().await.is_ok()).await;
+    let refusal = keyspaces.finalize().await.unwrap_err();
+    assert!(
+        matches!(&refusal, KeyspaceError::Unreachable(who) if who.starts_with("member n2 ")),
+        "{refusal}"
+    );
+    members.spawn(2);
+    assert_eq!(versions(&keyspaces).await, ([Version::BASE; 3].into(), [Version::BASE; 3].into()));
+    assert!(!keyspaces.has(Feature::PeerRpc));
+
+    for index in [0, 2] {
+        until(async || members.at(index).finalize().await.is_ok()).await;
+    }
+    let finalized = ([Version::SUPPORTED; 3].into(), [Version::SUPPORTED; 3].into());
+    assert_eq!(versions(&keyspaces).await, finalized);
+
+    members.stop(2).await;
+    members.spawn(2);
+    assert!(members.at(2).has(Feature::PeerRpc), "the binding is durable");
+    assert_eq!(versions(&keyspaces).await, finalized);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn finalizing_creates_no_catalog() {
+    let members = Members::existing(1).await;
+    assert_eq!(versions(&members.at(0)).await, (vec![Version::UNBOUND], vec![Version::BASE]));
+    assert_eq!(members.at(0).finalize().await.unwrap().version, Version::SUPPORTED);
+    assert!(!members.at(0).has_catalog());
+}
+
+/// What each member is bound to and each group runs, once all of them are known.
+async fn versions(keyspaces: &Keyspaces) -> (Vec<Version>, Vec<Version>) {
+    let known = async || {
+        let status = keyspaces.upgrade_status().await.ok()?;
+        let bound = status.members.iter().map(|member| Some(member.answer.as_ref().ok()?.bound));
+        Some((
+            bound.collect::<Option<_>>()?,
+            status.groups.iter().map(|it| it.version).collect::<Option<_>>()?,
+        ))
+    };
+    until(async || known().await.is_some()).await;
+    known().await.unwrap()
+}
+
+async fn until(holds: impl AsyncFn() -> bool) {
+    let deadline = Instant::now() + WAIT_MAX;
+    while !holds().await {
+        assert!(Instant::now() < deadline, "the condition never held");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+struct Members {
+    running: Vec<Option<(Runner, Node)>>,
+    cluster: Cluster,
+    directory: tempfile::TempDir,
+}
+
+impl Members {
+    async fn start(count: usize) -> Members {
+        Members::plan(count).started().await
+    }
+
+    /// Members whose data directories an earlier process has made.
+    async fn existing(count: usize) -> Members {
+        let members = Members::plan(count);
+        (0..count).for_each(|index| drop(Node::start(&members.config(index)).unwrap()));
+        members.started().await
+    }
+
+    fn plan(count: usize) -> Members {
+        let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
+        let member = |(index, listener): (usize, &TcpListener)| {
+            (format!("n{index}"), vec![format!("http://{}", listener.local_addr().unwrap())])
+        };
+        Members {
+            running: listeners.iter().map(|_| None).collect(),
+            cluster: Cluster::new(listeners.iter().enumerate().map(member).collect(), "test").unwrap(),
+            directory: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    async fn started(mut self) -> Members {
+        (0..self.running.len()).for_each(|index| self.spawn(index));
+        for (_, node) in self.running.iter().flatten() {
+            assert!(node.handle().wait_ready().await);
+        }
+        self
+    }
+
+    fn config(&self, index: usize) -> Config {
+        let name = format!("n{index}");
+        let storage = Storage::Directory(self.directory.path().join(&name));
+        Config::new(name, self.cluster.clone(), storage)
+    }
+
+    fn spawn(&mut self, index: usize) {
+        let config = self.config(index);
+        let node = Node::start(&config).unwrap();
+        self.running[index] = Some((Runner::start(node.handle(), config, Settings::default()), node));
+    }
+
+    async fn stop(&mut self, index: usize) {
+        let (runner, node) = self.running[index].take().unwrap();
+        runner.hand_over().await;
+        runner.stop().await;
+        node.stop().await;
+    }
+
+    fn at(&self, index: usize) -> Keyspaces {
+        self.running[index].as_ref().unwrap().0.keyspaces()
+    }
+}
