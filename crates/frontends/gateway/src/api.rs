@@ -5,26 +5,26 @@
 
 use std::sync::Arc;
 
-use http::{Method, Request, Response, StatusCode};
-use kv::Need;
+use http::{Request, Response, StatusCode};
+use kv::{AuthError, KvError, Need};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use service_kit::{ApiError, Host, Identity, json};
-use serving::http::{Answer, Body, Routes};
+use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler, path_parameter};
 
+use crate::openapi;
 use crate::route::Spec;
 use crate::store::{Local, routes, wire};
 
 /// The collection of routes.
 pub const ROUTES_PATH: &str = "/althing/v1/routes";
 
-const CALLS: [&str; 5] =
-    [wire::FEED_PATH, wire::CLAIM_PATH, wire::FINISH_PATH, wire::QUOTA_PATH, wire::SPANS_PATH];
 /// A batch of spans, with room for JSON's escapes.
 const SPANS_BYTES_MAX: usize = 4 << 20;
-const GATEWAY_RIGHT: &[u8] = b"/althing/gateway";
+const GATEWAY_RIGHT: &str = "/althing/gateway";
 
-/// Mount it on every member, with or without a gateway of its own.
+/// Every member serves it, with or without a gateway of its own.
 pub struct Api {
     host: Host,
     local: Local,
@@ -36,98 +36,123 @@ struct ApplyRequest {
     routes: Vec<Spec>,
 }
 
-impl Routes for Api {
-    fn owns(&self, path: &str) -> bool {
-        path == ROUTES_PATH || route_name(path).is_some() || CALLS.contains(&path)
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move { self.dispatch(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-}
-
 impl Api {
     /// The API of this member.
-    pub fn new(host: Host) -> Api {
-        Api { local: Local::new(host.clone()), host }
+    pub fn new(host: Host) -> Arc<Api> {
+        Arc::new(Api { local: Local::new(host.clone()), host })
     }
 
-    async fn dispatch(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        let identity = self.host.identify(&request).await?;
-        let (head, body) = request.into_parts();
-        let path = head.uri.path();
-        match (head.method, route_name(path)) {
-            (Method::GET, Some(name)) => self.show(&identity, name).await,
-            (Method::PUT, Some(name)) => {
-                self.apply(&identity, vec![named(json::read(body).await?, name)?]).await
-            }
-            (Method::DELETE, Some(name)) => self.remove(&identity, name).await,
-            (Method::GET, None) if path == ROUTES_PATH => self.list(&identity).await,
-            (Method::POST, None) if path == ROUTES_PATH => {
-                self.apply(&identity, json::read::<ApplyRequest>(body).await?.routes).await
-            }
-            (Method::POST, None) => self.call(&identity, path, body).await,
-            (method, _) => Err(ApiError::new(
-                StatusCode::METHOD_NOT_ALLOWED,
-                "method_not_allowed",
-                format_args!("{path} does not take {method}"),
-            )),
+    /// The API. A handler checks the caller's right to the route that it reads or changes.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let (one, unnamed) = (format!("{ROUTES_PATH}/{{*name}}"), format!("{ROUTES_PATH}/"));
+        let mut table = vec![
+            Route::get(ROUTES_PATH, Access::User, Some(openapi::list_routes()), handler(self, Api::list)),
+            Route::post(
+                ROUTES_PATH,
+                Access::User,
+                Some(openapi::apply_routes()),
+                handler(self, Api::put_many),
+            ),
+            Route::get(&one, Access::User, Some(openapi::get_route()), handler(self, Api::show)),
+            Route::put(&one, Access::User, Some(openapi::put_route()), handler(self, Api::put)),
+            Route::delete(&one, Access::User, Some(openapi::delete_route()), handler(self, Api::remove)),
+            Route::get(&unnamed, Access::User, None, handler(self, Api::show)),
+            Route::put(&unnamed, Access::User, None, handler(self, Api::put)),
+            Route::delete(&unnamed, Access::User, None, handler(self, Api::remove)),
+            Route::fallback(ROUTES_PATH, Access::User, handler(self, Api::wrong_method)),
+        ];
+        for (path, operation, call) in [
+            (wire::FEED_PATH, openapi::gateway_feed(), handler(self, Api::feed)),
+            (wire::CLAIM_PATH, openapi::gateway_claim(), handler(self, Api::claim)),
+            (wire::FINISH_PATH, openapi::gateway_finish(), handler(self, Api::finish)),
+            (wire::QUOTA_PATH, openapi::gateway_quota(), handler(self, Api::quota)),
+            (wire::SPANS_PATH, openapi::gateway_spans(), handler(self, Api::adopt_spans)),
+        ] {
+            let route = Route::post(path, Access::Write(GATEWAY_RIGHT), Some(operation), call);
+            table.push(route.refusing_with(refuse_call));
+            table.push(Route::any(path, Access::User, handler(self, Api::wrong_method)));
         }
+        table
     }
 
     /// Lists the routes that the caller may read.
-    async fn list(&self, identity: &Identity) -> Result<Response<Body>, ApiError> {
-        identity.require(&[Need::User])?;
+    async fn list(self: Arc<Self>, caller: Identity, _: Request<Body>) -> Outcome {
         let (revision, mut all) = routes::list(&self.host.system()?).await?;
-        all.retain(|name, _| may_read(identity, name).is_ok());
+        all.retain(|name, _| may_read(&caller, name).is_ok());
         Ok(json::ok(&json!({ "revision": revision, "routes": all.values().collect::<Vec<_>>() })))
     }
 
-    async fn show(&self, identity: &Identity, name: &str) -> Result<Response<Body>, ApiError> {
-        may_read(identity, name)?;
+    async fn show(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = &path_parameter(&request, "name").to_owned();
+        may_read(&caller, name)?;
         let (_, all) = routes::list(&self.host.system()?).await?;
         all.get(name).map(json::ok).ok_or_else(|| no_route(name))
     }
 
-    async fn apply(&self, identity: &Identity, specs: Vec<Spec>) -> Result<Response<Body>, ApiError> {
-        identity.require(&[Need::User])?;
+    async fn put(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = path_parameter(&request, "name").to_owned();
+        let spec = named(json::read(request.into_body()).await?, &name)?;
+        self.apply(&caller, vec![spec]).await
+    }
+
+    async fn put_many(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        self.apply(&caller, json::read::<ApplyRequest>(request.into_body()).await?.routes).await
+    }
+
+    async fn apply(&self, caller: &Identity, specs: Vec<Spec>) -> Outcome {
         let valid = routes::validate(specs)?;
-        valid.iter().try_for_each(|(route, _)| may_write(identity, &route.name))?;
+        valid.iter().try_for_each(|(route, _)| may_write(caller, &route.name))?;
         let (revision, applied) = routes::apply(&self.host.system()?, &valid).await?;
         Ok(json::ok(&json!({ "revision": revision, "routes": applied })))
     }
 
-    async fn remove(&self, identity: &Identity, name: &str) -> Result<Response<Body>, ApiError> {
-        may_write(identity, name)?;
+    async fn remove(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = &path_parameter(&request, "name").to_owned();
+        may_write(&caller, name)?;
         let revision = routes::remove(&self.host.system()?, name).await?.ok_or_else(|| no_route(name))?;
         Ok(json::ok(&json!({ "revision": revision })))
     }
 
-    async fn call(&self, identity: &Identity, path: &str, body: Body) -> Result<Response<Body>, ApiError> {
-        identity.require(&[Need::User, Need::Write(GATEWAY_RIGHT, b"")])?;
-        if [wire::FEED_PATH, wire::SPANS_PATH].contains(&path) {
-            spans::quiet();
-        }
-        Ok(match path {
-            wire::SPANS_PATH => adopt_spans(body).await?,
-            wire::FEED_PATH => json::ok(&self.local.feed(json::read(body).await?).await?),
-            wire::CLAIM_PATH => json::ok(&self.local.claim(json::read(body).await?).await?),
-            wire::FINISH_PATH => json::ok(&self.local.finish(json::read(body).await?).await?),
-            _ => json::ok(&self.local.quota(json::read(body).await?).await?),
-        })
+    async fn feed(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        spans::quiet();
+        Ok(json::ok(&self.local.feed(json::read(request.into_body()).await?).await?))
+    }
+
+    async fn claim(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.local.claim(json::read(request.into_body()).await?).await?))
+    }
+
+    async fn finish(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.local.finish(json::read(request.into_body()).await?).await?))
+    }
+
+    async fn quota(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.local.quota(json::read(request.into_body()).await?).await?))
+    }
+
+    async fn adopt_spans(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        spans::quiet();
+        let parts: Vec<spans::TracePart> =
+            serde_json::from_slice(&json::read_bytes(request.into_body(), SPANS_BYTES_MAX).await?)
+                .map_err(|error| ApiError::invalid(format_args!("invalid JSON body: {error}")))?;
+        parts.into_iter().for_each(|part| spans::recorder().adopt(part));
+        Ok(json::ok(&json!({})))
+    }
+
+    async fn wrong_method(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        let message = format!("{} does not take {}", request.uri().path(), request.method());
+        Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message))
     }
 }
 
-async fn adopt_spans(body: Body) -> Result<Response<Body>, ApiError> {
-    let parts: Vec<spans::TracePart> =
-        serde_json::from_slice(&json::read_bytes(body, SPANS_BYTES_MAX).await?)
-            .map_err(|error| ApiError::invalid(format_args!("invalid JSON body: {error}")))?;
-    parts.into_iter().for_each(|part| spans::recorder().adopt(part));
-    Ok(json::ok(&json!({})))
-}
-
-fn route_name(path: &str) -> Option<&str> {
-    path.strip_prefix(ROUTES_PATH)?.strip_prefix('/')
+/// A denied call has the same message as a denied route.
+fn refuse_call(_: &Request<Body>, error: ApiError) -> Response<Body> {
+    match error.status {
+        StatusCode::FORBIDDEN => {
+            ApiError::from(StoreError::Refused(KvError::Auth(AuthError::Denied))).into_response()
+        }
+        _ => error.into_response(),
+    }
 }
 
 /// Gives a route the name from its URL.

@@ -18,6 +18,7 @@ mod access_log;
 mod api;
 mod cache;
 mod message;
+mod openapi;
 mod proxy;
 pub mod route;
 mod routing;

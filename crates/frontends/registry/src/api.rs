@@ -1,59 +1,88 @@
 //! `/althing/v1/registry/`: for `althing service`, for Prometheus and for agents.
 
-use http::{Request, Response, StatusCode};
+use std::sync::Arc;
+
+use http::{Method, StatusCode};
 use serde_json::{Value, json};
 use service_catalog::{Catalog, Endpoint, Key};
-use service_kit::{ApiError, json};
-use serving::http::Body;
+use service_kit::{ApiError, Store, json};
+use serving::routes::{Methods, Pending, Route};
 
 use crate::backend::{self, Backend};
-use crate::consul::{self, Call};
+use crate::consul::{self, Call, Reply, call_route};
 use crate::handle::Registry;
+use crate::rights::Caller;
 use crate::state::{CATALOG_VERSION, WriteSet, catalog};
-use crate::{feed, http_sd};
+use crate::{feed, http_sd, openapi};
 
-pub(crate) async fn answer(registry: &Registry, request: Request<Body>) -> Response<Body> {
-    route(registry, request).await.unwrap_or_else(ApiError::into_response)
+type Answer = for<'c> fn(&'c Call<'c>) -> Pending<'c, Reply>;
+
+pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
+    let route = |methods, name: &str, operation, answer: Answer| {
+        let path = format!("{}{name}", feed::BASE_PATH);
+        call_route(registry, (methods, &path), operation, ApiError::into_response, answer)
+    };
+    let one =
+        |method, name, operation, answer: Answer| route(Methods::One(method), name, Some(operation), answer);
+    let mut routes = vec![
+        one(Method::GET, "instances", openapi::list_instances(), |call| Box::pin(instances(call))),
+        one(Method::POST, "instances", openapi::register_instance(), |call| Box::pin(register(call))),
+        one(Method::DELETE, "instances", openapi::deregister_instance(), |call| Box::pin(deregister(call))),
+        one(Method::GET, "prometheus", openapi::list_prometheus_targets(), |call| Box::pin(targets(call))),
+        route(Methods::Any, "instances", None, |call| Box::pin(async { Err(wrong_method(call)) })),
+        route(Methods::Any, "prometheus", None, |call| Box::pin(async { Err(wrong_method(call)) })),
+        route(Methods::Fallback, "", None, |call| Box::pin(async { Err(no_route(call)) })),
+    ];
+    if !registry.is_agent() {
+        routes.extend([
+            one(Method::GET, "rows", openapi::follow_catalog(), |call| Box::pin(rows(call))),
+            one(Method::GET, "version", openapi::catalog_version(), |call| Box::pin(version(call))),
+            one(Method::POST, "commit", openapi::commit_catalog(), |call| Box::pin(commit(call))),
+        ]);
+    }
+    routes
 }
 
-async fn route(registry: &Registry, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-    let call = Call::read(registry, request).await?;
-    let path = call.path().strip_prefix(feed::BASE_PATH).unwrap_or_default();
-    match (call.method().as_str(), path, &registry.backend) {
-        ("GET", "instances", _) => Ok(json::ok(&list(&call.state().await?.catalog, call.param("service")))),
-        ("POST", "instances", _) => {
-            call.ensure_own_node().await?;
-            let id = consul::register_service(&call, true).await?;
-            Ok(json::ok(&json!({ "node": registry.node_name(), "id": id })))
-        }
-        ("DELETE", "instances", _) => deregister(&call).await,
-        ("GET", "prometheus", _) => {
-            let groups = http_sd::target_groups(
-                &registry.local().await?.catalog,
-                call.param("service"),
-                call.param("tag"),
-            );
-            Ok(json::ok(&groups))
-        }
-        ("GET", "rows", Backend::Member(host)) => {
-            let (system, after) = (host.system()?, call.number("after")?);
-            let runs_checks = call.rights.write_catalog().is_ok();
-            tokio::select! {
-                page = feed::page(&system, after, runs_checks) => Ok(json::ok(&page?)),
-                () = registry.shutdown.requested() => Err(ApiError::unavailable("the member is stopping")),
-            }
-        }
-        ("GET", "version", Backend::Member(host)) => {
-            Ok(json::ok(&backend::version(&host.system()?, &[CATALOG_VERSION]).await?))
-        }
-        ("POST", "commit", Backend::Member(_)) => commit(&call).await,
-        (method, "instances" | "prometheus", _) => Err(ApiError::new(
-            StatusCode::METHOD_NOT_ALLOWED,
-            "method_not_allowed",
-            format_args!("{method} is not allowed here"),
-        )),
-        (method, ..) => Err(ApiError::not_found(format_args!("there is no route {method} {}", call.path()))),
+async fn instances(call: &Call<'_>) -> Reply {
+    Ok(json::ok(&list(&call.state().await?.catalog, call.param("service"))))
+}
+
+async fn register(call: &Call<'_>) -> Reply {
+    call.ensure_own_node().await?;
+    let id = consul::register_service(call, true).await?;
+    Ok(json::ok(&json!({ "node": call.registry.node_name(), "id": id })))
+}
+
+async fn targets(call: &Call<'_>) -> Reply {
+    let state = call.registry.local().await?;
+    Ok(json::ok(&http_sd::target_groups(&state.catalog, call.param("service"), call.param("tag"))))
+}
+
+async fn rows(call: &Call<'_>) -> Reply {
+    let (system, after) = (system(call)?, call.number("after")?);
+    let runs_checks = call.rights.write_catalog().is_ok();
+    tokio::select! {
+        page = feed::page(&system, after, runs_checks) => Ok(json::ok(&page?)),
+        () = call.registry.shutdown.requested() => Err(ApiError::unavailable("the member is stopping")),
     }
+}
+
+async fn version(call: &Call<'_>) -> Reply {
+    Ok(json::ok(&backend::version(&system(call)?, &[CATALOG_VERSION]).await?))
+}
+
+fn system(call: &Call<'_>) -> Result<Store, ApiError> {
+    let Backend::Member(host) = &call.registry.backend else { return Err(no_route(call)) };
+    Ok(host.system()?)
+}
+
+fn wrong_method(call: &Call<'_>) -> ApiError {
+    let message = format!("{} is not allowed here", call.method());
+    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message)
+}
+
+fn no_route(call: &Call<'_>) -> ApiError {
+    ApiError::not_found(format_args!("there is no route {} {}", call.method(), call.path()))
 }
 
 fn list(catalog: &Catalog, service: Option<&str>) -> Value {
@@ -86,7 +115,7 @@ fn describe(endpoint: &Endpoint) -> Value {
     })
 }
 
-async fn deregister(call: &Call<'_>) -> Result<Response<Body>, ApiError> {
+async fn deregister(call: &Call<'_>) -> Reply {
     let id =
         call.param("id").filter(|id| !id.is_empty()).ok_or_else(|| ApiError::invalid("id: is required"))?;
     let key = Key::new(call.param("node").unwrap_or(call.registry.node_name()), id);
@@ -103,7 +132,7 @@ async fn deregister(call: &Call<'_>) -> Result<Response<Body>, ApiError> {
     Ok(json::ok(&key))
 }
 
-async fn commit(call: &Call<'_>) -> Result<Response<Body>, ApiError> {
+async fn commit(call: &Call<'_>) -> Reply {
     call.rights.write_catalog()?;
     let writes: WriteSet = serde_json::from_slice(&call.body).map_err(ApiError::invalid)?;
     if !writes.is_within_catalog() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Method, Request, Response};
 use kv::{Event, EventKind, KeyValue, Revision};
+use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use service_kit::{ApiError, Store};
@@ -34,14 +35,16 @@ pub trait MemberClient: Send + Sync + 'static {
     fn send(&self, request: Request<Bytes>) -> MemberResponse<'_>;
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Page {
     revision: Revision,
     is_snapshot: bool,
     rows: Vec<PageRow>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 struct PageRow {
     key: String,
     /// `None` if the row was deleted.

@@ -24,7 +24,7 @@ const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause after a conflict.
 const BACKOFF_MS_MAX: u64 = 50;
 
-/// The service registry in a member or an agent. It serves HTTP as [`serving::http::Routes`], and DNS by [`crate::dns`].
+/// The service registry in a member or an agent. It serves HTTP by [`Registry::routes`] or [`Registry::agent_routes`], and DNS by [`crate::dns`].
 pub struct Registry {
     pub(crate) backend: Backend,
     pub(crate) outbound: Outbound,

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 use service_catalog::{Catalog, Endpoint};
 
-#[derive(Serialize)]
+#[derive(Serialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct TargetGroup {
     targets: [String; 1],
     labels: BTreeMap<String, String>,

@@ -22,6 +22,7 @@ mod feed;
 mod handle;
 mod http_sd;
 mod monitor;
+mod openapi;
 mod rights;
 mod routes;
 mod start;

@@ -1,11 +1,8 @@
 //! Who may change what. The registry's objects have key-like names, so that `althing role grant-permission` covers them.
 
-use http::Request;
 use kv::Need;
 use service_catalog::{Catalog, Check, Key};
 use service_kit::{ApiError, Identity, ops};
-
-use crate::backend::Backend;
 
 const SERVICES: &str = "registry/services/";
 const NODES: &str = "registry/nodes/";
@@ -27,15 +24,24 @@ pub(crate) enum Scope {
     Prefix,
 }
 
-impl Rights {
-    /// Identifies the sender of a request.
-    pub async fn of(backend: &Backend, request: &Request<()>) -> Result<Rights, ApiError> {
-        match backend {
-            Backend::Member(host) => Ok(Rights::Of(host.identify(request).await?)),
-            Backend::Agent { .. } => Ok(Rights::Delegated),
-        }
-    }
+/// What a port's login hands to handlers.
+pub(crate) trait Caller: Send + 'static {
+    fn rights(self) -> Rights;
+}
 
+impl Caller for Identity {
+    fn rights(self) -> Rights {
+        Rights::Of(self)
+    }
+}
+
+impl Caller for () {
+    fn rights(self) -> Rights {
+        Rights::Delegated
+    }
+}
+
+impl Rights {
     pub fn write_service(&self, name: &str) -> Result<(), ApiError> {
         self.require(&format!("{SERVICES}{}", name.to_ascii_lowercase()), Scope::Key, true)
     }

@@ -1,33 +1,31 @@
-//! The registry's paths on the client port.
+//! The registry's routes on a member's client port and on an agent's HTTP port.
 
 use std::sync::Arc;
 
-use http::Request;
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use serving::prometheus::{Collector, Text};
+use serving::routes::Route;
 
-use crate::feed::BASE_PATH;
 use crate::handle::Registry;
+use crate::rights::Caller;
 use crate::{api, consul, stats, xds};
 
-impl Routes for Registry {
-    fn owns(&self, path: &str) -> bool {
-        [consul::BASE_PATH, BASE_PATH, xds::SERVICE_PATH].iter().any(|base| path.starts_with(base))
+impl Registry {
+    /// The routes of a member. A handler checks the caller's rights to the services, nodes and keys that a request names.
+    pub fn routes(self: &Arc<Self>) -> Vec<service_kit::Route> {
+        self.all_routes()
     }
 
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move {
-            let path = request.uri().path();
-            if path.starts_with(xds::SERVICE_PATH) {
-                xds::answer(self, request).await
-            } else if path.starts_with(BASE_PATH) {
-                api::answer(&self, request).await
-            } else {
-                consul::answer(&self, request).await
-            }
-        })
+    /// The routes of an agent, which has no users.
+    pub fn agent_routes(self: &Arc<Self>) -> Vec<Route<()>> {
+        self.all_routes()
     }
 
+    fn all_routes<C: Caller>(self: &Arc<Self>) -> Vec<Route<C>> {
+        [api::routes(self), consul::routes(self), xds::routes(self)].into_iter().flatten().collect()
+    }
+}
+
+impl Collector for Registry {
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(text);
         stats::write_state(&self.loaded().unwrap_or_default(), text);

@@ -10,11 +10,13 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::Counter;
-use serving::http::{Answer, Body, Routes, full_body};
-use serving::prometheus::{self, Text, quoted};
+use serving::http::{Body, full_body};
+use serving::prometheus::{self, Collector, Text, quoted};
+use serving::routes::{Access, Handler, NoLogin, Route, RouteTable, handler};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::openapi;
 use crate::proxy::Shared;
 use crate::routing::ActiveRoute;
 use crate::stats::RouteStats;
@@ -39,7 +41,7 @@ const ROUTE_COUNTERS: [RouteCounter; 9] = [
     ("althing_gateway_idempotent_replays_total", "Responses replayed for an Idempotency-Key.", |it| &it.replays),
 ];
 
-/// Mount it on a member's client port, or let it [`serve`](Monitor::serve) a port of its own.
+/// Add its [`routes`](Monitor::routes) to a member's client port, or let it [`serve`](Monitor::serve) a port of its own.
 #[derive(Clone)]
 pub struct Monitor {
     pub(super) shared: Arc<Shared>,
@@ -59,15 +61,7 @@ pub struct RouteTotals {
     pub seconds: f64,
 }
 
-impl Routes for Monitor {
-    fn owns(&self, path: &str) -> bool {
-        path == READY_PATH
-    }
-
-    fn answer(self: Arc<Self>, _: Request<Body>) -> Answer {
-        Box::pin(std::future::ready(self.readiness()))
-    }
-
+impl Collector for Monitor {
     fn write_metrics(&self, text: &mut Text) {
         let (stats, log) = (&self.shared.stats, self.shared.access_log.as_ref());
         text.gauge(
@@ -120,16 +114,31 @@ impl Monitor {
         table.by_name.iter().map(|(name, route)| totals(name, &route.stats)).collect()
     }
 
+    /// The readiness route of a member.
+    pub fn routes(&self) -> Vec<service_kit::Route> {
+        vec![
+            Route::get(
+                READY_PATH,
+                Access::Public,
+                Some(openapi::gateway_ready()),
+                self.page(Monitor::readiness),
+            ),
+            Route::any(READY_PATH, Access::Public, self.page(Monitor::readiness)),
+        ]
+    }
+
     /// Serves `/metrics`, `/readyz` and `/livez`. Never returns.
     pub async fn serve(self, listener: TcpListener) {
+        let table = self.own_port();
         loop {
             let Ok((stream, _)) = listener.accept().await else {
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             };
-            let monitor = self.clone();
-            let service = service_fn(move |request| {
-                std::future::ready(Ok::<_, Infallible>(monitor.page(request.uri().path())))
+            let table = table.clone();
+            let service = service_fn(move |request: Request<_>| {
+                let answer = table.answer(request.map(|_| full_body("")));
+                async { Ok::<_, Infallible>(answer.await) }
             });
             tokio::spawn(
                 http1::Builder::new()
@@ -139,17 +148,26 @@ impl Monitor {
         }
     }
 
-    fn page(&self, path: &str) -> Response<Body> {
-        match path {
-            "/metrics" => {
-                let mut text = Text::default();
-                self.write_metrics(&mut text);
-                plain(StatusCode::OK, text.finish())
-            }
-            "/readyz" => self.readiness(),
-            "/livez" => plain(StatusCode::OK, "ok\n"),
-            _ => plain(StatusCode::NOT_FOUND, "this port serves /metrics, /readyz and /livez\n"),
-        }
+    fn own_port(&self) -> RouteTable<()> {
+        let not_found =
+            |_: &Monitor| plain(StatusCode::NOT_FOUND, "this port serves /metrics, /readyz and /livez\n");
+        let routes = vec![
+            Route::any("/metrics", Access::Public, self.page(Monitor::metrics)),
+            Route::any("/readyz", Access::Public, self.page(Monitor::readiness)),
+            Route::any("/livez", Access::Public, self.page(|_| plain(StatusCode::OK, "ok\n"))),
+            Route::fallback("/", Access::Public, self.page(not_found)),
+        ];
+        RouteTable::new(routes, Arc::new(NoLogin)).expect("the paths differ")
+    }
+
+    fn page<C>(&self, render: fn(&Monitor) -> Response<Body>) -> Handler<C> {
+        handler(self, move |monitor, _, _| std::future::ready(Ok(render(&monitor))))
+    }
+
+    fn metrics(&self) -> Response<Body> {
+        let mut text = Text::default();
+        self.write_metrics(&mut text);
+        plain(StatusCode::OK, text.finish())
     }
 
     /// A gateway that has lost the store stays ready, because it goes on serving.

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use kv::Revision;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 pub(crate) const FEED_PATH: &str = "/althing/v1/gateway/feed";
@@ -12,13 +13,15 @@ pub(crate) const QUOTA_PATH: &str = "/althing/v1/gateway/quota";
 pub(crate) const SPANS_PATH: &str = "/althing/v1/gateway/spans";
 
 /// Asks for the changes of routes and of the service catalog.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct FeedRequest {
     /// The revision that the gateway has; `None` asks for all rows.
     pub(crate) after: Option<Revision>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Feed {
     pub(crate) revision: Revision,
     /// Whether `rows` are all rows, and replace what the gateway has.
@@ -26,7 +29,8 @@ pub(crate) struct Feed {
     pub(crate) rows: Vec<Row>,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Row {
     pub(crate) key: String,
     /// `None` if the row was deleted.
@@ -34,7 +38,8 @@ pub(crate) struct Row {
 }
 
 /// Claims an idempotency key.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct ClaimRequest {
     /// A digest of the route, the caller's credentials and the `Idempotency-Key`.
     pub(crate) key: String,
@@ -45,8 +50,9 @@ pub(crate) struct ClaimRequest {
     pub(crate) ttl_seconds: u32,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
+#[schemars(inline)]
 pub(crate) enum Claim {
     /// The caller holds the key, and may forward its request.
     Granted,
@@ -60,7 +66,8 @@ pub(crate) enum Claim {
 }
 
 /// Ends a claim.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct FinishRequest {
     pub(crate) key: String,
     pub(crate) owner: String,
@@ -68,7 +75,8 @@ pub(crate) struct FinishRequest {
     pub(crate) response: Option<StoredResponse>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "GatewayStoredResponse")]
 pub(crate) struct StoredResponse {
     pub(crate) status: u16,
     /// Names, with values in Base64.
@@ -78,7 +86,8 @@ pub(crate) struct StoredResponse {
 }
 
 /// Asks for a batch of a cluster-wide rate limit.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct QuotaRequest {
     pub(crate) key: String,
     pub(crate) interval_ns: u64,
@@ -86,7 +95,8 @@ pub(crate) struct QuotaRequest {
     pub(crate) wanted: u32,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct Quota {
     pub(crate) granted: u32,
     /// If none was granted, the time until one would be.

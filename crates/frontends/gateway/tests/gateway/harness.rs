@@ -17,7 +17,7 @@ use serde_json::Value;
 use service_catalog::{Instance, Key, Node, Row, RowKey};
 use service_kit::ops;
 use service_kit::testing::{TestCluster, call};
-use serving::http::Routes;
+use serving::prometheus::Collector;
 use serving::prometheus::Text;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -93,8 +93,8 @@ impl Fixture {
         call(self.api(), Method::PUT, &path, &fields).await
     }
 
-    pub fn api(&self) -> Arc<Api> {
-        Arc::new(Api::new(self.cluster.host.clone()))
+    pub fn api(&self) -> Arc<service_kit::RouteTable> {
+        self.cluster.table(Api::new(self.cluster.host.clone()).routes())
     }
 
     /// The sum of the samples whose line begins with `althing_gateway_` and `prefix`.

@@ -7,9 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use gateway::{Link, ROUTES_PATH, Reply, Transport};
 use http::{Method, Request, StatusCode};
+use http_body_util::BodyExt;
 use serde_json::json;
 use service_kit::testing::call;
-use serving::http::{Routes, full_body};
+use serving::http::full_body;
 
 use crate::harness::{Backend, Fixture, dead_port, metric, send, start_gateway};
 
@@ -72,6 +73,11 @@ async fn routes_and_the_feed_need_rights_once_authentication_is_on() {
         (ann, "PUT", "routes/bob-1", 403),
         (ann, "DELETE", "routes/bob-1", 403),
         (ann, "POST", "gateway/feed", 403),
+        (None, "GET", "gateway/feed", 401),
+        (ann, "GET", "gateway/feed", 405),
+        (None, "PATCH", "routes/ann-1", 401),
+        (ann, "PATCH", "routes/ann-1", 405),
+        (ann, "GET", "routes/ann-1/x", 404),
     ] {
         let mut request = Request::builder().method(method).uri(format!("/althing/v1/{path}"));
         if let Some(login) = login {
@@ -79,6 +85,10 @@ async fn routes_and_the_feed_need_rights_once_authentication_is_on() {
         }
         let response = fixture.api().answer(request.body(full_body(r#"{"service": "web"}"#)).unwrap()).await;
         assert_eq!(response.status(), expected, "{login:?} {method} {path}");
+        if expected == 403 {
+            let body = response.into_body().collect().await.unwrap().to_bytes();
+            assert!(String::from_utf8_lossy(&body).contains("permission denied"), "{path}: {body:?}");
+        }
     }
 }
 

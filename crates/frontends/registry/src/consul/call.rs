@@ -14,10 +14,13 @@ use serde::Serialize;
 use service_kit::{ApiError, json};
 use serving::Peer;
 use serving::http::{Body, full_body};
+use serving::routes::{
+    Access, Intercepted, Interceptor, Methods, Operation, Pending, Route, handler, path_parameter,
+};
 
 use crate::DATACENTER;
 use crate::handle::Registry;
-use crate::rights::Rights;
+use crate::rights::{Caller, Rights};
 use crate::state::State;
 use crate::stats::InFlight;
 
@@ -30,7 +33,7 @@ const WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 /// Up to this part of the wait is added at random, so that clients do not return together.
 const WAIT_JITTER: f64 = 1.0 / 16.0;
 
-pub(super) type Reply = Result<Response<Body>, ApiError>;
+pub(crate) type Reply = Result<Response<Body>, ApiError>;
 
 pub(crate) struct Call<'r> {
     pub registry: &'r Registry,
@@ -42,23 +45,68 @@ pub(crate) struct Call<'r> {
     query: Vec<(String, String)>,
 }
 
+/// A route for any user, whose token may also be in the query. `render` formats the errors of `answer`.
+pub(crate) fn call_route<C: Caller>(
+    registry: &Arc<Registry>,
+    (methods, path): (Methods, &str),
+    operation: Option<Operation>,
+    render: fn(ApiError) -> Response<Body>,
+    answer: impl for<'c> Fn(&'c Call<'c>) -> Pending<'c, Reply> + Copy + Send + Sync + 'static,
+) -> Route<C> {
+    let serve = move |registry: Arc<Registry>, caller: C, request| async move {
+        let reply = async { answer(&Call::read(&registry, caller.rights(), request).await?).await };
+        Ok(reply.await.unwrap_or_else(render))
+    };
+    Route::new(methods, path, Access::User, operation, handler(registry, serve))
+        .intercepted(Arc::new(BeforeLogin { render }))
+}
+
+struct BeforeLogin {
+    render: fn(ApiError) -> Response<Body>,
+}
+
+impl Interceptor for BeforeLogin {
+    fn intercept(&self, mut request: Request<Body>) -> Pending<'_, Intercepted> {
+        Box::pin(std::future::ready(match prepare(&mut request) {
+            Ok(()) => Intercepted::Continue(request),
+            Err(error) => Intercepted::Answered((self.render)(error)),
+        }))
+    }
+}
+
+/// Refuses a malformed path, and puts `?token` where the login looks first.
+fn prepare(request: &mut Request<Body>) -> Result<(), ApiError> {
+    decode(request.uri().path())?;
+    if let Some(token) = json::query(request, "token").filter(|token| !token.is_empty()) {
+        let token = HeaderValue::from_str(&token).map_err(|_| ApiError::invalid("token: is malformed"))?;
+        request.headers_mut().insert("token", token);
+    }
+    Ok(())
+}
+
+fn decode(path: &str) -> Result<String, ApiError> {
+    let decoded = percent_decode_str(path).decode_utf8();
+    Ok(decoded.map_err(|_| ApiError::invalid("the path is not UTF-8"))?.into_owned())
+}
+
 impl<'r> Call<'r> {
-    /// Identifies the caller, then reads the body.
-    pub async fn read(registry: &'r Registry, request: Request<Body>) -> Result<Call<'r>, ApiError> {
+    async fn read(
+        registry: &'r Registry,
+        rights: Rights,
+        request: Request<Body>,
+    ) -> Result<Call<'r>, ApiError> {
         let (head, body) = request.into_parts();
-        let mut head = Request::from_parts(head, ());
-        let path = percent_decode_str(head.uri().path()).decode_utf8();
-        let path = path.map_err(|_| ApiError::invalid("the path is not UTF-8"))?.into_owned();
+        let head = Request::from_parts(head, ());
+        let path = decode(head.uri().path())?;
         let query =
             form_urlencoded::parse(head.uri().query().unwrap_or_default().as_bytes()).into_owned().collect();
-        if let Some(token) = json::query(&head, "token").filter(|token| !token.is_empty()) {
-            let token =
-                HeaderValue::from_str(&token).map_err(|_| ApiError::invalid("token: is malformed"))?;
-            head.headers_mut().insert("token", token);
-        }
-        let rights = Rights::of(&registry.backend, &head).await?;
         let body = json::read_bytes(body, BODY_BYTES_MAX).await?;
         Ok(Call { registry, rights, body, head, path, query })
+    }
+
+    /// The percent-decoded `{*argument}` of the route's path, or nothing.
+    pub(super) fn argument(&self) -> Result<String, ApiError> {
+        decode(path_parameter(&self.head, "argument"))
     }
 
     pub fn method(&self) -> &Method {

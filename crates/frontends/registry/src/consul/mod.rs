@@ -15,5 +15,5 @@ mod sessions;
 mod txn;
 
 pub(crate) use agent::register_service;
-pub(crate) use call::Call;
-pub(crate) use router::{BASE_PATH, answer};
+pub(crate) use call::{Call, Reply, call_route};
+pub(crate) use router::routes;

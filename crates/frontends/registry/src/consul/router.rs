@@ -1,19 +1,24 @@
 //! Maps Consul's paths to handlers, and errors to plain text.
 
+use std::future::ready;
+use std::sync::Arc;
 use std::time::Duration;
 
-use http::{HeaderValue, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use service_catalog::Status;
 use service_kit::{ApiError, json};
 use serving::http::{Body, full_body};
+use serving::routes::{Access, Methods, Pending, Route, handler};
 
-use super::call::{BODY_BYTES_MAX, Call, NODE_HEADER, Reply, text, unsupported};
+use self::Argument::{Absent, Optional, Required};
+use super::call::{BODY_BYTES_MAX, Call, NODE_HEADER, Reply, call_route, text, unsupported};
 use super::{agent, agent_info, catalog, entries, health, sessions, txn};
 use crate::backend::Backend;
 use crate::feed::MemberClient;
 use crate::handle::Registry;
+use crate::rights::Caller;
 
-pub(crate) const BASE_PATH: &str = "/v1/";
+const BASE_PATH: &str = "/v1/";
 
 /// What an agent passes on to a member, because it keeps only the catalog.
 const FORWARDED: [&str; 4] = ["kv/", "txn", "session/", "status/"];
@@ -52,132 +57,146 @@ const UNSUPPORTED: [&str; 27] = [
     "snapshot",
 ];
 
-pub(crate) async fn answer(registry: &Registry, request: Request<Body>) -> Response<Body> {
-    route(registry, request).await.unwrap_or_else(|error| {
-        // Consul's clients read 401 as "ACLs are disabled".
-        let status =
-            if error.status == StatusCode::UNAUTHORIZED { StatusCode::FORBIDDEN } else { error.status };
-        text(status, error.message)
-    })
+/// Every endpoint but `kv`.
+#[rustfmt::skip]
+static ENDPOINTS: [Endpoint; 38] = [
+    put("txn", Absent, |call, _| Box::pin(txn::run(call))),
+    get("status/leader", Absent, |call, _| Box::pin(ready(agent_info::leader(call)))),
+    get("status/peers", Absent, |call, _| Box::pin(ready(agent_info::peers(call)))),
+    get("agent/self", Absent, |call, _| Box::pin(agent_info::describe_self(call))),
+    get("agent/members", Absent, |call, _| Box::pin(agent_info::members(call))),
+    get("agent/services", Absent, |call, _| Box::pin(agent_info::services(call))),
+    get("agent/checks", Absent, |call, _| Box::pin(agent_info::checks(call))),
+    get("agent/health/service/id", Optional, |call, id| Box::pin(agent_info::health_by_id(call, id))),
+    get("agent/health/service/name", Optional, |call, name| Box::pin(agent_info::health_by_name(call, name))),
+    put("agent/maintenance", Absent, |call, _| Box::pin(agent::set_maintenance(call, None))),
+    put("agent/service/register", Absent, |call, _| Box::pin(agent::register(call))),
+    put("agent/service/deregister", Required, |call, id| Box::pin(agent::deregister(call, id))),
+    put("agent/service/maintenance", Required, |call, id| Box::pin(agent::set_maintenance(call, Some(id)))),
+    get("agent/service", Required, |call, id| Box::pin(agent_info::service(call, id))),
+    put("agent/check/register", Absent, |call, _| Box::pin(agent::register_check(call))),
+    put("agent/check/deregister", Required, |call, id| Box::pin(agent::deregister_check(call, id))),
+    put("agent/check/pass", Required, |call, id| Box::pin(agent::report(call, id, Status::Passing))),
+    put("agent/check/warn", Required, |call, id| Box::pin(agent::report(call, id, Status::Warning))),
+    put("agent/check/fail", Required, |call, id| Box::pin(agent::report(call, id, Status::Critical))),
+    put("agent/check/update", Required, |call, id| Box::pin(agent::update_check(call, id))),
+    put("catalog/register", Absent, |call, _| Box::pin(catalog::register(call))),
+    put("catalog/deregister", Absent, |call, _| Box::pin(catalog::deregister(call))),
+    get("catalog/datacenters", Absent, |call, _| Box::pin(ready(Ok(call.json(&[crate::DATACENTER]))))),
+    get("catalog/nodes", Absent, |call, _| Box::pin(catalog::nodes(call))),
+    get("catalog/services", Absent, |call, _| Box::pin(catalog::services(call))),
+    get("catalog/service", Required, |call, name| Box::pin(catalog::service(call, name))),
+    get("catalog/node", Required, |call, name| Box::pin(catalog::node(call, name, catalog::Layout::Map))),
+    get("catalog/node-services", Required, |call, name| Box::pin(catalog::node(call, name, catalog::Layout::List))),
+    get("health/service", Required, |call, name| Box::pin(health::service(call, name))),
+    get("health/checks", Required, |call, name| Box::pin(health::service_checks(call, name))),
+    get("health/node", Required, |call, name| Box::pin(health::node_checks(call, name))),
+    get("health/state", Required, |call, name| Box::pin(health::checks_in_state(call, name))),
+    put("session/create", Absent, |call, _| Box::pin(sessions::create(call))),
+    put("session/destroy", Required, |call, id| Box::pin(sessions::destroy(call, id))),
+    put("session/renew", Required, |call, id| Box::pin(sessions::renew(call, id))),
+    get("session/info", Required, |call, id| Box::pin(sessions::info(call, id))),
+    get("session/node", Required, |call, name| Box::pin(sessions::list(call, Some(name)))),
+    get("session/list", Absent, |call, _| Box::pin(sessions::list(call, None))),
+];
+
+struct Endpoint {
+    method: Method,
+    /// Below [`BASE_PATH`].
+    path: &'static str,
+    argument: Argument,
+    answer: Answer,
 }
 
-async fn route(registry: &Registry, request: Request<Body>) -> Reply {
-    let path = request.uri().path().strip_prefix(BASE_PATH).unwrap_or_default();
-    let is_below =
-        |base: &&str| path.strip_prefix(*base).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
-    if let Some(base) = UNSUPPORTED.into_iter().find(is_below) {
-        return Err(unsupported(format_args!("{BASE_PATH}{base}")));
+/// The name or id that follows an endpoint's path and a slash. It may contain slashes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Argument {
+    Absent,
+    Optional,
+    Required,
+}
+
+type Answer = for<'c> fn(&'c Call<'c>, &'c str) -> Pending<'c, Reply>;
+
+const fn get(path: &'static str, argument: Argument, answer: Answer) -> Endpoint {
+    Endpoint { method: Method::GET, path, argument, answer }
+}
+
+const fn put(path: &'static str, argument: Argument, answer: Answer) -> Endpoint {
+    Endpoint { method: Method::PUT, path, argument, answer }
+}
+
+/// Each route takes every method and checks it itself, so that `GET agent/service/register` is a wrong method and not an id.
+pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
+    let mut routes = Vec::new();
+    for endpoint in &ENDPOINTS {
+        let suffixes: &[&str] = match endpoint.argument {
+            Absent => &["", "/"],
+            Optional => &["/", "/{*argument}"],
+            Required => &["", "/", "/{*argument}"],
+        };
+        for suffix in suffixes {
+            let path = format!("{BASE_PATH}{}{suffix}", endpoint.path);
+            routes.push(call_route(registry, (Methods::Any, &path), None, plain_error, move |call| {
+                Box::pin(endpoint.serve(call))
+            }));
+        }
     }
-    if let Backend::Agent { node, client } = &registry.backend
-        && FORWARDED.iter().any(|base| path.starts_with(base))
-    {
-        return forward(&**client, &node.name, request).await;
+    for path in ["/v1/kv", "/v1/kv/", "/v1/kv/{*argument}"] {
+        routes.push(call_route(registry, (Methods::Any, path), None, plain_error, |call| Box::pin(kv(call))));
     }
-    let call = Call::read(registry, request).await?;
-    call.check_tenancy()?;
-    let path = call.path().strip_prefix(BASE_PATH).unwrap_or_default();
-    let (group, path) = path.split_once('/').unwrap_or((path, ""));
-    match (group, path, call.method().as_str()) {
-        ("kv", key, "GET") => entries::get(&call, key).await,
-        ("kv", key, "PUT") => entries::put(&call, key).await,
-        ("kv", key, "DELETE") => entries::delete(&call, key).await,
-        ("kv", ..) => Err(wrong_method(&call, "GET, PUT or DELETE")),
-        ("txn", "", _) => put(&call, txn::run(&call)).await,
-        ("status", "leader", _) => get(&call, async { agent_info::leader(&call) }).await,
-        ("status", "peers", _) => get(&call, async { agent_info::peers(&call) }).await,
-        ("agent" | "catalog" | "health" | "session", ..) => {
+    routes.push(call_route(registry, (Methods::Fallback, BASE_PATH), None, plain_error, |call| {
+        Box::pin(ready(call.check_tenancy().and(Err(no_route(call)))))
+    }));
+    if let Backend::Agent { node, client } = &registry.backend {
+        for base in FORWARDED.map(|base| format!("{BASE_PATH}{base}")) {
+            routes.retain(|route| !route.path.starts_with(&base));
+            let pass_on =
+                handler(&(client.clone(), node.name.clone()), |(client, node), _, request| async move {
+                    Ok(forward(&*client, &node, request).await.unwrap_or_else(plain_error))
+                });
+            routes.push(Route::fallback(&base, Access::User, pass_on));
+        }
+    }
+    for base in UNSUPPORTED.map(|base| format!("{BASE_PATH}{base}")) {
+        let refuse = handler(&base, |base, _, _| ready(Ok(plain_error(unsupported(base)))));
+        routes.push(Route::fallback(&base, Access::Public, refuse));
+    }
+    routes.into_iter().map(|route| route.refusing_with(|_, error| plain_error(error))).collect()
+}
+
+impl Endpoint {
+    async fn serve(&self, call: &Call<'_>) -> Reply {
+        call.check_tenancy()?;
+        if !matches!(self.path.split('/').next(), Some("txn" | "status")) {
             call.ensure_own_node().await?;
-            let (name, argument) = path.split_once('/').unwrap_or((path, ""));
-            match group {
-                "agent" => route_agent(&call, name, argument).await,
-                "catalog" => route_catalog(&call, name, argument).await,
-                "health" => route_health(&call, name, argument).await,
-                _ => route_session(&call, name, argument).await,
-            }
         }
-        _ => Err(no_route(&call)),
-    }
-}
-
-async fn route_agent(call: &Call<'_>, name: &str, rest: &str) -> Reply {
-    let (verb, id) = rest.split_once('/').unwrap_or((rest, ""));
-    match (name, verb, id) {
-        ("self", "", _) => get(call, agent_info::describe_self(call)).await,
-        ("members", "", _) => get(call, agent_info::members(call)).await,
-        ("services", "", _) => get(call, agent_info::services(call)).await,
-        ("checks", "", _) => get(call, agent_info::checks(call)).await,
-        ("health", "service", rest) => match rest.split_once('/') {
-            Some(("id", id)) => get(call, agent_info::health_by_id(call, id)).await,
-            Some(("name", name)) => get(call, agent_info::health_by_name(call, name)).await,
-            _ => Err(no_route(call)),
-        },
-        ("maintenance", "", _) => put(call, agent::set_maintenance(call, None)).await,
-        ("service", "register", "") => put(call, agent::register(call)).await,
-        ("service", "deregister", id) => put(call, agent::deregister(call, required(id)?)).await,
-        ("service", "maintenance", id) => put(call, agent::set_maintenance(call, Some(required(id)?))).await,
-        ("service", ..) => get(call, agent_info::service(call, required(rest)?)).await,
-        ("check", "register", "") => put(call, agent::register_check(call)).await,
-        ("check", "deregister", id) => put(call, agent::deregister_check(call, required(id)?)).await,
-        ("check", "pass", id) => put(call, agent::report(call, required(id)?, Status::Passing)).await,
-        ("check", "warn", id) => put(call, agent::report(call, required(id)?, Status::Warning)).await,
-        ("check", "fail", id) => put(call, agent::report(call, required(id)?, Status::Critical)).await,
-        ("check", "update", id) => put(call, agent::update_check(call, required(id)?)).await,
-        _ => Err(no_route(call)),
-    }
-}
-
-async fn route_catalog(call: &Call<'_>, name: &str, argument: &str) -> Reply {
-    match (name, argument) {
-        ("register", "") => put(call, catalog::register(call)).await,
-        ("deregister", "") => put(call, catalog::deregister(call)).await,
-        ("datacenters", "") => get(call, async { Ok(call.json(&[crate::DATACENTER])) }).await,
-        ("nodes", "") => get(call, catalog::nodes(call)).await,
-        ("services", "") => get(call, catalog::services(call)).await,
-        ("service", service) => get(call, catalog::service(call, required(service)?)).await,
-        ("node", node) => get(call, catalog::node(call, required(node)?, catalog::Layout::Map)).await,
-        ("node-services", node) => {
-            get(call, catalog::node(call, required(node)?, catalog::Layout::List)).await
+        let argument = call.argument()?;
+        if self.argument == Required && argument.is_empty() {
+            return Err(ApiError::invalid("the path lacks a name or id at its end"));
         }
-        _ => Err(no_route(call)),
+        if call.method() != self.method {
+            return Err(wrong_method(call, self.method.as_str()));
+        }
+        (self.answer)(call, &argument).await
     }
 }
 
-async fn route_health(call: &Call<'_>, name: &str, argument: &str) -> Reply {
-    match name {
-        "service" => get(call, health::service(call, required(argument)?)).await,
-        "checks" => get(call, health::service_checks(call, required(argument)?)).await,
-        "node" => get(call, health::node_checks(call, required(argument)?)).await,
-        "state" => get(call, health::checks_in_state(call, required(argument)?)).await,
-        _ => Err(no_route(call)),
+async fn kv(call: &Call<'_>) -> Reply {
+    call.check_tenancy()?;
+    let key = call.argument()?;
+    match call.method().as_str() {
+        "GET" => entries::get(call, &key).await,
+        "PUT" => entries::put(call, &key).await,
+        "DELETE" => entries::delete(call, &key).await,
+        _ => Err(wrong_method(call, "GET, PUT or DELETE")),
     }
 }
 
-async fn route_session(call: &Call<'_>, name: &str, argument: &str) -> Reply {
-    match (name, argument) {
-        ("create", "") => put(call, sessions::create(call)).await,
-        ("destroy", id) => put(call, sessions::destroy(call, required(id)?)).await,
-        ("renew", id) => put(call, sessions::renew(call, required(id)?)).await,
-        ("info", id) => get(call, sessions::info(call, required(id)?)).await,
-        ("node", node) => get(call, sessions::list(call, Some(required(node)?))).await,
-        ("list", "") => get(call, sessions::list(call, None)).await,
-        _ => Err(no_route(call)),
-    }
-}
-
-async fn get(call: &Call<'_>, handler: impl Future<Output = Reply>) -> Reply {
-    if call.method() == "GET" { handler.await } else { Err(wrong_method(call, "GET")) }
-}
-
-async fn put(call: &Call<'_>, handler: impl Future<Output = Reply>) -> Reply {
-    if call.method() == "PUT" { handler.await } else { Err(wrong_method(call, "PUT")) }
-}
-
-fn required(argument: &str) -> Result<&str, ApiError> {
-    if argument.is_empty() {
-        Err(ApiError::invalid("the path lacks a name or id at its end"))
-    } else {
-        Ok(argument)
-    }
+fn plain_error(error: ApiError) -> Response<Body> {
+    // Consul's clients read 401 as "ACLs are disabled".
+    let status = if error.status == StatusCode::UNAUTHORIZED { StatusCode::FORBIDDEN } else { error.status };
+    text(status, error.message)
 }
 
 fn wrong_method(call: &Call<'_>, allowed: &str) -> ApiError {

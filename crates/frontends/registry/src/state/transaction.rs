@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kv::{DeleteRangeRequest, RequestOp, Revision, TxnRequest};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_catalog::{Check, Instance, Key, Node, Row, RowKey, Stored};
 use service_kit::ops;
@@ -23,7 +24,8 @@ pub(crate) struct Transaction<'s> {
 }
 
 /// A planned transaction. Agents send it to a member as JSON.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
 pub(crate) struct WriteSet {
     /// The `mod_revision` that each key must have; 0 if it must not exist.
     guards: BTreeMap<String, Revision>,

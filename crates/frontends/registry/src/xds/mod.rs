@@ -5,4 +5,4 @@ mod resources;
 mod server;
 mod session;
 
-pub(crate) use server::{SERVICE_PATH, answer};
+pub(crate) use server::routes;

@@ -10,6 +10,7 @@ use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use service_kit::ApiError;
 use serving::http::Body;
+use serving::routes::{Access, Outcome, Route, handler};
 use tokio::sync::mpsc;
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Status, Streaming};
@@ -18,10 +19,10 @@ use tonic_prost::ProstCodec;
 use super::messages::{DiscoveryRequest, DiscoveryResponse};
 use super::session::Session;
 use crate::handle::Registry;
-use crate::rights::Rights;
+use crate::rights::Caller;
 use crate::stats::InFlight;
 
-pub(crate) const SERVICE_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/";
+const SERVICE_PATH: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/";
 const METHOD: &str = "StreamAggregatedResources";
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 
@@ -29,25 +30,32 @@ type Sender = mpsc::Sender<Result<DiscoveryResponse, Status>>;
 
 struct Discovery(Arc<Registry>);
 
-pub(crate) async fn answer(registry: Arc<Registry>, request: Request<Body>) -> Response<Body> {
-    let (head, body) = request.into_parts();
-    let head = Request::from_parts(head, ());
-    let response = match admit(&registry, &head).await {
-        Ok(()) => {
-            let mut grpc = Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_BYTES_MAX);
-            grpc.streaming(Discovery(registry), head.map(|()| body)).await
-        }
-        Err(status) => status.into_http(),
-    };
-    response.map(|body| body.map_err(io::Error::other).boxed_unsync())
+pub(crate) fn routes<C: Caller>(registry: &Arc<Registry>) -> Vec<Route<C>> {
+    let stream = handler(registry, |registry, _, request| open_stream(registry, request));
+    let unimplemented = handler(&(), |(), _, _| {
+        ok(refusal(Status::unimplemented(format!("only {METHOD} is implemented: use api_type GRPC"))))
+    });
+    vec![
+        Route::any(&format!("{SERVICE_PATH}{METHOD}"), Access::User, stream)
+            .refusing_with(|_, error| refusal(to_status(error))),
+        Route::fallback(SERVICE_PATH, Access::Public, unimplemented),
+    ]
 }
 
-async fn admit(registry: &Registry, head: &Request<()>) -> Result<(), Status> {
-    if head.uri().path().strip_prefix(SERVICE_PATH) != Some(METHOD) {
-        return Err(Status::unimplemented(format!("only {METHOD} is implemented: use api_type GRPC")));
+async fn open_stream(registry: Arc<Registry>, request: Request<Body>) -> Outcome {
+    if let Err(error) = registry.local().await {
+        return Ok(refusal(to_status(error)));
     }
-    Rights::of(&registry.backend, head).await.map_err(to_status)?;
-    registry.local().await.map(drop).map_err(to_status)
+    let mut grpc = Grpc::new(ProstCodec::default()).max_decoding_message_size(REQUEST_BYTES_MAX);
+    Ok(grpc.streaming(Discovery(registry), request).await.map(from_tonic))
+}
+
+fn refusal(status: Status) -> Response<Body> {
+    status.into_http().map(from_tonic)
+}
+
+fn from_tonic(body: tonic::body::Body) -> Body {
+    body.map_err(io::Error::other).boxed_unsync()
 }
 
 fn to_status(error: ApiError) -> Status {

@@ -11,13 +11,14 @@ use serde_json::json;
 use service_catalog::{Node, Status};
 use service_kit::testing::TestCluster;
 use service_kit::{AllowList, ApiError, Outbound};
-use serving::http::{Routes, full_body};
+use serving::http::full_body;
+use serving::routes::{NoLogin, RouteTable};
 use tokio::net::TcpListener;
 
 use crate::fixture::{Api, column, start, store_row};
 
 struct Link {
-    member: Arc<Registry>,
+    member: Api,
     is_cut: AtomicBool,
 }
 
@@ -27,7 +28,7 @@ impl MemberClient for Link {
             if self.is_cut.load(Ordering::Relaxed) {
                 return Err(ApiError::unavailable("no member is reachable"));
             }
-            let (head, body) = self.member.clone().answer(request.map(full_body)).await.into_parts();
+            let (head, body) = (self.member.answer)(request.map(full_body)).await.into_parts();
             Ok(Response::from_parts(head, body.collect().await.expect("a body").to_bytes()))
         })
     }
@@ -35,14 +36,15 @@ impl MemberClient for Link {
 
 /// An agent that may connect nowhere.
 fn start_agent(cluster: &TestCluster, member: &Api) -> (Api, Arc<Link>) {
-    let link = Arc::new(Link { member: member.registry.clone(), is_cut: AtomicBool::new(false) });
+    let link = Arc::new(Link { member: member.clone(), is_cut: AtomicBool::new(false) });
     let registry = Registry::for_agent(AgentSettings {
         node: Node { name: "app1".to_owned(), address: "127.0.0.2".to_owned(), ..Node::default() },
         client: link.clone(),
         outbound: Outbound::new(AllowList::default()),
         shutdown: cluster.host.shutdown().clone(),
     });
-    (Api::of(registry), link)
+    let table = RouteTable::new(registry.agent_routes(), Arc::new(NoLogin)).expect("no routes clash");
+    (Api::of(registry, table), link)
 }
 
 #[tokio::test]

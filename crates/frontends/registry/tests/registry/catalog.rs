@@ -30,7 +30,7 @@ async fn a_member_that_restarts_does_not_hide_a_deregistration() {
     api.put("/v1/agent/service/deregister/b", json!(null)).await;
 
     cluster.restart_services();
-    let api = crate::fixture::Api::of(registry::Registry::for_member(cluster.host.clone()));
+    let api = crate::fixture::Api::of_member(&cluster);
     let answer = api.get(&format!("/v1/health/service/web?index={index}")).await;
     assert_eq!(column(&answer.body, "/Service/ID"), ["a"]);
 }

@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::{BodyExt, Full};
-use registry::Registry;
 use serde_json::json;
-use serving::http::{Answer, Body, Routes, full_body};
+use service_kit::testing::TestCluster;
+use serving::http::{Body, full_body};
+use serving::routes::{Access, Route, handler};
 use tls::Tls;
 use tls::testing::{Authority, Wish};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -22,14 +23,15 @@ use crate::fixture::{Api, start, store_row};
 /// Answers HTTP with a status, and gRPC's health check with SERVING if that is 200.
 struct Backend(AtomicU16);
 
-impl Routes for Backend {
-    fn owns(&self, _path: &str) -> bool {
-        true
+impl Backend {
+    async fn serve(self: &Arc<Self>, cluster: &TestCluster) -> SocketAddr {
+        let answer = handler(self, |backend, _, request| std::future::ready(Ok(backend.answer(&request))));
+        cluster.serve(cluster.table(vec![Route::fallback("/", Access::Public, answer)])).await
     }
 
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
+    fn answer(&self, request: &Request<Body>) -> Response<Body> {
         let status = self.0.load(Ordering::Relaxed);
-        let response = if request.uri().path() == "/grpc.health.v1.Health/Check" {
+        if request.uri().path() == "/grpc.health.v1.Health/Check" {
             let frame = Bytes::from(vec![0, 0, 0, 0, 2, 8, if status == 200 { 1 } else { 2 }]);
             let trailers =
                 HeaderMap::from_iter([("grpc-status".parse().expect("a name"), HeaderValue::from(0))]);
@@ -47,8 +49,7 @@ impl Routes for Backend {
                 .status(if is_expected { status } else { 404 })
                 .body(full_body(""))
                 .expect("a response")
-        };
-        Box::pin(async { response })
+        }
     }
 }
 
@@ -56,7 +57,7 @@ impl Routes for Backend {
 async fn http_and_grpc_checks_follow_their_backend() {
     let (cluster, api) = start().await;
     let backend = Arc::new(Backend(AtomicU16::new(200)));
-    let address: SocketAddr = cluster.serve(backend.clone()).await;
+    let address: SocketAddr = backend.serve(&cluster).await;
     let http = json!({ "HTTP": format!("http://{address}/ready?deep=1"), "Header": { "X-Probe": ["1"] }, "Interval": "1s" });
     api.register(json!({ "Name": "web", "Check": http })).await;
     api.register(
@@ -76,7 +77,7 @@ async fn http_and_grpc_checks_follow_their_backend() {
 #[tokio::test]
 async fn an_http_check_follows_redirects_unless_they_are_disabled() {
     let (cluster, api) = start().await;
-    let url = format!("http://{}/moved", cluster.serve(Arc::new(Backend(AtomicU16::new(200)))).await);
+    let url = format!("http://{}/moved", Arc::new(Backend(AtomicU16::new(200))).serve(&cluster).await);
     for (is_disabled, status, code) in [(false, "passing", "200 OK"), (true, "critical", "302 Found")] {
         let check = json!({ "HTTP": url, "Header": { "X-Probe": ["1"] }, "Interval": "1s", "DisableRedirects": is_disabled });
         api.register(json!({ "Name": "web", "Check": check })).await;
@@ -100,7 +101,7 @@ async fn a_ttl_expires_under_a_new_leader_too() {
     let (mut cluster, api) = start().await;
     api.register(json!({ "Name": "web", "Check": { "TTL": "500ms", "Status": "passing" } })).await;
     cluster.restart_services();
-    let api = Api::of(Registry::for_member(cluster.host.clone()));
+    let api = Api::of_member(&cluster);
     assert_eq!(api.await_status("web", "critical").await, "TTL expired");
 }
 

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
+use http::{Request, Response};
 use http_body_util::BodyExt;
 use registry::Registry;
 use serde_json::Value;
 use service_kit::testing::TestCluster;
 use serving::Peer;
-use serving::http::{Routes, full_body};
+use serving::http::{Body, full_body};
+use serving::routes::{Pending, RouteTable};
 
 /// Only reached if a test fails.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -20,6 +21,7 @@ pub const CLIENT_ADDRESS: &str = "127.0.0.9";
 #[derive(Clone)]
 pub struct Api {
     pub registry: Arc<Registry>,
+    pub answer: Arc<dyn Fn(Request<Body>) -> Pending<'static, Response<Body>> + Send + Sync>,
     pub authorization: Option<String>,
 }
 
@@ -33,7 +35,7 @@ pub struct Answer {
 
 pub async fn start() -> (TestCluster, Api) {
     let cluster = TestCluster::start().await;
-    let api = Api::of(Registry::for_member(cluster.host.clone()));
+    let api = Api::of_member(&cluster);
     (cluster, api)
 }
 
@@ -44,8 +46,14 @@ pub async fn store_row(cluster: &TestCluster, key: &str, value: Value) {
 }
 
 impl Api {
-    pub fn of(registry: Arc<Registry>) -> Api {
-        Api { registry, authorization: None }
+    pub fn of_member(cluster: &TestCluster) -> Api {
+        let registry = Registry::for_member(cluster.host.clone());
+        let table = cluster.host.route_table(registry.routes()).expect("no routes clash");
+        Api::of(registry, table)
+    }
+
+    pub fn of<C: Send + 'static>(registry: Arc<Registry>, table: RouteTable<C>) -> Api {
+        Api { registry, answer: Arc::new(move |request| table.answer(request)), authorization: None }
     }
 
     pub async fn send(&self, method: &str, path: &str, body: impl Into<Bytes>) -> Answer {
@@ -58,7 +66,7 @@ impl Api {
         if let Some(authorization) = &self.authorization {
             request = request.header("authorization", authorization);
         }
-        let answer = self.registry.clone().answer(request.body(full_body(body)).expect("a request"));
+        let answer = (self.answer)(request.body(full_body(body)).expect("a request"));
         let (head, body) = tokio::time::timeout(TIMEOUT, answer).await.expect("an answer").into_parts();
         let bytes = body.collect().await.expect("a body").to_bytes();
         let index = head.headers.get("x-consul-index").and_then(|index| index.to_str().ok()?.parse().ok());

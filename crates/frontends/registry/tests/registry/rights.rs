@@ -54,3 +54,36 @@ async fn a_checks_credentials_are_hidden_from_users_that_run_no_checks() {
     let shown = rows(&alice).await;
     assert!(shown.contains("service:db") && !shown.contains("secret"), "{shown}");
 }
+
+#[tokio::test]
+async fn a_caller_is_refused_before_its_path_is_judged_and_may_log_in_by_query() {
+    let (cluster, api) = start().await;
+    api.put("/v1/kv/a%20b/c", json!(1)).await;
+    cluster.enable_authentication("alice", "registry/kv/").await;
+    let token = format!("Basic%20{}", STANDARD.encode("alice:alice").replace('=', "%3D"));
+
+    for (method, path, anonymous, logged_in) in [
+        ("GET", "/v1/kv/a%20b/c?", 403, 200),
+        ("GET", "/v1/kv/?keys&", 403, 200),
+        ("GET", "/v1/kv?recurse&", 403, 200),
+        ("POST", "/v1/kv/a?", 403, 405),
+        ("GET", "/v1/kv/%ff?", 400, 400),
+        ("GET", "/v1/catalog/services/?", 403, 200),
+        ("GET", "/v1/catalog/services?dc=other&", 403, 400),
+        ("GET", "/v1/health/service/?", 403, 400),
+        ("GET", "/v1/agent/service/register?", 403, 405),
+        ("GET", "/v1/agent/service/deregister/a?", 403, 405),
+        ("GET", "/v1/agent/service/register/a?", 403, 404),
+        ("GET", "/v1/nothing?", 403, 404),
+        ("GET", "/v1/acl/tokens?", 501, 501),
+        ("GET", "/althing/v1/registry/instances?", 401, 200),
+        ("PUT", "/althing/v1/registry/instances?", 401, 405),
+        ("PUT", "/althing/v1/registry/rows?", 401, 404),
+    ] {
+        let refused = api.send(method, path, "").await;
+        assert_eq!(refused.status, anonymous, "{method} {path}");
+        assert_eq!(refused.body.is_string(), path.starts_with("/v1/"), "{refused:?}");
+        let answer = api.send(method, &format!("{path}token={token}"), "").await;
+        assert_eq!(answer.status, logged_in, "{method} {path}");
+    }
+}
