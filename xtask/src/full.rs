@@ -171,7 +171,7 @@ impl Part {
             Part::Keyspaces => keyspaces(),
             Part::Placement => {
                 debian::install(&["python3-venv"])?;
-                suite(&["placement", "forwarding", "growth", "moves", "stopping", "transactions"])
+                suite(&["placement", "forwarding", "growth", "moves", "scan", "stopping", "transactions"])
             }
             Part::Kubernetes => suite(&["kubernetes", "--events-keyspace"]),
             Part::Helm => debian::install(&["iproute2", "openssl"]).and_then(|()| suite(&["helm"])),
@@ -203,7 +203,7 @@ fn suite(arguments: &[&str]) -> anyhow::Result<()> {
 }
 
 fn keyspaces() -> anyhow::Result<()> {
-    for part in ["dev", "faults", "recovery"] {
+    for part in ["backups", "dev", "faults", "recovery"] {
         suite(&["keyspaces", part])?;
     }
     suite(&["keyspaces", "mixed-versions", "--released", &released::build()?.display().to_string()])?;

@@ -1,5 +1,6 @@
 //! Keyspaces on real processes, with `etcdctl` and the `althing` commands as clients.
 
+mod backups;
 mod dev;
 mod faults;
 mod lifecycle;
@@ -21,6 +22,8 @@ pub struct KeyspacesOptions {
 
 #[derive(clap::Subcommand)]
 enum Part {
+    /// The backup routes that serve every model.
+    Backups,
     /// `althing dev` with a second keyspace: keys, revisions and leases are separate.
     Dev,
     /// Three keyspaces under load while leaders and all members are killed, and members are replaced.
@@ -42,6 +45,7 @@ enum Part {
 pub fn run(althing: &Althing, options: &KeyspacesOptions) -> anyhow::Result<()> {
     match &options.part {
         None => lifecycle::run(althing),
+        Some(Part::Backups) => backups::run(althing),
         Some(Part::Dev) => dev::run(althing),
         Some(Part::Faults) => faults::run(althing),
         Some(Part::Recovery) => recovery::run(althing),
