@@ -73,7 +73,7 @@ async fn version(call: &Call<'_>) -> Reply {
 
 fn system(call: &Call<'_>) -> Result<Store, ApiError> {
     let Backend::Member(host) = &call.registry.backend else { return Err(no_route(call)) };
-    Ok(host.system()?)
+    host.system()
 }
 
 fn wrong_method(call: &Call<'_>) -> ApiError {

@@ -30,7 +30,7 @@ pub(crate) struct Feed {
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
+#[schemars(inline, extend("required" = ["key", "value"]))]
 pub(crate) struct Row {
     pub(crate) key: String,
     /// `None` if the row was deleted.
