@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   Listener ──accept──▶ TLS, if any ──▶ a front-end's Handler ─┬─▶ its own wire protocol
-//!                                                               └─▶ http::serve ──▶ its routes
+//!                                                               └─▶ http::serve ──▶ routes::RouteTable
 //! ```
 //!
 //! A front-end runs its [`Acceptor`]s and background work as [`Tasks`]. It identifies clients with [`login`], and takes a permit from
-//! [`admission`] for each write. Handlers are type parameters, so a request costs no dynamic dispatch here.
+//! [`admission`] for each write. A [`Handler`] is a type parameter, so a connection costs no dynamic dispatch.
 //!
 //! Not here: any wire protocol above HTTP, the table of users, and the node.
 

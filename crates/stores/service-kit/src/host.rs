@@ -3,18 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Request, StatusCode};
+use http::StatusCode;
 use kv_store::{Handle, MemberInfo};
 use rpc::Rpc;
+use serving::Shutdown;
 use serving::login::{Passwords, Tokens};
 use serving::routes::RouteError;
-use serving::{Peer, Shutdown};
 use types::NodeId;
 
 use crate::error::ApiError;
 use crate::outbound::Outbound;
 use crate::store::{Store, StoreLimits};
-use crate::users::{Identity, Users};
+use crate::users::Users;
 use crate::{Route, RouteTable};
 
 /// The keyspace that every cluster has.
@@ -137,15 +137,6 @@ impl Host {
                 None => tokio::time::sleep(SYSTEM_CHECK_EVERY).await,
             }
         }
-    }
-
-    /// Identifies the sender of an HTTP request: see [`Users::identify`]. The future does not borrow the request.
-    pub fn identify<B>(
-        &self,
-        request: &Request<B>,
-    ) -> impl Future<Output = Result<Identity, ApiError>> + Send + use<'_, B> {
-        let (headers, peer) = (request.headers().clone(), request.extensions().get::<Peer>().cloned());
-        async move { self.0.users.identify(&headers, peer.as_ref()).await }
     }
 
     /// A table of `routes` whose access rules are checked against the cluster's users.

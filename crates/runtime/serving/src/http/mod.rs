@@ -1,25 +1,25 @@
-//! HTTP for front-ends: the server for one connection, the table of routes, and the checks that come before routing.
+//! HTTP for front-ends: the server for one connection, JSON bodies and errors, and the checks that come before routing.
 
 mod allow_list;
 mod authority_io;
+mod body;
 mod cors;
 mod cross_site;
 mod error;
 mod guarded_io;
 mod handshake;
 pub mod json;
-mod routes;
 mod server;
 
 use http::Request;
 
 pub use allow_list::AllowList;
+pub use body::{Body, full_body};
 pub use cors::{Cors, Rejection};
 pub use cross_site::SiteGuard;
 pub use error::ApiError;
 pub(crate) use error::ErrorBody;
 pub use handshake::{Rewound, hold_handshake};
-pub use routes::{Answer, Body, Routes, full_body};
 pub use server::{Keepalive, Settings, serve};
 
 /// The values of a query parameter, not percent-decoded. A parameter without `=` has the empty value.

@@ -25,13 +25,13 @@ struct Described {
     method: String,
     path: String,
     access: Access,
-    operation: Operation,
+    operation: Option<Operation>,
 }
 
 impl<C: Send + 'static> RouteTable<C> {
-    /// The OpenAPI document of the routes that have a schema.
+    /// The OpenAPI document of the routes. Those without a schema are only listed, with their access rules, in `x-other-routes`.
     pub fn openapi(&self) -> Value {
-        document(&self.routes().filter_map(describe).collect::<Vec<_>>())
+        document(&self.routes().map(describe).collect::<Vec<_>>())
     }
 }
 
@@ -42,31 +42,38 @@ pub fn with_openapi<C: 'static>(mut routes: Vec<Route<C>>) -> Vec<Route<C>> {
         "The routes of this member.",
         Schema::literal(r#"{"type": "object"}"#, &[]),
     );
-    let mut described: Vec<_> = routes.iter().filter_map(describe).collect();
+    let mut described: Vec<_> = routes.iter().map(describe).collect();
     let (method, path, access) = ("get".to_owned(), OPENAPI_PATH.to_owned(), Access::User);
-    described.push(Described { method, path, access, operation: operation.clone() });
+    described.push(Described { method, path, access, operation: Some(operation.clone()) });
     let serve =
         |described: Arc<Vec<Described>>, _, _| std::future::ready(Ok(json::ok(&document(&described))));
     routes.push(Route::get(OPENAPI_PATH, access, Some(operation), handler(&Arc::new(described), serve)));
     routes
 }
 
-fn describe<C>(route: &Route<C>) -> Option<Described> {
-    let Methods::One(method) = &route.method else { return None };
-    Some(Described {
-        method: method.as_str().to_ascii_lowercase(),
-        path: route.path.replace("{*", "{"),
-        access: route.access,
-        operation: route.schema.clone()?,
-    })
+fn describe<C>(route: &Route<C>) -> Described {
+    let (method, operation) = match &route.method {
+        Methods::One(method) => (method.as_str().to_ascii_lowercase(), route.schema.clone()),
+        Methods::Any => ("any".to_owned(), None),
+        Methods::Fallback => ("fallback".to_owned(), None),
+    };
+    Described { method, path: route.path.replace("{*", "{"), access: route.access, operation }
 }
 
 fn document(routes: &[Described]) -> Value {
     let settings = SchemaSettings::draft2020_12().with(|it| it.definitions_path = SCHEMAS_PATH.into());
     let mut generator = settings.with_transform(RecursiveTransform(simplify)).into_generator();
-    let mut paths = json!({});
+    let (mut paths, mut others) = (json!({}), json!({}));
+    let mut routes: Vec<_> = routes.iter().collect();
+    // schemars numbers types of the same name in the order in which it meets them.
+    routes.sort_by_key(|route| (&route.path, &route.method));
     for route in routes {
-        paths[&route.path][&route.method] = operation(route, &mut generator);
+        match &route.operation {
+            Some(described) => {
+                paths[&route.path][&route.method] = operation(route, described, &mut generator)
+            }
+            None => others[format!("{} {}", route.path, route.method)] = access_text(route.access).into(),
+        }
     }
     let error = Schema::ERROR.generate(&mut generator);
     let mut document = json!({
@@ -75,6 +82,7 @@ fn document(routes: &[Described]) -> Value {
         "servers": [{ "url": "http://127.0.0.1:2379" }],
         "security": [{}, { "token": [] }, { "password": [] }],
         "paths": paths,
+        "x-other-routes": others,
         "components": {
             "securitySchemes": {
                 "token": { "type": "http", "scheme": "bearer" },
@@ -110,8 +118,8 @@ fn simplify(schema: &mut schemars::Schema) {
     schema.insert("description".into(), description.into());
 }
 
-fn operation(route: &Described, generator: &mut SchemaGenerator) -> Value {
-    let Described { path, access, operation, .. } = route;
+fn operation(route: &Described, operation: &Operation, generator: &mut SchemaGenerator) -> Value {
+    let Described { path, access, .. } = route;
     let mut value = json!({
         "tags": [operation.tag],
         "operationId": operation.id,

@@ -202,13 +202,3 @@ impl<C> fmt::Debug for RouteTable<C> {
         write!(f, "RouteTable({} routes)", self.routes.len())
     }
 }
-
-impl<C: Send + 'static> crate::http::Routes for RouteTable<C> {
-    fn owns(&self, path: &str) -> bool {
-        RouteTable::owns(self, path)
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> crate::http::Answer {
-        RouteTable::answer(&self, request)
-    }
-}

@@ -74,12 +74,16 @@ async fn the_served_document_describes_the_routes_and_their_types() {
         Red,
     }
     let operation = Operation::new("paint", "paint", "Paint").body(Schema::of::<Colour>());
-    let routes = vec![Route::put("/walls/{*id}", Access::Role("painter"), Some(operation), says(""))];
+    let routes = vec![
+        Route::put("/walls/{*id}", Access::Role("painter"), Some(operation), says("")),
+        Route::fallback("/walls", Access::Root, says("")),
+    ];
     let table = RouteTable::new(with_openapi(routes), Arc::new(NoLogin)).unwrap();
     let document = table.openapi();
 
     let put = &document["paths"]["/walls/{id}"]["put"];
     assert_eq!((&put["x-access"], &put["parameters"][0]["name"]), (&json!("role painter"), &json!("id")));
+    assert_eq!(document["x-other-routes"], json!({ "/walls fallback": "root" }));
     let colour = json!({ "type": "string", "enum": ["Red"], "description": "A colour.\n\n- `Red`: Warm." });
     assert_eq!(document["components"]["schemas"]["Colour"], colour);
     assert_eq!(call(&table, &format!("GET {OPENAPI_PATH}")).await, format!("200 {document}"));
