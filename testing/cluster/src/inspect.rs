@@ -46,6 +46,11 @@ impl Cluster {
         &self.program
     }
 
+    /// The keyspaces and services that the members have ports for.
+    pub fn port_names(&self) -> impl Iterator<Item = &str> {
+        self.nodes[0].ports.keys().map(String::as_str).chain(["default"])
+    }
+
     /// A member's port for a keyspace or service.
     pub fn port(&self, name: &str, index: usize) -> u16 {
         self.nodes[index].address(name).port()

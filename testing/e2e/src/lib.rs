@@ -19,7 +19,6 @@ pub mod helm;
 pub mod import;
 pub mod keyspaces;
 pub mod kubernetes;
-pub mod load;
 pub mod locks;
 pub mod members;
 pub mod memcached;

@@ -91,7 +91,7 @@ enum Suite {
     BadInput,
     /// Data directories that the released version wrote open whole.
     Released(e2e::released::ReleasedOptions),
-    /// Replace released members one at a time under load, and back; no request may fail.
+    /// Replace released members one at a time under load, go back, and finalize; nothing acknowledged may be lost.
     Upgrade(e2e::upgrade::UpgradeOptions),
 }
 

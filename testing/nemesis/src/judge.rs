@@ -7,8 +7,8 @@ use checker::cycles::Transactions;
 use checker::leases::{FenceHistory, LeaseHistory};
 use checker::watch::{Timeline, Watch};
 use checker::{Answer, FinalState, Found, History, Outcome, Replicas, Verdict};
-use e2e::load::FINAL_READER;
 use serde::Serialize;
+use workloads::etcd::FINAL_READER;
 
 /// Everything that clients have seen.
 #[derive(Debug, Default)]

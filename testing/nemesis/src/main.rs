@@ -10,11 +10,11 @@ use anyhow::{Context, ensure};
 use checker::History;
 use clap::Parser;
 use cluster::tools::AlthingArgs;
-use e2e::load::LoadOptions;
 use nemesis::faults::Kind;
 use nemesis::plan::Plan;
 use nemesis::report::{Operations, Report};
 use nemesis::{arena, faults, judge, ledger, run};
+use workloads::etcd::LoadOptions;
 
 /// Real clusters under faults, and a verdict on what clients saw. Needs root: everything happens in network
 /// namespaces of its own.
@@ -160,9 +160,9 @@ fn is_mixed(flags: &Flags) -> bool {
 
 fn options(flags: &Flags, plan: &Plan, directory: &Path) -> anyhow::Result<run::Options> {
     ensure!(
-        flags.keys > 0 && flags.keys.is_multiple_of(e2e::load::GROUP_KEYS),
+        flags.keys > 0 && flags.keys.is_multiple_of(workloads::etcd::GROUP_KEYS),
         "--keys must be a multiple of {}",
-        e2e::load::GROUP_KEYS
+        workloads::etcd::GROUP_KEYS
     );
     let (consensus, nodes) = (flags.althing.consensus(), plan.nodes);
     let liars_max = consensus.capabilities().fault.liars_max(nodes as u64);

@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use cluster::http;
 use cluster::tools::Althing;
-use e2e::load::{Load, LoadOptions};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::runtime::Runtime;
+use workloads::etcd::{Load, LoadOptions};
 
 use crate::arena::{Arena, Building, CLIENT_PORT, Needs, address};
 use crate::clients::{Clients, clock_bound};

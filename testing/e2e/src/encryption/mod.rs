@@ -5,7 +5,7 @@ mod front_ends;
 mod members;
 mod protocols;
 mod rolling;
-mod search;
+pub(crate) mod search;
 mod small_disk;
 mod smoke;
 mod zookeeper;

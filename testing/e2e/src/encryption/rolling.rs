@@ -9,9 +9,9 @@ use rustix::process::Signal;
 use super::members::Members;
 use super::search::{Files, Marker};
 use crate::keyspaces::setup::{TIMEOUT, eventually};
-use crate::load::{Load, LoadOptions};
 use crate::plug;
 use cluster::tools::Althing;
+use workloads::etcd::{Load, LoadOptions};
 
 const LOAD: LoadOptions = LoadOptions {
     writers: 8,

@@ -6,9 +6,9 @@ use anyhow::{Context, ensure};
 use tokio::runtime::Runtime;
 
 use super::setup::{Members, TIMEOUT, eventually};
-use crate::load::{Load, LoadOptions};
 use crate::plug::judge;
 use cluster::tools::Althing;
+use workloads::etcd::{Load, LoadOptions};
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
 const ALL: [usize; 3] = [0, 1, 2];

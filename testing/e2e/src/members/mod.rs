@@ -12,10 +12,10 @@ use pb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 
-use crate::load::{Load, LoadOptions};
 use crate::plug::judge;
 use cluster::tools::Althing;
 use cluster::{Cluster, free_ports};
+use workloads::etcd::{Load, LoadOptions};
 
 /// How much load.
 #[derive(clap::Args)]

@@ -9,9 +9,9 @@ use tokio::runtime::Runtime;
 use super::fleet::{EVENTS, Fleet, SECOND};
 use super::redis_load::RedisLoad;
 use crate::keyspaces::setup::{TIMEOUT, eventually, items};
-use crate::load::{Load, LoadOptions};
 use crate::plug::judge;
 use cluster::tools::Althing;
+use workloads::etcd::{Load, LoadOptions};
 
 /// Of the first six members, and of the seventh. Draining the first leaves two in each zone.
 const ZONES: [&str; 7] = ["a", "a", "b", "b", "c", "c", "a"];

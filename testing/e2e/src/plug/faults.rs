@@ -9,8 +9,8 @@ use tokio::runtime::Runtime;
 use types::Rng;
 
 use super::PlugOptions;
-use crate::load::Load;
 use cluster::Cluster;
+use workloads::etcd::Load;
 
 /// Writes must resume within this time of a kill (for a whole cluster: of its restart).
 const RESUME_LIMIT: Duration = Duration::from_secs(30);

@@ -13,13 +13,13 @@ mod stuck_disk;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::ensure;
 use consensus_dispatch::ProtocolName;
 
 use crate::encryption::key_flag;
-use crate::load::{Load, LoadOptions, Recorded};
 use cluster::Cluster;
 use cluster::tools::Althing;
+use workloads::Workload;
+use workloads::etcd::{Etcd, Load, LoadOptions, Recorded};
 
 /// How hard and how often.
 #[derive(clap::Args)]
@@ -102,31 +102,11 @@ const OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long clients go on after the last fault.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Prints what was recorded, and judges it by every checker that fits.
+/// Checks a history, and prints its summary.
 ///
 /// # Errors
-/// If one of them finds a violation.
+/// It is not strictly serializable, or the watchers disagree.
 pub fn judge(recorded: &Recorded) -> anyhow::Result<()> {
-    let history = &recorded.history;
-    let count = |wanted: fn(&checker::Outcome) -> bool| {
-        history.operations().iter().filter(|operation| wanted(&operation.outcome)).count()
-    };
-    println!(
-        "{} operations: {} answered, {} refused, {} unknown; {} changes seen by a watcher at each node",
-        history.operations().len(),
-        count(|outcome| matches!(outcome, checker::Outcome::Answered { .. })),
-        count(|outcome| matches!(outcome, checker::Outcome::Refused)),
-        count(|outcome| matches!(outcome, checker::Outcome::Unknown)),
-        history.changes.len(),
-    );
-    ensure!(recorded.watch_findings.is_empty(), "{}", recorded.watch_findings.join("\n"));
-    let verdict = checker::check_revisions(history);
-    match verdict.violation() {
-        Some(violation) => {
-            println!("strictly serializable in revision order: {}", violation.explain(history))
-        }
-        None => println!("strictly serializable in revision order: {verdict}"),
-    }
-    ensure!(verdict.holds(), "the history is not strictly serializable in revision order");
+    println!("{}", Etcd::check(recorded)?);
     Ok(())
 }

@@ -8,10 +8,10 @@ use etcd::proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use tokio::runtime::Runtime;
 
-use crate::load::leader_of_majority;
 use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
+use workloads::etcd::leader_of_majority;
 
 /// A leader gives up a stuck disk after an election time-out. Until then writes have to go on with it.
 const ELECTION_TIMEOUT: &str = "--election-timeout=5000";

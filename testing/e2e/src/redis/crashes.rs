@@ -1,46 +1,34 @@
 //! Kills the leader, and then all members, while clients use every member.
 
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::deployment::{Deployment, eventually};
+use super::deployment::Deployment;
 use super::programs;
-use super::workloads::{History, WORKLOADS, Workload};
-use cluster::redis::Connection;
 use cluster::tools::{self, Althing};
+use workloads::Running;
+use workloads::redis::Structures;
 
 /// Between two operations of a client.
 const PACE: Duration = Duration::from_millis(10);
 
-/// How many more operations of each kind are awaited between two faults.
-const PROGRESS: usize = 30;
+/// How many more operations of each client, through each member, are awaited between two faults.
+const PROGRESS: u64 = 15;
 
 pub(super) fn run(althing: &Althing, rounds: u32) -> anyhow::Result<()> {
     let mut deployment = Deployment::start(althing, 3)?;
-    let (history, is_done, ports) = (History::default(), AtomicBool::new(false), deployment.ports.clone());
+    let ports = deployment.ports.clone();
     ensure!(redis_cli(ports[0], &["set", "greeting", "hello"])? == "OK");
-    std::thread::scope(|scope| {
-        for (index, workload) in WORKLOADS.into_iter().enumerate() {
-            let (history, is_done, ports) = (&history, &is_done, &ports);
-            scope.spawn(move || {
-                keep_working(workload, history, is_done, ports.iter().copied().cycle().skip(index))
-            });
-        }
-        let result = (0..rounds).try_for_each(|_| inject_faults(&mut deployment, &history));
-        is_done.store(true, Ordering::SeqCst);
-        result
-    })?;
-    let mut summary = String::new();
-    for (member, port) in ports.iter().enumerate() {
-        summary = history.check(&mut deployment.connect(member)?)?;
-        ensure!(redis_cli(*port, &["get", "greeting"])? == "hello");
+    let mut load =
+        Running::start("redis", Structures { keyspace: "redis", pause: PACE }, &deployment.cluster);
+    (0..rounds).try_for_each(|_| inject_faults(&mut deployment, &mut load))?;
+    let summary = load.finish()?;
+    for port in ports {
+        ensure!(redis_cli(port, &["get", "greeting"])? == "hello");
     }
-    println!(
-        "redis: nothing lost or out of order in {summary}, through {rounds} kills of the leader and of all members"
-    );
+    println!("{summary}, through {rounds} kills of the leader and of all members");
     Ok(())
 }
 
@@ -50,38 +38,14 @@ fn redis_cli(port: u16, args: &[&str]) -> anyhow::Result<String> {
         .to_owned())
 }
 
-/// Moves on to the next member whenever a connection fails.
-fn keep_working(
-    workload: Workload,
-    history: &History,
-    is_done: &AtomicBool,
-    ports: impl Iterator<Item = u16>,
-) {
-    let goes_on = || {
-        std::thread::sleep(PACE);
-        !is_done.load(Ordering::SeqCst)
-    };
-    for mut connection in ports.take_while(|_| goes_on()).filter_map(|port| Connection::open(port).ok()) {
-        while goes_on() && workload(history, &mut connection).is_ok() {}
-    }
-}
-
-fn inject_faults(deployment: &mut Deployment, history: &History) -> anyhow::Result<()> {
-    await_progress(history)?;
+fn inject_faults(deployment: &mut Deployment, load: &mut Running) -> anyhow::Result<()> {
+    load.await_progress(&deployment.cluster.running(), PROGRESS)?;
     let leader = deployment.leader()?;
     deployment.kill(&[leader])?;
-    await_progress(history)?;
+    load.await_progress(&deployment.cluster.running(), PROGRESS)?;
     deployment.restart(&[leader])?;
-    await_progress(history)?;
+    load.await_progress(&deployment.cluster.running(), PROGRESS)?;
     deployment.kill(&[0, 1, 2])?;
     deployment.restart(&[0, 1, 2])?;
-    await_progress(history)
-}
-
-fn await_progress(history: &History) -> anyhow::Result<()> {
-    let wanted = history.progress() + PROGRESS;
-    eventually(|| {
-        ensure!(history.progress() >= wanted, "clients make no progress");
-        Ok(())
-    })
+    load.await_progress(&deployment.cluster.running(), PROGRESS)
 }

@@ -11,7 +11,6 @@ mod reshard_faults;
 mod resharding;
 mod tcl;
 mod tls;
-mod workloads;
 
 use std::process::Command;
 

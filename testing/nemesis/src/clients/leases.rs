@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use checker::leases::{Effect, LeaseCall, LeaseId, LeaseOutcome, LeaseRequest, LeasedChange};
-use e2e::load::Seen;
 use etcd::proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use tonic::transport::Channel;
 use trace::OpId;
 use types::Time;
+use workloads::etcd::Seen;
 
 use super::{Shared, Wanderer};
 

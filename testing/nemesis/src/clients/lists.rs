@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use checker::cycles::{Action, Ended, Key, Transaction, Value};
 use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
-use e2e::load::send;
 use etcd::proto::etcdserverpb::kv_client::KvClient;
 use trace::OpId;
 use types::{Rng, Time};
+use workloads::etcd::send;
 
 use super::{Shared, Wanderer, client_id};
 

@@ -10,7 +10,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use checker::leases::{FenceHistory, GuardedWrite, Hold, LeaseId, WriteOutcome};
 use checker::{Answer, Call, Compare, Found, Outcome, Revision, Step};
-use e2e::load::{Seen as SeenChange, send};
 use etcd::proto::etcdserverpb as pb;
 use etcd::proto::v3lockpb;
 use pb::kv_client::KvClient;
@@ -18,6 +17,7 @@ use pb::lease_client::LeaseClient;
 use trace::OpId;
 use types::Rng;
 use v3lockpb::lock_client::LockClient;
+use workloads::etcd::{Seen as SeenChange, send};
 
 use super::leases::{LEFT_MAX, end};
 use super::{Shared, Wanderer, client_id};

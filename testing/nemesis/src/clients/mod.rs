@@ -20,11 +20,11 @@ use bytes::Bytes;
 use checker::leases::ClockBound;
 use checker::watch::{Compaction, Timeline, Watch};
 use checker::{Change, ClientId, Revision};
-use e2e::load::{Load, Recorded};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use types::{Rng, Time};
+use workloads::etcd::{Load, Recorded};
 
 use crate::judge::Evidence;
 

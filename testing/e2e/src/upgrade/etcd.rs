@@ -1,4 +1,4 @@
-//! A rolling upgrade from the released version under load, and the rolling downgrade back.
+//! A rolling upgrade and downgrade of a cluster that serves only etcd, as every release can.
 //!
 //! Two kinds of client run meanwhile. Ours record a history, which shows that no acknowledged write is lost. `etcdctl check perf`
 //! is etcd's Go client with all members as endpoints, and must not see one failed request.
@@ -9,13 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use rustix::process::Signal;
 
-use crate::load::{Load, LoadOptions};
 use crate::plug;
 use cluster::Cluster;
 use cluster::process::Process;
 use cluster::tools::{self, Althing};
+use workloads::etcd::{Load, LoadOptions};
 
 const LOAD: LoadOptions = LoadOptions {
     writers: 8,
@@ -31,24 +30,15 @@ const SOAK: Duration = Duration::from_secs(3);
 
 const WRITE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Where the released version is.
-#[derive(clap::Args)]
-pub struct UpgradeOptions {
-    /// The released althing binary; `cargo xtask full upgrade` builds it
-    #[arg(long, value_name = "FILE")]
-    released: PathBuf,
-}
-
 /// Replaces every member by the build under test, and then by the released one again.
 ///
 /// # Errors
 /// A member does not stop or start cleanly, a request fails, or the history is not strictly serializable.
-pub fn run(althing: &Althing, options: &UpgradeOptions) -> anyhow::Result<()> {
+pub fn run(althing: &Althing, released: &Althing) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let released = Althing { binary: options.released.canonicalize()?, consensus: althing.consensus };
     // Frequent checkpoints, so that each version also reads those of the other.
     let flags = ["--snapshot-count=500".to_owned()];
-    let mut cluster = Cluster::plan(&released, althing.nodes())?.with_flags(&flags).started()?;
+    let mut cluster = Cluster::plan(released, althing.nodes())?.with_flags(&flags).started()?;
     let endpoints = cluster.nodes.iter().map(|node| format!("http://127.0.0.1:{}", node.client_port));
     let load = runtime.block_on(Load::start(endpoints.collect(), LOAD))?;
 
@@ -58,7 +48,8 @@ pub fn run(althing: &Althing, options: &UpgradeOptions) -> anyhow::Result<()> {
         for node in 0..cluster.nodes.len() {
             std::thread::sleep(SOAK);
             let leader = runtime.block_on(load.leader(WRITE_LIMIT)).context("no leader")?;
-            replace(&mut cluster, node, &load)?;
+            super::replace(&mut cluster, node)?;
+            load.next_acknowledged_write(WRITE_LIMIT).context("writes did not resume")?;
             println!(
                 "{direction} {}{}",
                 cluster.nodes[node].name,
@@ -70,14 +61,6 @@ pub fn run(althing: &Althing, options: &UpgradeOptions) -> anyhow::Result<()> {
         println!("etcdctl saw no failed request: {}", stock_client.finish()?);
     }
     plug::judge(&runtime.block_on(load.finish())?)
-}
-
-fn replace(cluster: &mut Cluster, node: usize, load: &Load) -> anyhow::Result<()> {
-    let status = cluster.stop(node, Signal::TERM)?;
-    ensure!(status.success(), "the member ended with {status}:\n{}", cluster.log_tail(node));
-    cluster.spawn(node)?;
-    cluster.wait_until_serving(node)?;
-    load.next_acknowledged_write(WRITE_LIMIT).context("writes did not resume")
 }
 
 /// `etcdctl check perf`: 50 clients that put 150 keys a second for a minute.

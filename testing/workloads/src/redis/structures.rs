@@ -1,4 +1,4 @@
-//! What clients do while members are killed, and what must hold of it afterwards.
+//! A counter, a pipelined list, a stream and a lock in a Redis keyspace with one shard.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -9,11 +9,22 @@ use anyhow::ensure;
 
 use cluster::redis::Connection;
 
+use crate::target::locked;
+use crate::{Target, Workload};
+
 const PIPELINE_LEN: u64 = 8;
 const LOCK_TTL: Duration = Duration::from_secs(2);
 
 /// Leaders stamp entries with the wall clock, in milliseconds, and the test measures with the monotonic one.
 const CLOCK_SLACK: Duration = Duration::from_millis(50);
+
+/// The workload.
+pub struct Structures {
+    /// The name of the keyspace, which has a port.
+    pub keyspace: &'static str,
+    /// Between two operations of a client.
+    pub pause: Duration,
+}
 
 /// An acknowledged `INCR` or `GET` of the counter.
 #[derive(Clone, Copy, Debug)]
@@ -33,27 +44,81 @@ struct Holding {
 
 /// What clients saw.
 #[derive(Default)]
-pub(super) struct History {
+pub struct History {
     next_number: AtomicU64,
     increments_sent: AtomicU64,
     counter: Mutex<Vec<CounterCall>>,
     pushed: Mutex<Vec<u64>>,
     stream_ids: Mutex<Vec<String>>,
     holdings: Mutex<Vec<Holding>>,
+    /// By member.
+    found: Vec<Found>,
 }
 
-pub(super) type Workload = fn(&History, &mut Connection) -> anyhow::Result<()>;
+/// The list and the stream at the end.
+struct Found {
+    sequence: Vec<u64>,
+    stream_ids: BTreeSet<String>,
+}
+
+type Operation = fn(&History, &mut Connection) -> anyhow::Result<()>;
 
 /// The pipeline has a single client, so that its numbers are sent in order.
-pub(super) const WORKLOADS: [Workload; 8] =
+const CLIENTS: [Operation; 8] =
     [increment, increment, read_counter, push_pipeline, add_entry, lock_by_set, lock_by_set, lock_by_watch];
 
+impl Workload for Structures {
+    type History = History;
+
+    fn run(&self, cluster: &Target) -> anyhow::Result<History> {
+        let history = History::default();
+        std::thread::scope(|scope| {
+            for operation in CLIENTS {
+                let history = &history;
+                scope.spawn(move || {
+                    cluster.client(self.keyspace, self.pause, Connection::to, |it| operation(history, it))
+                });
+            }
+        });
+        let found = cluster.read_everywhere(self.keyspace, |address| {
+            let mut connection = Connection::to(address)?;
+            read_counter(&history, &mut connection)?;
+            let (list, stream) =
+                (connection.call("lrange sequence 0 -1")?, connection.call("xrange events - +")?);
+            let sequence = list.split_whitespace().map(str::parse).collect::<Result<_, _>>()?;
+            Ok(Found { sequence, stream_ids: stream.split(' ').map(str::to_owned).collect() })
+        })?;
+        Ok(History { found, ..history })
+    }
+
+    fn check(history: &History) -> anyhow::Result<String> {
+        let (counter, pushed) = (recorded(&history.counter), recorded(&history.pushed));
+        let (ids, holdings) = (recorded(&history.stream_ids), recorded(&history.holdings));
+        check_counter(&counter, history.increments_sent.load(Ordering::SeqCst))?;
+        for found in &history.found {
+            check_sequence(&found.sequence, &pushed)?;
+            ensure!(
+                ids.iter().all(|id| found.stream_ids.contains(id)),
+                "an acknowledged stream entry is lost"
+            );
+        }
+        check_holdings(holdings.clone())?;
+        Ok(format!(
+            "nothing lost or out of order in {} counter calls, {} pipelined pushes, {} stream entries, {} lock holdings",
+            counter.len(),
+            pushed.len(),
+            ids.len(),
+            holdings.len()
+        ))
+    }
+}
+
 fn record<T>(list: &Mutex<Vec<T>>, item: T) {
-    list.lock().expect("no client panics").push(item);
+    locked(list).push(item);
 }
 
 fn recorded<T: Clone>(list: &Mutex<Vec<T>>) -> Vec<T> {
-    list.lock().expect("no client panics").clone()
+    locked(list).clone()
 }
 
 fn call_counter(history: &History, connection: &mut Connection, increments: bool) -> anyhow::Result<()> {
@@ -122,45 +187,6 @@ fn hold(history: &History, connection: &mut Connection, token: &str, sent: Insta
     connection.read_text().map(drop)
 }
 
-impl History {
-    /// How often the slowest kind of client has been answered.
-    pub(super) fn progress(&self) -> usize {
-        [recorded(&self.counter).len(), recorded(&self.pushed).len(), recorded(&self.stream_ids).len()]
-            .into_iter()
-            .min()
-            .unwrap_or(0)
-    }
-
-    /// Checks the history against what a member holds now, and describes it.
-    pub(super) fn check(&self, connection: &mut Connection) -> anyhow::Result<String> {
-        read_counter(self, connection)?;
-        let (counter, pushed, ids, holdings) = (
-            recorded(&self.counter),
-            recorded(&self.pushed),
-            recorded(&self.stream_ids),
-            recorded(&self.holdings),
-        );
-        check_counter(&counter, self.increments_sent.load(Ordering::SeqCst))?;
-        let sequence = connection
-            .call("lrange sequence 0 -1")?
-            .split(' ')
-            .map(str::parse)
-            .collect::<Result<Vec<u64>, _>>()?;
-        check_sequence(&sequence, &pushed)?;
-        let stream = connection.call("xrange events - +")?;
-        let stored: BTreeSet<_> = stream.split(' ').collect();
-        ensure!(ids.iter().all(|id| stored.contains(id.as_str())), "an acknowledged stream entry is lost");
-        check_holdings(holdings.clone())?;
-        Ok(format!(
-            "{} counter calls, {} pipelined pushes, {} stream entries, {} lock holdings",
-            counter.len(),
-            pushed.len(),
-            ids.len(),
-            holdings.len()
-        ))
-    }
-}
-
 /// A counter's history is linearizable if no two increments return the same value, no call sees less than one that was answered before it
 /// was sent, and no value exceeds the increments that were sent.
 fn check_counter(calls: &[CounterCall], increments_sent: u64) -> anyhow::Result<()> {
@@ -213,6 +239,19 @@ fn check_holdings(mut holdings: Vec<Holding>) -> anyhow::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lost_stream_entry_is_rejected() {
+        let check = |stored: &str| {
+            let found = Found { sequence: Vec::new(), stream_ids: [stored.to_owned()].into() };
+            let history = History { found: vec![found], ..History::default() };
+            record(&history.stream_ids, "1-0".to_owned());
+            record(&history.holdings, Holding { from: Instant::now(), until: Instant::now() });
+            Structures::check(&history)
+        };
+        assert!(check("1-0").is_ok());
+        assert!(check("2-0").is_err());
+    }
 
     #[test]
     fn the_checks_notice_what_a_lossy_failover_causes() {

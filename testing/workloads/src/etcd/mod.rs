@@ -1,12 +1,14 @@
-//! The load: writers, readers and a watcher at each node over the etcd API, and the history they record.
+//! Writers, readers and a watcher at each node over the etcd API, and the history they record.
 //!
 //! Keys come in groups of [`GROUP_KEYS`]. A transaction or a range stays within a group, so that a checker which
 //! searches each group on its own has a chance; the revisions tie all groups together for one that does not.
 
 mod calls;
 mod watchers;
+mod workload;
 
 pub use calls::send;
+pub use workload::Etcd;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -396,7 +398,7 @@ async fn current_revision(endpoints: &[String]) -> anyhow::Result<i64> {
 }
 
 /// The node that most take for the leader.
-pub(crate) async fn leader_of_majority(endpoints: &[String]) -> Option<usize> {
+pub async fn leader_of_majority(endpoints: &[String]) -> Option<usize> {
     let asked: Vec<_> = endpoints.iter().map(|endpoint| tokio::spawn(status(endpoint.clone()))).collect();
     let (mut leaders, mut members) = (Vec::new(), Vec::new());
     for (node, answer) in asked.into_iter().enumerate() {

@@ -1,0 +1,50 @@
+//! Whether replicas hold the same state.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use cluster::Cluster;
+use cluster::wait::eventually;
+
+/// Compares the replicas of a cluster at rest: etcd keyspaces by their hash, the others by each member's backup.
+pub fn compare(cluster: &Cluster) -> anyhow::Result<()> {
+    for keyspace in ["default", "placed"] {
+        agree(cluster, keyspace, |member| {
+            let hash = &cluster.etcdctl(keyspace, member)?.json("endpoint hashkv -w json")?[0]["HashKV"];
+            ensure!(hash["hash"].is_u64(), "there is no hash in {hash}");
+            Ok(format!("{} at {}", hash["hash"], hash["header"]["revision"]).into_bytes())
+        })?;
+    }
+    for keyspace in ["system", "redis", "cache", "memcached", "zookeeper"] {
+        agree(cluster, keyspace, |member| {
+            let dir = tempfile::tempdir()?;
+            let file = dir.path().join("backup");
+            cluster
+                .althing(member)
+                .run(&format!("--keyspace {keyspace} snapshot save {}", file.display()))?;
+            Ok(std::fs::read(file)?)
+        })?;
+    }
+    Ok(())
+}
+
+/// Leases, sessions and locks may still expire, so a difference has to last.
+fn agree(
+    cluster: &Cluster,
+    keyspace: &str,
+    digest: impl Fn(usize) -> anyhow::Result<Vec<u8>>,
+) -> anyhow::Result<()> {
+    let replicas = eventually(|| {
+        let replicas = cluster.voters(keyspace, 0)?.concat();
+        let digests =
+            replicas.iter().map(|member| digest(*member)).collect::<anyhow::Result<BTreeSet<_>>>()?;
+        ensure!(
+            replicas.len() >= 3 && digests.len() == 1,
+            "the replicas {replicas:?} of {keyspace} have {} states",
+            digests.len()
+        );
+        Ok(replicas.len())
+    })?;
+    println!("{keyspace}: {replicas} replicas have the same state");
+    Ok(())
+}

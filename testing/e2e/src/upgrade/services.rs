@@ -1,0 +1,264 @@
+//! Every service under checked load, from the released version to a finalized upgrade.
+//!
+//! After each step every client must get through every running member. One member forwards `placed` and `cache`, so forwarding
+//! crosses versions in both directions.
+
+use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cluster::process::Process;
+use cluster::tools::Althing;
+use cluster::wait::{self, eventually};
+use cluster::{Cluster, items};
+use rustix::process::Signal;
+use serde_json::Value;
+use workloads::Running;
+use workloads::etcd::{Etcd, LoadOptions};
+use workloads::inserts::Inserts;
+use workloads::locks::Locks;
+use workloads::memcached::Items;
+use workloads::redis::{RedisKeys, Structures};
+use workloads::registry::{Instances, Routes};
+use workloads::sagas::Sagas;
+use workloads::transactions::Transactions;
+use workloads::zookeeper::Znodes;
+
+use super::{digests, replace};
+use crate::encryption::search::Files;
+
+const MEMBERS: usize = 4;
+
+/// Frequent checkpoints, so that each version reads those of the other and is sent them.
+const FLAGS: [&str; 4] = [
+    "--snapshot-count=200",
+    "--snapshot-catchup-entries=50",
+    "--election-timeout=2000",
+    "--allow-outbound=127.0.0.1",
+];
+
+/// Ports whose keyspaces the members create themselves.
+const BUILT_IN: [&str; 4] = ["redis", "memcached", "zookeeper", "gateway"];
+
+const CREATED: [(&str, &str); 4] = [
+    ("placed", "--replicas 3"),
+    ("cache", "--model redis --replicas 3"),
+    ("sharded", "--model redis --shards 2 --replicas 3"),
+    ("cart", "--model eventual --quorum strict"),
+];
+
+const ETCD_LOAD: LoadOptions = LoadOptions {
+    writers: 2,
+    readers: 2,
+    keys: 16,
+    think_time: Duration::from_millis(150),
+    operation_timeout: Duration::from_secs(10),
+    seed: 1,
+};
+
+struct Upgrade {
+    loads: Vec<Running>,
+    cluster: Cluster,
+}
+
+pub fn run(althing: &Althing, released: &Althing) -> anyhow::Result<()> {
+    let ports = [BUILT_IN, CREATED.map(|(name, _)| name)].concat();
+    let mut cluster = Cluster::plan(althing, MEMBERS)?.with_flags(&FLAGS).with_ports(&ports)?;
+    cluster.set_binary(&released.binary);
+    let mut upgrade = Upgrade { loads: Vec::new(), cluster: cluster.started()? };
+    let outcome = upgrade.check(&althing.binary, &released.binary);
+    upgrade.cluster.explain(outcome)
+}
+
+impl Upgrade {
+    fn check(&mut self, new: &Path, released: &Path) -> anyhow::Result<()> {
+        self.create_keyspaces()?;
+        self.start_loads()?;
+        self.goes_on("all members are released")?;
+        // The forwarding member goes first, so it is new among released hosts, and then released among new ones.
+        let mut order = self.cluster.all();
+        order.rotate_left(self.cluster.outsider("placed")?);
+        self.roll(&order, new, "upgraded")?;
+        self.roll(&order, released, "downgraded")?;
+
+        order.reverse();
+        let (&last, others) = order.split_last().context("no members")?;
+        self.roll(others, new, "upgraded again")?;
+        self.finalize_is_refused(
+            others[0],
+            &format!("older version of althing runs on member {}", self.cluster.name(last)),
+        )?;
+        // Only a member that is not bound can go back.
+        self.roll(&others[..1], released, "downgraded after the refusal")?;
+        self.roll(&[others[0], last], new, "upgraded again")?;
+        self.cluster.kill(&[last])?;
+        self.goes_on("a member is killed")?;
+        self.finalize_is_refused(others[0], &format!("cannot reach member {}", self.cluster.name(last)))?;
+        self.cluster.restart(&[last])?;
+        self.goes_on("it is back")?;
+
+        self.finalize_with_crashes()?;
+        self.released_program_is_refused(last, released, new)?;
+        self.crash(&self.cluster.all(), "all members are killed and restarted")?;
+
+        self.loads.iter().for_each(Running::stop);
+        for load in self.loads.drain(..) {
+            println!("{}", load.finish()?);
+        }
+        digests::compare(&self.cluster)
+    }
+
+    fn create_keyspaces(&self) -> anyhow::Result<()> {
+        let admin = self.cluster.althing(0);
+        for (name, options) in CREATED {
+            admin.insist(&format!("keyspace create {name} {options}"), "already exists")?;
+        }
+        for name in ["system", "redis", "memcached", "zookeeper", "placed", "cache", "sharded", "cart"] {
+            eventually(|| admin.mentions(&format!("keyspace show {name}"), "ready"))?;
+        }
+        eventually(|| self.cluster.etcdctl("placed", 0)?.run("get key")).map(drop)
+    }
+
+    fn start_loads(&mut self) -> anyhow::Result<()> {
+        let cluster = &self.cluster;
+        let structures = |keyspace| Structures { keyspace, pause: Duration::from_millis(250) };
+        self.loads = vec![
+            Running::start("etcd", Etcd { keyspace: "default", options: ETCD_LOAD }, cluster),
+            Running::start("placed etcd", Etcd { keyspace: "placed", options: ETCD_LOAD }, cluster),
+            Running::start("Redis", structures("redis"), cluster),
+            Running::start("placed Redis", structures("cache"), cluster),
+            Running::start("sharded Redis", Inserts(RedisKeys("sharded")), cluster),
+            Running::start("memcached", Inserts(Items), cluster),
+            Running::start("ZooKeeper", Inserts(Znodes("zookeeper")), cluster),
+            Running::start("eventual", Inserts(RedisKeys("cart")), cluster),
+            Running::start("locks", Locks, cluster),
+            Running::start("transactions", Transactions(["default", "placed"]), cluster),
+            Running::start("sagas", Sagas, cluster),
+            Running::start("registry", Inserts(Instances), cluster),
+            Running::start("gateway", Inserts(Routes::new(cluster)?), cluster),
+        ];
+        Ok(())
+    }
+
+    fn roll(&mut self, members: &[usize], binary: &Path, what: &str) -> anyhow::Result<()> {
+        self.cluster.set_binary(binary);
+        members.iter().try_for_each(|member| {
+            replace(&mut self.cluster, *member)?;
+            self.goes_on(&format!("{} is {what}", self.cluster.name(*member)))
+        })
+    }
+
+    fn finalize_is_refused(&self, asked: usize, reason: &str) -> anyhow::Result<()> {
+        let admin = self.cluster.althing(asked);
+        admin.is_refused("upgrade finalize", reason)?;
+        let status = eventually(|| admin.json("upgrade status --json"))?;
+        ensure!(
+            raised(&status) == (0, 0) && status["finalized"] == false,
+            "the refusal changed a version: {status}"
+        );
+        println!("finalize is refused, and changes nothing: {reason}");
+        Ok(())
+    }
+
+    /// Kills the member that runs `finalize` as soon as another is bound, and then all members as soon as one more group is raised.
+    fn finalize_with_crashes(&mut self) -> anyhow::Result<()> {
+        let identity = self.cluster.nodes[1].data_dir.join("member/identity");
+        let unbound = std::fs::read(&identity)?;
+        let mut finalize = self.start_finalize(0)?;
+        while std::fs::read(&identity)? == unbound {
+            ensure!(
+                !finalize.has_ended()? || std::fs::read(&identity)? != unbound,
+                "finalize has bound no member"
+            );
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        self.crash(&[0], "the member that ran finalize is killed and restarted")?;
+        let status = self.status()?;
+        ensure!(status["finalized"] == false, "the kill came too late to interrupt finalize: {status}");
+
+        let mut finalize = self.start_finalize(1)?;
+        let address = self.cluster.nodes[2].address("default");
+        wait::until("finalize raises a group", || {
+            let now = cluster::http::json(address, "GET /althing/v1/upgrade", &Value::Null)?;
+            Ok(raised(&now).1 > raised(&status).1 || finalize.has_ended()?)
+        })?;
+        self.crash(&self.cluster.all(), "all members are killed during finalize, and restarted")?;
+        self.status()?;
+
+        eventually(|| self.cluster.althing(2).run("upgrade finalize"))?;
+        self.cluster.althing(3).run("upgrade finalize").context("finalize cannot be repeated")?;
+        let status = self.status()?;
+        let everything = (MEMBERS, items(&status["groups"]).count());
+        ensure!(
+            status["finalized"] == true && raised(&status) == everything,
+            "it is not finalized: {status}"
+        );
+        self.goes_on("the upgrade is finalized")
+    }
+
+    fn start_finalize(&self, asked: usize) -> anyhow::Result<Process> {
+        Process::start(
+            self.cluster
+                .althing(asked)
+                .command("upgrade finalize")
+                .stdout(Stdio::null())
+                .stderr(Stdio::null()),
+        )
+    }
+
+    fn status(&self) -> anyhow::Result<Value> {
+        let status = eventually(|| self.cluster.admin().json("upgrade status --json"))?;
+        let ((members, groups), all_groups) = (raised(&status), items(&status["groups"]).count());
+        println!("{members} of {MEMBERS} members are bound, and {groups} of {all_groups} groups are raised");
+        Ok(status)
+    }
+
+    fn released_program_is_refused(
+        &mut self,
+        member: usize,
+        released: &Path,
+        new: &Path,
+    ) -> anyhow::Result<()> {
+        self.cluster.stop(member, Signal::TERM)?;
+        let data_dir = self.cluster.nodes[member].data_dir.clone();
+        let before = Files::read(&data_dir)?;
+        self.cluster.set_binary(released);
+        self.cluster.spawn(member)?;
+        let (status, log) =
+            (self.cluster.wait_until_ended(member)?, self.cluster.nodes[member].log_since_start());
+        ensure!(
+            !status.success() && log.contains("newer version of althing") && !log.contains("damage"),
+            "the released program ended with {status}:\n{log}"
+        );
+        ensure!(Files::read(&data_dir)? == before, "the released program changed the data directory");
+        self.cluster.set_binary(new);
+        self.cluster.restart(&[member])?;
+        self.goes_on("the released program refuses a finalized directory, and changes no file")
+    }
+
+    fn crash(&mut self, members: &[usize], what: &str) -> anyhow::Result<()> {
+        self.cluster.kill(members)?;
+        self.cluster.restart(members)?;
+        self.goes_on(what)
+    }
+
+    fn goes_on(&mut self, what: &str) -> anyhow::Result<()> {
+        let members = self.cluster.running();
+        std::thread::scope(|scope| {
+            let waits: Vec<_> =
+                self.loads.iter_mut().map(|load| scope.spawn(|| load.await_progress(&members, 2))).collect();
+            waits.into_iter().try_for_each(|wait| wait.join().ok().context("a thread panicked")?)
+        })
+        .with_context(|| format!("after: {what}"))?;
+        println!("{what}: every service works through every running member");
+        Ok(())
+    }
+}
+
+/// How many members are bound to the newest version, and how many groups have it.
+fn raised(status: &Value) -> (usize, usize) {
+    let count =
+        |list: &str, field: &str| items(&status[list]).filter(|it| it[field] == status["supported"]).count();
+    (count("members", "bound"), count("groups", "version"))
+}

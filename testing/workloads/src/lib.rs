@@ -1,0 +1,47 @@
+//! Clients for every service, which record what they saw while faults happen, and the checkers of those histories.
+//!
+//! ```text
+//! let load = Running::start("sessions", Inserts(RedisKeys("sessions")), &cluster);
+//! cluster.kill(&[0])?;
+//! load.await_progress(&cluster.running(), 10)?;
+//! cluster.restart(&[0])?;
+//! println!("{}", load.finish()?);
+//! ```
+//!
+//! A workload knows only addresses. Its keyspaces must exist, and every member must be up when it finishes. The faults are the
+//! caller's.
+
+pub mod etcd;
+pub mod inserts;
+mod kv;
+pub mod locks;
+pub mod memcached;
+pub mod redis;
+pub mod registry;
+mod running;
+pub mod sagas;
+mod server;
+mod target;
+pub mod transactions;
+pub mod zookeeper;
+
+pub use running::Running;
+pub use target::Target;
+
+/// Clients of one service, and what must hold of what they saw.
+pub trait Workload: Send + 'static {
+    /// What the clients were told, and what the members held at the end.
+    type History;
+
+    /// Runs clients until `cluster` is told to finish, then reads the final state through every member.
+    ///
+    /// # Errors
+    /// The clients cannot begin, or the final state cannot be read. A failed operation is part of the history.
+    fn run(&self, cluster: &Target) -> anyhow::Result<Self::History>;
+
+    /// Returns a summary of a correct history.
+    ///
+    /// # Errors
+    /// The history shows a broken guarantee.
+    fn check(history: &Self::History) -> anyhow::Result<String>;
+}

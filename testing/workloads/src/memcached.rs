@@ -1,0 +1,53 @@
+//! The memcached port, by its text protocol.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use anyhow::ensure;
+
+use crate::inserts::{Set, those_below};
+
+/// An item for each number, whose value and flags are that number.
+pub struct Items;
+
+impl Set for Items {
+    type Connection = BufReader<TcpStream>;
+
+    fn port(&self) -> &str {
+        "memcached"
+    }
+
+    fn connect(&self, address: SocketAddr) -> anyhow::Result<Self::Connection> {
+        Ok(BufReader::new(cluster::http::connect(address)?))
+    }
+
+    fn insert(&self, connection: &mut Self::Connection, number: u64) -> anyhow::Result<()> {
+        let length = number.to_string().len();
+        connection
+            .get_mut()
+            .write_all(format!("add item{number} {number} 0 {length}\r\n{number}\r\n").as_bytes())?;
+        let reply = line(connection)?;
+        ensure!(reply == "STORED", "add was answered with {reply:?}");
+        Ok(())
+    }
+
+    fn read(&self, connection: &mut Self::Connection, sent: u64) -> anyhow::Result<BTreeSet<u64>> {
+        those_below(sent, |number| {
+            connection.get_mut().write_all(format!("get item{number}\r\n").as_bytes())?;
+            let head = line(connection)?;
+            if head == "END" {
+                return Ok(false);
+            }
+            ensure!(head.starts_with("VALUE"), "get was answered with {head:?}");
+            let (value, _end) = (line(connection)?, line(connection)?);
+            Ok(head.starts_with(&format!("VALUE item{number} {number} ")) && value == number.to_string())
+        })
+    }
+}
+
+fn line(connection: &mut BufReader<TcpStream>) -> anyhow::Result<String> {
+    let mut line = String::new();
+    ensure!(connection.read_line(&mut line)? > 0, "the connection was closed");
+    Ok(line.trim_end().to_owned())
+}

@@ -1,0 +1,56 @@
+//! Plain keys, which a sharded and an eventual keyspace take too.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use anyhow::{Context, bail};
+use cluster::redis::{Connection, Reply};
+
+use crate::inserts::{Set, those_below};
+
+/// A key for each number, in the keyspace with this name. An eventual one needs strict quorums that overlap.
+pub struct RedisKeys(pub &'static str);
+
+/// A client of one member that follows one `MOVED`.
+pub struct Redirected {
+    first: Connection,
+    others: BTreeMap<SocketAddr, Connection>,
+}
+
+impl Set for RedisKeys {
+    type Connection = Redirected;
+
+    fn port(&self) -> &str {
+        self.0
+    }
+
+    fn connect(&self, address: SocketAddr) -> anyhow::Result<Redirected> {
+        Ok(Redirected { first: Connection::to(address)?, others: BTreeMap::new() })
+    }
+
+    fn insert(&self, connection: &mut Redirected, number: u64) -> anyhow::Result<()> {
+        connection.call(&format!("set key{number} {number}")).map(drop)
+    }
+
+    fn read(&self, connection: &mut Redirected, sent: u64) -> anyhow::Result<BTreeSet<u64>> {
+        those_below(sent, |number| Ok(connection.call(&format!("get key{number}"))? == number.to_string()))
+    }
+}
+
+impl Redirected {
+    fn call(&mut self, line: &str) -> anyhow::Result<String> {
+        self.first.send_lines(&[line])?;
+        let address: SocketAddr = match self.first.read()? {
+            Reply::Error(error) if error.starts_with("MOVED") => {
+                error.rsplit(' ').next().context("no address")?.parse()?
+            }
+            Reply::Error(error) => bail!(error),
+            reply => return Ok(reply.flat()),
+        };
+        match self.others.entry(address) {
+            Entry::Occupied(known) => known.into_mut().call(line),
+            Entry::Vacant(new) => new.insert(Connection::to(address)?).call(line),
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! The registry's instances, and the gateway's routes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cluster::wait::{eventually, within};
+use cluster::{Cluster, http, items};
+use serde_json::{Value, json};
+
+use crate::inserts::{Set, those_below};
+use crate::server;
+
+/// How long a gateway may take to follow a new route before the client counts the operation as failed.
+const ROUTE_DELAY_MAX: Duration = Duration::from_secs(5);
+
+/// An instance of one service for each number, by Consul's API.
+pub struct Instances;
+
+impl Set for Instances {
+    type Connection = SocketAddr;
+    const PAUSE: Duration = Duration::from_millis(250);
+
+    fn port(&self) -> &str {
+        "default"
+    }
+
+    fn connect(&self, address: SocketAddr) -> anyhow::Result<SocketAddr> {
+        Ok(address)
+    }
+
+    fn insert(&self, member: &mut SocketAddr, number: u64) -> anyhow::Result<()> {
+        let instance =
+            json!({ "Name": "numbers", "ID": number.to_string(), "Address": "127.0.0.1", "Port": 1 });
+        http::json(*member, "PUT /v1/agent/service/register", &instance).map(drop)
+    }
+
+    fn read(&self, member: &mut SocketAddr, _: u64) -> anyhow::Result<BTreeSet<u64>> {
+        let instances = http::json(*member, "GET /v1/catalog/service/numbers?consistent", &Value::Null)?;
+        items(&instances).map(|it| Ok(it["ServiceID"].as_str().context("no id")?.parse()?)).collect()
+    }
+}
+
+/// A route for each number. It is in the set if a request for its host reaches the backend.
+pub struct Routes {
+    /// Each member's gateway, by its client address.
+    gateways: BTreeMap<SocketAddr, SocketAddr>,
+}
+
+impl Routes {
+    /// Starts and registers the backend, which the members must be allowed to reach.
+    ///
+    /// # Errors
+    /// The registry does not answer.
+    pub fn new(cluster: &Cluster) -> anyhow::Result<Routes> {
+        let (backend, members) = (server::serve(|_| 200)?, cluster.addresses("default"));
+        let instance = json!({ "Name": "backend", "Address": backend.ip(), "Port": backend.port() });
+        eventually(|| http::json(members[0], "PUT /v1/agent/service/register", &instance))?;
+        Ok(Routes { gateways: members.into_iter().zip(cluster.addresses("gateway")).collect() })
+    }
+
+    fn is_routed(&self, member: SocketAddr, number: u64) -> anyhow::Result<bool> {
+        let host = format!("Host: r{number}.test\r\n");
+        let response = http::request(http::connect(self.gateways[&member])?, "GET /", &host, "")?;
+        ensure!(matches!(response.status, 200 | 404), "the gateway answered {response:?}");
+        Ok(response.status == 200)
+    }
+}
+
+impl Set for Routes {
+    type Connection = SocketAddr;
+    const PAUSE: Duration = Duration::from_millis(300);
+
+    fn port(&self) -> &str {
+        "default"
+    }
+
+    fn connect(&self, address: SocketAddr) -> anyhow::Result<SocketAddr> {
+        Ok(address)
+    }
+
+    fn insert(&self, member: &mut SocketAddr, number: u64) -> anyhow::Result<()> {
+        let route = json!({ "host": [format!("r{number}.test")], "service": "backend" });
+        http::json(*member, &format!("PUT /althing/v1/routes/r{number}"), &route).map(drop)
+    }
+
+    fn confirm(&self, member: &mut SocketAddr, number: u64) -> anyhow::Result<()> {
+        within(ROUTE_DELAY_MAX, "the gateway follows", || Ok(self.is_routed(*member, number)?.then_some(())))
+    }
+
+    /// A gateway follows the store in order, so it is up to date once it has a route that was added last.
+    fn read(&self, member: &mut SocketAddr, sent: u64) -> anyhow::Result<BTreeSet<u64>> {
+        let marker = sent + u64::from(member.port());
+        self.insert(member, marker).and_then(|()| self.confirm(member, marker))?;
+        those_below(sent, |number| self.is_routed(*member, number))
+    }
+}

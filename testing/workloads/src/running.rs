@@ -1,0 +1,83 @@
+//! A workload in the background.
+
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use anyhow::{Context, anyhow, ensure};
+use cluster::Cluster;
+use cluster::wait::eventually;
+
+use crate::{Target, Workload};
+
+/// A workload on a thread of its own. Dropping it stops the clients, and checks nothing.
+pub struct Running {
+    name: &'static str,
+    target: Arc<Target>,
+    thread: Option<JoinHandle<anyhow::Result<String>>>,
+}
+
+impl Running {
+    /// Starts a workload on the members that `cluster` has now.
+    pub fn start<W: Workload>(name: &'static str, workload: W, cluster: &Cluster) -> Running {
+        let target = Arc::new(Target::of(cluster));
+        let shared = target.clone();
+        let thread = std::thread::spawn(move || W::check(&workload.run(&shared)?));
+        Running { name, target, thread: Some(thread) }
+    }
+
+    /// Waits until each client has had `count` more operations acknowledged through each of `members`.
+    ///
+    /// # Errors
+    /// That takes too long, or the workload has failed.
+    pub fn await_progress(&mut self, members: &[usize], count: u64) -> anyhow::Result<()> {
+        let before = self.target.progress().clone();
+        let thread = self.thread.as_ref();
+        let has_ended = || thread.is_none_or(JoinHandle::is_finished);
+        let progressed = eventually(|| {
+            let now = self.target.progress().clone();
+            ensure!(has_ended() || !now.is_empty(), "no client has started");
+            for (client, now) in now.iter().enumerate().filter(|_| !has_ended()) {
+                for &member in members {
+                    let wanted = before.get(client).map_or(0, |before| before[member].acknowledged) + count;
+                    let (name, error) = (member + 1, &now[member].last_error);
+                    ensure!(
+                        now[member].acknowledged >= wanted,
+                        "no progress through n{name}; last error: {error}"
+                    );
+                }
+            }
+            Ok(())
+        });
+        if has_ended() {
+            self.join()?;
+            anyhow::bail!("{} ended by itself", self.name);
+        }
+        progressed.context(self.name)
+    }
+
+    /// Tells the clients to stop, without waiting for them.
+    pub fn stop(&self) {
+        self.target.finish();
+    }
+
+    /// Stops the clients, checks their history, and returns its summary.
+    ///
+    /// # Errors
+    /// Those of [`Workload::run`] and [`Workload::check`].
+    pub fn finish(mut self) -> anyhow::Result<String> {
+        self.stop();
+        let summary = self.join()?;
+        Ok(format!("{}: {summary}", self.name))
+    }
+
+    fn join(&mut self) -> anyhow::Result<String> {
+        let thread = self.thread.take().context("it has failed before")?;
+        thread.join().unwrap_or_else(|_| Err(anyhow!("a client panicked"))).context(self.name)
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.stop();
+    }
+}

@@ -1,0 +1,30 @@
+//! An HTTP service on loopback, for members to call.
+
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::Arc;
+
+/// Answers each request with the status that `handle` returns for its path and query. It runs until the process ends.
+pub(crate) fn serve(handle: impl Fn(&str) -> u16 + Send + Sync + 'static) -> anyhow::Result<SocketAddr> {
+    let (listener, handle) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(handle));
+    let address = listener.local_addr()?;
+    std::thread::spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let handle = handle.clone();
+            std::thread::spawn(move || answer(stream, &*handle));
+        }
+    });
+    Ok(address)
+}
+
+fn answer(mut stream: TcpStream, handle: &dyn Fn(&str) -> u16) -> std::io::Result<()> {
+    let mut reader = BufReader::new(&stream);
+    let head: Vec<String> =
+        reader.by_ref().lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
+    let length =
+        head.iter().find_map(|line| line.to_ascii_lowercase().strip_prefix("content-length: ")?.parse().ok());
+    reader.read_exact(&mut vec![0; length.unwrap_or(0)])?;
+    let Some(path) = head.first().and_then(|line| line.split(' ').nth(1)) else { return Ok(()) };
+    let response = format!("HTTP/1.1 {} -\r\nContent-Length: 0\r\nConnection: close\r\n\r\n", handle(path));
+    stream.write_all(response.as_bytes())
+}

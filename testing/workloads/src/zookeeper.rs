@@ -1,0 +1,113 @@
+//! A ZooKeeper keyspace, by a client that shares nothing with the server's codec and never retries.
+
+use std::collections::BTreeSet;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use anyhow::{Context, ensure};
+
+use crate::inserts::Set;
+
+const CREATE: i32 = 1;
+const GET_CHILDREN: i32 = 8;
+const SYNC: i32 = 9;
+const CLOSE_SESSION: i32 = -11;
+
+const ALL_PERMISSIONS: i32 = 31;
+const SESSION_TIMEOUT_MS: i32 = 30_000;
+
+/// A reply's xid, zxid and error code.
+const REPLY_HEADER_BYTES: usize = 16;
+
+/// A persistent child of the root for each number, in the keyspace with this name.
+pub struct Znodes(pub &'static str);
+
+/// A session. Dropping it asks the server to close it.
+pub struct Session {
+    stream: TcpStream,
+    xid: i32,
+}
+
+impl Set for Znodes {
+    type Connection = Session;
+
+    fn port(&self) -> &str {
+        self.0
+    }
+
+    fn connect(&self, address: SocketAddr) -> anyhow::Result<Session> {
+        let mut session = Session { stream: cluster::http::connect(address)?, xid: 0 };
+        let (version, last_zxid, id, password, is_read_only) =
+            ([0; 4], [0; 8], [0; 8], buffer(&[0; 16]), [0]);
+        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
+        session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
+        ensure!(int(session.receive()?.get(4..).unwrap_or_default())? > 0, "the session was refused");
+        Ok(session)
+    }
+
+    fn insert(&self, session: &mut Session, number: u64) -> anyhow::Result<()> {
+        let acl =
+            [&1_i32.to_be_bytes()[..], &ALL_PERMISSIONS.to_be_bytes(), &buffer(b"world"), &buffer(b"anyone")];
+        let (path, data, flags) = (buffer(format!("/n{number}").as_bytes()), buffer(b"data"), vec![0; 4]);
+        session.call(CREATE, &[path, data, acl.concat(), flags].concat()).map(drop)
+    }
+
+    fn read(&self, session: &mut Session, _: u64) -> anyhow::Result<BTreeSet<u64>> {
+        session.call(SYNC, &buffer(b"/"))?;
+        let reply = session.call(GET_CHILDREN, &[buffer(b"/"), vec![0]].concat())?;
+        let (mut rest, mut numbers) = (reply.get(4..).unwrap_or_default(), BTreeSet::new());
+        for _ in 0..int(&reply)? {
+            let length = usize::try_from(int(rest)?)?;
+            let (name, after) = rest[4..].split_at_checked(length).context("a short reply")?;
+            numbers.extend(str::from_utf8(name)?.strip_prefix('n').map(str::parse::<u64>).transpose()?);
+            rest = after;
+        }
+        Ok(numbers)
+    }
+}
+
+impl Session {
+    fn call(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<Vec<u8>> {
+        self.request(opcode, body)?;
+        let reply = self.receive()?;
+        let (header, body) = reply.split_at_checked(REPLY_HEADER_BYTES).context("a short reply")?;
+        let (xid, error) = (int(header)?, int(&header[12..])?);
+        ensure!(
+            xid == self.xid && error == 0,
+            "request {} was answered with xid {xid}, error {error}",
+            self.xid
+        );
+        Ok(body.to_vec())
+    }
+
+    fn request(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<()> {
+        self.xid += 1;
+        self.send(&[&self.xid.to_be_bytes()[..], &opcode.to_be_bytes(), body].concat())
+    }
+
+    fn send(&mut self, packet: &[u8]) -> anyhow::Result<()> {
+        Ok(self.stream.write_all(&buffer(packet))?)
+    }
+
+    fn receive(&mut self) -> anyhow::Result<Vec<u8>> {
+        let mut length = [0; 4];
+        self.stream.read_exact(&mut length)?;
+        let mut packet = vec![0; usize::try_from(i32::from_be_bytes(length))?];
+        self.stream.read_exact(&mut packet)?;
+        Ok(packet)
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.request(CLOSE_SESSION, &[]).ok(); // or it expires
+    }
+}
+
+fn buffer(bytes: &[u8]) -> Vec<u8> {
+    [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()
+}
+
+fn int(bytes: &[u8]) -> anyhow::Result<i32> {
+    Ok(i32::from_be_bytes(*bytes.first_chunk().context("a short reply")?))
+}
