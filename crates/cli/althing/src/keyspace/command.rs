@@ -10,23 +10,21 @@ use http::Method;
 use keyspaces::{EVENTUAL, QUOTA_OPTION};
 use redis_store::RedisModel;
 
-use super::messages::{CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
+use client::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
 use super::plan::{self, PlanArgs};
 use super::reshard::{self, ReshardArgs};
-use crate::client::Client;
-use crate::client::placement::{MemberName, Placement, failure};
+use client::Client;
+use client::placement::{MemberName, Placement, failure};
 use crate::eventual::{EventualOptions, Target};
 use crate::failure::{Failure, Outcome};
 use crate::table::{Cell, Table};
 use crate::{output, protocol};
 
-/// A change waits for every member, and for an election in each new group.
-pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// `althing keyspace`.
 #[derive(Debug, Subcommand)]
 pub enum KeyspaceCommand {
-    /// Create a keyspace; after the first one, members can no longer be downgraded
+    /// Create a keyspace
     Create(CreateArgs),
     /// List the keyspaces
     List,

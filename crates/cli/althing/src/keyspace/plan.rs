@@ -2,8 +2,8 @@
 
 use clap::Args;
 
-use crate::client::placement::Placement;
-use crate::client::{Client, members};
+use client::placement::Placement;
+use client::{Client, members};
 use crate::failure::Outcome;
 use crate::output;
 use crate::table::Table;

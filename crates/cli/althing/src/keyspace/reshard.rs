@@ -8,10 +8,10 @@ use http::Method;
 use indicatif::ProgressBar;
 
 use super::command::{CHANGE_TIMEOUT, parse_name};
-use super::reshard_routes::{Phase, Progress, ReshardRequest, path_of};
-use crate::client::Client;
-use crate::client::api::ApiFailure;
-use crate::client::placement::failure;
+use client::reshard::{Phase, Progress, ReshardRequest, path_of};
+use client::Client;
+use client::api::ApiFailure;
+use client::placement::failure;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 

@@ -6,18 +6,20 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use etcd::Inspector;
 use etcd::proto::etcdserverpb::StatusResponse;
-use http::{Method, Request, Response};
+use http::Request;
 use keyspaces::Keyspaces;
 use prost::Message;
 use rpc::{Cause, Codec};
-use service_kit::{ApiError, DEFAULT, Host, MemberInfo, json};
-use serving::http::{Answer, Body, Routes};
+use service_kit::{ApiError, DEFAULT, Host, Identity, MemberInfo, Route, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler};
 
 use super::facts::{Facts, Finding, Member, State};
 use super::{machine, members};
-use crate::client::CallError;
-use crate::client::metrics_page::Page;
 use crate::keyspace::describe_placement;
+use crate::openapi;
+use client::CallError;
+use client::metrics_page::Page;
 
 const PATH: &str = "/althing/v1/doctor";
 const DESCRIBE: rpc::Method<(), Description> = rpc::Method::new(
@@ -32,7 +34,7 @@ const OMITTED_PREFIXES: [&str; 3] = ["#", "grpc_", "althing_gateway_"];
 
 /// The doctor in a member. Any user may ask it, as any may run the command.
 pub struct DoctorRoutes {
-    /// Identifies callers, and reaches the other members.
+    /// Reaches the other members.
     pub host: Host,
     /// For the placement, and for group 0's measurements of the peers.
     pub keyspaces: Keyspaces,
@@ -52,22 +54,35 @@ impl DoctorRoutes {
         Arc::new(self)
     }
 
-    async fn route(&self, request: Request<()>) -> Result<Response<Body>, ApiError> {
-        self.host.identify(&request).await?;
-        if request.method() != Method::GET {
-            return Err(ApiError::not_found(format_args!("no route for {} {PATH}", request.method())));
-        }
+    /// The API.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        vec![
+            Route::get(PATH, Access::User, Some(openapi::doctor()), handler(self, Self::examine)),
+            Route::any(
+                PATH,
+                Access::User,
+                handler(&(), async |(), _, request| Err(ApiError::no_route(&request))),
+            ),
+        ]
+    }
+
+    async fn examine(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
         let store = self.host.keyspace(DEFAULT)?;
         let read = tokio::time::timeout(members::QUORUM_TIMEOUT, store.barrier());
         let (members, read) = tokio::join!(self.members(), read);
         let topology = self.keyspaces.known_topology().ok().filter(|_| self.keyspaces.has_catalog());
+        let has_quorum = matches!(read, Ok(Ok(())));
+        // Asking waits for silent members, and the reminder needs it only below the supported version.
+        let is_behind = self.keyspaces.default_store().version() < self.keyspaces.supported_version();
+        let upgrade = if has_quorum && is_behind { self.keyspaces.upgrade_status().await.ok() } else { None };
         let facts = Facts {
+            upgrade: upgrade.map(crate::upgrade::describe),
             placement: topology.map(|topology| describe_placement(&topology, &self.host.members())),
             heartbeat_interval: self.heartbeat_interval,
             election_timeout: self.election_timeout,
             machine: machine::examine(None).map_err(ApiError::internal)?,
             members: Ok(members),
-            has_quorum: matches!(read, Ok(Ok(()))),
+            has_quorum,
             own_certificate: None,
         };
         let findings: Vec<_> = super::findings(&facts).iter().map(Finding::to_json).collect();
@@ -138,16 +153,5 @@ impl Description {
 
     fn into_state(self, asked_at: SystemTime, round_trip: Duration) -> State {
         members::state(self.status.into(), round_trip, Some((Page(self.metrics), asked_at + round_trip / 2)))
-    }
-}
-
-impl Routes for DoctorRoutes {
-    fn owns(&self, path: &str) -> bool {
-        path == PATH
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        let request = request.map(drop);
-        Box::pin(async move { self.route(request).await.unwrap_or_else(ApiError::into_response) })
     }
 }

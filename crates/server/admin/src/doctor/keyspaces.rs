@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use super::cluster::{BEHIND_MAX, QUOTA_USED_MAX};
 use super::facts::{Facts, Finding, Member};
-use crate::client::groups::GroupStatus;
-use crate::client::placement::PlacedShard;
-use crate::output::size;
+use client::groups::GroupStatus;
+use client::placement::PlacedShard;
+use report::output::size;
 
 const ABOUT: &str = "keyspace";
 
@@ -96,8 +96,8 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::placement::{MemberName, Placement};
     use crate::doctor::facts::testing::{change, healthy, says, wrongs};
+    use client::placement::{MemberName, Placement};
 
     fn with_events() -> Facts {
         let mut facts = healthy();

@@ -2,57 +2,58 @@
 
 use std::sync::Arc;
 
-use http::{Method, Request, Response};
+use http::{Method, Request};
 use keyspaces::{Action, DEFAULT, Keyspaces, Load, Topology};
-use kv::Need;
 use node::MemberInfo;
-use service_kit::{ApiError, Host, json};
-use serving::http::{Answer, Body, Routes};
+use service_kit::{ApiError, Host, Identity, Route, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler, path_parameter};
 use types::NodeId;
 
 use super::routes::refusal;
-use crate::client::placement::{
+use crate::openapi;
+use client::placement::{
     DrainState, MemberLoad, MemberName, Move, Moved, PATH, PlacedShard, Placement, Role, ZoneLoss,
 };
 
 /// The API for placement.
 pub struct PlacementRoutes {
-    /// Identifies callers.
+    /// The member.
     pub host: Host,
     /// What is administered.
     pub keyspaces: Keyspaces,
 }
 
-impl Routes for PlacementRoutes {
-    fn owns(&self, path: &str) -> bool {
-        path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        let request = request.map(drop);
-        Box::pin(async move { self.route(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-}
-
 impl PlacementRoutes {
-    async fn route(&self, request: Request<()>) -> Result<Response<Body>, ApiError> {
-        let identity = self.host.identify(&request).await?;
-        let (method, rest) = (request.method(), &request.uri().path()[PATH.len()..]);
-        match (method, rest.strip_prefix("/drains/")) {
-            (&Method::GET, None) if rest.is_empty() => Ok(json::ok(&self.read(&request).await?)),
-            (&Method::PUT | &Method::DELETE, Some(id)) => {
-                identity.require(&[Need::Root])?;
-                let (member, is_draining) = (parse_id(id)?, method == Method::PUT);
-                let changed = match is_draining {
-                    true => self.keyspaces.drain(member).await,
-                    false => self.keyspaces.undrain(member).await,
-                };
-                changed.map_err(refusal)?;
-                tracing::info!(target: "audit", by = identity.name(), member = id, is_draining, "changed a drain");
-                Ok(json::ok(&serde_json::json!({ "id": id, "draining": is_draining })))
-            }
-            _ => Err(ApiError::not_found(format_args!("no route for {method} {PATH}{rest}"))),
-        }
+    /// The API.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let (drain, change) = (format!("{PATH}/drains/{{id}}"), handler(self, Self::change_drain));
+        vec![
+            Route::get(PATH, Access::User, Some(openapi::show_placement()), handler(self, Self::get)),
+            Route::put(&drain, Access::Root, Some(openapi::drain_member()), change.clone()),
+            Route::delete(&drain, Access::Root, Some(openapi::undrain_member()), change),
+            Route::fallback(
+                PATH,
+                Access::User,
+                handler(&(), async |(), _, request| Err(ApiError::no_route(&request))),
+            ),
+        ]
+    }
+
+    async fn get(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.read(&request.map(drop)).await?))
+    }
+
+    async fn change_drain(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let id = path_parameter(&request, "id");
+        let (member, is_draining) = (parse_id(id)?, request.method() == Method::PUT);
+        let changed = match is_draining {
+            true => self.keyspaces.drain(member).await,
+            false => self.keyspaces.undrain(member).await,
+        };
+        changed.map_err(refusal)?;
+        tracing::info!(target: "audit", by = caller.name(), member = id, is_draining, "changed a drain");
+        Ok(json::ok(&serde_json::json!({ "id": id, "draining": is_draining })))
     }
 
     async fn read(&self, request: &Request<()>) -> Result<Placement, ApiError> {

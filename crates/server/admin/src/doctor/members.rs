@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use super::facts::{Member, State, Told};
-use crate::client::groups::GroupStatus;
-use crate::client::metrics_page::{Page, label};
-use crate::client::rings::RingStatus;
-use crate::client::{CallError, Client, ServerStatus, members};
+use client::groups::GroupStatus;
+use client::metrics_page::{Page, label};
+use client::rings::RingStatus;
+use client::{CallError, Client, ServerStatus, members};
 
 /// Answers that a round trip is the median of.
 const ROUND_TRIPS: usize = 9;

@@ -2,10 +2,10 @@
 
 use std::time::{Duration, SystemTime};
 
-use crate::client::CallError;
-use crate::client::groups::GroupStatus;
-use crate::client::placement::Placement;
-use crate::client::rings::RingStatus;
+use client::CallError;
+use client::groups::GroupStatus;
+use client::placement::Placement;
+use client::rings::RingStatus;
 
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
@@ -22,6 +22,8 @@ pub struct Facts {
     pub has_quorum: bool,
     /// Zones and hosts; `None` if no member tells them.
     pub placement: Option<Placement>,
+    /// The versions; `None` if no member tells them.
+    pub upgrade: Option<client::upgrade::UpgradeStatus>,
     /// How many seconds the certificate is good that this client shows, if it shows one.
     pub own_certificate: Option<f64>,
 }
@@ -216,6 +218,7 @@ pub mod testing {
             members: Ok((1..=3).map(member).collect()),
             has_quorum: true,
             placement: None,
+            upgrade: None,
             own_certificate: None,
         }
     }

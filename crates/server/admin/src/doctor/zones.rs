@@ -3,7 +3,7 @@
 use keyspaces::DEFAULT;
 
 use super::facts::{Facts, Finding};
-use crate::client::placement::{Placement, ZoneLoss};
+use client::placement::{Placement, ZoneLoss};
 
 const ABOUT: &str = "zones";
 

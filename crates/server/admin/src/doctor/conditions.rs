@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::facts::{Disk, Facts, Finding, Member, State};
-use crate::output::size;
+use report::output::size;
 
 /// What a sync may take on a disk that is good for this.
 const SYNC_GOOD: Duration = Duration::from_millis(10);

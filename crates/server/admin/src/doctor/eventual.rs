@@ -6,8 +6,8 @@ use eventual_store::PARTITIONS;
 
 use super::cluster::QUOTA_USED_MAX;
 use super::facts::{Facts, Finding, Member};
-use crate::client::rings::RingStatus;
-use crate::output::size;
+use client::rings::RingStatus;
+use report::output::size;
 
 const ABOUT: &str = "keyspace";
 

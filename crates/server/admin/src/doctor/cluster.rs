@@ -3,8 +3,8 @@
 use consensus_dispatch::ProtocolName;
 
 use super::facts::{Facts, Finding, Member};
-use crate::client::{CallError, Cause};
-use crate::output::size;
+use client::{CallError, Cause};
+use report::output::size;
 
 /// Log entries that a member may be behind while all is well.
 pub const BEHIND_MAX: u64 = 10_000;

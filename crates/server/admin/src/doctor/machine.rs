@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Resource, getrlimit};
 
 use super::facts::{Disk, Machine};
-use crate::failure::Failure;
+use report::failure::Failure;
 
 /// Synced writes that a disk is judged by, and how long they may take together.
 const SYNCS: u64 = 200;

@@ -4,22 +4,24 @@ use std::sync::Arc;
 
 use consensus_dispatch::{ProtocolName, ProtocolNumber};
 use eventual_store::Options;
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, StatusCode};
 use keyspaces::{
     Catalog, CatalogError, DEFAULT, ETCD, EVENTUAL, GroupId, Keyspace, KeyspaceError, Keyspaces, Spec,
 };
 use kv::Need;
 use node::MemberInfo;
-use service_kit::{ApiError, Host, json};
-use serving::http::{Answer, Body, Routes};
+use service_kit::{ApiError, Host, Identity, Route, json};
+use serving::http::Body;
+use serving::routes::{Access, Outcome, handler, path_parameter};
 use types::NodeId;
 
-use super::messages::{AddressInfo, CreateRequest, GroupInfo, KeyspaceInfo, KeyspaceList, PATH};
-use crate::client::placement::MemberName;
+use crate::openapi;
+use client::keyspace::{AddressInfo, CreateRequest, GroupInfo, KeyspaceInfo, KeyspaceList, PATH};
+use client::placement::MemberName;
 
 /// The API for keyspaces.
 pub struct KeyspaceRoutes {
-    /// Identifies callers.
+    /// The member.
     pub host: Host,
     /// What is administered.
     pub keyspaces: Keyspaces,
@@ -27,49 +29,67 @@ pub struct KeyspaceRoutes {
     pub reserved: Vec<(&'static str, Option<&'static str>)>,
 }
 
-impl Routes for KeyspaceRoutes {
-    fn owns(&self, path: &str) -> bool {
-        path.strip_prefix(PATH).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        Box::pin(async move { self.route(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-}
-
 impl KeyspaceRoutes {
-    async fn route(&self, request: Request<Body>) -> Result<Response<Body>, ApiError> {
-        let identity = self.host.identify(&request).await?;
-        let (head, body) = request.into_parts();
-        let name = head.uri.path()[PATH.len()..].trim_start_matches('/');
-        if head.method != Method::GET {
-            identity.require(&[Need::Root])?;
+    /// The API.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let (one, slashed) = (format!("{PATH}/{{name}}"), format!("{PATH}/"));
+        let (list, create) = (handler(self, Self::get_all), handler(self, Self::create));
+        let restored = handler(self, Self::finish_restore);
+        vec![
+            Route::get(PATH, Access::User, Some(openapi::list_keyspaces()), list.clone()),
+            Route::get(&slashed, Access::User, None, list),
+            Route::post(PATH, Access::Root, Some(openapi::create_keyspace()), create.clone()),
+            Route::post(&slashed, Access::Root, None, create),
+            Route::get(&one, Access::User, Some(openapi::show_keyspace()), handler(self, Self::get)),
+            Route::delete(&one, Access::Root, Some(openapi::delete_keyspace()), handler(self, Self::delete)),
+            Route::post(
+                &format!("{PATH}/system/restored"),
+                Access::Root,
+                Some(openapi::finish_restore()),
+                restored,
+            ),
+            Route::fallback(PATH, Access::User, handler(self, Self::no_route)),
+        ]
+    }
+
+    async fn get_all(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
+        Ok(json::ok(&KeyspaceList { keyspaces: self.list().await? }))
+    }
+
+    async fn get(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+        Ok(json::ok(&self.show(path_parameter(&request, "name")).await?))
+    }
+
+    async fn create(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let spec = self.spec(json::read(request.into_body()).await?)?;
+        let created = self.keyspaces.create(&spec).await.map_err(refusal)?;
+        tracing::info!(target: "audit", by = caller.name(), keyspace = spec.name, "created a keyspace");
+        Ok(json::response(StatusCode::CREATED, &self.describe(&self.keyspaces.catalog(), &created.keyspace)))
+    }
+
+    async fn finish_restore(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
+        self.keyspaces.finish_restore(keyspaces::SYSTEM).await.map_err(refusal)?;
+        Ok(json::ok(&self.show(keyspaces::SYSTEM).await?))
+    }
+
+    async fn delete(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = path_parameter(&request, "name");
+        self.keyspaces.delete(name).await.map_err(refusal)?;
+        tracing::info!(target: "audit", by = caller.name(), keyspace = name, "deleted a keyspace");
+        Ok(json::ok(&serde_json::json!({ "deleted": name })))
+    }
+
+    /// What follows the collection's path counts as a name, even with slashes in it.
+    async fn no_route(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
+        let name = request.uri().path()[PATH.len()..].trim_start_matches('/');
+        if request.method() != Method::GET {
+            caller.require(&[Need::Root])?;
         }
-        match (head.method, name) {
-            (Method::GET, "") => Ok(json::ok(&KeyspaceList { keyspaces: self.list().await? })),
-            (Method::GET, name) => Ok(json::ok(&self.show(name).await?)),
-            (Method::POST, "") => {
-                let spec = self.spec(json::read(body).await?)?;
-                let created = self.keyspaces.create(&spec).await.map_err(refusal)?;
-                tracing::info!(target: "audit", by = identity.name(), keyspace = spec.name, "created a keyspace");
-                Ok(json::response(
-                    StatusCode::CREATED,
-                    &self.describe(&self.keyspaces.catalog(), &created.keyspace),
-                ))
+        match *request.method() {
+            Method::GET | Method::DELETE if !name.is_empty() => {
+                Err(refusal(KeyspaceError::NotFound(name.to_owned())))
             }
-            (Method::POST, "system/restored") => {
-                self.keyspaces.finish_restore(keyspaces::SYSTEM).await.map_err(refusal)?;
-                Ok(json::ok(&self.show(keyspaces::SYSTEM).await?))
-            }
-            (Method::DELETE, name) if !name.is_empty() => {
-                self.keyspaces.delete(name).await.map_err(refusal)?;
-                tracing::info!(target: "audit", by = identity.name(), keyspace = name, "deleted a keyspace");
-                Ok(json::ok(&serde_json::json!({ "deleted": name })))
-            }
-            (method, _) => {
-                let message = format!("{method} is not allowed on {}", head.uri.path());
-                Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", message))
-            }
+            _ => Err(ApiError::method_not_allowed(&request)),
         }
     }
 
@@ -194,7 +214,7 @@ impl KeyspaceRoutes {
     }
 }
 
-pub(super) fn refusal(error: KeyspaceError) -> ApiError {
+pub(crate) fn refusal(error: KeyspaceError) -> ApiError {
     let precondition = |code| ApiError::new(StatusCode::PRECONDITION_FAILED, code, &error);
     match &error {
         KeyspaceError::NotFound(_) | KeyspaceError::Catalog(CatalogError::NotFound(_)) => {

@@ -1,0 +1,56 @@
+//! `althing doctor`: its flags, and how its findings are printed.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use admin::doctor::{Finding, Timing, Verdict, examine};
+use clap::Args;
+use client::Client;
+use report::failure::{Failure, Outcome};
+use report::output;
+use report::table::{Cell, Table};
+
+/// `althing doctor`.
+#[derive(Clone, Debug, Args)]
+pub struct DoctorArgs {
+    /// Measure the disk of this directory: a member's current or planned data directory
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// The members' heartbeat interval, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 100)]
+    heartbeat_interval: u64,
+    /// The members' election timeout, in milliseconds
+    #[arg(long, value_name = "MS", default_value_t = 1000)]
+    election_timeout: u64,
+}
+
+/// Prints a row for each finding. Succeeds only if nothing is wrong.
+///
+/// # Errors
+/// The data directory cannot be measured, or standard output not written.
+pub async fn run(client: &Client, args: &DoctorArgs) -> Outcome {
+    let timing = Timing {
+        heartbeat_interval: Duration::from_millis(args.heartbeat_interval),
+        election_timeout: Duration::from_millis(args.election_timeout),
+    };
+    let findings = examine(client, args.data_dir.as_deref(), timing).await?;
+    let is_well = findings.iter().all(|finding| finding.verdict != Verdict::Wrong);
+    print(&findings, client.json)?;
+    Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn print(findings: &[Finding], as_json: bool) -> Result<(), Failure> {
+    if as_json {
+        return findings.iter().try_for_each(|finding| output::json(&finding.to_json()).map(drop));
+    }
+    let mut rows = Table::new(&["", "about", "finding", "what to do"]);
+    for Finding { about, verdict, what, remedy } in findings {
+        let mark = match verdict {
+            Verdict::Unknown => Cell::faint(verdict.word()),
+            _ => Cell::verdict(verdict.word(), *verdict == Verdict::Fine),
+        };
+        rows.add_row([mark, Cell::new(about), Cell::new(what), Cell::new(remedy.as_deref().unwrap_or(""))]);
+    }
+    output::line(rows).map(drop)
+}

@@ -1,0 +1,11 @@
+//! The JSON API behind `althing keyspace` and `althing members drain`.
+
+mod placement;
+mod reshard;
+mod routes;
+
+pub use placement::PlacementRoutes;
+pub(crate) use placement::describe as describe_placement;
+pub use reshard::ReshardRoutes;
+pub use routes::KeyspaceRoutes;
+pub(crate) use routes::refusal;

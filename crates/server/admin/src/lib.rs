@@ -1,0 +1,16 @@
+//! A member's routes for operators, and the diagnosis behind `althing doctor`.
+//!
+//! Not here: flags and printing, and the messages that clients share (`client`).
+
+mod backup;
+pub mod doctor;
+mod keyspace;
+mod openapi;
+mod rdb;
+mod upgrade;
+
+pub use backup::BackupRoutes;
+pub use doctor::DoctorRoutes;
+pub use keyspace::{KeyspaceRoutes, PlacementRoutes, ReshardRoutes};
+pub use rdb::RdbRoutes;
+pub use upgrade::UpgradeRoutes;

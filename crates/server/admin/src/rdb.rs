@@ -1,0 +1,77 @@
+//! Serves `/althing/v1/redis/KEYSPACE`. Every route needs role `root`.
+
+use std::sync::Arc;
+
+use client::rdb::{Contents, PATH};
+use http::{HeaderValue, Request, Response, header};
+use keyspaces::Keyspaces;
+use redis::Import;
+use redis::limits::COMMAND_BYTES_MAX;
+use redis_store::RdbKeyspace;
+use service_kit::{ApiError, Host, Route, json};
+use serving::http::Body;
+use serving::routes::{Access, handler};
+use types::Wire;
+
+use crate::openapi;
+
+/// The API for RDB files.
+pub struct RdbRoutes {
+    /// The member.
+    pub host: Host,
+    /// Finds the keyspace.
+    pub keyspaces: Keyspaces,
+}
+
+impl RdbRoutes {
+    /// The API.
+    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
+        let at = |rest: &str| format!("{PATH}{{keyspace}}{rest}");
+        let count =
+            handler(self, async |api, _, request| contents(&api.open(name_in(&request)).await?).await);
+        let download =
+            handler(self, async |api, _, request| export(&api.open(name_in(&request)).await?).await);
+        let upload = handler(self, async |api, _, request| {
+            let keyspace = api.open(name_in(&request)).await?;
+            import(&keyspace, request.into_body()).await
+        });
+        let no_route = handler(self, async |api, _, request| {
+            api.open(name_in(&request)).await?;
+            Err(ApiError::no_route(&request))
+        });
+        vec![
+            Route::get(&at(""), Access::Root, Some(openapi::count_redis_keys()), count.clone()),
+            Route::get(&at("/"), Access::Root, None, count),
+            Route::get(&at("/rdb"), Access::Root, Some(openapi::export_rdb()), download),
+            Route::post(&at("/import"), Access::Root, Some(openapi::import_rdb_part()), upload),
+            Route::fallback(PATH, Access::Root, no_route),
+        ]
+    }
+
+    async fn open(&self, name: &str) -> Result<RdbKeyspace<'_>, ApiError> {
+        RdbKeyspace::open(&self.host, &self.keyspaces, name).await
+    }
+}
+
+fn name_in(request: &Request<Body>) -> &str {
+    request.uri().path()[PATH.len()..].split('/').next().unwrap_or_default()
+}
+
+async fn contents(backup: &RdbKeyspace<'_>) -> Result<Response<Body>, ApiError> {
+    let (layout, (keys, libraries)) = (&backup.layout, backup.count().await?);
+    Ok(json::ok(&Contents { shards: layout.shard_count(), cluster: layout.is_cluster(), keys, libraries }))
+}
+
+async fn export(backup: &RdbKeyspace<'_>) -> Result<Response<Body>, ApiError> {
+    let mut response = Response::new(backup.export().await?);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    Ok(response)
+}
+
+async fn import(backup: &RdbKeyspace<'_>, body: Body) -> Result<Response<Body>, ApiError> {
+    let import = Import::from_bytes(json::read_bytes(body, COMMAND_BYTES_MAX).await?);
+    let import =
+        import.map_err(|error| ApiError::invalid(format_args!("the body is not an import: {error}")))?;
+    backup.apply(import).await?;
+    Ok(json::ok(&serde_json::json!({})))
+}
