@@ -20,6 +20,10 @@ use tonic::transport::{Channel, Endpoint, Error};
 /// How long a server may take to reject a client certificate after the handshake.
 const ALERT_WAIT: Duration = Duration::from_millis(500);
 
+/// Pings end the streams of a silent server. etcd allows one in 5 s, and none on a connection without calls, where none is sent.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// Connects to `HOST:PORT` or `unix://PATH`. The connection is made anew when it breaks, with the latest certificates.
 ///
 /// # Errors
@@ -32,6 +36,7 @@ pub async fn connect(
     let dialer = Dialer { address: address.into(), tls: tls.cloned() };
     let authority = if dialer.socket_path().is_some() { "localhost" } else { address };
     let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
+    let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
     endpoint.connect_timeout(timeout).connect_with_connector(dialer).await
 }
 

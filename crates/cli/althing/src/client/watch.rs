@@ -8,14 +8,14 @@ use clap::Args;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use super::connect::{Channel, Client};
-use super::errors::{Cause, is_outage, refused};
-use super::proto::pb::watch_client::WatchClient;
-use super::proto::{mvccpb, pb};
 use super::range::RangeArgs;
 use super::show;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, bad, faint, good, readable};
+use client::proto::pb::watch_client::WatchClient;
+use client::proto::{mvccpb, pb};
+use client::{Cause, is_outage, refused};
+use client::{Channel, Client};
 
 /// Between attempts to resume.
 const RESUME_DELAY: Duration = Duration::from_millis(500);
@@ -66,12 +66,11 @@ pub async fn run(client: &Client, args: &WatchArgs) -> Outcome {
 async fn reconnect(client: &Client) -> Result<Channel, Failure> {
     loop {
         tokio::time::sleep(RESUME_DELAY).await;
-        for (_, alone) in client.each() {
-            match alone.live_channel().await {
-                Ok(channel) => return Ok(channel),
-                Err(error) if error.cause == Cause::Credentials => return Err(error.into()),
-                Err(_) => {}
-            }
+        client.disconnect();
+        match client.live_channel().await {
+            Ok(channel) => return Ok(channel),
+            Err(error) if error.cause == Cause::Credentials => return Err(error.into()),
+            Err(_) => {}
         }
     }
 }

@@ -1,7 +1,5 @@
-//! Calls that are repeated through an outage, on a new connection and with the next endpoint.
+//! Calls that are repeated through an outage.
 
-use std::cell::{Cell, RefCell};
-use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use etcd::proto::etcdserverpb as pb;
@@ -22,14 +20,11 @@ const IN_FLIGHT_MAX: usize = 64;
 #[derive(Clone)]
 pub(super) struct Remote {
     client: Client,
-    channel: Rc<RefCell<Option<Channel>>>,
-    /// Connections made so far: selects the next endpoint.
-    connections: Rc<Cell<usize>>,
 }
 
 impl Remote {
     pub(super) fn new(client: Client) -> Remote {
-        Remote { client, channel: Rc::default(), connections: Rc::default() }
+        Remote { client: client.with_timeout(TIMEOUT) }
     }
 
     /// Repeats a call until it is answered or refused. A write may therefore be executed twice.
@@ -56,28 +51,12 @@ impl Remote {
         &self,
         call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
-        let answer = tokio::time::timeout(TIMEOUT, call(self.channel().await?)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
-        if answer.as_ref().is_err_and(is_transient) {
-            self.channel.take();
-        }
-        answer.map(Response::into_inner)
+        self.client.attempt(call).await
     }
 
     /// A linearizable read.
     pub(super) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
         self.call(async |channel| Client::kv(channel).range(request.clone()).await).await
-    }
-
-    async fn channel(&self) -> Result<Channel, Status> {
-        if let Some(channel) = self.channel.borrow().clone() {
-            return Ok(channel);
-        }
-        let members = self.client.each();
-        let (_, member) = &members[self.connections.replace(self.connections.get() + 1) % members.len()];
-        let channel = member.channel().await.map_err(|failure| Status::unavailable(failure.what()))?;
-        self.channel.replace(Some(channel.clone()));
-        Ok(channel)
     }
 }
 

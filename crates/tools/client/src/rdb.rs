@@ -1,0 +1,21 @@
+//! What the API and its commands share.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Followed by a keyspace's name.
+pub const PATH: &str = "/althing/v1/redis/";
+
+/// The size of a Redis keyspace.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Contents {
+    /// The number of its shards.
+    pub shards: usize,
+    /// Whether it is a Redis Cluster, which has only database 0.
+    pub cluster: bool,
+    /// The keys in all shards and databases.
+    pub keys: usize,
+    /// Its function libraries.
+    pub libraries: usize,
+}

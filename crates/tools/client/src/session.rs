@@ -1,0 +1,183 @@
+//! A lease that is kept alive while something is held: a lock, a leadership.
+//!
+//! Promise N1: by this process's own clock, [`Session::lost`] is over before the cluster can have given the lease
+//! to somebody else. The clock counts from when the last answered keep-alive was *sent*, so that a slow answer
+//! shortens the lease here and never lengthens it.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::connect::{Channel, Client};
+use super::proto::pb::{self, lease_client::LeaseClient};
+use report::failure::Failure;
+
+/// Keep-alives in the time of one lease.
+const KEEP_ALIVES_PER_TTL: u32 = 3;
+/// Between attempts to renew while nobody answers.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// A lease of our own, which is kept alive.
+pub struct Session {
+    /// The lease.
+    pub lease: i64,
+    /// Keeps it alive.
+    pub renewal: Renewal,
+    client: Client,
+}
+
+/// The task that keeps a lease alive, until this is dropped.
+pub struct Renewal {
+    /// How long the cluster keeps the lease without a keep-alive.
+    pub ttl: Duration,
+    expires: watch::Sender<Instant>,
+    keeper: JoinHandle<()>,
+}
+
+impl Session {
+    /// Grants a lease of `ttl_seconds`, or a little more if the cluster says so, and begins to keep it alive.
+    ///
+    /// # Errors
+    /// The cluster's refusal, or no answer.
+    pub async fn open(client: &Client, ttl_seconds: i64) -> Result<Session, Failure> {
+        let sent = Instant::now();
+        let request = pb::LeaseGrantRequest { ttl: ttl_seconds, id: 0 };
+        let granted =
+            client.write(async |channel| LeaseClient::new(channel).lease_grant(request).await).await?;
+        let (lease, renewer) = (granted.id, client.clone());
+        let renewal = Renewal::start(granted.ttl, sent, async move || keep_alive(&renewer, lease).await);
+        Ok(Session { lease, renewal, client: client.clone() })
+    }
+
+    /// Waits until the lease may be gone.
+    pub async fn lost(&self) {
+        self.renewal.lost().await;
+    }
+
+    /// Gives the lease back: whatever hangs on it is released now and not when it expires.
+    ///
+    /// # Errors
+    /// No answer; the lease then expires by itself.
+    pub async fn close(self) -> Result<(), Failure> {
+        drop(self.renewal);
+        let request = pb::LeaseRevokeRequest { id: self.lease };
+        let revoke = async |channel: Channel| LeaseClient::new(channel).lease_revoke(request).await;
+        self.client.write(revoke).await.map(drop)
+    }
+}
+
+impl Renewal {
+    /// Keeps a lease alive whose last renewal was `sent`. `renew` answers like [`keep_alive`].
+    pub fn start(
+        ttl_seconds: i64,
+        sent: Instant,
+        renew: impl AsyncFn() -> Result<i64, Failure> + 'static,
+    ) -> Renewal {
+        let ttl = Duration::from_secs(u64::try_from(ttl_seconds).unwrap_or_default());
+        let expires = watch::Sender::new(sent + ttl);
+        Renewal { ttl, keeper: tokio::task::spawn_local(keep(renew, ttl, expires.clone())), expires }
+    }
+
+    /// The time between keep-alives.
+    pub fn interval(&self) -> Duration {
+        self.ttl / KEEP_ALIVES_PER_TTL
+    }
+
+    /// Stops renewing, and counts the lease as lost from now on.
+    pub fn give_up(&self) {
+        self.keeper.abort();
+        self.expires.send_replace(Instant::now());
+    }
+
+    /// Waits until less than `margin` is left of the lease.
+    pub async fn nearly_lost(&self, margin: Duration) {
+        let mut expires = self.expires.subscribe();
+        loop {
+            let at = *expires.borrow_and_update() - margin;
+            // A timer rounds up to the next millisecond, in which a lease that is gone would count as only nearly lost.
+            if at <= Instant::now() {
+                return;
+            }
+            tokio::select! {
+                () = tokio::time::sleep_until(at) => return,
+                _ = expires.changed() => {}
+            }
+        }
+    }
+
+    /// Waits until the lease may be gone.
+    pub async fn lost(&self) {
+        self.nearly_lost(Duration::ZERO).await;
+    }
+}
+
+impl Drop for Renewal {
+    fn drop(&mut self) {
+        self.keeper.abort();
+    }
+}
+
+async fn keep(
+    renew: impl AsyncFn() -> Result<i64, Failure>,
+    ttl: Duration,
+    deadline: watch::Sender<Instant>,
+) {
+    loop {
+        let last_sent = *deadline.borrow() - ttl;
+        tokio::time::sleep_until(last_sent + ttl / KEEP_ALIVES_PER_TTL).await;
+        loop {
+            let sent = Instant::now();
+            match timeout(ttl / KEEP_ALIVES_PER_TTL, renew()).await {
+                Ok(Ok(0)) => {
+                    deadline.send_replace(sent);
+                    return;
+                }
+                Ok(Ok(_)) => {
+                    deadline.send_replace(sent + ttl);
+                    break;
+                }
+                Ok(Err(_)) | Err(_) => sleep(RETRY_DELAY.min(ttl / 10)).await,
+            }
+        }
+    }
+}
+
+/// Renews the lease once and returns the seconds it has; 0: it is gone.
+///
+/// # Errors
+/// No answer from any endpoint.
+pub async fn keep_alive(client: &Client, lease: i64) -> Result<i64, Failure> {
+    let answers = client
+        .read(async |channel| {
+            let request = pb::LeaseKeepAliveRequest { id: lease };
+            let requests =
+                tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
+            let mut answers = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
+            let answer = answers.message().await?;
+            answer.map(tonic::Response::new).ok_or_else(|| tonic::Status::unavailable("the stream ended"))
+        })
+        .await?;
+    Ok(answers.ttl.max(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_lease_that_is_given_up_is_lost_at_once() {
+        let test = async {
+            let renewal = Renewal::start(1000, Instant::now(), async || Ok(1000));
+            let (mut lost, mut context) = (pin!(renewal.lost()), Context::from_waker(Waker::noop()));
+            assert!(lost.as_mut().poll(&mut context).is_pending());
+            renewal.give_up();
+            assert!(lost.poll(&mut context).is_ready());
+        };
+        tokio::task::LocalSet::new().run_until(test).await;
+    }
+}
