@@ -11,6 +11,7 @@
 //! Method and findings: `bench/README.md`. Run it as `cargo xtask bench etcd`, `complaints`, `consensus` or `protocols`.
 
 mod client;
+mod compare;
 mod complaints;
 mod consensus;
 mod etcd;
@@ -56,6 +57,8 @@ enum Bench {
     Tracing(overhead::Flags),
     /// The same with and without encryption at rest
     Encryption(overhead::Flags),
+    /// The servers' CPU time for an etcd put and a Redis SET, beside another build of Althing
+    Compare(compare::Flags),
     /// A Redis keyspace beside Redis
     Redis(redis::Flags),
     /// What limits one group, one member and one cluster
@@ -79,6 +82,7 @@ fn main() -> anyhow::Result<()> {
         Bench::Gateway(flags) => gateway::run(&flags),
         Bench::Tracing(flags) => overhead::of_tracing(&flags),
         Bench::Encryption(flags) => overhead::of_encryption(&flags),
+        Bench::Compare(flags) => compare::run(&flags),
         Bench::Redis(flags) => redis::run(&flags),
         Bench::Scaling(flags) => scaling::run(&flags),
         Bench::Zookeeper(flags) => zookeeper::run(&flags),

@@ -4,7 +4,7 @@
 
 mod deployment;
 mod load;
-mod usage;
+pub mod usage;
 
 use std::fmt;
 use std::time::Duration;

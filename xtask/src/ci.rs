@@ -9,35 +9,11 @@ use std::thread;
 use crate::command::{self, Background, Profile, cargo};
 use crate::simulation::{self, SeedBudget};
 use crate::steps::Steps;
-use crate::tasks::{self, Simulator};
-use crate::{deny, docs, layers, package, web};
+use crate::tasks::Simulator;
+use crate::{deny, docs, layers, package, suites, web};
 
 const SEEDS: SeedBudget =
     SeedBudget { default_protocol: 500, other_protocols: 300, byzantine: 200, algorithms: 100 };
-
-/// Short suites of `e2e`, with their arguments.
-const SUITES: &[&str] = &[
-    "released",
-    "etcdctl --secure",
-    "settings",
-    "bad-input",
-    "plug --writers 4 --readers 2 --leader-kills 2 --follower-kills 2 --cluster-kills 2",
-    "keyspaces",
-    "locks",
-    "transactions",
-    "sagas",
-    "registry crashes",
-    "gossip",
-    "gateway",
-    "redis",
-    "memcached",
-    "zookeeper",
-    "anomalies",
-    "placement",
-    "redis reshard",
-    "eventual",
-    "encryption",
-];
 
 /// Runs all steps.
 ///
@@ -78,10 +54,7 @@ fn lints() -> anyhow::Result<()> {
 
 /// The suites come first because they need no cargo, whose lock the simulator's build holds meanwhile.
 fn tests(steps: &Steps) -> anyhow::Result<()> {
-    for suite in SUITES {
-        let words: Vec<&str> = suite.split(' ').collect();
-        steps.run(&format!("e2e {}", words[0]), || tasks::suite(Profile::Test, &words))?;
-    }
+    suites::run(steps)?;
     steps.run("browser", || web::smoke_test(&Profile::Test.dir().join("althing")))?;
     steps.run("cargo test --workspace", || cargo(&["test", "--workspace"]))
 }

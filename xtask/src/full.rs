@@ -74,7 +74,7 @@ pub enum Part {
     Members,
     /// Leaders, followers and all members killed under load
     Plug,
-    /// A rolling upgrade from the released version under load, and back
+    /// Rolling upgrades from both releases under load, back, and finalized while members are killed
     Upgrade,
     /// The failure and rebuild tests of a member, on the fallbacks for Linux-only calls
     Portable,
@@ -156,7 +156,7 @@ impl Part {
             }
             Part::Anomalies => {
                 debian::provide("strace", "strace")?;
-                let released = released::build()?.display().to_string();
+                let released = released::build(released::FIRST)?;
                 let parts = ["faults", "route", "intrusions", "mixed-versions", "quiet"];
                 suite(&[&["anomalies", "--released", &released][..], &parts].concat())
             }
@@ -165,7 +165,7 @@ impl Part {
             Part::Browser => web::browser_tests(&tasks::whole()?),
             Part::Encryption => {
                 debian::provide("strace", "strace")?;
-                suite(&["encryption", "--all", "--released", &released::build()?.display().to_string()])?;
+                suite(&["encryption", "--all", "--released", &released::build(released::FIRST)?])?;
                 suite(&["plug", "--encrypted"])
             }
             Part::Keyspaces => keyspaces(),
@@ -183,7 +183,10 @@ impl Part {
             | Part::Alerts
             | Part::Members
             | Part::Plug => suite(&[&self.name()]),
-            Part::Upgrade => suite(&["upgrade", "--released", &released::build()?.display().to_string()]),
+            Part::Upgrade => {
+                suite(&["upgrade", "--released", &released::build(released::LATEST)?, "services", "etcd"])?;
+                suite(&["upgrade", "--released", &released::build(released::FIRST)?, "etcd"])
+            }
             Part::Portable => {
                 let tests = ["--test", "failures", "--test", "rebuild"];
                 command::cargo(
@@ -206,7 +209,7 @@ fn keyspaces() -> anyhow::Result<()> {
     for part in ["backups", "dev", "faults", "recovery"] {
         suite(&["keyspaces", part])?;
     }
-    suite(&["keyspaces", "mixed-versions", "--released", &released::build()?.display().to_string()])?;
+    suite(&["keyspaces", "mixed-versions", "--released", &released::build(released::FIRST)?])?;
     command::cargo(&["test", "--package", "sim-keyspaces", "--", "--ignored"])
 }
 

@@ -17,6 +17,7 @@ mod protocols;
 mod released;
 mod simulation;
 mod steps;
+mod suites;
 mod tasks;
 mod web;
 
@@ -91,6 +92,12 @@ enum Task {
 
 #[derive(Subcommand)]
 enum Bench {
+    /// The servers' CPU time for an etcd put and a Redis SET, beside another build of Althing
+    Compare {
+        /// Arguments of the benchmark; `--help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// The gateway beside nginx and HAProxy: CPU per request, memory, and how fast a registration takes effect
     Gateway {
         /// Arguments of the benchmark; `--help` lists them
@@ -173,6 +180,7 @@ fn main() -> anyhow::Result<()> {
         Task::E2e { arguments } => tasks::e2e(&arguments),
         Task::Nemesis { arguments } => tasks::nemesis(&arguments),
         Task::Bench(Bench::Gateway { arguments }) => tasks::bench("gateway", &arguments),
+        Task::Bench(Bench::Compare { arguments }) => tasks::bench("compare", &arguments),
         Task::Bench(Bench::Redis { arguments }) => tasks::bench("redis", &arguments),
         Task::Bench(Bench::Scaling { arguments }) => tasks::bench("scaling", &arguments),
         Task::Bench(Bench::Encryption { arguments }) => tasks::bench("encryption", &arguments),

@@ -1,28 +1,30 @@
-//! A build of the released version, from this repository's history.
+//! Builds of the released versions, from this repository's history.
 
 use std::fs;
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::Context;
 
 use crate::command::{cargo_program, run, target_dir};
 
-/// The released commit.
-const COMMIT: &str = "d6473f4";
+/// The first release, which serves only etcd.
+pub const FIRST: &str = "d6473f4";
 
-/// Returns the released `althing`, which is built on first use and kept below `target/`.
+/// The latest release.
+pub const LATEST: &str = "4bfa4b67";
+
+/// Returns the path of a released `althing`, which is built on first use and kept below `target/`.
 ///
 /// # Errors
 /// The clone lacks the commit, or the build fails.
-pub fn build() -> anyhow::Result<PathBuf> {
-    let binary = target_dir().join(format!("released/althing-{COMMIT}"));
+pub fn build(commit: &str) -> anyhow::Result<String> {
+    let binary = target_dir().join(format!("released/althing-{commit}"));
     if binary.is_file() {
-        return Ok(binary);
+        return Ok(binary.display().to_string());
     }
     let source = tempfile::tempdir()?;
     let archive = source.path().join("source.tar");
-    run(Command::new("git").args(["archive", COMMIT, "--output"]).arg(&archive))
+    run(Command::new("git").args(["archive", commit, "--output"]).arg(&archive))
         .context("the released commit is needed: in a shallow clone, run `git fetch --unshallow`")?;
     run(Command::new("tar").arg("-xf").arg(&archive).arg("-C").arg(source.path()))?;
     let build_dir = target_dir().join("released/build");
@@ -35,5 +37,5 @@ pub fn build() -> anyhow::Result<PathBuf> {
         .envs([("CARGO_INCREMENTAL", "0"), ("CARGO_PROFILE_DEV_DEBUG", "none")]))?;
     fs::rename(build_dir.join("debug/althing"), &binary)?;
     fs::remove_dir_all(build_dir)?;
-    Ok(binary)
+    Ok(binary.display().to_string())
 }

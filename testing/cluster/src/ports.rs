@@ -7,10 +7,22 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::Context;
 
-/// Below the ephemeral range, so that no outgoing connection takes the port of a member that is down.
-const PORTS: Range<u16> = 12_000..32_000;
+/// Below the ephemeral range, so that no outgoing connection takes the port of a member that is down, and apart from the fixed
+/// ports of some suites.
+const FIRST_PORT: u16 = 13_000;
+const PORTS_PER_LANE: u16 = 1_500;
+const LANES: u16 = 4;
 
-/// Starts at random, so that test processes that share a network rarely meet.
+/// The gate gives the suites that run side by side different lanes. Without a lane, a process has all of them.
+static PORTS: LazyLock<Range<u16>> = LazyLock::new(|| {
+    let lane = std::env::var("ALTHING_TEST_LANE").ok().map(|lane| {
+        lane.parse().ok().filter(|lane| *lane < LANES).expect("ALTHING_TEST_LANE is not the number of a lane")
+    });
+    let (first, end) = lane.map_or((0, LANES), |lane| (lane, lane + 1));
+    FIRST_PORT + first * PORTS_PER_LANE..FIRST_PORT + end * PORTS_PER_LANE
+});
+
+/// Starts at random, so that test processes without lanes rarely meet.
 static NEXT: LazyLock<AtomicUsize> = LazyLock::new(|| AtomicUsize::new(rand::random_range(0..PORTS.len())));
 
 /// Returns a port that is free for TCP and UDP. A process gets each port once, until it has had them all.
@@ -23,7 +35,7 @@ pub fn free_port() -> anyhow::Result<u16> {
         let address = (Ipv4Addr::LOCALHOST, *port);
         TcpListener::bind(address).is_ok() && UdpSocket::bind(address).is_ok()
     };
-    PORTS.map(next).find(is_free).context("no loopback port is free")
+    PORTS.clone().map(next).find(is_free).context("no loopback port is free")
 }
 
 /// Returns `count` pairs of free ports.

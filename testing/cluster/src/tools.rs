@@ -135,7 +135,7 @@ pub fn kubernetes() -> anyhow::Result<PathBuf> {
 /// # Errors
 /// If the packages cannot be had.
 pub fn conda_programs(name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
-    let prefix = tools_dir()?.join(name);
+    let (_lock, prefix) = (lock(name)?, tools_dir()?.join(name));
     if !prefix.join("conda-meta/history").is_file() {
         run(Command::new("micromamba")
             .args(["create", "--yes", "--quiet", "--channel", "conda-forge", "--prefix"])
@@ -178,6 +178,7 @@ pub fn mariadb() -> anyhow::Result<PathBuf> {
 /// # Errors
 /// If apt fails.
 pub fn install(packages: &[&str]) -> anyhow::Result<()> {
+    let _lock = lock("apt")?;
     run(Command::new("apt-get").arg("update"))
         .and_then(|_| run(Command::new("apt-get").args(["install", "--yes"]).args(packages)))
         .map(drop)
@@ -187,7 +188,7 @@ pub fn install(packages: &[&str]) -> anyhow::Result<()> {
 /// Returns a directory that holds the programs of `packages`. They are unpacked, not installed: that would start services, and
 /// the machine may be of another release.
 fn debian_programs(packages: &[&str]) -> anyhow::Result<PathBuf> {
-    let prefix = tools_dir()?.join("debian");
+    let (_lock, prefix) = (lock("debian")?, tools_dir()?.join("debian"));
     let marker = prefix.join(packages.join("-"));
     if !marker.is_file() {
         fs::create_dir_all(prefix.join("lists/partial"))?;
@@ -231,7 +232,7 @@ pub fn system_python_with(name: &str, packages: &[&str]) -> anyhow::Result<PathB
 }
 
 fn virtual_environment(base: &str, name: &str, packages: &[&str]) -> anyhow::Result<PathBuf> {
-    let venv = tools_dir()?.join(name);
+    let (_lock, venv) = (lock(name)?, tools_dir()?.join(name));
     let python = venv.join("bin").join("python");
     let marker = venv.join("installed");
     let wanted = packages.join(" ");
@@ -248,7 +249,7 @@ fn virtual_environment(base: &str, name: &str, packages: &[&str]) -> anyhow::Res
 /// # Errors
 /// If npm cannot install them.
 pub fn node_modules_with(packages: &[&str]) -> anyhow::Result<PathBuf> {
-    let dir = tools_dir()?.join("node");
+    let (_lock, dir) = (lock("node")?, tools_dir()?.join("node"));
     let marker = dir.join("installed");
     let wanted = packages.join(" ");
     if fs::read_to_string(&marker).unwrap_or_default() != wanted {
@@ -334,4 +335,11 @@ pub fn tools_dir() -> anyhow::Result<PathBuf> {
     let target = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/tools");
     fs::create_dir_all(&target).with_context(|| format!("cannot create {}", target.display()))?;
     Ok(target.canonicalize()?)
+}
+
+/// Keeps suites that run side by side from installing the same thing at once.
+fn lock(name: &str) -> anyhow::Result<fs::File> {
+    let file = fs::File::create(tools_dir()?.join(format!("{name}.lock")))?;
+    file.lock().with_context(|| format!("cannot lock {name}"))?;
+    Ok(file)
 }
