@@ -13,7 +13,7 @@ pub fn reminder(status: &UpgradeStatus) -> Option<Finding> {
         unready => format!("run this version on {unready}, then `althing upgrade finalize`"),
     };
     let what = format!("the upgrade is not finalized: version {version} is active, {supported} is supported");
-    Some(Finding { remedy: Some(remedy), ..Finding::fine("version", what) })
+    Some(Finding { remedy: Some(remedy), ..Finding::fine("upgrade", what) })
 }
 
 #[cfg(test)]
