@@ -8,6 +8,7 @@ mod dev;
 mod keyspace_operations;
 mod lock;
 mod process;
+mod routes;
 mod serve;
 mod settings;
 mod transports;

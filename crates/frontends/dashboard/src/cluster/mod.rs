@@ -83,6 +83,7 @@ struct Member {
 #[serde(rename_all = "lowercase")]
 #[schemars(inline)]
 enum State {
+    /// It answers.
     Up,
     /// There is no connection to it.
     Down,

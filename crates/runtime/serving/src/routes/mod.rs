@@ -15,6 +15,7 @@ mod openapi;
 mod operation;
 mod pattern;
 mod route;
+mod simplify;
 mod table;
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@ use super::access::Access;
 use super::operation::{JSON, Operation, Parameter, SCHEMAS_PATH, Schema};
 use super::pattern::parameter_name;
 use super::route::{Methods, Route, handler};
+use super::simplify::simplify;
 use super::table::RouteTable;
 use crate::http::json;
 
@@ -98,26 +99,6 @@ fn document(routes: &[Described]) -> Value {
     document
 }
 
-/// Rewrites what generators of clients handle badly: formats that OpenAPI lacks, and an enum as `oneOf` its documented values.
-fn simplify(schema: &mut schemars::Schema) {
-    if schema.get("format").and_then(Value::as_str).is_some_and(|format| format.starts_with("uint")) {
-        schema.remove("format");
-    }
-    let Some(Value::Array(variants)) = schema.get("oneOf") else { return };
-    let Some(names) = variants.iter().map(|it| it["const"].as_str()).collect::<Option<Vec<_>>>() else {
-        return;
-    };
-    let own = schema.get("description").and_then(Value::as_str).map(|text| format!("{text}\n"));
-    let meanings = names.iter().zip(variants).filter_map(|(name, variant)| {
-        variant["description"].as_str().map(|meaning| format!("- `{name}`: {meaning}"))
-    });
-    let (description, names) = (own.into_iter().chain(meanings).collect::<Vec<_>>().join("\n"), json!(names));
-    schema.remove("oneOf");
-    schema.insert("type".into(), "string".into());
-    schema.insert("enum".into(), names);
-    schema.insert("description".into(), description.into());
-}
-
 fn operation(route: &Described, operation: &Operation, generator: &mut SchemaGenerator) -> Value {
     let Described { path, access, .. } = route;
     let mut value = json!({
@@ -129,7 +110,7 @@ fn operation(route: &Described, operation: &Operation, generator: &mut SchemaGen
     });
     set_description(&mut value, operation.description);
     if *access == Access::Public {
-        value["security"] = json!([]);
+        value["security"] = json!([{}]);
     }
     let is_described =
         |name: &&str| operation.parameters.iter().any(|it| it.place == "path" && it.name == *name);

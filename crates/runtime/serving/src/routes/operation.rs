@@ -1,7 +1,10 @@
 //! What the OpenAPI document says about a route. Nothing is computed until the document is asked for.
 
+use schemars::transform::{RecursiveTransform, Transform};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::Value;
+
+use super::simplify::simplify;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const SCHEMAS_PATH: &str = "/components/schemas";
@@ -44,7 +47,12 @@ impl Schema {
     /// The schema or a reference to it. What it refers to is added to `generator`.
     pub(super) fn generate(self, generator: &mut SchemaGenerator) -> Value {
         let (name, json, references) = match self.0 {
-            Source::Type(generate) => return generate(generator).to_value(),
+            Source::Type(generate) => {
+                // The generator simplifies only its definitions, not what is inline.
+                let mut schema = generate(generator);
+                RecursiveTransform(simplify).transform(&mut schema);
+                return schema.to_value();
+            }
             Source::Literal { name, json, references } => (name, json, references),
         };
         for reference in references {

@@ -1,0 +1,67 @@
+//! Rewrites what generators of clients handle badly in derived schemas: formats that OpenAPI lacks, and enums as `oneOf`.
+
+use schemars::Schema;
+use serde_json::{Map, Value, json};
+
+/// Simplifies one schema, but not those inside it.
+pub(super) fn simplify(schema: &mut Schema) {
+    if schema.get("format").and_then(Value::as_str).is_some_and(|format| format.starts_with("uint")) {
+        schema.remove("format");
+    }
+    let Some(Value::Array(variants)) = schema.get("oneOf").cloned() else { return };
+    let mut merged = schema.as_value().clone();
+    if variants.iter().all(|variant| variant["const"].is_string()) {
+        merge_names(&mut merged, &variants);
+    } else if variants.iter().all(has_tag) {
+        merge_objects(&mut merged, &variants);
+    } else {
+        return;
+    }
+    *schema = merged.try_into().expect("it is still an object");
+    schema.remove("oneOf");
+}
+
+fn has_tag(variant: &Value) -> bool {
+    variant["properties"]
+        .as_object()
+        .is_some_and(|fields| fields.values().any(|field| field["const"].is_string()))
+}
+
+/// An enum without fields becomes a string, whose description explains each value.
+fn merge_names(schema: &mut Value, variants: &[Value]) {
+    let own = schema["description"].as_str().map(|text| format!("{text}\n"));
+    let meanings = variants
+        .iter()
+        .filter_map(|it| Some(format!("- `{}`: {}", it["const"].as_str()?, it["description"].as_str()?)));
+    schema["description"] = own.into_iter().chain(meanings).collect::<Vec<_>>().join("\n").into();
+    schema["type"] = "string".into();
+    schema["enum"] = variants.iter().map(|variant| variant["const"].clone()).collect();
+}
+
+/// A tagged enum becomes one object with the fields of all variants. Only those that every variant requires stay required.
+fn merge_objects(schema: &mut Value, variants: &[Value]) {
+    let names = |of: &Value| of["required"].as_array().cloned().unwrap_or_default();
+    let mut required = names(schema);
+    let is_shared = |name: &Value| variants.iter().all(|variant| names(variant).contains(name));
+    required.extend(variants.iter().take(1).flat_map(names).filter(is_shared));
+
+    let mut forms = Map::new();
+    for (name, form) in variants.iter().filter_map(|variant| variant["properties"].as_object()).flatten() {
+        if let Value::Array(known) = forms.entry(name).or_insert(json!([]))
+            && !known.contains(form)
+        {
+            known.push(form.clone());
+        }
+    }
+    for (name, forms) in forms {
+        let tags: Option<Value> =
+            forms.as_array().into_iter().flatten().map(|it| it.get("const").cloned()).collect();
+        schema["properties"][name] = match tags {
+            Some(tags) => json!({ "type": "string", "enum": tags }),
+            None if forms.get(1).is_none() => forms[0].clone(),
+            None => json!({ "anyOf": forms }),
+        };
+    }
+    schema["type"] = "object".into();
+    schema["required"] = required.into();
+}
