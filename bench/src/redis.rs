@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use cluster::redis::Connection;
 use cluster::tools::{self, Althing, AlthingArgs};
-use e2e::redis::deployment::Deployment;
+use e2e::redis::members;
 use e2e::redis::programs::{self, Redis};
 use report::table::Table;
 
@@ -43,16 +43,18 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
 
 fn throughput(althing: &Althing, flags: &Flags) -> anyhow::Result<()> {
     let redis = Redis::start(&["--appendonly", "yes", "--appendfsync", "always"])?;
-    let (one, three) = (Deployment::start(althing, 1)?, Deployment::start(althing, 3)?);
+    let (one, three) = (members::start(althing, 1)?, members::start(althing, 3)?);
     let version = Connection::open(redis.port)?.info("redis_version")?;
     let mut table = Table::new(&["requests/s", "Redis", "1 member", "÷ Redis", "3 members", "÷ Redis"]);
     for (command, depth) in LOADS {
         eprintln!("{command}, pipeline of {depth}");
         let mut rates = [Vec::new(), Vec::new(), Vec::new()];
         for _ in 0..flags.rounds {
-            for (rates, port) in
-                rates.iter_mut().zip([redis.port, one.ports[0], three.ports[three.leader()?]])
-            {
+            for (rates, port) in rates.iter_mut().zip([
+                redis.port,
+                one.port("redis", 0),
+                three.port("redis", members::leader(&three)?),
+            ]) {
                 rates.push(requests_per_second(
                     port,
                     command,
@@ -122,8 +124,8 @@ fn memory_and_checkpoint(althing: &Althing, keys: u32) -> anyhow::Result<()> {
     let redis = Redis::start(&[])?;
     let theirs = fill(redis.port, redis.process.id(), keys)?;
     drop(redis);
-    let deployment = Deployment::start(althing, 1)?;
-    let ours = fill(deployment.ports[0], deployment.cluster.pid(0).context("the member has ended")?, keys)?;
+    let cluster = members::start(althing, 1)?;
+    let ours = fill(cluster.port("redis", 0), cluster.pid(0).context("the member has ended")?, keys)?;
     println!(
         "Resident memory with {keys} small keys: Redis {:.0} MB, one member {:.0} MB, ratio {:.2} (floor 1.2)",
         theirs / 1e6,
@@ -132,7 +134,7 @@ fn memory_and_checkpoint(althing: &Althing, keys: u32) -> anyhow::Result<()> {
     );
 
     let (mut connection, unfinished) =
-        (deployment.connect(0)?, unfinished_checkpoint(&deployment.cluster.nodes[0].data_dir)?);
+        (cluster.redis("redis", 0)?, unfinished_checkpoint(&cluster.nodes[0].data_dir)?);
     while unfinished.exists() {
         std::thread::sleep(Duration::from_millis(10));
     }

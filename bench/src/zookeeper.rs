@@ -5,9 +5,9 @@ use std::fs;
 
 use anyhow::Context;
 use cluster::tools::AlthingArgs;
-use e2e::zookeeper::deployment::Deployment;
 use e2e::zookeeper::ensemble::Ensemble;
 use e2e::zookeeper::java::JavaClient;
+use e2e::zookeeper::members;
 use report::table::Table;
 
 const MEMBERS: usize = 3;
@@ -67,11 +67,11 @@ struct Turn {
 /// A program is missing, or a request fails.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
     let ensemble = Ensemble::start(MEMBERS, &SERVER_JVM_FLAGS, "")?;
-    let deployment = Deployment::start(&flags.althing.find()?, MEMBERS)?;
-    let pids = (0..MEMBERS).filter_map(|member| deployment.cluster.pid(member)).collect();
+    let cluster = members::start(&flags.althing.find()?, MEMBERS)?;
+    let pids = (0..MEMBERS).filter_map(|member| cluster.pid(member)).collect();
     let mut subjects = [
         Subject::new("ZooKeeper", ensemble.pids(), leader_first(&ensemble.ports, ensemble.leader()?))?,
-        Subject::new("Althing", pids, leader_first(&deployment.ports, deployment.leader()?))?,
+        Subject::new("Althing", pids, leader_first(&cluster.ports("zookeeper"), members::leader(&cluster)?))?,
     ];
     let growth = [subjects[0].grow(flags)?, subjects[1].grow(flags)?];
     compare_writes(&mut subjects, flags)?;

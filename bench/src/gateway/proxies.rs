@@ -9,7 +9,7 @@ use anyhow::Context;
 use cluster::free_ports;
 use cluster::http::call;
 use cluster::process::Process;
-use e2e::gateway::deployment::wait_until;
+use cluster::wait;
 
 const NGINX: &str = "/usr/sbin/nginx";
 const HAPROXY: &str = "/usr/sbin/haproxy";
@@ -49,7 +49,7 @@ impl Rivals {
             start_haproxy(dir, connections, haproxy_port, origin_port)?,
         ];
         for port in [nginx_port, haproxy_port] {
-            wait_until("nginx and HAProxy forward", || Ok(call(port, "GET /", "").is_ok()))?;
+            wait::until("nginx and HAProxy forward", || Ok(call(port, "GET /", "").is_ok()))?;
         }
         Ok(Rivals {
             nginx: Proxy { name: versioned("nginx", NGINX)?, port: nginx_port, pid: processes[1].id() },

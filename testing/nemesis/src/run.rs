@@ -257,7 +257,7 @@ impl<'a> Run<'a> {
 
     /// What the nodes say of themselves while they do not recover, beside their logs.
     fn keep_metrics(&self) {
-        for (node, process) in self.arena.nodes.iter().enumerate() {
+        for (node, process) in self.arena.cluster.nodes.iter().enumerate() {
             let metrics = http::get((address(node), CLIENT_PORT), "/metrics");
             // A node that does not answer that either has nothing to say.
             std::fs::write(process.log.with_extension("metrics"), metrics.unwrap_or_default()).ok();
@@ -305,14 +305,14 @@ impl<'a> Run<'a> {
                 let is_mending = self.arena.is_mending(node);
                 self.arena.tally.ended += u64::from(is_mending);
                 if !is_mending && status.code() != Some(EXIT_REMOVED) {
-                    let name = &self.arena.nodes[node].name;
+                    let name = &self.arena.cluster.nodes[node].name;
                     self.report
                         .notes
                         .push(format!("{name} ended with {status} while it was removed or added"));
                 }
                 continue;
             }
-            let process = &self.arena.nodes[node];
+            let process = &self.arena.cluster.nodes[node];
             self.find(format!("{} ended by itself with {status}:\n{}", process.name, process.log_tail()));
             if let Err(error) = self.arena.revive(node) {
                 self.find(format!("{error:#}"));
@@ -353,11 +353,11 @@ impl<'a> Run<'a> {
     }
 
     fn look_for_panics(&mut self) {
-        for node in 0..self.arena.nodes.len() {
-            let log = std::fs::read(&self.arena.nodes[node].log).unwrap_or_default();
+        for node in 0..self.arena.cluster.nodes.len() {
+            let log = std::fs::read(&self.arena.cluster.nodes[node].log).unwrap_or_default();
             let log = String::from_utf8_lossy(&log);
             if let Some(line) = log.lines().find(|line| line.contains("panicked at")) {
-                self.find(format!("{}: {line}", self.arena.nodes[node].name));
+                self.find(format!("{}: {line}", self.arena.cluster.nodes[node].name));
             }
         }
     }

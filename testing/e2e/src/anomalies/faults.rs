@@ -10,10 +10,12 @@ use anyhow::ensure;
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::setup::{NAMED_WITHIN, PATIENCE, SteadyClients, Watched, connect, request, summary, wait};
+use super::setup::{NAMED_WITHIN, SteadyClients, Watched, connect, request, summary};
 use cluster::free_ports;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
+use cluster::wait::PATIENCE;
+use cluster::wait::within;
 
 /// Long enough for every latency to have a band.
 const LEARNING: Duration = Duration::from_secs(45);
@@ -96,7 +98,7 @@ pub fn slow_route(althing: &Althing) -> anyhow::Result<()> {
     }
     let watched = watched.start()?;
     let register = format!("service register web --address=127.0.0.1 --port={}", start_backend()?);
-    wait(PATIENCE, "the keyspace system", || Ok(watched.althing(0, &register).ok()))?;
+    within(PATIENCE, "the keyspace system", || Ok(watched.althing(0, &register).ok()))?;
     watched.althing(0, "route add shop --service=web")?;
 
     let fast = |port| request(connect(port)?, "GET /fast", None, "").map(drop);

@@ -9,10 +9,12 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-use super::setup::{NAMED_WITHIN, PATIENCE, Watched, connect_from, log_in, request, wait};
+use super::setup::{NAMED_WITHIN, Watched, connect_from, log_in, request};
 use cluster::free_ports;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
+use cluster::wait::PATIENCE;
+use cluster::wait::within;
 
 /// A little over the threshold of denials.
 const DENIALS: usize = 22;
@@ -28,7 +30,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         .flags
         .push(format!("--listen=redis=127.0.0.1:{redis},memcached=127.0.0.1:{memcached}"));
     let mut watched = watched.start()?;
-    wait(PATIENCE, "the Redis keyspace", || {
+    within(PATIENCE, "the Redis keyspace", || {
         Ok(Connection::open(redis).and_then(|mut it| it.call("set app 1")).ok())
     })?;
     watched.enable_authentication(&["mallory", "eve", "roamer", "lister", "getter"])?;

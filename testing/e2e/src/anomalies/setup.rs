@@ -1,7 +1,6 @@
 //! A cluster, steady clients, and the ways to ask it for its events.
 
 use std::fs;
-use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
@@ -11,13 +10,12 @@ use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use cluster::Cluster;
+use cluster::http;
 use cluster::tools::{self, Althing};
+use cluster::wait::{PATIENCE, within};
 
 /// An incident must be named within this time.
 pub const NAMED_WITHIN: Duration = Duration::from_secs(30);
-/// For what has no stated limit.
-pub const PATIENCE: Duration = Duration::from_secs(120);
-const LOOK_EVERY: Duration = Duration::from_millis(500);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause of a steady client between its requests.
 const CLIENT_PAUSE: Duration = Duration::from_millis(200);
@@ -76,8 +74,7 @@ impl Watched {
 
     /// The index of the member that leads.
     pub fn leader(&self) -> anyhow::Result<usize> {
-        let leads = |member: &usize| self.metric(*member, "etcd_server_is_leader").is_ok_and(|is| is == 1);
-        wait(PATIENCE, "a leader", || Ok((0..self.cluster.nodes.len()).find(leads)))
+        self.cluster.member_with("etcd_server_is_leader ")
     }
 
     /// The sum of the samples whose lines begin with `prefix`.
@@ -91,7 +88,7 @@ impl Watched {
     pub fn events(&self, member: usize) -> anyhow::Result<Vec<Value>> {
         // Logging in needs a leader, and there may be an election.
         let list = || self.althing(member, "anomaly list --json");
-        let list = wait(PATIENCE, "a list of events", || Ok(list().ok())).or_else(|_| list())?;
+        let list = within(PATIENCE, "a list of events", || Ok(list().ok())).or_else(|_| list())?;
         let list: Value = serde_json::from_str(&list)?;
         list["events"].as_array().cloned().context("no list of events")
     }
@@ -100,7 +97,7 @@ impl Watched {
     pub fn expect(&self, member: usize, limit: Duration, cause: &str, words: &str) -> anyhow::Result<Value> {
         let (started, mut seen) = (Instant::now(), Vec::new());
         let matches = |event: &&Value| event["cause"] == cause && summary(event).contains(words);
-        let found = wait(limit, &format!("an event {cause} with {words:?}"), || {
+        let found = within(limit, &format!("an event {cause} with {words:?}"), || {
             seen = self.events(member)?;
             Ok(seen.iter().find(matches).cloned())
         });
@@ -113,7 +110,9 @@ impl Watched {
     /// Waits until no event of a fault goes on.
     pub fn wait_until_calm(&self, member: usize) -> anyhow::Result<()> {
         let is_over = |event: &Value| event["kind"] == "intrusion" || !event["ended_ms"].is_null();
-        wait(PATIENCE, "the end of all events", || Ok(self.events(member)?.iter().all(is_over).then_some(())))
+        within(PATIENCE, "the end of all events", || {
+            Ok(self.events(member)?.iter().all(is_over).then_some(()))
+        })
     }
 
     /// Checks that an event has its audit line and its count at the member that reported it.
@@ -171,22 +170,6 @@ pub fn summary(event: &Value) -> &str {
     event["summary"].as_str().unwrap_or_default()
 }
 
-pub fn wait<T>(
-    limit: Duration,
-    what: &str,
-    mut look: impl FnMut() -> anyhow::Result<Option<T>>,
-) -> anyhow::Result<T> {
-    let deadline = Instant::now() + limit;
-    loop {
-        let found = look()?;
-        ensure!(Instant::now() < deadline, "waited more than {limit:?} for {what}");
-        if let Some(found) = found {
-            return Ok(found);
-        }
-        std::thread::sleep(LOOK_EVERY);
-    }
-}
-
 pub fn connect(port: u16) -> anyhow::Result<TcpStream> {
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port))?;
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
@@ -207,19 +190,13 @@ pub fn connect_from(host: u8, port: u16) -> anyhow::Result<TcpStream> {
 
 /// Sends one HTTP request, such as `GET /health`. Returns the status and the body.
 pub fn request(
-    mut stream: TcpStream,
+    stream: TcpStream,
     target: &str,
     token: Option<&str>,
     body: &str,
 ) -> anyhow::Result<(u16, String)> {
     let login = token.map(|token| format!("Authorization: {token}\r\n")).unwrap_or_default();
-    let head =
-        format!("{target} HTTP/1.0\r\nHost: localhost\r\n{login}Content-Length: {}\r\n\r\n", body.len());
-    stream.write_all((head + body).as_bytes())?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").context("the answer has no body")?;
-    Ok((head.split(' ').nth(1).context("the answer has no status")?.parse()?, body.to_owned()))
+    http::request(stream, target, &login, body).map(|response| (response.status, response.body))
 }
 
 /// Returns a token.

@@ -6,8 +6,8 @@ use rustix::process::Signal;
 use super::front_ends::Written;
 use super::members::Members;
 use super::search::Files;
-use crate::keyspaces::setup::eventually;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 /// Saves every keyspace twice through `member`. Only the backup without a key may hold markers.
 pub fn save(members: &Members, member: usize, written: &Written) -> anyhow::Result<()> {

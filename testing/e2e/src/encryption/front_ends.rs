@@ -9,8 +9,9 @@ use serde_json::json;
 use super::members::Ports;
 use super::search::Marker;
 use super::zookeeper::Session;
-use crate::keyspaces::setup::{TIMEOUT, eventually};
 use cluster::redis::Connection;
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 
 struct FrontEnd {
     name: &'static str,
@@ -156,7 +157,7 @@ fn check(ports: &Ports, front_end: &FrontEnd, key: &Marker, value: &Marker) -> a
 
 fn connect(port: u16) -> anyhow::Result<TcpStream> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
     Ok(stream)
 }
 

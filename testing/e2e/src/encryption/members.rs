@@ -9,8 +9,10 @@ use rustix::process::Signal;
 
 use super::key_flag;
 use super::search::Files;
-use crate::keyspaces::setup::{Client, TIMEOUT, eventually};
+use cluster::Client;
 use cluster::tools::{self, Althing};
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 use cluster::{Cluster, free_ports, http};
 
 /// Where one member serves.
@@ -46,10 +48,11 @@ impl Members {
         let ports = |index: usize| {
             let [(http, _), (redis, memcached), (zookeeper, gateway)] =
                 [0, 1, 2].map(|row| free[row * count + index]);
-            let althing = Client::althing(althing, format!("127.0.0.1:{http}"));
+            let althing = cluster.althing(index);
             Ports { althing, http, redis, memcached, zookeeper, gateway }
         };
-        Ok(Members { cluster, ports: (0..count).map(ports).collect(), has_services, flags })
+        let ports = (0..count).map(ports).collect();
+        Ok(Members { cluster, ports, has_services, flags })
     }
 
     /// From their next start on, they open every port.
@@ -80,7 +83,7 @@ impl Members {
 
     /// Waits as the manual tells an operator to: until the member serves, and its metrics name one key.
     pub fn wait_until_converted(&mut self, member: usize, letters: &str) -> anyhow::Result<()> {
-        self.cluster.wait_until_serving_within(TIMEOUT, member)?;
+        self.cluster.wait_until_serving_within(PATIENCE, member)?;
         eventually(|| {
             let series = self.key_series(member)?;
             ensure!(

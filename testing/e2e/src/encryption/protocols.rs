@@ -6,8 +6,8 @@ use rustix::process::Signal;
 
 use super::members::Members;
 use super::search::{Files, Marker};
-use crate::keyspaces::setup::eventually;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     for &consensus in ProtocolName::ALL {

@@ -8,9 +8,10 @@ use rustix::process::Signal;
 
 use super::members::Members;
 use super::search::{Files, Marker};
-use crate::keyspaces::setup::{TIMEOUT, eventually};
 use crate::plug;
 use cluster::tools::Althing;
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 use workloads::etcd::{Load, LoadOptions};
 
 const LOAD: LoadOptions = LoadOptions {
@@ -85,7 +86,7 @@ fn kill_conversions(members: &mut Members, member: usize, letters: &str) -> anyh
     let mut interrupted = 0;
     for name in ["log", "state"] {
         let draft = members.data_dir(member).join(format!("member/{name}.converting"));
-        let (log, deadline) = (members.cluster.nodes[member].log.clone(), Instant::now() + TIMEOUT);
+        let (log, deadline) = (members.cluster.nodes[member].log.clone(), Instant::now() + PATIENCE);
         let starts =
             || Ok::<_, std::io::Error>(std::fs::read_to_string(&log)?.matches("\"started\"").count());
         let starts_before = starts()?;

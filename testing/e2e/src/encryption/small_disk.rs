@@ -9,8 +9,9 @@ use rustix::process::Signal;
 use super::members::Members;
 use super::search::{Files, Marker};
 use crate::bad_input::disks::SmallDisk;
-use crate::keyspaces::setup::{TIMEOUT, eventually};
 use cluster::tools::Althing;
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 
 /// Enough to serve, and too little for a copy of the log.
 const FREE_BYTES: u64 = 1 << 20;
@@ -30,7 +31,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     filler.set_len(filler.metadata()?.len() - FREE_BYTES)?;
     drop(filler);
     members.spawn(0, "a")?;
-    members.cluster.wait_until_serving_within(TIMEOUT, 0)?;
+    members.cluster.wait_until_serving_within(PATIENCE, 0)?;
     client.prints("get key", &marker.text)?;
     let series = members.key_series(0)?;
     ensure!(series.len() == 2, "it looks converted: {series:?}");

@@ -9,8 +9,8 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use super::service::{Service, java, package_dir};
-use crate::zookeeper::deployment::Deployment;
 use crate::zookeeper::java::compile;
+use crate::zookeeper::members;
 use cluster::free_ports;
 use cluster::tools::{self, Althing};
 
@@ -55,8 +55,9 @@ struct Flink {
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let jars = package_dir("flink", PACKAGE, "pyflink/lib")?;
     let classes = compile(JOB, &[format!("engines/{JOB}.java")], &jars.join("*").display().to_string())?;
-    let mut deployment = Deployment::start(althing, 3)?;
-    let flink = Flink { jars, dir: deployment.cluster.dir().to_owned(), zookeeper: deployment.hosts() };
+    let mut cluster = members::start(althing, 3)?;
+    let flink =
+        Flink { jars, dir: cluster.dir().to_owned(), zookeeper: members::connection_string(&cluster) };
     let jar = flink.dir.join("job.jar");
     tools::run(Command::new("jar").args(["--create", "--file"]).arg(&jar).arg("-C").arg(classes).arg("."))?;
 
@@ -73,9 +74,9 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let completed = latest(&before, "completed");
     println!("Flink: a job has completed checkpoint {completed}, and a second job manager stands by");
 
-    let leader = deployment.leader()?;
+    let leader = members::leader(&cluster)?;
     drop(active);
-    deployment.kill(&[leader])?;
+    cluster.kill(&[leader])?;
     let killed = Instant::now();
     let after = standby.wait_for("resumes the job", &path, |stats| {
         latest(stats, "restored") > 0 && latest(stats, "completed") > latest(stats, "restored")

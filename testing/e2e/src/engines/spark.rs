@@ -8,8 +8,8 @@ use anyhow::ensure;
 use serde_json::Value;
 
 use super::service::{Service, java, package_dir};
-use crate::zookeeper::deployment::Deployment;
 use crate::zookeeper::java::provide_jdk;
+use crate::zookeeper::members;
 use cluster::free_ports;
 use cluster::tools::Althing;
 
@@ -24,22 +24,22 @@ struct Spark {
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     provide_jdk()?;
     let jars = package_dir("spark", PACKAGE, "pyspark/jars")?;
-    let mut deployment = Deployment::start(althing, 3)?;
-    let spark = Spark { jars, dir: deployment.cluster.dir().to_owned() };
+    let mut cluster = members::start(althing, 3)?;
+    let spark = Spark { jars, dir: cluster.dir().to_owned() };
     let ports = free_ports(3)?;
 
-    let mut active = spark.master("master-1", ports[0], &deployment.hosts())?;
+    let mut active = spark.master("master-1", ports[0], &members::connection_string(&cluster))?;
     active.wait_for("is elected", STATUS, |master| master["status"] == "ALIVE")?;
-    let mut standby = spark.master("master-2", ports[1], &deployment.hosts())?;
+    let mut standby = spark.master("master-2", ports[1], &members::connection_string(&cluster))?;
     let _worker =
         spark.worker(ports[2], &format!("spark://127.0.0.1:{},127.0.0.1:{}", ports[0].0, ports[1].0))?;
     let before = active.wait_for("has a worker", STATUS, is_active_with_worker)?;
     standby.wait_for("stands by", STATUS, |master| master["status"] == "STANDBY")?;
     println!("Spark: one master is active with a worker, and one stands by");
 
-    let leader = deployment.leader()?;
+    let leader = members::leader(&cluster)?;
     drop(active);
-    deployment.kill(&[leader])?;
+    cluster.kill(&[leader])?;
     let killed = Instant::now();
     let after = standby.wait_for("takes over", STATUS, is_active_with_worker)?;
     ensure!(after["workers"][0]["id"] == before["workers"][0]["id"], "the worker is another one: {after}");

@@ -10,7 +10,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let deployment = Deployment::start(althing, 3, &[])?;
     deployment.create(CART, "--quorum strict")?;
     let script = tools::scripts_dir().join("clients/eventual/redis_py.py");
-    let ports = deployment.redis_ports.iter().map(u16::to_string);
+    let ports = deployment.cluster.ports(CART).into_iter().map(|port| port.to_string());
     print!("{}", tools::run(Command::new(python).arg("-B").arg(script).args(ports))?);
     Ok(())
 }

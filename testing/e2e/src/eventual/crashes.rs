@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::deployment::{CART, Deployment, eventually};
+use super::deployment::{CART, Deployment};
 use cluster::redis::Connection;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 const MARKER: &str = "plaintext-marker";
 
@@ -37,7 +38,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     deployment.create(CART, "--quorum strict")?;
 
     let (ports, is_done, rounds) =
-        (deployment.redis_ports.clone(), AtomicBool::new(false), AtomicU64::new(0));
+        (deployment.cluster.ports(CART), AtomicBool::new(false), AtomicU64::new(0));
     let ledgers = thread::scope(|scope| {
         let clients: Vec<_> =
             ports.iter().map(|port| scope.spawn(|| write(*port, &is_done, &rounds))).collect();
@@ -48,9 +49,11 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     ensure!(ledgers.len() == ports.len(), "a client panicked");
 
     // The last fault killed all members, and R + W > N: no repair has to be waited for.
-    deployment.spawn(&deployment.all())?;
-    deployment.wait_for_side(CART, &deployment.all())?;
-    let mut redis = eventually(|| deployment.redis(0)?.call("ping").and_then(|_| deployment.redis(0)))?;
+    deployment.cluster.all().into_iter().try_for_each(|member| deployment.cluster.spawn(member))?;
+    deployment.wait_for_side(CART, &deployment.cluster.all())?;
+    let mut redis = eventually(|| {
+        deployment.cluster.redis(CART, 0)?.call("ping").and_then(|_| deployment.cluster.redis(CART, 0))
+    })?;
     let keys: Vec<&String> = ledgers.iter().flat_map(|ledger| &ledger.keys).collect();
     keys.iter().try_for_each(|key| redis.expect(&format!("get {key}"), MARKER))?;
     let total: u64 = redis.call("get counter")?.parse()?;
@@ -69,7 +72,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
 }
 
 fn crash(deployment: &mut Deployment, rounds: &AtomicU64) -> anyhow::Result<()> {
-    let all = deployment.all();
+    let all = deployment.cluster.all();
     let go_on = || {
         let target = rounds.load(Ordering::Relaxed) + ROUNDS_BETWEEN;
         eventually(|| {
@@ -77,16 +80,16 @@ fn crash(deployment: &mut Deployment, rounds: &AtomicU64) -> anyhow::Result<()> 
         })
     };
     go_on()?;
-    deployment.kill(&[1])?;
+    deployment.cluster.kill(&[1])?;
     go_on()?;
-    deployment.spawn(&[1])?;
+    deployment.cluster.spawn(1)?;
     for _ in 0..2 {
         go_on()?;
-        deployment.kill(&all)?;
-        deployment.spawn(&all)?;
+        deployment.cluster.kill(&all)?;
+        all.iter().try_for_each(|member| deployment.cluster.spawn(*member))?;
     }
     go_on()?;
-    deployment.kill(&all)
+    deployment.cluster.kill(&all)
 }
 
 fn write(port: u16, is_done: &AtomicBool, rounds: &AtomicU64) -> Ledger {

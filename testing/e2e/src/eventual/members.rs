@@ -5,8 +5,9 @@ use std::fs;
 
 use anyhow::{Context, ensure};
 
-use super::deployment::{CART, Deployment, eventually};
+use super::deployment::{CART, Deployment};
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 const KEYS: usize = 200;
 const DELETED_KEYS: usize = 20;
@@ -20,25 +21,31 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     partition(&deployment)?;
 
     let joined = deployment.add_member()?;
-    let mut members = deployment.all();
+    let mut members = deployment.cluster.all();
     deployment.wait_for_side(CART, &members)?;
     let shares = eventually(|| balanced(&deployment, &members))?;
     ensure!(shares[joined] > KEYS / 4, "the new member holds only {} keys", shares[joined]);
 
     let drained = members.remove(2);
-    deployment.run(0, &format!("members drain {}", deployment.name(drained)))?;
+    deployment.cluster.althing(0).run(&format!("members drain {}", deployment.cluster.name(drained)))?;
     balanced(&deployment, &members)?;
-    eventually(|| deployment.is_refused(drained, &format!("get --keyspace {CART} key0"), "drained"))?;
+    eventually(|| {
+        deployment.cluster.althing(drained).is_refused(&format!("get --keyspace {CART} key0"), "drained")
+    })?;
 
-    deployment.kill(&[1])?;
+    deployment.cluster.kill(&[1])?;
     fs::remove_dir_all(deployment.cluster.nodes[1].data_dir.join("eventual"))?;
-    deployment.spawn(&[1])?;
+    deployment.cluster.spawn(1)?;
     eventually(|| balanced(&deployment, &members))?;
 
     let removed = members.remove(2);
-    deployment.wait_until_serving(&[1])?;
+    deployment.cluster.wait_until_serving(1)?;
     // A removal that takes long goes on after the command has given up.
-    let refusal = deployment.run(0, &format!("members remove {}", deployment.name(removed))).err();
+    let refusal = deployment
+        .cluster
+        .althing(0)
+        .run(&format!("members remove {}", deployment.cluster.name(removed)))
+        .err();
     let shares = eventually(|| balanced(&deployment, &members))
         .with_context(|| format!("`members remove` ended with {refusal:?}"))?;
     println!(
@@ -58,7 +65,9 @@ fn undrain(deployment: &Deployment, others: &[usize], drained: usize) -> anyhow:
         ensure!(deployment.metric(others, CART, "tombstones")? == 0, "tombstones are left");
         Ok(())
     })?;
-    eventually(|| deployment.run(0, &format!("members undrain {}", deployment.name(drained))))?;
+    eventually(|| {
+        deployment.cluster.althing(0).run(&format!("members undrain {}", deployment.cluster.name(drained)))
+    })?;
     let members = [others, &[drained]].concat();
     deployment.wait_for_side(CART, &members)?;
     let shares = eventually(|| balanced_with(deployment, &members, KEYS - DELETED_KEYS))?;
@@ -81,7 +90,7 @@ fn partition(deployment: &Deployment) -> anyhow::Result<()> {
         refused += usize::from(status == 503);
     }
     ensure!((KEYS / 3..KEYS).contains(&refused), "a strict quorum refused {refused} of {KEYS} writes");
-    let all = deployment.all();
+    let all = deployment.cluster.all();
     let hints = deployment.metric(&all, CART, "hints")?;
     ensure!(hints > 0, "no hints were kept");
     deployment.heal();

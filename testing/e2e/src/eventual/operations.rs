@@ -5,8 +5,9 @@ use std::fs;
 use anyhow::ensure;
 use serde_json::Value;
 
-use super::deployment::{CART, Deployment, eventually};
+use super::deployment::{CART, Deployment};
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 /// More than one page of a listing.
 const KEYS: usize = 1200;
@@ -15,7 +16,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut deployment = Deployment::start(althing, 3, &[])?;
     refusals(&deployment)?;
     deployment.create(CART, "--replicas 2 --read-quorum 1 --no-hints")?;
-    let shown = deployment.run(1, &format!("keyspace show {CART}"))?;
+    let shown = deployment.cluster.althing(1).run(&format!("keyspace show {CART}"))?;
     for text in ["consensus none", "replicas: 2", "read-quorum: 1", "write-quorum: 2", "hints: off", "alive"]
     {
         ensure!(shown.contains(text), "`keyspace show` lacks {text:?}:\n{shown}");
@@ -36,10 +37,13 @@ fn refusals(deployment: &Deployment) -> anyhow::Result<()> {
         ("--shards 2", "shards"),
         ("--consensus zab", "consensus"),
     ] {
-        deployment.is_refused(0, &format!("keyspace create {CART} --model eventual {flags}"), reason)?;
+        deployment
+            .cluster
+            .althing(0)
+            .is_refused(&format!("keyspace create {CART} --model eventual {flags}"), reason)?;
     }
-    deployment.is_refused(0, "keyspace create other --write-quorum 1", "no option")?;
-    deployment.is_refused(0, &format!("keyspace show {CART}"), "does not exist")?;
+    deployment.cluster.althing(0).is_refused("keyspace create other --write-quorum 1", "no option")?;
+    deployment.cluster.althing(0).is_refused(&format!("keyspace show {CART}"), "does not exist")?;
     ensure!(!deployment.cluster.nodes[0].data_dir.join("eventual").exists(), "a refusal left files");
     Ok(())
 }
@@ -60,19 +64,19 @@ fn bad_requests(deployment: &Deployment) -> anyhow::Result<()> {
         let (status, body) = deployment.http(0, request, "")?;
         ensure!(status == expected, "{request} was answered {status}, not {expected}: {body}");
     }
-    deployment.is_refused(0, &format!("put --keyspace {CART} --lease 1 a b"), "--lease")?;
-    deployment.is_refused(0, &format!("watch --keyspace {CART} a"), "model eventual")?;
-    deployment.prints(0, &format!("get --keyspace {CART} --prefix --count-only a"), "0")
+    deployment.cluster.althing(0).is_refused(&format!("put --keyspace {CART} --lease 1 a b"), "--lease")?;
+    deployment.cluster.althing(0).is_refused(&format!("watch --keyspace {CART} a"), "model eventual")?;
+    deployment.cluster.althing(0).prints(&format!("get --keyspace {CART} --prefix --count-only a"), "0")
 }
 
 fn quota(deployment: &Deployment) -> anyhow::Result<()> {
     deployment.create("small", "--quota 4KiB --write-quorum 3")?;
     deployment.api(0, "PUT", "small/keys/large", &"x".repeat(5000))?;
-    deployment.is_refused(1, "put --keyspace small a b", "quota")?;
+    deployment.cluster.althing(1).is_refused("put --keyspace small a b", "quota")?;
     doctor_finds(deployment, &["small: n", "of 4.0 KiB"])?;
-    deployment.prints(1, "del --keyspace small large", "deleted 1 key")?;
-    deployment.prints(1, "put --keyspace small a b", "ok")?;
-    deployment.run(0, "keyspace delete small")?;
+    deployment.cluster.althing(1).prints("del --keyspace small large", "deleted 1 key")?;
+    deployment.cluster.althing(1).prints("put --keyspace small a b", "ok")?;
+    deployment.cluster.althing(0).run("keyspace delete small")?;
     eventually(|| {
         for node in &deployment.cluster.nodes {
             let directories =
@@ -92,49 +96,50 @@ fn doctor_finds(deployment: &Deployment, texts: &[&str]) -> anyhow::Result<()> {
 }
 
 fn backup(althing: &Althing, deployment: &mut Deployment) -> anyhow::Result<()> {
-    let mut redis = deployment.redis(0)?;
+    let mut redis = deployment.cluster.redis(CART, 0)?;
     (0..KEYS).try_for_each(|number| redis.call(&format!("set key{number} {number}")).map(drop))?;
     for line in ["incrby stock 5", "sadd tags a b", "hset user name ada", "del key0"] {
         redis.call(line)?;
     }
     for value in ["one", "two"] {
-        deployment.run(1, &format!("put --keyspace {CART} a/b?c {value}"))?;
+        deployment.cluster.althing(1).run(&format!("put --keyspace {CART} a/b?c {value}"))?;
     }
     redis.expect("dbsize", &(KEYS + 3).to_string())?;
     let everything = |deployment: &Deployment| -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&deployment.run(0, &format!("get --keyspace {CART} --json --prefix "))?)?)
+        Ok(serde_json::from_str(
+            &deployment.cluster.althing(0).run(&format!("get --keyspace {CART} --json --prefix "))?,
+        )?)
     };
     let before = everything(deployment)?;
 
     let directory = tempfile::tempdir()?;
     let (whole, single) = (directory.path().join("all"), directory.path().join("cart"));
-    deployment.run(2, &format!("snapshot save --all {}", whole.display()))?;
-    deployment.run(2, &format!("snapshot save --keyspace {CART} {}", single.display()))?;
-    deployment.is_refused(
-        0,
-        &format!("snapshot restore --keyspace {CART} {}", single.display()),
-        "not empty",
-    )?;
+    deployment.cluster.althing(2).run(&format!("snapshot save --all {}", whole.display()))?;
+    deployment.cluster.althing(2).run(&format!("snapshot save --keyspace {CART} {}", single.display()))?;
+    deployment
+        .cluster
+        .althing(0)
+        .is_refused(&format!("snapshot restore --keyspace {CART} {}", single.display()), "not empty")?;
     let bytes = fs::read(&single)?;
     fs::write(&single, &bytes[..bytes.len() - 1])?;
-    deployment.is_refused(0, &format!("snapshot status {}", single.display()), "damaged")?;
-    deployment.kill(&[1])?;
+    deployment.cluster.althing(0).is_refused(&format!("snapshot status {}", single.display()), "damaged")?;
+    deployment.cluster.kill(&[1])?;
     deployment.wait_for_side(CART, &[0, 2])?;
     let save = format!("snapshot save --keyspace {CART} {}", single.display());
-    deployment.is_refused(0, &save, "no answer from n2")?;
+    deployment.cluster.althing(0).is_refused(&save, "no answer from n2")?;
     doctor_finds(deployment, &["cannot reach 1 of 3 members"])?;
     eventually(|| {
-        let status = deployment.run(0, "status")?;
+        let status = deployment.cluster.althing(0).run("status")?;
         ensure!(status.lines().any(|row| row.contains(CART) && row.contains("leaderless")), "{status}");
         Ok(())
     })?;
-    deployment.kill(&[2])?;
+    deployment.cluster.kill(&[2])?;
     doctor_finds(deployment, &["cart: n1 reaches too few replicas to read or write 100 % of the keys"])?;
-    eventually(|| deployment.is_refused(0, "status", "too few replicas"))?;
-    deployment.kill(&[0])?;
+    eventually(|| deployment.cluster.althing(0).is_refused("status", "too few replicas"))?;
+    deployment.cluster.kill(&[0])?;
 
     let restored = Deployment::start(althing, 2, &[])?;
-    restored.run(0, &format!("snapshot restore {}", whole.display()))?;
+    restored.cluster.althing(0).run(&format!("snapshot restore {}", whole.display()))?;
     ensure!(everything(&restored)? == before, "the restored keyspace differs");
-    restored.redis(1)?.expect("incr stock", "6")
+    restored.cluster.redis(CART, 1)?.expect("incr stock", "6")
 }

@@ -3,8 +3,9 @@
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::deployment::{CART, Deployment, eventually};
+use super::deployment::{CART, Deployment};
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 const MINORITY: usize = 0;
 const MAJORITY: usize = 1;
@@ -27,7 +28,7 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     deployment.heal();
     let merged = eventually(|| converged(&deployment))?;
     check_merged(&merged)?;
-    let all = deployment.all();
+    let all = deployment.cluster.all();
     for name in ["hints", "hints_delivered_total", "read_repairs_total"] {
         ensure!(deployment.metric(&all, CART, name)? == 0, "althing_eventual_{name} is not 0");
     }
@@ -41,8 +42,13 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
 }
 
 fn write_before(deployment: &Deployment) -> anyhow::Result<()> {
-    let mut redis =
-        eventually(|| deployment.redis(MAJORITY)?.call("ping").and_then(|_| deployment.redis(MAJORITY)))?;
+    let mut redis = eventually(|| {
+        deployment
+            .cluster
+            .redis(CART, MAJORITY)?
+            .call("ping")
+            .and_then(|_| deployment.cluster.redis(CART, MAJORITY))
+    })?;
     for line in ["set doomed old", "incrby stock 100", "sadd tags kept removed", "hset user name ada"] {
         redis.call(line)?;
     }
@@ -57,7 +63,7 @@ fn write_on_both_sides(deployment: &Deployment) -> anyhow::Result<()> {
         ["set colour red", "decrby stock 3", "sadd tags kept left", "hset user city oslo", "del doomed"];
     let majority = ["set colour blue", "decrby stock 4", "srem tags kept removed", "hincrby user visits 2"];
     for (member, side, lines) in [(MINORITY, "minority", &minority[..]), (MAJORITY, "majority", &majority)] {
-        let mut redis = deployment.redis(member)?;
+        let mut redis = deployment.cluster.redis(CART, member)?;
         lines.iter().try_for_each(|line| redis.call(line).map(drop))?;
         (0..COLD_KEYS)
             .try_for_each(|number| redis.call(&format!("set {side}{number} {number}")).map(drop))?;
@@ -65,7 +71,7 @@ fn write_on_both_sides(deployment: &Deployment) -> anyhow::Result<()> {
             "setnx lock mine",
             "ERR 'setnx' depends on the key's latest value, and so needs consensus",
         )?;
-        deployment.prints(member, &format!("put --keyspace {CART} basket {side}"), "ok")?;
+        deployment.cluster.althing(member).prints(&format!("put --keyspace {CART} basket {side}"), "ok")?;
     }
     Ok(())
 }
@@ -74,7 +80,7 @@ fn write_on_both_sides(deployment: &Deployment) -> anyhow::Result<()> {
 fn converged(deployment: &Deployment) -> anyhow::Result<Vec<Value>> {
     let first = deployment.replica(0, CART)?;
     for member in 1..3 {
-        ensure!(deployment.replica(member, CART)? == first, "{} differs", deployment.name(member));
+        ensure!(deployment.replica(member, CART)? == first, "{} differs", deployment.cluster.name(member));
     }
     Ok(first)
 }
@@ -96,19 +102,24 @@ fn check_merged(merged: &[Value]) -> anyhow::Result<()> {
 }
 
 fn resolve_siblings(deployment: &Deployment) -> anyhow::Result<()> {
-    deployment.wait_for_side(CART, &deployment.all())?;
-    deployment.redis(MINORITY)?.expect("get colour", "blue")?;
-    let read: Value =
-        serde_json::from_str(&deployment.run(2, &format!("get --keyspace {CART} --json basket"))?)?;
+    deployment.wait_for_side(CART, &deployment.cluster.all())?;
+    deployment.cluster.redis(CART, MINORITY)?.expect("get colour", "blue")?;
+    let read: Value = serde_json::from_str(
+        &deployment.cluster.althing(2).run(&format!("get --keyspace {CART} --json basket"))?,
+    )?;
     ensure!(read["values"] == json!(["minority", "majority"]), "a reader got {read}");
     let context = read["context"].as_str().context("a reader got no context")?;
-    deployment.is_refused(
-        2,
-        &format!("put --keyspace {CART} --context={context} colour green"),
-        "another key",
-    )?;
-    deployment.prints(2, &format!("put --keyspace {CART} --context={context} basket both"), "ok")?;
-    eventually(|| deployment.prints(MINORITY, &format!("get --keyspace {CART} basket"), "both"))
+    deployment
+        .cluster
+        .althing(2)
+        .is_refused(&format!("put --keyspace {CART} --context={context} colour green"), "another key")?;
+    deployment
+        .cluster
+        .althing(2)
+        .prints(&format!("put --keyspace {CART} --context={context} basket both"), "ok")?;
+    eventually(|| {
+        deployment.cluster.althing(MINORITY).prints(&format!("get --keyspace {CART} basket"), "both")
+    })
 }
 
 /// With W = 3 every replica has synced a write when it is acknowledged, so each must have it without any repair.
@@ -116,13 +127,13 @@ fn kill_all(deployment: &mut Deployment) -> anyhow::Result<()> {
     eventually(|| converged(deployment))?;
     eventually(|| deployment.api(MAJORITY, "PUT", "cart/keys/last?w=3", "acknowledged"))?;
     let before = deployment.replica(MAJORITY, CART)?;
-    deployment.kill(&deployment.all())?;
+    deployment.cluster.kill(&deployment.cluster.all())?;
 
-    deployment.spawn(&[MINORITY])?;
+    deployment.cluster.spawn(MINORITY)?;
     let alone = eventually(|| deployment.replica(MINORITY, CART))?;
     let keys = |entries: &[Value]| entries.iter().map(|entry| entry["key"].clone()).collect::<Vec<_>>();
     ensure!(keys(&alone) == keys(&before), "after kill -9 a member has {alone:?}, not {before:?}");
-    let mut redis = deployment.redis(MINORITY)?;
+    let mut redis = deployment.cluster.redis(CART, MINORITY)?;
     redis.expect("get last", "acknowledged")?;
     redis.expect("incr stock", "94")?;
     println!(

@@ -7,9 +7,10 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
-use super::deployment::{CART, Deployment, eventually};
+use super::deployment::{CART, Deployment};
 use crate::redis::programs;
 use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 use cluster::{Cluster, free_ports};
 
 const USERS: [&str; 8] = [
@@ -31,17 +32,17 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
 fn without_quorum(althing: &Althing) -> anyhow::Result<()> {
     let mut deployment = Deployment::start(althing, 3, &["--bcrypt-cost=4".to_owned()])?;
     deployment.create(CART, "--read-quorum 1 --write-quorum 1")?;
-    USERS.iter().try_for_each(|line| deployment.run(0, line).map(drop))?;
+    USERS.iter().try_for_each(|line| deployment.cluster.althing(0).run(line).map(drop))?;
     check_rights(&deployment, "together")?;
 
-    deployment.kill(&[1, 2])?;
+    deployment.cluster.kill(&[1, 2])?;
     deployment.wait_for_side(CART, &[0])?;
     check_rights(&deployment, "alone")?;
 
-    deployment.kill(&[0])?;
-    deployment.spawn(&[0])?;
+    deployment.cluster.kill(&[0])?;
+    deployment.cluster.spawn(0)?;
     // The very first answer must already know that authentication is on.
-    eventually(|| deployment.redis(0))?.expect("get app:alone", "NOAUTH")?;
+    eventually(|| deployment.cluster.redis(CART, 0))?.expect("get app:alone", "NOAUTH")?;
     check_rights(&deployment, "restarted")?;
     println!("eventual: a member without a quorum checks logins and rights, also after kill -9");
     Ok(())
@@ -49,21 +50,24 @@ fn without_quorum(althing: &Althing) -> anyhow::Result<()> {
 
 fn check_rights(deployment: &Deployment, stage: &str) -> anyhow::Result<()> {
     let app = format!("--user app:password --keyspace {CART}");
-    deployment.is_refused(0, &format!("get --keyspace {CART} app:{stage}"), "authentication is on")?;
-    deployment.is_refused(
-        0,
-        &format!("get --user {stage}:wrong --keyspace {CART} app:1"),
-        "wrong user name",
+    deployment
+        .cluster
+        .althing(0)
+        .is_refused(&format!("get --keyspace {CART} app:{stage}"), "authentication is on")?;
+    deployment
+        .cluster
+        .althing(0)
+        .is_refused(&format!("get --user {stage}:wrong --keyspace {CART} app:1"), "wrong user name")?;
+    deployment.cluster.althing(0).is_refused(&format!("put {app} other value"), "permission")?;
+    deployment.cluster.althing(0).is_refused(&format!("get {app} --prefix a"), "permission")?;
+    deployment.cluster.althing(0).prints(&format!("put {app} app:{stage} value"), "ok")?;
+    deployment.cluster.althing(0).prints(&format!("get {app} --prefix --count-only app:{stage}"), "1")?;
+    let written: Value = serde_json::from_str(
+        &deployment.cluster.althing(0).run(&format!("put {app} --json inbox:1 {stage}"))?,
     )?;
-    deployment.is_refused(0, &format!("put {app} other value"), "permission")?;
-    deployment.is_refused(0, &format!("get {app} --prefix a"), "permission")?;
-    deployment.prints(0, &format!("put {app} app:{stage} value"), "ok")?;
-    deployment.prints(0, &format!("get {app} --prefix --count-only app:{stage}"), "1")?;
-    let written: Value =
-        serde_json::from_str(&deployment.run(0, &format!("put {app} --json inbox:1 {stage}"))?)?;
     ensure!(written["entry"].is_null(), "a user who may only write was shown {written}");
 
-    let mut redis = deployment.redis(0)?;
+    let mut redis = deployment.cluster.redis(CART, 0)?;
     redis.expect(&format!("get app:{stage}"), "NOAUTH")?;
     redis.expect("auth app password", "OK")?;
     redis.expect(&format!("get app:{stage}"), "value")?;

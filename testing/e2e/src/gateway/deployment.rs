@@ -1,19 +1,16 @@
 //! Three members with a gateway each, and one stand-alone gateway.
 
 use std::fs::File;
-use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use serde_json::{Value, json};
 
 use cluster::http::call;
 use cluster::process::Process;
 use cluster::tools::Althing;
-use cluster::{Cluster, free_ports};
-
-const WAIT_MAX: Duration = Duration::from_secs(60);
+use cluster::wait;
+use cluster::{Cluster, free_port};
 
 /// Dropping it kills every process.
 pub struct Deployment {
@@ -25,7 +22,6 @@ pub struct Deployment {
     pub standalone: GatewayPorts,
     /// Its process, while it runs.
     pub process: Option<Process>,
-    binary: PathBuf,
 }
 
 /// Where a gateway listens.
@@ -43,19 +39,12 @@ impl Deployment {
     /// # Errors
     /// Something does not start.
     pub fn start(althing: &Althing) -> anyhow::Result<Deployment> {
-        let count = althing.nodes();
-        let ports = free_ports(2 * count + 1)?;
-        let mut cluster = Cluster::plan_at(althing, &ports[..count])?
-            .with_flags(&["--allow-outbound=127.0.0.1".to_owned()]);
-        let mut members = Vec::new();
-        for (node, (proxy, _)) in cluster.nodes.iter_mut().zip(&ports[count..]) {
-            node.flags.push(format!("--listen=gateway=127.0.0.1:{proxy}"));
-            members.push(GatewayPorts { proxy: *proxy, metrics: node.client_port });
-        }
-        let (proxy, metrics) = ports[2 * count];
-        let (standalone, binary) = (GatewayPorts { proxy, metrics }, althing.binary.clone());
-        let mut deployment =
-            Deployment { cluster: cluster.started()?, members, standalone, process: None, binary };
+        let cluster = Cluster::plan(althing, althing.nodes())?.with_flags(&["--allow-outbound=127.0.0.1"]);
+        let cluster = cluster.with_ports(&["gateway"])?.started()?;
+        let ports = cluster.ports("gateway").into_iter().zip(cluster.ports("default"));
+        let members = ports.map(|(proxy, metrics)| GatewayPorts { proxy, metrics }).collect();
+        let standalone = GatewayPorts { proxy: free_port()?, metrics: free_port()? };
+        let mut deployment = Deployment { cluster, members, standalone, process: None };
         deployment.start_standalone(&[])?;
         deployment.wait_for_metric("store_connected", 1)?;
         Ok(deployment)
@@ -68,7 +57,7 @@ impl Deployment {
     pub fn start_standalone(&mut self, flags: &[String]) -> anyhow::Result<()> {
         self.process = None;
         let (dir, GatewayPorts { proxy, metrics }) = (self.cluster.dir(), self.standalone);
-        let mut command = Command::new(&self.binary);
+        let mut command = Command::new(self.cluster.program());
         command.args([
             "gateway",
             "--threads=1",
@@ -83,7 +72,7 @@ impl Deployment {
         let log = dir.join("gateway.log");
         self.process =
             Some(Process::start(command.stderr(File::options().create(true).append(true).open(&log)?))?);
-        wait_until("the gateway listens", || Ok(call(metrics, "GET /livez", "").is_ok()))
+        wait::until("the gateway listens", || Ok(call(metrics, "GET /livez", "").is_ok()))
             .with_context(|| std::fs::read_to_string(&log).unwrap_or_default())
     }
 
@@ -131,7 +120,7 @@ impl Deployment {
         let revision = self.put_route(route)?;
         let mut all = self.members.iter().chain([&self.standalone]);
         all.try_for_each(|gateway| {
-            wait_until("the route is in force", || Ok(gateway.metric("revision")? >= revision))
+            wait::until("the route is in force", || Ok(gateway.metric("revision")? >= revision))
         })
     }
 
@@ -142,7 +131,7 @@ impl Deployment {
     pub fn wait_for_metric(&self, prefix: &str, value: u64) -> anyhow::Result<()> {
         let mut all = self.members.iter().chain([&self.standalone]);
         all.try_for_each(|gateway| {
-            wait_until(&format!("{prefix} is {value}"), || Ok(gateway.metric(prefix)? == value))
+            wait::until(&format!("{prefix} is {value}"), || Ok(gateway.metric(prefix)? == value))
         })
     }
 }
@@ -158,19 +147,4 @@ impl GatewayPorts {
             page.lines().filter(|line| line.starts_with(&prefix)).filter_map(|line| line.rsplit_once(' '));
         Ok(samples.map(|(_, value)| value.parse::<u64>()).sum::<Result<_, _>>()?)
     }
-}
-
-/// Polls until `holds`.
-///
-/// # Errors
-/// It fails, or does not hold within a minute.
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + WAIT_MAX;
-    while !holds()? {
-        if Instant::now() > deadline {
-            bail!("timed out waiting until {what}");
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Ok(())
 }

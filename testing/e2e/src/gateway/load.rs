@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::deployment::{GatewayPorts, wait_until};
+use super::deployment::GatewayPorts;
 use cluster::free_ports;
 use cluster::http::{Connection, call};
 use cluster::process::Process;
 use cluster::tools::scripts_dir;
+use cluster::wait;
 
 const CLIENTS_PER_GATEWAY: usize = 8;
 const PAUSE: Duration = Duration::from_millis(20);
@@ -40,7 +41,7 @@ impl Backend {
             .arg(port.to_string())
             .stderr(Stdio::null());
         let backend = Backend { port, _process: Process::start(&mut python)? };
-        wait_until("a backend listens", || Ok(backend.answer_with(200).is_ok()))?;
+        wait::until("a backend listens", || Ok(backend.answer_with(200).is_ok()))?;
         Ok(backend)
     }
 
@@ -101,6 +102,6 @@ impl Tally {
 
     fn wait_for_more(&self) -> anyhow::Result<()> {
         let wanted = self.requests.load(Ordering::Relaxed) + MARGIN;
-        wait_until("the load makes progress", || Ok(self.requests.load(Ordering::Relaxed) >= wanted))
+        wait::until("the load makes progress", || Ok(self.requests.load(Ordering::Relaxed) >= wanted))
     }
 }

@@ -10,10 +10,11 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::json;
 
-use self::deployment::{Deployment, wait_until};
+use self::deployment::Deployment;
 use self::load::{Backend, under_load};
 use cluster::http::{Connection, call};
 use cluster::tools::Althing;
+use cluster::wait;
 
 const BACKENDS: usize = 5;
 const AVAILABLE: &str = r#"backends{route="web",pool="all",state="available"}"#;
@@ -56,7 +57,7 @@ fn kill_a_backend(deployment: &Deployment, backends: &mut Vec<Backend>) -> anyho
     let requests = under_load(&gateways, &["GET", "PUT"], || {
         drop(victim);
         gateways.iter().try_for_each(|gateway| {
-            wait_until("it is ejected", || Ok(gateway.metric("ejections_total")? > 0))
+            wait::until("it is ejected", || Ok(gateway.metric("ejections_total")? > 0))
         })
     })?;
     let retries = gateways[0].metric("retries_total")? + gateways[1].metric("retries_total")?;
@@ -89,7 +90,7 @@ fn replace_everything(
             deployment.wait_for_metric(AVAILABLE, BACKENDS as u64 + 1)?;
             deployment.deregister(old.port)?;
             deployment.wait_for_metric(AVAILABLE, BACKENDS as u64)?;
-            wait_until("it has drained", || has_drained(&old))?;
+            wait::until("it has drained", || has_drained(&old))?;
             old.answer_with(500)?;
             retired.push(old);
         }
@@ -147,7 +148,7 @@ fn trip_the_breaker(deployment: &Deployment, backends: &[Backend]) -> anyhow::Re
     deployment.enforce_route(&json!({ "service": "web", "breaker_for": "300ms", "eject_after": 0 }))?;
     let mut connection = Connection::open(deployment.standalone.proxy)?;
     let mut send_until =
-        |what, status| wait_until(what, || Ok(connection.send("GET /", "", "")?.status == status));
+        |what, status| wait::until(what, || Ok(connection.send("GET /", "", "")?.status == status));
     answer_with(backends, 500)?;
     send_until("the breaker opens", 503)?;
     let before = answer_with(backends, 500)?;
@@ -170,13 +171,16 @@ fn lose_the_quorum(deployment: &mut Deployment, backends: &[Backend]) -> anyhow:
     let first = keyed(gateways[1].proxy)?;
     let requests = under_load(&gateways, &["GET", "POST"], || {
         (1..count).try_for_each(|index| deployment.cluster.stop(index, Signal::KILL).map(drop))?;
-        wait_until("the member has no leader", || Ok(call(deployment.api_port(), "GET /health", "").is_err()))
+        wait::until(
+            "the member has no leader",
+            || Ok(call(deployment.api_port(), "GET /health", "").is_err()),
+        )
     })?;
 
     deployment.cluster.stop(0, Signal::KILL)?;
     deployment.start_standalone(&[])?;
     deployment.cluster.spawn(0)?;
-    wait_until("the member's gateway listens", || Ok(Connection::open(gateways[0].proxy).is_ok()))?;
+    wait::until("the member's gateway listens", || Ok(Connection::open(gateways[0].proxy).is_ok()))?;
     gateways
         .iter()
         .try_for_each(|gateway| call(gateway.proxy, "GET /", "").map(drop))

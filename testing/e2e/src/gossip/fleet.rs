@@ -8,10 +8,12 @@ use anyhow::{Context, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::registry::setup::{Backend, curl, dig, eventually, get, put, spawn_logged, with_log};
+use crate::registry::setup::{Backend, curl, dig, get, put};
 use cluster::process::Process;
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
+use cluster::process::with_log;
+use cluster::tools::Althing;
+use cluster::wait::until_ok;
+use cluster::{Cluster, free_port, free_ports};
 
 pub const MEMBERS: usize = 3;
 pub const AGENTS: usize = NAMES.len();
@@ -21,16 +23,8 @@ const KEY: &str = "AQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQE=\n";
 
 pub struct Fleet {
     pub agents: Vec<Agent>,
-    pub members: Vec<MemberPorts>,
     pub cluster: Cluster,
     pub key_file: PathBuf,
-    binary: PathBuf,
-}
-
-pub struct MemberPorts {
-    pub dns: u16,
-    gossip: u16,
-    gateway: u16,
 }
 
 pub struct Agent {
@@ -46,63 +40,48 @@ impl Fleet {
     /// Starts everything, registers each backend at its agent as an instance of `web`, and routes `web.test` to that.
     pub fn start(althing: &Althing) -> anyhow::Result<Fleet> {
         let backends: Vec<Backend> = NAMES.into_iter().map(Backend::start).collect::<anyhow::Result<_>>()?;
-        let pairs = free_ports(MEMBERS + 2 * (MEMBERS + AGENTS))?;
-        let (cluster_ports, spare) = pairs.split_at(MEMBERS);
-        let mut spare = spare.chunks(2).map(|pairs| (pairs[0].0, pairs[0].1, pairs[1].0));
-        let members: Vec<MemberPorts> = spare
-            .by_ref()
-            .take(MEMBERS)
-            .map(|(dns, gossip, gateway)| MemberPorts { dns, gossip, gateway })
-            .collect();
-        let agent = |(backend, (http, dns, gossip))| Agent { process: None, http, dns, gossip, backend };
-        let agents = backends.into_iter().zip(spare).map(agent).collect();
+        let agent = |backend| {
+            anyhow::Ok(Agent {
+                process: None,
+                http: free_port()?,
+                dns: free_port()?,
+                gossip: free_port()?,
+                backend,
+            })
+        };
+        let agents = backends.into_iter().map(agent).collect::<anyhow::Result<_>>()?;
 
-        let mut cluster = Cluster::plan_at(althing, cluster_ports)?;
+        let cluster = Cluster::plan(althing, MEMBERS)?.with_ports(&["dns", "gossip", "gateway"])?;
         let key_file = cluster.dir().join("gossip.key");
         std::fs::write(&key_file, KEY)?;
-        for (node, MemberPorts { dns, gossip, gateway }) in cluster.nodes.iter_mut().zip(&members) {
-            node.flags = vec![
-                format!("--listen=dns=127.0.0.1:{dns},gossip=127.0.0.1:{gossip},gateway=127.0.0.1:{gateway}"),
-                format!("--gossip-key-file={}", key_file.display()),
-                "--allow-outbound=127.0.0.1".to_owned(),
-                "--bcrypt-cost=4".to_owned(),
-            ];
-        }
-        let mut fleet =
-            Fleet { agents, members, cluster: cluster.started()?, key_file, binary: althing.binary.clone() };
+        let key_flag = format!("--gossip-key-file={}", key_file.display());
+        let cluster =
+            cluster.with_flags(&[&key_flag, "--allow-outbound=127.0.0.1", "--bcrypt-cost=4"]).started()?;
+        let mut fleet = Fleet { agents, cluster, key_file };
         (0..AGENTS).try_for_each(|index| fleet.spawn_agent(index, &[]))?;
         for Agent { http, backend, .. } in &fleet.agents {
             let check =
                 json!({ "HTTP": format!("http://127.0.0.1:{}/health", backend.port), "Interval": "1s" });
             let definition = json!({ "Name": "web", "Port": backend.port, "Check": check });
             let registered =
-                eventually("an agent registers", || put(*http, "/v1/agent/service/register", &definition));
+                until_ok("an agent registers", || put(*http, "/v1/agent/service/register", &definition));
             with_log(&fleet.cluster.nodes[0].log, registered)?;
         }
-        fleet.althing("route add web --host web.test --service web --policy round-robin")?;
+        fleet.cluster.admin().run("route add web --host web.test --service web --policy round-robin")?;
         Ok(fleet)
-    }
-
-    /// Runs a client command.
-    pub fn althing(&self, command: &str) -> anyhow::Result<String> {
-        tools::run(
-            Command::new(&self.binary)
-                .args(["--endpoints", &self.cluster.endpoints()])
-                .args(command.split(' ')),
-        )
     }
 
     pub fn spawn_agent(&mut self, index: usize, flags: &[&str]) -> anyhow::Result<()> {
         let Agent { http, dns, gossip, .. } = self.agents[index];
         let mut command = self.agent_command(NAMES[index], &self.key_file, [http, dns, gossip]);
-        self.agents[index].process = Some(spawn_logged(self.cluster.dir(), command.args(flags))?.0);
+        self.agents[index].process = Some(Process::logged(self.cluster.dir(), command.args(flags))?.0);
         Ok(())
     }
 
     /// Starts an agent on ports of its own, and returns its log too.
     pub fn spawn_extra_agent(&self, name: &str, key_file: &Path) -> anyhow::Result<(Process, PathBuf)> {
         let ports = free_ports(2)?;
-        spawn_logged(
+        Process::logged(
             self.cluster.dir(),
             &mut self.agent_command(name, key_file, [ports[0].0, ports[0].1, ports[1].0]),
         )
@@ -113,7 +92,7 @@ impl Fleet {
         let mut process = self.agents[index].process.take().context("the agent does not run")?;
         let pid = Pid::from_raw(process.id().cast_signed()).context("a process id")?;
         kill_process(pid, Signal::TERM)?;
-        eventually("the agent ends", || process.has_ended()?.then_some(()).context("it still runs"))
+        until_ok("the agent ends", || process.has_ended()?.then_some(()).context("it still runs"))
     }
 
     pub fn running(&self) -> impl Iterator<Item = &Agent> {
@@ -133,13 +112,13 @@ impl Fleet {
 
     /// Waits until a member's DNS, an agent's DNS and the gateway have the instances of all agents but the `absent` ones.
     pub fn await_instances(&self, absent: &[usize]) -> anyhow::Result<()> {
-        self.await_dns(self.members[0].dns, absent)?;
+        self.await_dns(self.cluster.port("dns", 0), absent)?;
         self.await_dns(self.agents[0].dns, absent)?;
         self.await_gateway(absent)
     }
 
     pub fn await_dns(&self, port: u16, absent: &[usize]) -> anyhow::Result<()> {
-        eventually(&format!("DNS has all instances but {absent:?}"), || {
+        until_ok(&format!("DNS has all instances but {absent:?}"), || {
             let found = self.dns(port)?;
             ensure!(found == self.ports_without(absent), "it has {} of them", found.len());
             Ok(())
@@ -150,10 +129,10 @@ impl Fleet {
     pub fn await_gateway(&self, absent: &[usize]) -> anyhow::Result<()> {
         let expected: BTreeSet<String> =
             self.present(absent).map(|backend| backend.name.to_owned()).collect();
-        eventually(&format!("the gateway reaches all instances but {absent:?}"), || {
+        until_ok(&format!("the gateway reaches all instances but {absent:?}"), || {
             let requests = format!("/[1-{}]", 2 * AGENTS);
             let names = curl(
-                self.members[0].gateway,
+                self.cluster.port("gateway", 0),
                 &requests,
                 &["--header", "Host: web.test", "--write-out", "\n"],
             )?;
@@ -182,11 +161,11 @@ impl Fleet {
 
     /// Every agent joins through the first member only.
     fn agent_command(&self, name: &str, key_file: &Path, [http, dns, gossip]: [u16; 3]) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = Command::new(self.cluster.program());
         command
             .args(["agent", "--name", name, "--allow-outbound=127.0.0.1", "--gossip-key-file"])
             .arg(key_file);
-        command.arg(format!("--join=127.0.0.1:{}", self.members[0].gossip));
+        command.arg(format!("--join=127.0.0.1:{}", self.cluster.port("gossip", 0)));
         command.arg(format!("--listen=http=127.0.0.1:{http},dns=127.0.0.1:{dns},gossip=127.0.0.1:{gossip}"));
         command
     }

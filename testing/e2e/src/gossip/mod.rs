@@ -8,8 +8,9 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::registry::setup::{curl, eventually, get, put};
+use crate::registry::setup::{curl, get, put};
 use cluster::tools::Althing;
+use cluster::wait::until_ok;
 use fleet::{AGENTS, Fleet, MEMBERS};
 
 /// The agent that is killed.
@@ -48,7 +49,7 @@ pub fn run(althing: &Althing, options: &GossipOptions) -> anyhow::Result<()> {
 fn a_killed_agent_leaves(fleet: &mut Fleet) -> anyhow::Result<()> {
     let killed = Instant::now();
     fleet.agents[VICTIM].process = None;
-    fleet.await_dns(fleet.members[0].dns, &[VICTIM])?;
+    fleet.await_dns(fleet.cluster.port("dns", 0), &[VICTIM])?;
     let in_dns = killed.elapsed().as_secs_f64();
     fleet.await_gateway(&[VICTIM])?;
     let in_gateway = killed.elapsed().as_secs_f64();
@@ -65,7 +66,7 @@ fn agents_outlive_members(fleet: &mut Fleet) -> anyhow::Result<()> {
     (1..MEMBERS).try_for_each(|member| fleet.cluster.stop(member, Signal::KILL).map(drop))?;
     ensure!(fleet.dns(fleet.agents[0].dns)? == fleet.ports_without(&[VICTIM]), "DNS changed without members");
     (0..MEMBERS).try_for_each(|member| fleet.cluster.spawn(member))?;
-    let first = eventually("a member's DNS answers", || fleet.dns(fleet.members[0].dns))?;
+    let first = until_ok("a member's DNS answers", || fleet.dns(fleet.cluster.port("dns", 0)))?;
     ensure!(first == fleet.ports_without(&[VICTIM]), "the first answer after the restart is {first:?}");
     register_everywhere(fleet, "after-all")?;
     println!("ok   agents answer DNS while all members are down, and carry on after their restart");
@@ -76,11 +77,11 @@ fn agents_outlive_members(fleet: &mut Fleet) -> anyhow::Result<()> {
 fn register_everywhere(fleet: &Fleet, service: &str) -> anyhow::Result<()> {
     let running: Vec<u16> = fleet.running().map(|agent| agent.http).collect();
     for port in &running {
-        eventually("an agent takes a registration", || {
+        until_ok("an agent takes a registration", || {
             put(*port, "/v1/agent/service/register", &json!({ "Name": service }))
         })?;
     }
-    eventually("an agent sees all registrations", || {
+    until_ok("an agent sees all registrations", || {
         let listed = get(running[0], &format!("/v1/catalog/service/{service}"))?;
         ensure!(listed.as_array().map(Vec::len) == Some(running.len()), "it lists {listed}");
         Ok(())
@@ -130,7 +131,7 @@ fn strangers_stay_out(fleet: &Fleet) -> anyhow::Result<()> {
         [("stranger", &other_key, "gossip key"), ("app0", &fleet.key_file, "already called")]
     {
         let (_process, log) = fleet.spawn_extra_agent(name, key)?;
-        eventually(&format!("{name} says why it waits"), || {
+        until_ok(&format!("{name} says why it waits"), || {
             std::fs::read_to_string(&log)?.find(warning).context("its log lacks the warning")
         })?;
     }
@@ -149,7 +150,7 @@ fn an_absent_agents_node_is_removed(fleet: &mut Fleet) -> anyhow::Result<()> {
         fleet.cluster.wait_until_serving(member)?;
     }
     fleet.stop_agent(VICTIM)?;
-    eventually("the node is removed", || {
+    until_ok("the node is removed", || {
         let listed = get(fleet.agents[0].http, "/v1/catalog/service/web")?;
         ensure!(listed.as_array().context("a list")?.len() == AGENTS - 1, "web has {listed}");
         Ok(())
@@ -160,15 +161,15 @@ fn an_absent_agents_node_is_removed(fleet: &mut Fleet) -> anyhow::Result<()> {
 
 fn agents_log_in(fleet: &mut Fleet) -> anyhow::Result<()> {
     for command in ["user add root:secret", "user grant-role root root", "auth enable"] {
-        fleet.althing(command)?;
+        fleet.cluster.admin().run(command)?;
     }
     let register = |port| put(port, "/v1/agent/service/register", &json!({ "Name": "guarded" }));
-    eventually("an agent without a user is refused", || {
+    until_ok("an agent without a user is refused", || {
         register(fleet.agents[0].http).err().context("it registered")
     })?;
     fleet.spawn_agent(VICTIM, &["--user=root:secret"])?;
     let port = fleet.agents[VICTIM].http;
-    eventually("an agent with a user registers", || register(port))?;
+    until_ok("an agent with a user registers", || register(port))?;
     ensure!(
         curl(port, "/v1/kv/?keys", &["--header", "X-Consul-Token: wrong"]).is_err_and(|error| {
             format!("{error:#}").contains("error: 40") && !format!("{error:#}").contains("error: 404")
@@ -178,7 +179,7 @@ fn agents_log_in(fleet: &mut Fleet) -> anyhow::Result<()> {
     // The restart voids the agent's token.
     (0..MEMBERS).try_for_each(|member| fleet.cluster.stop(member, Signal::KILL).map(drop))?;
     (0..MEMBERS).try_for_each(|member| fleet.cluster.spawn(member))?;
-    eventually("the agent logs in again", || put(port, "/v1/kv/written", &json!(1)))?;
+    until_ok("the agent logs in again", || put(port, "/v1/kv/written", &json!(1)))?;
     println!(
         "ok   with authentication on, an agent needs a user, and logs in again after the members restart"
     );

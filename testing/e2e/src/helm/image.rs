@@ -8,8 +8,8 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::container::{Container, ContainerSpec, Mount, User, pod_ip};
-use crate::redis::deployment::eventually;
 use cluster::tools;
+use cluster::wait::eventually;
 
 /// The libraries that Althing may expect of `distroless/cc`.
 const BASE_LIBRARIES: [&str; 4] = ["libc.so", "libm.so", "libgcc_s.so", "ld-linux"];

@@ -51,7 +51,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     admin.run("keyspace create tree --model zookeeper --replicas 1")?;
     admin.run("keyspace create tree2 --model zookeeper --replicas 1")?;
     admin.run(&format!("import {} --keyspace tree", data.display()))?;
-    download(&members, outsider(&cluster, "tree")?, "tree", &file)?;
+    download(&cluster, outsider(&cluster, "tree")?, "tree", &file)?;
     cluster.althing(outsider(&cluster, "tree2")?).run(&restore("tree2"))?;
     let address = ([127, 0, 0, 1], port(&cluster, "default", 0)?).into();
     let node = |keyspace| {

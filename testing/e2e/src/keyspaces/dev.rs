@@ -6,9 +6,10 @@ use std::process::Command;
 
 use anyhow::{Context, ensure};
 
-use super::setup::{Client, eventually};
+use cluster::Client;
 use cluster::process::Process;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 /// From the first node's client port to the port of `events`, and to the other ports that the cluster cannot do without.
 const EVENTS_OFFSET: u16 = 100;
@@ -31,12 +32,16 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     })?;
 
     let at = |offset: u16| format!("127.0.0.1:{}", base + offset);
-    let admin = Client::althing(althing, at(0));
+    let admin = Client::new(althing.binary.clone(), at(0));
     ensure!(admin.json("keyspace show system --json")?["state"] == "ready", "dev has not created `system`");
     admin.run("keyspace create events --model etcd --consensus zab")?;
     println!("{}", admin.run("keyspace list")?);
-    are_separate(&Client::etcdctl(at(0))?, &Client::etcdctl(at(EVENTS_OFFSET))?)?;
-    Client::etcdctl(at(EVENTS_OFFSET + 2))?.prints("get key --print-value-only", "3")?;
+    are_separate(
+        &Client::new(cluster::tools::etcd()?.join("etcdctl"), at(0)),
+        &Client::new(cluster::tools::etcd()?.join("etcdctl"), at(EVENTS_OFFSET)),
+    )?;
+    Client::new(cluster::tools::etcd()?.join("etcdctl"), at(EVENTS_OFFSET + 2))
+        .prints("get key --print-value-only", "3")?;
     admin.prints("get key --keyspace events", "3")?;
     println!("the third node's port, and --keyspace, reach the same keyspace");
     Ok(())

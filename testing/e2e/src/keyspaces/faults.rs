@@ -5,9 +5,12 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use tokio::runtime::Runtime;
 
-use super::setup::{Members, TIMEOUT, eventually};
+use super::members;
 use crate::plug::judge;
+use cluster::Cluster;
 use cluster::tools::Althing;
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 use workloads::etcd::{Load, LoadOptions};
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
@@ -26,7 +29,7 @@ const LOAD: LoadOptions = LoadOptions {
 };
 
 struct Run {
-    members: Members,
+    cluster: Cluster,
     runtime: Runtime,
     /// One for each of [`KEYSPACES`].
     loads: Vec<Load>,
@@ -34,26 +37,26 @@ struct Run {
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     // Frequent checkpoints, so that new members are sent one in every group.
-    let members = Members::start(althing, &["--snapshot-count=100", "--snapshot-catchup-entries=20"])?;
-    members.althing(0).run("keyspace create events --consensus zab")?;
-    members.althing(0).run("keyspace create jobs --consensus vsr")?;
+    let cluster = members::start(althing, &["--snapshot-count=100", "--snapshot-catchup-entries=20"])?;
+    cluster.althing(0).run("keyspace create events --consensus zab")?;
+    cluster.althing(0).run("keyspace create jobs --consensus vsr")?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let start =
-        |keyspace| runtime.block_on(Load::start(ALL.map(|place| members.url(keyspace, place)).into(), LOAD));
+        |keyspace| runtime.block_on(Load::start(ALL.map(|place| cluster.url(keyspace, place)).into(), LOAD));
     let loads = KEYSPACES.into_iter().map(start).collect::<Result<_, _>>()?;
-    let mut run = Run { members, runtime, loads };
+    let mut run = Run { cluster, runtime, loads };
 
     for keyspace in 0..KEYSPACES.len() {
         run.kill_leader(keyspace)?;
     }
-    run.members.kill(&ALL)?;
-    run.members.restart(&ALL)?;
+    run.cluster.kill(&ALL)?;
+    run.cluster.restart(&ALL)?;
     run.writes_go_on("all members are killed and restarted")?;
     run.replace_dead_member()?;
     run.replace_live_member()?;
 
     for (keyspace, load) in KEYSPACES.iter().zip(&run.loads) {
-        let silent = run.runtime.block_on(load.silent_nodes(TIMEOUT));
+        let silent = run.runtime.block_on(load.silent_nodes(PATIENCE));
         ensure!(silent.is_empty(), "keyspace {keyspace} takes no write through the members at {silent:?}");
         println!("keyspace {keyspace}:");
         judge(&run.runtime.block_on(load.finish())?)?;
@@ -63,30 +66,30 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
 
 impl Run {
     fn leader(&self, keyspace: usize) -> anyhow::Result<usize> {
-        self.runtime.block_on(self.loads[keyspace].leader(TIMEOUT)).context("no leader")
+        self.runtime.block_on(self.loads[keyspace].leader(PATIENCE)).context("no leader")
     }
 
     fn kill_leader(&mut self, keyspace: usize) -> anyhow::Result<()> {
         let leader = self.leader(keyspace)?;
-        self.members.kill(&[leader])?;
+        self.cluster.kill(&[leader])?;
         self.writes_go_on(&format!("the leader of {} is killed", KEYSPACES[keyspace]))?;
-        self.members.restart(&[leader])?;
+        self.cluster.restart(&[leader])?;
         self.writes_go_on("it is back")
     }
 
     fn replace_dead_member(&mut self) -> anyhow::Result<()> {
         let place = self.leader(1)?;
         let others = [(place + 1) % 3, (place + 2) % 3];
-        self.members.kill(&[place])?;
+        self.cluster.kill(&[place])?;
         self.remove(place, others[0])?;
-        self.members.wait_for_groups(&others, &[])?;
+        members::wait_for_groups(&self.cluster, &others, &[])?;
         self.writes_go_on("a dead member is removed")?;
-        self.members.add(place, others[1], "")?;
-        self.members.wait_for_groups(&ALL, &[])?;
+        members::add(&mut self.cluster, place, others[1], "")?;
+        members::wait_for_groups(&self.cluster, &ALL, &[])?;
         // From here on every quorum needs the new member.
-        self.members.kill(&others[..1])?;
+        self.cluster.kill(&others[..1])?;
         self.writes_go_on("its replacement votes, and another member is killed")?;
-        self.members.restart(&others[..1])
+        self.cluster.restart(&others[..1])
     }
 
     /// The leader of group 0 is asked to remove itself, and a learner takes its place.
@@ -94,30 +97,34 @@ impl Run {
         let place = self.leader(0)?;
         let others = [(place + 1) % 3, (place + 2) % 3];
         self.remove(place, place)?;
-        let status = self.members.cluster.wait_until_ended(self.members.nodes[place])?;
+        let status = self.cluster.wait_until_ended(members::at(&self.cluster, place))?;
         ensure!(status.code() == Some(EXIT_REMOVED), "the removed member ends with {status}");
         self.writes_go_on("a running member has removed itself")?;
-        self.members.add(place, others[0], "--learner")?;
-        self.members.wait_for_groups(&others, &[place])?;
-        let admin = self.members.althing(others[0]);
+        members::add(&mut self.cluster, place, others[0], "--learner")?;
+        members::wait_for_groups(&self.cluster, &others, &[place])?;
+        let admin = self.cluster.althing(others[0]);
         eventually(|| {
-            let promoted = admin.run(&format!("members promote {}", self.members.name(place)));
+            let promoted = admin
+                .run(&format!("members promote {}", self.cluster.name(members::at(&self.cluster, place))));
             // An attempt may fail and still have its effect.
             if admin.run("members")?.contains("learner") { promoted.map(drop) } else { Ok(()) }
         })?;
-        self.members.wait_for_groups(&ALL, &[])?;
+        members::wait_for_groups(&self.cluster, &ALL, &[])?;
         self.writes_go_on("a learner is added in its place, and promoted")
     }
 
     fn remove(&self, place: usize, asked: usize) -> anyhow::Result<()> {
-        self.members.change(asked, &format!("members remove {}", self.members.name(place)), "no member")
+        self.cluster.althing(asked).insist(
+            &format!("members remove {}", self.cluster.name(members::at(&self.cluster, place))),
+            "no member",
+        )
     }
 
     /// Waits for some acknowledged writes in every keyspace.
     fn writes_go_on(&self, what: &str) -> anyhow::Result<()> {
         for (keyspace, load) in KEYSPACES.iter().zip(&self.loads) {
             for _ in 0..10 {
-                load.next_acknowledged_write(TIMEOUT)
+                load.next_acknowledged_write(PATIENCE)
                     .with_context(|| format!("{what}: no write in keyspace {keyspace}"))?;
             }
         }

@@ -5,8 +5,9 @@ use std::path::Path;
 use anyhow::ensure;
 use rustix::process::Signal;
 
-use super::setup::{Client, eventually};
+use cluster::Client;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 use cluster::{Cluster, free_ports};
 
 pub fn run(althing: &Althing, released: &Path) -> anyhow::Result<()> {
@@ -18,7 +19,7 @@ pub fn run(althing: &Althing, released: &Path) -> anyhow::Result<()> {
         cluster.spawn(node)?;
     }
     (0..3).try_for_each(|node| cluster.wait_until_serving(node))?;
-    let at = |node: usize| Client::althing(althing, format!("127.0.0.1:{}", ports[node].0));
+    let at = |node: usize| Client::new(althing.binary.clone(), format!("127.0.0.1:{}", ports[node].0));
 
     at(2).run("put key before")?;
     at(0).prints("get key", "before")?;

@@ -4,9 +4,9 @@ mod backups;
 mod dev;
 mod faults;
 mod lifecycle;
+mod members;
 mod mixed_versions;
 mod recovery;
-pub(crate) mod setup;
 mod users;
 
 use std::path::PathBuf;

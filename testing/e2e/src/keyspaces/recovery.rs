@@ -7,51 +7,53 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use rustix::process::Signal;
 
-use super::setup::{Members, eventually};
+use super::members;
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut members = Members::start(althing, &[])?;
-    members.althing(0).run("keyspace create events --consensus zab")?;
-    members.althing(0).run("keyspace create jobs --consensus multipaxos")?;
+    let mut cluster = members::start(althing, &[])?;
+    cluster.althing(0).run("keyspace create events --consensus zab")?;
+    cluster.althing(0).run("keyspace create jobs --consensus multipaxos")?;
     for keyspace in KEYSPACES {
-        members.etcdctl(keyspace, 0)?.run(&format!("put key {keyspace}"))?;
+        cluster.etcdctl(keyspace, 0)?.run(&format!("put key {keyspace}"))?;
     }
 
-    members.cluster.stop(0, Signal::TERM)?;
-    let state = members.data_dir(0).join("groups/1/member/state");
+    cluster.stop(0, Signal::TERM)?;
+    let state = cluster.nodes[0].data_dir.join("groups/1/member/state");
     let tables: Vec<_> =
         files(&state)?.into_iter().filter(|file| file.iter().any(|part| part == "tables")).collect();
     ensure!(!tables.is_empty(), "{} has no table", state.display());
     for table in tables {
         File::options().write(true).open(table)?.set_len(10)?;
     }
-    members.restart(&[0])?;
-    has_all_values(&members, 0)?;
-    let log = fs::read_to_string(&members.cluster.nodes[0].log)?;
+    cluster.restart(&[0])?;
+    has_all_values(&cluster, 0)?;
+    let log = fs::read_to_string(&cluster.nodes[0].log)?;
     ensure!(log.contains("the state is damaged"), "the damage went unnoticed:\n{log}");
     println!("a keyspace's damaged state is rebuilt");
 
-    members.kill(&[0, 1, 2])?;
+    cluster.kill(&[0, 1, 2])?;
     let mut repair = Command::new(&althing.binary);
     let survey = tools::run(
-        repair.args(["repair-quorum", "--i-accept-data-loss", "--data-dir"]).arg(members.data_dir(0)),
+        repair.args(["repair-quorum", "--i-accept-data-loss", "--data-dir"]).arg(&cluster.nodes[0].data_dir),
     )?;
     ensure!(survey.contains("keyspace events") && survey.contains("keyspace jobs"), "{survey}");
-    members.restart(&[0])?;
-    has_all_values(&members, 0)?;
-    members.add(1, 0, "")?;
-    members.wait_for_groups(&[0, 1], &[])?;
-    has_all_values(&members, 1)?;
+    cluster.restart(&[0])?;
+    has_all_values(&cluster, 0)?;
+    members::add(&mut cluster, 1, 0, "")?;
+    members::wait_for_groups(&cluster, &[0, 1], &[])?;
+    has_all_values(&cluster, 1)?;
     println!("after repair-quorum the survivor serves every keyspace, and a new member gets all of them");
     Ok(())
 }
 
-fn has_all_values(members: &Members, place: usize) -> anyhow::Result<()> {
+fn has_all_values(cluster: &Cluster, place: usize) -> anyhow::Result<()> {
     for keyspace in KEYSPACES {
-        let value = eventually(|| members.etcdctl(keyspace, place)?.run("get key --print-value-only"))?;
+        let value = eventually(|| cluster.etcdctl(keyspace, place)?.run("get key --print-value-only"))?;
         ensure!(value == keyspace, "keyspace {keyspace} answers {value:?}");
     }
     Ok(())

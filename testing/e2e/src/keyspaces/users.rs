@@ -8,14 +8,15 @@ use pb::watch_client::WatchClient;
 use tokio_stream::StreamExt;
 use tonic::Streaming;
 
-use super::setup::{Members, TIMEOUT};
+use cluster::Cluster;
+use cluster::wait::PATIENCE;
 
 const ROOT: &str = "--user root:secret";
 const ALICE: &str = "--user alice:secret";
 
 /// Turns authentication on, through a keyspace's port.
-pub fn check(members: &Members) -> anyhow::Result<()> {
-    let admin = members.etcdctl("events", 0)?;
+pub fn check(cluster: &Cluster) -> anyhow::Result<()> {
+    let admin = cluster.etcdctl("events", 0)?;
     for line in [
         "user add root:secret",
         "user grant-role root root",
@@ -28,17 +29,17 @@ pub fn check(members: &Members) -> anyhow::Result<()> {
         admin.run(line)?;
     }
     for keyspace in ["default", "events"] {
-        let client = members.etcdctl(keyspace, 1)?;
+        let client = cluster.etcdctl(keyspace, 1)?;
         client.run(&format!("put /app/a 1 {ALICE}"))?;
         client.is_refused("get /app/a", "user name is empty")?;
         client.is_refused(&format!("put /other 1 {ALICE}"), "permission denied")?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let token = runtime.block_on(token_works_everywhere(members))?;
-    let mut watch = runtime.block_on(start_watch(members, &token))?;
+    let token = runtime.block_on(token_works_everywhere(cluster))?;
+    let mut watch = runtime.block_on(start_watch(cluster, &token))?;
     println!("users, roles and tokens hold on every port");
 
-    let althing = members.althing(2);
+    let althing = cluster.althing(2);
     althing.is_refused(&format!("keyspace create system {ALICE}"), "permission denied")?;
     althing.is_refused(&format!("keyspace delete events {ALICE}"), "permission denied")?;
     althing.run(&format!("keyspace create system {ROOT}"))?;
@@ -48,41 +49,41 @@ pub fn check(members: &Members) -> anyhow::Result<()> {
     println!("only administrators manage keyspaces and open `system`");
 
     admin.run(&format!("user revoke-role alice app {ROOT}"))?;
-    members.etcdctl("jobs", 2)?.is_refused(&format!("put /app/a 2 {ALICE}"), "permission denied")?;
+    cluster.etcdctl("jobs", 2)?.is_refused(&format!("put /app/a 2 {ALICE}"), "permission denied")?;
     admin.run(&format!("put /app/a 1 {ROOT}"))?;
-    let next = runtime.block_on(async { tokio::time::timeout(TIMEOUT, watch.message()).await })??;
+    let next = runtime.block_on(async { tokio::time::timeout(PATIENCE, watch.message()).await })??;
     ensure!(
         next.as_ref().is_some_and(|next| next.canceled && next.events.is_empty()),
         "the watch goes on: {next:?}"
     );
     admin.run(&format!("auth disable {ROOT}"))?;
-    members.etcdctl("events", 2)?.prints("get /app/a --print-value-only", "1")?;
+    cluster.etcdctl("events", 2)?.prints("get /app/a --print-value-only", "1")?;
     println!("a revoked role, and turning authentication off, hold in other keyspaces at once");
     Ok(())
 }
 
-async fn start_watch(members: &Members, token: &str) -> anyhow::Result<Streaming<pb::WatchResponse>> {
+async fn start_watch(cluster: &Cluster, token: &str) -> anyhow::Result<Streaming<pb::WatchResponse>> {
     let create = pb::WatchCreateRequest { key: "/app/a".into(), ..Default::default() };
     let create =
         pb::WatchRequest { request_union: Some(pb::watch_request::RequestUnion::CreateRequest(create)) };
     let mut request = tonic::Request::new(tokio_stream::once(create).chain(tokio_stream::pending()));
     request.metadata_mut().insert("token", token.parse()?);
-    let mut watch = WatchClient::connect(members.url("events", 2)).await?.watch(request).await?.into_inner();
+    let mut watch = WatchClient::connect(cluster.url("events", 2)).await?.watch(request).await?.into_inner();
     let created = watch.message().await?.context("the watch has ended")?;
     ensure!(created.created && !created.canceled, "the watch is refused: {created:?}");
     Ok(watch)
 }
 
 /// Returns alice's token.
-async fn token_works_everywhere(members: &Members) -> anyhow::Result<String> {
+async fn token_works_everywhere(cluster: &Cluster) -> anyhow::Result<String> {
     let login = pb::AuthenticateRequest { name: "alice".to_owned(), password: "secret".to_owned() };
     let token =
-        AuthClient::connect(members.url("jobs", 0)).await?.authenticate(login).await?.into_inner().token;
+        AuthClient::connect(cluster.url("jobs", 0)).await?.authenticate(login).await?.into_inner().token;
     for keyspace in ["default", "events"] {
         let mut request =
             tonic::Request::new(pb::RangeRequest { key: "/app/a".into(), ..Default::default() });
         request.metadata_mut().insert("token", token.parse()?);
-        let found = KvClient::connect(members.url(keyspace, 2)).await?.range(request).await;
+        let found = KvClient::connect(cluster.url(keyspace, 2)).await?.range(request).await;
         ensure!(
             found.with_context(|| format!("keyspace {keyspace} refuses the token"))?.into_inner().count == 1
         );

@@ -5,7 +5,8 @@ use std::thread;
 
 use anyhow::{anyhow, bail, ensure};
 
-use super::holder::{Cli, Holder, wait_until};
+use super::holder::{Cli, Holder};
+use cluster::wait;
 
 /// The options of the paused holder, and of the others. Readers do not exclude each other, so writers follow the reader.
 const KINDS: [(&str, &str); 6] = [
@@ -76,7 +77,7 @@ fn count(cli: &Cli, (kind, rival_kind): (&str, &str), is_guarded: bool) -> anyho
 
 /// A token is refused while it is held, so this asks again.
 fn increment(cli: &Cli, arguments: &[&str]) -> anyhow::Result<()> {
-    wait_until("the lock is free", || match cli.run(arguments) {
+    wait::until("the lock is free", || match cli.run(arguments) {
         Err(error) if error.to_string().contains("is held") => Ok(false),
         result => result.map(|_| true),
     })

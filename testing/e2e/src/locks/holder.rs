@@ -4,9 +4,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc::{Receiver, channel};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 
 use cluster::tools;
@@ -82,13 +82,4 @@ impl Drop for Holder {
         drop(self.process.kill());
         drop(self.process.wait());
     }
-}
-
-pub fn wait_until(what: &str, mut holds: impl FnMut() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    let deadline = Instant::now() + TIMEOUT;
-    while !holds()? {
-        ensure!(Instant::now() < deadline, "timed out until {what}");
-        std::thread::sleep(Duration::from_millis(200));
-    }
-    Ok(())
 }

@@ -9,10 +9,11 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use self::holder::{Cli, Holder, wait_until};
+use self::holder::{Cli, Holder};
 use cluster::Cluster;
 use cluster::process::Process;
 use cluster::tools::{self, Althing};
+use cluster::wait;
 
 const TICKETS: usize = 5;
 
@@ -32,7 +33,7 @@ fn etcdctl_holds_the_same_lock(cli: &Cli) -> anyhow::Result<()> {
     let mut etcdctl = Command::new(tools::etcd()?.join("etcdctl"));
     etcdctl.args(["--endpoints", &cli.endpoints, "lock", "shared"]).stdout(std::process::Stdio::null());
     let _etcdctl = Process::start(&mut etcdctl)?;
-    wait_until("etcdctl holds its lock", || Ok(fences(cli, "shared")?.len() == 1))?;
+    wait::until("etcdctl holds its lock", || Ok(fences(cli, "shared")?.len() == 1))?;
     let refusal =
         cli.run(&["lock", "shared", "--timeout", "0s", "--", "true"]).err().context("two holders")?;
     ensure!(refusal.to_string().contains("is held"), "{refusal}");
@@ -48,7 +49,7 @@ fn tickets_keep_their_order(cli: &Cli, cluster: &mut Cluster) -> anyhow::Result<
     for count in 1..=TICKETS {
         let script = "echo $ALTHING_LOCK_REVISION; read _";
         holders.push(Holder::start(cli, &["tickets", "--kind", "ticket", "--ttl", "120"], script)?);
-        wait_until("the ticket is in the queue", || Ok(fences(cli, "tickets")?.len() == count))?;
+        wait::until("the ticket is in the queue", || Ok(fences(cli, "tickets")?.len() == count))?;
     }
     let tickets = fences(cli, "tickets")?;
     ensure!(tickets.is_sorted(), "{tickets:?}");

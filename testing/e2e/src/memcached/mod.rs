@@ -6,8 +6,8 @@ use std::process::Command;
 use anyhow::ensure;
 use rustix::process::Signal;
 
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 
 const PYMEMCACHE: &str = "pymemcache==4.0.0";
 const MEMCCAPABLE: &str = "/usr/bin/memccapable";
@@ -31,13 +31,6 @@ pub struct MemcachedOptions {
     all: bool,
 }
 
-/// Members with a memcached port each.
-struct Cache {
-    cluster: Cluster,
-    ports: Vec<u16>,
-    binary: PathBuf,
-}
-
 /// Runs the suite.
 ///
 /// # Errors
@@ -50,42 +43,42 @@ pub fn run(althing: &Althing, options: &MemcachedOptions) -> anyhow::Result<()> 
     let script = |phase: &str, port: u16, round: u32| {
         tools::run(client(phase, port)?.arg(round.to_string())).map(drop)
     };
-    let mut cache = Cache::start(althing, althing.nodes())?;
-    let ports = cache.ports.clone();
+    let mut cache = start(althing, althing.nodes())?;
+    let ports = cache.ports("memcached");
     script("write", ports[0], 1)?;
-    cache.cluster.stop(0, Signal::KILL)?;
+    cache.stop(0, Signal::KILL)?;
     script("check", ports[1], 1)?;
     script("write", ports[2], 2)?;
-    (1..ports.len()).try_for_each(|index| cache.cluster.stop(index, Signal::KILL).map(drop))?;
-    cache.cluster = cache.cluster.started()?;
+    (1..ports.len()).try_for_each(|index| cache.stop(index, Signal::KILL).map(drop))?;
+    cache.restart(&cache.all())?;
     script("check", ports[0], 2)?;
     println!(
         "pymemcache finds its items, flags and CAS values after one member was killed, and after all were"
     );
 
-    let backup = cache.cluster.dir().join("memcached.rdb");
-    cache.althing(&format!("--keyspace memcached snapshot save {}", backup.display()))?;
+    let backup = cache.dir().join("memcached.rdb");
+    cache.admin().run(&format!("--keyspace memcached snapshot save {}", backup.display()))?;
     memccapable(ports[1])?;
     if options.all {
-        pymemcache_tests(&python, ports[2], cache.cluster.dir())?;
+        pymemcache_tests(&python, ports[2], cache.dir())?;
     }
 
-    let restored = Cache::start(althing, 1)?;
-    script("write", restored.ports[0], 1)?;
+    let restored = start(althing, 1)?;
+    script("write", restored.port("memcached", 0), 1)?;
     ensure!(
-        restored.althing(&format!("--keyspace memcached import {}", backup.display())).is_err(),
+        restored.admin().run(&format!("--keyspace memcached import {}", backup.display())).is_err(),
         "imported over items"
     );
     tools::run(
         Command::new(Path::new(MEMCCAPABLE).with_file_name("memcflush"))
-            .arg(format!("--servers=127.0.0.1:{}", restored.ports[0])),
+            .arg(format!("--servers=127.0.0.1:{}", restored.port("memcached", 0))),
     )?;
-    restored.althing(&format!("--keyspace memcached import {}", backup.display()))?;
-    script("check", restored.ports[0], 2)?;
+    restored.admin().run(&format!("--keyspace memcached import {}", backup.display()))?;
+    script("check", restored.port("memcached", 0), 2)?;
     println!("they are the same in another cluster after a backup and an import");
 
-    USERS.iter().try_for_each(|line| restored.althing(line).map(drop))?;
-    script("users", restored.ports[0], 0)?;
+    USERS.iter().try_for_each(|line| restored.admin().run(line).map(drop))?;
+    script("users", restored.port("memcached", 0), 0)?;
     println!("with authentication on, clients log in by text and by SASL, and roles limit their keys");
     Ok(())
 }
@@ -101,22 +94,8 @@ pub(crate) fn client(phase: &str, port: u16) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-impl Cache {
-    fn start(althing: &Althing, members: usize) -> anyhow::Result<Cache> {
-        let free = free_ports(2 * members)?;
-        let ports: Vec<u16> = free[members..].iter().map(|(port, _)| *port).collect();
-        let mut cluster = Cluster::plan_at(althing, &free[..members])?;
-        for (node, port) in cluster.nodes.iter_mut().zip(&ports) {
-            node.flags = vec![format!("--listen=memcached=127.0.0.1:{port}")];
-        }
-        Ok(Cache { cluster: cluster.started()?, ports, binary: althing.binary.clone() })
-    }
-
-    fn althing(&self, line: &str) -> anyhow::Result<String> {
-        tools::run(
-            Command::new(&self.binary).args(["--endpoints", &self.cluster.endpoints()]).args(line.split(' ')),
-        )
-    }
+fn start(althing: &Althing, members: usize) -> anyhow::Result<Cluster> {
+    Cluster::plan(althing, members)?.with_ports(&["memcached"])?.started()
 }
 
 fn memccapable(port: u16) -> anyhow::Result<()> {

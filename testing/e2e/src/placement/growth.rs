@@ -6,11 +6,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tokio::runtime::Runtime;
 
-use super::fleet::{EVENTS, Fleet, SECOND};
 use super::redis_load::RedisLoad;
-use crate::keyspaces::setup::{TIMEOUT, eventually, items};
+use super::{EVENTS, SECOND};
 use crate::plug::judge;
+use cluster::Cluster;
+use cluster::items;
 use cluster::tools::Althing;
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 use workloads::etcd::{Load, LoadOptions};
 
 /// Of the first six members, and of the seventh. Draining the first leaves two in each zone.
@@ -50,35 +53,37 @@ struct Clients {
 }
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut fleet = Fleet::start(althing, &ZONES[..6], &FLAGS, None)?;
-    let outcome = check(&mut fleet);
-    fleet.explain(outcome)
+    let mut cluster = super::start(althing, &ZONES[..6], &FLAGS, None)?;
+    let outcome = check(&mut cluster);
+    cluster.explain(outcome)
 }
 
-fn check(fleet: &mut Fleet) -> anyhow::Result<()> {
-    let admin = fleet.althing(ADMIN);
+fn check(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let admin = cluster.althing(ADMIN);
     admin.run("keyspace create system")?;
     admin.run("keyspace create second --model redis --shards 2 --replicas 3")?;
     admin.run("keyspace create events --replicas 3 --leader-zone b")?;
-    let mut clients = Clients::start(fleet)?;
-    settle(fleet)?;
+    let mut clients = Clients::start(cluster)?;
+    settle(cluster)?;
     clients.go_on("six members in three zones")?;
-    check_shares(fleet, &fleet.all())?;
+    check_shares(cluster, &cluster.all())?;
 
-    fleet.add(ZONES[6])?;
-    settle(fleet)?;
+    let joiner = cluster.plan_joiner(cluster::free_ports(1)?[0])?;
+    cluster.nodes[joiner].flags.push(format!("--zone={}", ZONES[joiner]));
+    cluster.join(joiner, 0, "")?;
+    settle(cluster)?;
     clients.go_on("a seventh member has joined")?;
 
-    admin.run(&format!("members drain {}", fleet.name(DRAINED)))?;
-    settle(fleet)?;
+    admin.run(&format!("members drain {}", cluster.name(DRAINED)))?;
+    settle(cluster)?;
     clients.go_on("a member is drained")?;
 
     admin.run("keyspace reshard second --shards 4")?;
-    settle(fleet)?;
+    settle(cluster)?;
     clients.go_on("two shards have become four")?;
-    ensure!(fleet.voters(SECOND, ADMIN)?.len() == 4, "the keyspace has not four shards");
-    eventually(|| check_shares(fleet, &fleet.all()[1..]))?;
-    ensure!(fleet.stored(DRAINED) == ["system"], "the drained member holds {:?}", fleet.stored(DRAINED));
+    ensure!(cluster.voters(SECOND, ADMIN)?.len() == 4, "the keyspace has not four shards");
+    eventually(|| check_shares(cluster, &cluster.all()[1..]))?;
+    ensure!(cluster.stored(DRAINED) == ["system"], "the drained member holds {:?}", cluster.stored(DRAINED));
     println!("{}", admin.run("members")?);
     let findings = admin.output("doctor --election-timeout 3000 --heartbeat-interval 300")?;
     ensure!(
@@ -86,29 +91,29 @@ fn check(fleet: &mut Fleet) -> anyhow::Result<()> {
         "doctor doubts that a zone may be lost:\n{findings}"
     );
 
-    fleet.kill(&KILLED)?;
+    cluster.kill(&KILLED)?;
     clients.go_on("zone b is killed")?;
     eventually(|| admin.run("put alive yes"))?;
     println!("while it is down, {}", clients.redis.verify()?);
 
-    fleet.restart(&KILLED)?;
+    cluster.restart(&KILLED)?;
     clients.go_on("zone b is back")?;
     clients.finish()
 }
 
 impl Clients {
     /// The etcd clients use all six members, of which three have no replica.
-    fn start(fleet: &Fleet) -> anyhow::Result<Clients> {
-        let redis = RedisLoad::start(fleet.all().into_iter().map(|member| fleet.port(SECOND, member)))?;
+    fn start(cluster: &Cluster) -> anyhow::Result<Clients> {
+        let redis = RedisLoad::start(cluster.ports(SECOND).into_iter())?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let endpoints = fleet.all().into_iter().map(|member| fleet.url(EVENTS, member)).collect();
+        let endpoints = cluster.all().into_iter().map(|member| cluster.url(EVENTS, member)).collect();
         let etcd = runtime.block_on(Load::start(endpoints, LOAD))?;
         Ok(Clients { runtime, etcd, redis })
     }
 
     fn go_on(&mut self, what: &str) -> anyhow::Result<()> {
         for _ in 0..10 {
-            self.etcd.next_acknowledged_write(TIMEOUT).with_context(|| format!("{what}: no etcd write"))?;
+            self.etcd.next_acknowledged_write(PATIENCE).with_context(|| format!("{what}: no etcd write"))?;
         }
         println!("{what}: {}", self.redis.goes_on().context(what.to_owned())?);
         Ok(())
@@ -116,18 +121,18 @@ impl Clients {
 
     fn finish(mut self) -> anyhow::Result<()> {
         println!("at the end, {}", self.redis.verify()?);
-        let silent = self.runtime.block_on(self.etcd.silent_nodes(TIMEOUT));
+        let silent = self.runtime.block_on(self.etcd.silent_nodes(PATIENCE));
         ensure!(silent.is_empty(), "keyspace {EVENTS} takes no write through the members {silent:?}");
         judge(&self.runtime.block_on(self.etcd.finish())?)
     }
 }
 
 /// Waits until no move is left, and every shard has one voter in each zone.
-fn settle(fleet: &Fleet) -> anyhow::Result<()> {
+fn settle(cluster: &Cluster) -> anyhow::Result<()> {
     let is_settled = || {
-        let plan = fleet.althing(ADMIN).json("keyspace plan --json")?;
+        let plan = cluster.althing(ADMIN).json("keyspace plan --json")?;
         ensure!(items(&plan["moves"]).next().is_none(), "moves are left: {plan}");
-        for voters in [fleet.voters(EVENTS, ADMIN)?, fleet.voters(SECOND, ADMIN)?].concat() {
+        for voters in [cluster.voters(EVENTS, ADMIN)?, cluster.voters(SECOND, ADMIN)?].concat() {
             let zones: BTreeSet<_> = voters.iter().map(|member| ZONES[*member]).collect();
             ensure!(voters.len() == 3 && zones.len() == 3, "a shard has the voters {voters:?}");
         }
@@ -143,11 +148,11 @@ fn settle(fleet: &Fleet) -> anyhow::Result<()> {
 }
 
 /// Checks that each of `members` holds about as much of the Redis keyspace as the others.
-fn check_shares(fleet: &Fleet, members: &[usize]) -> anyhow::Result<()> {
+fn check_shares(cluster: &Cluster, members: &[usize]) -> anyhow::Result<()> {
     let mut sizes = Vec::new();
     for member in members {
         let status: serde_json::Value =
-            serde_json::from_str(&fleet.althing(*member).output("status --json")?)?;
+            serde_json::from_str(&cluster.althing(*member).output("status --json")?)?;
         let replicas = items(&status["keyspaces"]).filter(|replica| replica["keyspace"] == SECOND);
         sizes.push(replicas.filter_map(|replica| replica["size_bytes"].as_u64()).sum::<u64>());
     }

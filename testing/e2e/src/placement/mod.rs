@@ -1,6 +1,5 @@
 //! Keyspaces on some of the members: zones, forwarding, growing and draining.
 
-mod fleet;
 mod forwarding;
 mod growth;
 mod moves;
@@ -10,7 +9,15 @@ mod smoke;
 mod stopping;
 mod transactions;
 
+use std::sync::Arc;
+
+use cluster::Cluster;
 use cluster::tools::Althing;
+use tls::testing::Authority;
+
+/// An etcd keyspace, and one of the model that a part chooses.
+const EVENTS: &str = "events";
+const SECOND: &str = "second";
 
 /// `e2e placement`.
 #[derive(Debug, clap::Args)]
@@ -50,4 +57,15 @@ pub fn run(althing: &Althing, options: &PlacementOptions) -> anyhow::Result<()> 
         Part::Stopping => stopping::run(althing),
         Part::Transactions => transactions::run(althing),
     })
+}
+
+/// Starts a member in each of `zones`, with ports for [`EVENTS`] and [`SECOND`].
+fn start(
+    althing: &Althing,
+    zones: &[&str],
+    flags: &[&str],
+    authority: Option<Arc<Authority>>,
+) -> anyhow::Result<Cluster> {
+    let cluster = Cluster::plan(althing, zones.len())?.with_zones(zones).with_flags(flags);
+    cluster.with_ports(&[EVENTS, SECOND])?.secured(authority).started()
 }

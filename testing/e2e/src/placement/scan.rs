@@ -11,11 +11,13 @@ use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use rand::distr::{Alphanumeric, SampleString};
 use tonic::transport::{Channel, Endpoint};
 
-use super::fleet::{EVENTS, Fleet, SECOND};
-use crate::keyspaces::setup::{TIMEOUT, eventually};
+use super::{EVENTS, SECOND};
+use cluster::Cluster;
 use cluster::http;
 use cluster::redis::{Connection, Reply};
 use cluster::tools::Althing;
+use cluster::wait::PATIENCE;
+use cluster::wait::eventually;
 
 const MIB: usize = 1 << 20;
 const KEYS: usize = 400;
@@ -39,35 +41,35 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let value = Alphanumeric.sample_string(&mut rand::rng(), VALUE_BYTES);
     // A cluster for each, so that the forwarding member has no freed memory of a replica to reuse.
     for check in [check_etcd, check_redis] {
-        let fleet = Fleet::start(althing, &["a", "b", "c", "d"], &[], None)?;
-        fleet.explain(check(&fleet, &value))?;
+        let cluster = super::start(althing, &["a", "b", "c", "d"], &[], None)?;
+        cluster.explain(check(&cluster, &value))?;
     }
     Ok(())
 }
 
-fn check_etcd(fleet: &Fleet, value: &str) -> anyhow::Result<()> {
+fn check_etcd(cluster: &Cluster, value: &str) -> anyhow::Result<()> {
     let outsider = eventually(|| {
-        fleet.althing(0).output("keyspace create events --replicas 3")?;
-        fleet.etcdctl(EVENTS, 0).run("get key")?;
-        fleet.outsider(EVENTS)
+        cluster.althing(0).output("keyspace create events --replicas 3")?;
+        cluster.etcdctl(EVENTS, 0)?.run("get key")?;
+        cluster.outsider(EVENTS)
     })?;
-    let (runtime, host) = (tokio::runtime::Runtime::new()?, fleet.port(EVENTS, (outsider + 1) % 4));
+    let (runtime, host) = (tokio::runtime::Runtime::new()?, cluster.port(EVENTS, (outsider + 1) % 4));
     let mut kv = runtime.block_on(connect(host))?;
     for index in 0..KEYS {
         let (key, value) = (format!("key{index}").into(), value.to_owned().into());
         let put = PutRequest { key, value, ..PutRequest::default() };
         eventually(|| Ok(runtime.block_on(kv.put(put.clone()))?))?;
     }
-    measure(fleet, outsider, "one etcd range", (fleet.port(EVENTS, outsider), range), value)
+    measure(cluster, outsider, "one etcd range", (cluster.port(EVENTS, outsider), range), value)
 }
 
-fn check_redis(fleet: &Fleet, value: &str) -> anyhow::Result<()> {
+fn check_redis(cluster: &Cluster, value: &str) -> anyhow::Result<()> {
     let outsider = eventually(|| {
-        fleet.althing(0).output("keyspace create second --model redis --replicas 3")?;
-        Connection::open(fleet.port(SECOND, 0))?.call("set key0 first")?;
-        fleet.outsider(SECOND)
+        cluster.althing(0).output("keyspace create second --model redis --replicas 3")?;
+        Connection::open(cluster.port(SECOND, 0))?.call("set key0 first")?;
+        cluster.outsider(SECOND)
     })?;
-    let host = fleet.port(SECOND, (outsider + 1) % 4);
+    let host = cluster.port(SECOND, (outsider + 1) % 4);
     for index in 0..KEYS {
         eventually(|| {
             let mut redis = Connection::open(host)?;
@@ -75,22 +77,22 @@ fn check_redis(fleet: &Fleet, value: &str) -> anyhow::Result<()> {
             redis.read_text()
         })?;
     }
-    measure(fleet, outsider, "Redis SCAN and MGET", (fleet.port(SECOND, outsider), scan_and_get), value)?;
-    measure(fleet, outsider, "one RDB file", (fleet.port("default", outsider), download), value)
+    measure(cluster, outsider, "Redis SCAN and MGET", (cluster.port(SECOND, outsider), scan_and_get), value)?;
+    measure(cluster, outsider, "one RDB file", (cluster.port("default", outsider), download), value)
 }
 
 /// Runs a scan through `member`, at full speed and then slowly.
 fn measure(
-    fleet: &Fleet,
+    cluster: &Cluster,
     member: usize,
     what: &str,
     (port, scan): (u16, Scan),
     value: &str,
 ) -> anyhow::Result<()> {
-    let pid = fleet.cluster.pid(member).context("the member does not run")?;
+    let pid = cluster.pid(member).context("the member does not run")?;
     let resident = resident_bytes(pid)?;
     for (client, port) in [("fast", port), ("slow", slow_relay(port)?)] {
-        let (elections, received) = (leader_changes(fleet)?, consensus_bytes(fleet, member)?);
+        let (elections, received) = (leader_changes(cluster)?, consensus_bytes(cluster, member)?);
         let (started, mut peak) = (Instant::now(), resident);
         thread::scope(|scope| {
             let scanning = scope.spawn(|| scan(port, value));
@@ -103,7 +105,7 @@ fn measure(
         .with_context(|| format!("{what}, {client} client"))?;
         let (seconds, growth) = (started.elapsed().as_secs_f64(), peak - resident);
         let (elections, received) =
-            (leader_changes(fleet)? - elections, consensus_bytes(fleet, member)? - received);
+            (leader_changes(cluster)? - elections, consensus_bytes(cluster, member)? - received);
         println!(
             "placement: {what}, {client} client: {} MiB forwarded in {seconds:.1} s, {elections} changes of leader, memory +{} MiB, \
              {} KiB on group 0's connections",
@@ -159,7 +161,7 @@ fn scan_and_get(port: u16, value: &str) -> anyhow::Result<()> {
 
 fn download(port: u16, _: &str) -> anyhow::Result<()> {
     let mut stream = TcpStream::connect(("127.0.0.1", port))?;
-    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.set_read_timeout(Some(PATIENCE))?;
     write!(
         stream,
         "GET /althing/v1/redis/second/rdb HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
@@ -197,18 +199,18 @@ fn resident_bytes(pid: u32) -> anyhow::Result<usize> {
 }
 
 /// Of all groups, as all members have seen them.
-fn leader_changes(fleet: &Fleet) -> anyhow::Result<usize> {
+fn leader_changes(cluster: &Cluster) -> anyhow::Result<usize> {
     let names = ["etcd_server_leader_changes_seen_total", "althing_group_leader_changes_total"];
-    fleet.all().into_iter().flat_map(|member| names.map(|name| total(fleet, member, name))).sum()
+    cluster.all().into_iter().flat_map(|member| names.map(|name| total(cluster, member, name))).sum()
 }
 
-fn consensus_bytes(fleet: &Fleet, member: usize) -> anyhow::Result<usize> {
-    total(fleet, member, "etcd_network_peer_received_bytes_total")
+fn consensus_bytes(cluster: &Cluster, member: usize) -> anyhow::Result<usize> {
+    total(cluster, member, "etcd_network_peer_received_bytes_total")
 }
 
 /// The sum of a metric's samples.
-fn total(fleet: &Fleet, member: usize, name: &str) -> anyhow::Result<usize> {
-    let page = eventually(|| http::get(("127.0.0.1", fleet.port("default", member)), "/metrics"))?;
+fn total(cluster: &Cluster, member: usize, name: &str) -> anyhow::Result<usize> {
+    let page = eventually(|| http::get(("127.0.0.1", cluster.port("default", member)), "/metrics"))?;
     let samples = page.lines().filter(|line| line.starts_with(name));
     let values: Vec<f64> = samples.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
     ensure!(!values.is_empty(), "there is no metric {name}");

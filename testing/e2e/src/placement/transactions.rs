@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context, ensure};
 
-use super::fleet::{Client, EVENTS, Fleet, SECOND};
-use crate::keyspaces::setup::eventually;
+use super::{EVENTS, SECOND};
+use cluster::Client;
+use cluster::Cluster;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 /// [`EVENTS`] is on three of the members, and [`SECOND`] on the fourth. So wherever the coordinator is, it lacks one of them.
 const ZONES: [&str; 4] = ["a", "a", "b", "c"];
@@ -17,37 +19,40 @@ const ZONES: [&str; 4] = ["a", "a", "b", "c"];
 const EXIT_ABORTED: i32 = 1;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut fleet = Fleet::start(althing, &ZONES, &[], None)?;
-    let outcome = create(&fleet)
-        .and_then(|()| isolation(&fleet))
-        .and_then(|()| faults(&mut fleet))
-        .and_then(|()| rights(&fleet));
-    fleet.explain(outcome)
+    let mut cluster = super::start(althing, &ZONES, &[], None)?;
+    let outcome = create(&cluster)
+        .and_then(|()| isolation(&cluster))
+        .and_then(|()| faults(&mut cluster))
+        .and_then(|()| rights(&cluster));
+    cluster.explain(outcome)
 }
 
-fn create(fleet: &Fleet) -> anyhow::Result<()> {
-    let admin = fleet.althing(0);
+fn create(cluster: &Cluster) -> anyhow::Result<()> {
+    let admin = cluster.althing(0);
     for (keyspace, options) in [("system", ""), (EVENTS, " --replicas 3"), (SECOND, " --replicas 1")] {
         eventually(|| {
             admin.output(&format!("keyspace create {keyspace}{options}"))?;
-            admin.prints(&format!("keyspace show {keyspace}"), "ready")
+            admin.mentions(&format!("keyspace show {keyspace}"), "ready")
         })?;
     }
-    let (outsider, hosts) = (fleet.outsider(EVENTS)?, fleet.voters(SECOND, 0)?.concat());
+    let (outsider, hosts) = (cluster.outsider(EVENTS)?, cluster.voters(SECOND, 0)?.concat());
     ensure!(hosts == [outsider], "a member hosts both keyspaces");
     Ok(())
 }
 
-fn isolation(fleet: &Fleet) -> anyhow::Result<()> {
-    let admin = fleet.althing(0);
+fn isolation(cluster: &Cluster) -> anyhow::Result<()> {
+    let admin = cluster.althing(0);
     eventually(|| admin.run("tx run --in events --put k=first --in second --put k=first"))?;
     for (keyspace, other) in [(EVENTS, SECOND), (SECOND, EVENTS)] {
         admin.is_refused(&format!("tx run --in {other} --put no=1 --in {keyspace} --absent k"), "check")?;
         let id = admin.run("tx begin")?;
-        admin.prints(&format!("tx exec {id} --in {keyspace} --get k --in {other} --put no=1"), "first")?;
-        fleet.etcdctl(keyspace, 0).run("put k changed")?;
+        admin.mentions(&format!("tx exec {id} --in {keyspace} --get k --in {other} --put no=1"), "first")?;
+        cluster.etcdctl(keyspace, 0)?.run("put k changed")?;
         admin.is_refused(&format!("tx commit {id}"), "was changed after")?;
-        ensure!(fleet.etcdctl(other, 0).run("get no")?.is_empty(), "an aborted transaction wrote to {other}");
+        ensure!(
+            cluster.etcdctl(other, 0)?.run("get no")?.is_empty(),
+            "an aborted transaction wrote to {other}"
+        );
     }
     println!("placement: transactions read, validate and write keyspaces that the coordinator does not host");
     Ok(())
@@ -83,18 +88,18 @@ impl Load {
     }
 }
 
-fn faults(fleet: &mut Fleet) -> anyhow::Result<()> {
-    let (load, clients) = (&Load::default(), [fleet.althing(2), fleet.althing(3)]);
+fn faults(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let (load, clients) = (&Load::default(), [cluster.althing(2), cluster.althing(3)]);
     std::thread::scope(|scope| {
         for client in &clients {
             scope.spawn(move || load.drive(client));
         }
-        let outcome = kill_each_and_drain(fleet, load);
+        let outcome = kill_each_and_drain(cluster, load);
         load.is_stopped.store(true, Ordering::Relaxed);
         outcome
     })?;
     let keys_of = |keyspace| -> anyhow::Result<BTreeSet<String>> {
-        let listed = fleet.etcdctl(keyspace, 0).run("get t/ --prefix --keys-only")?;
+        let listed = cluster.etcdctl(keyspace, 0)?.run("get t/ --prefix --keys-only")?;
         Ok(listed.split_whitespace().map(str::to_owned).collect())
     };
     // A linearizable read waits for prepared branches, so it also shows that none is left.
@@ -109,20 +114,22 @@ fn faults(fleet: &mut Fleet) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn kill_each_and_drain(fleet: &mut Fleet, load: &Load) -> anyhow::Result<()> {
-    for member in fleet.all() {
+fn kill_each_and_drain(cluster: &mut Cluster, load: &Load) -> anyhow::Result<()> {
+    for member in cluster.all() {
         load.await_commits()?;
-        fleet.kill(&[member])?;
-        fleet.restart(&[member])?;
+        cluster.kill(&[member])?;
+        cluster.restart(&[member])?;
     }
     load.await_commits()?;
-    let only_host = eventually(|| fleet.voters(SECOND, 0)?.concat().pop().context("it has no voter"))?;
-    eventually(|| fleet.althing(0).prints(&format!("members drain {}", fleet.name(only_host)), "drained"))?;
+    let only_host = eventually(|| cluster.voters(SECOND, 0)?.concat().pop().context("it has no voter"))?;
+    eventually(|| {
+        cluster.althing(0).mentions(&format!("members drain {}", cluster.name(only_host)), "drained")
+    })?;
     load.await_commits()
 }
 
-fn rights(fleet: &Fleet) -> anyhow::Result<()> {
-    let client = fleet.althing(0);
+fn rights(cluster: &Cluster) -> anyhow::Result<()> {
+    let client = cluster.althing(0);
     for line in [
         "user add root:secret",
         "user grant-role root root",
@@ -132,7 +139,7 @@ fn rights(fleet: &Fleet) -> anyhow::Result<()> {
         "user grant-role ann own",
         "auth enable",
     ] {
-        fleet.etcdctl("default", 0).run(line)?;
+        cluster.etcdctl("default", 0)?.run(line)?;
     }
     client.run("--user ann:hers tx run --in events --put ann/k=1 --in second --put ann/k=1")?;
     for keyspace in [EVENTS, SECOND] {

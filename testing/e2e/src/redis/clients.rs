@@ -6,7 +6,9 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use super::deployment::{Deployment, SECOND};
+use super::members;
+use super::members::SECOND;
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
 
 const PYTHON_PACKAGES: [&str; 3] = ["redis==8.2.1", "celery==5.7.*", "packaging"];
@@ -15,16 +17,16 @@ const NODE_PACKAGES: [&str; 2] = ["bullmq@6.9", "ioredis@6.2"];
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let (python, node_modules) =
         (tools::python_with("redis-clients", &PYTHON_PACKAGES)?, tools::node_modules_with(&NODE_PACKAGES)?);
-    let mut deployment = Deployment::start(althing, 3)?;
-    deployment.create_second("--shards 3").with_context(|| format!("cannot create {SECOND}"))?;
-    let ports = [&deployment.ports, &deployment.second_ports]
+    let mut cluster = members::start(althing, 3)?;
+    members::create_second(&cluster, "--shards 3").with_context(|| format!("cannot create {SECOND}"))?;
+    let ports = [&cluster.ports("redis"), &cluster.ports(SECOND)]
         .map(|ports| ports.iter().map(u16::to_string).collect::<Vec<_>>().join(","));
     for name in ["redis_py.py", "celery_jobs.py"] {
         print!("{}", tools::run(Command::new(&python).arg("-B").arg(script(name)).args(&ports))?);
     }
     let mut node = Command::new("node");
     node.env("NODE_PATH", node_modules.join("node_modules")).arg(script("bullmq.js")).args(&ports);
-    kill_leader_during(&mut node, &mut deployment)
+    kill_leader_during(&mut node, &mut cluster)
 }
 
 pub(super) fn script(name: &str) -> PathBuf {
@@ -32,12 +34,12 @@ pub(super) fn script(name: &str) -> PathBuf {
 }
 
 /// Kills the leader when the program prints `kill`, and leaves it dead.
-fn kill_leader_during(program: &mut Command, deployment: &mut Deployment) -> anyhow::Result<()> {
-    let (leader, mut was_killed) = (deployment.leader()?, false);
+fn kill_leader_during(program: &mut Command, cluster: &mut Cluster) -> anyhow::Result<()> {
+    let (leader, mut was_killed) = (members::leader(cluster)?, false);
     let mut child = program.stdout(Stdio::piped()).spawn()?;
     for line in BufReader::new(child.stdout.take().context("no output")?).lines() {
         match line?.as_str() {
-            "kill" => was_killed = deployment.kill(&[leader]).is_ok(),
+            "kill" => was_killed = cluster.kill(&[leader]).is_ok(),
             line => println!("{line}"),
         }
     }

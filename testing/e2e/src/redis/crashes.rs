@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::ensure;
 
-use super::deployment::Deployment;
+use super::members;
 use super::programs;
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
 use workloads::Running;
 use workloads::redis::Structures;
@@ -18,12 +19,11 @@ const PACE: Duration = Duration::from_millis(10);
 const PROGRESS: u64 = 15;
 
 pub(super) fn run(althing: &Althing, rounds: u32) -> anyhow::Result<()> {
-    let mut deployment = Deployment::start(althing, 3)?;
-    let ports = deployment.ports.clone();
+    let mut cluster = members::start(althing, 3)?;
+    let ports = cluster.ports("redis");
     ensure!(redis_cli(ports[0], &["set", "greeting", "hello"])? == "OK");
-    let mut load =
-        Running::start("redis", Structures { keyspace: "redis", pause: PACE }, &deployment.cluster);
-    (0..rounds).try_for_each(|_| inject_faults(&mut deployment, &mut load))?;
+    let mut load = Running::start("redis", Structures { keyspace: "redis", pause: PACE }, &cluster);
+    (0..rounds).try_for_each(|_| inject_faults(&mut cluster, &mut load))?;
     let summary = load.finish()?;
     for port in ports {
         ensure!(redis_cli(port, &["get", "greeting"])? == "hello");
@@ -38,14 +38,14 @@ fn redis_cli(port: u16, args: &[&str]) -> anyhow::Result<String> {
         .to_owned())
 }
 
-fn inject_faults(deployment: &mut Deployment, load: &mut Running) -> anyhow::Result<()> {
-    load.await_progress(&deployment.cluster.running(), PROGRESS)?;
-    let leader = deployment.leader()?;
-    deployment.kill(&[leader])?;
-    load.await_progress(&deployment.cluster.running(), PROGRESS)?;
-    deployment.restart(&[leader])?;
-    load.await_progress(&deployment.cluster.running(), PROGRESS)?;
-    deployment.kill(&[0, 1, 2])?;
-    deployment.restart(&[0, 1, 2])?;
-    load.await_progress(&deployment.cluster.running(), PROGRESS)
+fn inject_faults(cluster: &mut Cluster, load: &mut Running) -> anyhow::Result<()> {
+    load.await_progress(&cluster.running(), PROGRESS)?;
+    let leader = members::leader(cluster)?;
+    cluster.kill(&[leader])?;
+    load.await_progress(&cluster.running(), PROGRESS)?;
+    members::restart(cluster, &[leader])?;
+    load.await_progress(&cluster.running(), PROGRESS)?;
+    cluster.kill(&[0, 1, 2])?;
+    members::restart(cluster, &[0, 1, 2])?;
+    load.await_progress(&cluster.running(), PROGRESS)
 }

@@ -2,11 +2,14 @@
 
 use anyhow::ensure;
 
-use super::deployment::{Deployment, eventually};
+use super::members;
+use super::members::SECOND;
+use cluster::Cluster;
 use cluster::redis::{Connection, Reply};
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
-type Check = fn(&mut Deployment) -> anyhow::Result<()>;
+type Check = fn(&mut Cluster) -> anyhow::Result<()>;
 
 const CHECKS: [(&str, Check); 8] = [
     ("messages, keyspace events and invalidations reach other members", events_cross_members),
@@ -23,9 +26,9 @@ const CHECKS: [(&str, Check); 8] = [
 ];
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut deployment = Deployment::start(althing, 3)?;
+    let mut cluster = members::start(althing, 3)?;
     for (claim, check) in CHECKS {
-        check(&mut deployment).map_err(|error| error.context(claim))?;
+        check(&mut cluster).map_err(|error| error.context(claim))?;
         println!("redis: {claim}");
     }
     Ok(())
@@ -37,9 +40,9 @@ fn receives(connection: &mut Connection, expected: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn events_cross_members(deployment: &mut Deployment) -> anyhow::Result<()> {
+fn events_cross_members(cluster: &mut Cluster) -> anyhow::Result<()> {
     let (mut writer, mut subscriber, mut cache) =
-        (deployment.connect(0)?, deployment.connect(1)?, deployment.connect(1)?);
+        (cluster.redis("redis", 0)?, cluster.redis("redis", 1)?, cluster.redis("redis", 1)?);
     cache.call(&format!("client tracking on redirect {}", subscriber.call("client id")?))?;
     for channel in ["news", "__keyevent@0__:expired", "__redis__:invalidate"] {
         subscriber.call(&format!("subscribe {channel}"))?;
@@ -54,8 +57,8 @@ fn events_cross_members(deployment: &mut Deployment) -> anyhow::Result<()> {
     receives(&mut subscriber, "message __redis__:invalidate cached")
 }
 
-fn block_on(deployment: &Deployment, member: usize) -> anyhow::Result<Connection> {
-    let (mut waiter, mut observer) = (deployment.connect(member)?, deployment.connect(member)?);
+fn block_on(cluster: &Cluster, member: usize) -> anyhow::Result<Connection> {
+    let (mut waiter, mut observer) = (cluster.redis("redis", member)?, cluster.redis("redis", member)?);
     waiter.send_lines(&["blpop jobs 0"])?;
     eventually(|| {
         ensure!(observer.info("blocked_clients")? == "1", "the client does not block");
@@ -64,20 +67,19 @@ fn block_on(deployment: &Deployment, member: usize) -> anyhow::Result<Connection
     Ok(waiter)
 }
 
-fn blocked_clients(deployment: &mut Deployment) -> anyhow::Result<()> {
-    let leader = deployment.leader()?;
+fn blocked_clients(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let leader = members::leader(cluster)?;
     let (doomed, survivor) = ((leader + 1) % 3, (leader + 2) % 3);
-    let (_first_in_line, mut second_in_line) =
-        (block_on(deployment, doomed)?, block_on(deployment, survivor)?);
-    deployment.kill(&[doomed])?;
-    deployment.connect(leader)?.call("rpush jobs only")?;
+    let (_first_in_line, mut second_in_line) = (block_on(cluster, doomed)?, block_on(cluster, survivor)?);
+    cluster.kill(&[doomed])?;
+    cluster.redis("redis", leader)?.call("rpush jobs only")?;
     receives(&mut second_in_line, "jobs only")?;
-    deployment.restart(&[doomed])
+    members::restart(cluster, &[doomed])
 }
 
-fn eviction(deployment: &mut Deployment) -> anyhow::Result<()> {
+fn eviction(cluster: &mut Cluster) -> anyhow::Result<()> {
     const LIMIT: u64 = 200_000;
-    let (mut writer, mut reader) = (deployment.connect(0)?, deployment.connect(1)?);
+    let (mut writer, mut reader) = (cluster.redis("redis", 0)?, cluster.redis("redis", 1)?);
     writer
         .call(&format!("config set maxmemory {LIMIT} maxmemory-policy allkeys-lfu maxmemory-samples 10"))?;
     writer.call("set favourite 1")?;
@@ -101,8 +103,8 @@ fn eviction(deployment: &mut Deployment) -> anyhow::Result<()> {
     writer.call("config set maxmemory 0").map(drop)
 }
 
-fn stalled_subscriber(deployment: &mut Deployment) -> anyhow::Result<()> {
-    let (mut subscriber, mut publisher) = (deployment.connect(0)?, deployment.connect(0)?);
+fn stalled_subscriber(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let (mut subscriber, mut publisher) = (cluster.redis("redis", 0)?, cluster.redis("redis", 0)?);
     subscriber.call("subscribe flood")?;
     // The script makes the megabyte, so that the log need not hold it.
     let publish =
@@ -114,23 +116,23 @@ fn stalled_subscriber(deployment: &mut Deployment) -> anyhow::Result<()> {
     })
 }
 
-fn memory_durability(deployment: &mut Deployment) -> anyhow::Result<()> {
-    deployment.create_second("--durability memory --reads quorum --quota 1MiB")?;
-    Connection::open(deployment.second_ports[0])?.call("set cached yes")?;
-    deployment.kill(&[0, 1, 2])?;
-    deployment.restart(&[0, 1, 2])?;
-    let value = eventually(|| Connection::open(deployment.second_ports[1])?.call("get cached"))?;
+fn memory_durability(cluster: &mut Cluster) -> anyhow::Result<()> {
+    members::create_second(cluster, "--durability memory --reads quorum --quota 1MiB")?;
+    Connection::open(cluster.port(SECOND, 0))?.call("set cached yes")?;
+    cluster.kill(&[0, 1, 2])?;
+    members::restart(cluster, &[0, 1, 2])?;
+    let value = eventually(|| Connection::open(cluster.port(SECOND, 1))?.call("get cached"))?;
     ensure!(value == "yes", "the key holds {value:?}");
     Ok(())
 }
 
 /// In the keyspace that `memory_durability` created.
-fn quota(deployment: &mut Deployment) -> anyhow::Result<()> {
-    let default = deployment.connect(0)?.info("althing_quota")?;
+fn quota(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let default = cluster.redis("redis", 0)?.info("althing_quota")?;
     ensure!(default == (2_u64 << 30).to_string(), "the default quota is {default}");
-    let mut writer = Connection::open(deployment.second_ports[0])?;
+    let mut writer = Connection::open(cluster.port(SECOND, 0))?;
     writer.call("setrange big 2000000 x")?;
-    for port in &deployment.second_ports {
+    for port in &cluster.ports(SECOND) {
         Connection::open(*port)?
             .expect("set more 1", "OOM command not allowed when used memory > the keyspace's quota")?;
     }
@@ -139,8 +141,8 @@ fn quota(deployment: &mut Deployment) -> anyhow::Result<()> {
     writer.expect("set more 1", "OK")
 }
 
-fn users(deployment: &mut Deployment) -> anyhow::Result<()> {
-    let mut client = deployment.connect(1)?;
+fn users(cluster: &mut Cluster) -> anyhow::Result<()> {
+    let mut client = cluster.redis("redis", 1)?;
     for line in [
         "user add root:secret",
         "user grant-role root root",
@@ -151,7 +153,7 @@ fn users(deployment: &mut Deployment) -> anyhow::Result<()> {
         "user grant-role app app",
         "auth enable",
     ] {
-        deployment.althing(line)?;
+        cluster.admin().run(line)?;
     }
     eventually(|| client.expect("get app:1", "NOAUTH"))?;
     for (line, expected) in [
@@ -178,9 +180,9 @@ fn users(deployment: &mut Deployment) -> anyhow::Result<()> {
 }
 
 /// With the users that `users` created.
-fn revoked_rights(deployment: &mut Deployment) -> anyhow::Result<()> {
+fn revoked_rights(cluster: &mut Cluster) -> anyhow::Result<()> {
     let log_in = |credentials: &str| {
-        let mut connection = deployment.connect(1)?;
+        let mut connection = cluster.redis("redis", 1)?;
         connection.call(&format!("auth {credentials}")).map(|_| connection)
     };
     let (mut idle, mut subscriber, mut waiter, mut cache) =
@@ -195,7 +197,7 @@ fn revoked_rights(deployment: &mut Deployment) -> anyhow::Result<()> {
         Ok(())
     })?;
 
-    deployment.althing("--user root:secret role revoke-permission app app: --prefix")?;
+    cluster.admin().run("--user root:secret role revoke-permission app app: --prefix")?;
     for (name, connection) in
         [("subscriber", &mut subscriber), ("waiter", &mut waiter), ("cache", &mut cache)]
     {

@@ -2,33 +2,36 @@
 
 use anyhow::{Context, ensure};
 
-use super::deployment::{Deployment, SECOND, eventually, wait_until_serving};
+use super::members;
+use super::members::{SECOND, wait_until_serving};
+use cluster::Cluster;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut deployment = Deployment::start(althing, 4)?;
-    deployment.create_second("--replicas 3")?;
-    let (hosts, others): (Vec<usize>, Vec<usize>) = (0..4).partition(|member| is_host(&deployment, *member));
+    let mut cluster = members::start(althing, 4)?;
+    members::create_second(&cluster, "--replicas 3")?;
+    let (hosts, others): (Vec<usize>, Vec<usize>) = (0..4).partition(|member| is_host(&cluster, *member));
     let [other] = others[..] else { anyhow::bail!("the members {hosts:?} host the keyspace") };
-    let port = deployment.second_ports[other];
+    let port = cluster.port(SECOND, other);
     let mut subscriber = Connection::open(port)?;
     subscriber.expect("subscribe news", "subscribe news 1")?;
 
     let mut count = increment(port, 0)?;
     for host in &hosts {
-        deployment.kill(&[*host])?;
+        cluster.kill(&[*host])?;
         count = increment(port, count)?;
-        deployment.restart(&[*host])?;
-        wait_until_serving(&deployment.second_ports)?;
+        members::restart(&mut cluster, &[*host])?;
+        wait_until_serving(&cluster.ports(SECOND))?;
     }
     // It may have missed a message when the host that its member used was killed.
     ensure!(subscriber.call("ping").is_err(), "the subscriber is still connected");
 
     let mut lasting = Connection::open(port)?;
-    deployment.althing(&format!("members drain {}", deployment.cluster.nodes[hosts[0]].name))?;
-    eventually(|| is_host(&deployment, other).then_some(()).context("the shard has not arrived"))?;
-    count = increment(deployment.second_ports[hosts[0]], count)?;
+    cluster.admin().run(&format!("members drain {}", cluster.nodes[hosts[0]].name))?;
+    eventually(|| is_host(&cluster, other).then_some(()).context("the shard has not arrived"))?;
+    count = increment(cluster.port(SECOND, hosts[0]), count)?;
     lasting.expect("get count", &count.to_string())?;
     println!(
         "redis: a member without a replica serves on when any host is killed, and when the shard moves to it"
@@ -37,8 +40,8 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
 }
 
 /// Whether Sentinel names a member as the master or as a replica.
-fn is_host(deployment: &Deployment, member: usize) -> bool {
-    let port = deployment.second_ports[member];
+fn is_host(cluster: &Cluster, member: usize) -> bool {
+    let port = cluster.port(SECOND, member);
     let lists_port = |subcommand: &str| {
         let listed =
             Connection::open(port).and_then(|mut it| it.call(&format!("sentinel {subcommand} {SECOND}")));

@@ -2,9 +2,9 @@
 
 mod clients;
 mod crashes;
-pub mod deployment;
 mod features;
 mod forwarding;
+pub mod members;
 pub mod programs;
 mod redis_py;
 mod reshard_faults;

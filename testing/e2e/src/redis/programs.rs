@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::Context;
 
-use super::deployment::wait_until_serving;
+use super::members::wait_until_serving;
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::tools::{install, run, tools_dir};

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-use super::deployment::Deployment;
+use super::members;
 use super::programs::{self, Redis};
 use cluster::tools::{self, Althing};
 
@@ -66,14 +66,10 @@ pub(super) fn install() -> anyhow::Result<(PathBuf, PathBuf)> {
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let (python, source) = install()?;
-    let (redis, mut deployment) = (Redis::start(&[])?, Deployment::start(althing, 1)?);
+    let (redis, mut cluster) = (Redis::start(&[])?, members::start(althing, 1)?);
     let (theirs, ours) =
-        (pytest(&python, &source, redis.port)?, pytest(&python, &source, deployment.ports[0])?);
-    ensure!(
-        deployment.cluster.exit_status(0)?.is_none(),
-        "the member ended:\n{}",
-        deployment.cluster.log_tail(0)
-    );
+        (pytest(&python, &source, redis.port)?, pytest(&python, &source, cluster.port("redis", 0))?);
+    ensure!(cluster.exit_status(0)?.is_none(), "the member ended:\n{}", cluster.log_tail(0));
     let missing: Vec<_> = theirs.passed.difference(&ours.passed).collect();
     for test in &missing {
         let reason = ours.failures.iter().find(|line| line.contains(&format!("{test} - ")));

@@ -6,10 +6,13 @@ use std::process::Command;
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
-use super::deployment::{Deployment, SECOND, eventually};
+use super::members;
+use super::members::SECOND;
 use super::resharding::Running;
+use cluster::Cluster;
 use cluster::redis::Connection;
 use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 
 /// A key of the first of two shards: slot 685.
 const STAYING: &str = "t3";
@@ -26,19 +29,19 @@ const TO_THIRD: &str = "t42";
 const LARGE_BYTES: usize = 64 << 20;
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut deployment = Deployment::start(althing, 3)?;
-    held_up(&deployment)?;
-    back_to_one_shard(&mut deployment)?;
-    drop(deployment);
+    let mut cluster = members::start(althing, 3)?;
+    held_up(&cluster)?;
+    back_to_one_shard(&mut cluster)?;
+    drop(cluster);
     lost_steps(althing)
 }
 
 /// Stops the host of the target while a large key is being copied to it.
-fn held_up(deployment: &Deployment) -> anyhow::Result<()> {
-    deployment.create_second("--shards 2 --replicas 1")?;
-    let (source, target) = (leader_of(deployment, LARGE)?, leader_of(deployment, STAYING)?);
+fn held_up(cluster: &Cluster) -> anyhow::Result<()> {
+    members::create_second(cluster, "--shards 2 --replicas 1")?;
+    let (source, target) = (leader_of(cluster, LARGE)?, leader_of(cluster, STAYING)?);
     ensure!(source != target, "one member hosts both shards");
-    let port = deployment.second_ports[source];
+    let port = cluster.port(SECOND, source);
     let mut client = Connection::open(port)?;
     client.call(&format!("setrange {LARGE} {} x", LARGE_BYTES - 1))?;
 
@@ -51,19 +54,19 @@ fn held_up(deployment: &Deployment) -> anyhow::Result<()> {
     wait_until_blocked(&mut client, 3)?;
 
     let reshard = Running::start(
-        deployment.command().args(["--json", "keyspace", "reshard", SECOND, "--shards", "1"]),
+        cluster.admin().bare().args(["--json", "keyspace", "reshard", SECOND, "--shards", "1"]),
     )?;
     // Unlike a command, a script does not wait for a frozen key that it has not declared.
     let probe = format!("eval redis.call('del','{{{LARGE}}}probe') 1 {LATE}");
     eventually(|| client.expect(&probe, "ERR Script attempted to access a non local key"))?;
-    deployment.cluster.signal(target, Signal::STOP)?;
+    cluster.signal(target, Signal::STOP)?;
     for _ in 0..2 {
         client.expect(&format!("del {{{LARGE}}}probe"), "TRYAGAIN")?;
     }
     client.expect(&format!("strlen {LARGE}"), &LARGE_BYTES.to_string())?;
     client.expect(&format!("client unblock {unblocked_id}"), "1")?;
     ensure!(unblocked.read_text()? == "nil");
-    deployment.cluster.signal(target, Signal::CONT)?;
+    cluster.signal(target, Signal::CONT)?;
 
     // This key has moved, which the catalog records only after the large one.
     let transaction = eventually(|| watched_write(port, EARLY))?;
@@ -79,12 +82,12 @@ fn held_up(deployment: &Deployment) -> anyhow::Result<()> {
 }
 
 /// Plain and Sentinel clients of a keyspace that had two shards.
-fn back_to_one_shard(deployment: &mut Deployment) -> anyhow::Result<()> {
-    deployment.althing("keyspace reshard redis --shards 2")?;
-    deployment.althing("keyspace reshard redis --shards 1")?;
-    let leader = deployment.leader()?;
-    let follower = (leader + 1) % deployment.ports.len();
-    let mut client = deployment.connect(follower)?;
+fn back_to_one_shard(cluster: &mut Cluster) -> anyhow::Result<()> {
+    cluster.admin().run("keyspace reshard redis --shards 2")?;
+    cluster.admin().run("keyspace reshard redis --shards 1")?;
+    let leader = members::leader(cluster)?;
+    let follower = (leader + 1) % cluster.nodes.len();
+    let mut client = cluster.redis("redis", follower)?;
     eventually(|| client.expect(&format!("mset {STAYING} 1 {LATE} 2"), "OK"))?;
     client.expect("multi", "OK")?;
     client.expect(&format!("incr {STAYING}"), "QUEUED")?;
@@ -92,14 +95,14 @@ fn back_to_one_shard(deployment: &mut Deployment) -> anyhow::Result<()> {
     client.expect("exec", "2 3")?;
 
     client.expect("subscribe +switch-master", "subscribe")?;
-    deployment.kill(&[leader])?;
+    cluster.kill(&[leader])?;
     ensure!(client.read_text()?.starts_with("message +switch-master redis"));
-    deployment.restart(&[leader])?;
+    members::restart(cluster, &[leader])?;
 
-    let mut popper = deployment.connect(follower)?;
+    let mut popper = cluster.redis("redis", follower)?;
     popper.send_lines(&[format!("blpop {{{STAYING}}}list {{{LATE}}}list 0")])?;
-    wait_until_blocked(&mut deployment.connect(follower)?, 1)?;
-    deployment.althing("keyspace reshard redis --shards 2")?;
+    wait_until_blocked(&mut cluster.redis("redis", follower)?, 1)?;
+    cluster.admin().run("keyspace reshard redis --shards 2")?;
     let reply = popper.read()?.flat();
     ensure!(reply.starts_with("CROSSSLOT"), "a wait for keys of two shards ended with {reply}");
     println!("redis: plain and Sentinel clients work after a reshard to one shard");
@@ -108,29 +111,28 @@ fn back_to_one_shard(deployment: &mut Deployment) -> anyhow::Result<()> {
 
 /// Takes shard 0 back to before a reshard, as `repair-quorum` or a power loss without syncs can.
 fn lost_steps(althing: &Althing) -> anyhow::Result<()> {
-    let mut deployment = Deployment::start(althing, 1)?;
-    let shard = deployment.cluster.nodes[0].data_dir.join("groups").join("1");
-    let (earlier, backup) =
-        (deployment.cluster.dir().join("earlier"), deployment.cluster.dir().join("backup.rdb"));
-    deployment.connect(0)?.call(&format!("set {TO_THIRD} outdated"))?;
-    deployment.althing("keyspace reshard redis --shards 2")?;
-    deployment.kill(&[0])?;
+    let mut cluster = members::start(althing, 1)?;
+    let shard = cluster.nodes[0].data_dir.join("groups").join("1");
+    let (earlier, backup) = (cluster.dir().join("earlier"), cluster.dir().join("backup.rdb"));
+    cluster.redis("redis", 0)?.call(&format!("set {TO_THIRD} outdated"))?;
+    cluster.admin().run("keyspace reshard redis --shards 2")?;
+    cluster.kill(&[0])?;
     tools::run(Command::new("cp").arg("-R").arg(&shard).arg(&earlier))?;
-    deployment.restart(&[0])?;
+    members::restart(&mut cluster, &[0])?;
 
-    deployment.althing("keyspace reshard redis --shards 3")?;
-    deployment.connect(0)?.call(&format!("set {TO_THIRD} acknowledged"))?;
-    deployment.kill(&[0])?;
+    cluster.admin().run("keyspace reshard redis --shards 3")?;
+    cluster.redis("redis", 0)?.call(&format!("set {TO_THIRD} acknowledged"))?;
+    cluster.kill(&[0])?;
     fs::remove_dir_all(&shard)?;
     fs::rename(&earlier, &shard)?;
-    deployment.restart(&[0])?;
+    members::restart(&mut cluster, &[0])?;
 
-    let Err(refusal) = deployment.althing("keyspace reshard redis --shards 1") else {
+    let Err(refusal) = cluster.admin().run("keyspace reshard redis --shards 1") else {
         bail!("a reshard ran although two shards own the same slots");
     };
     ensure!(refusal.to_string().contains("shard 0 disagrees"), "{refusal}");
-    deployment.connect(0)?.expect(&format!("get {TO_THIRD}"), "acknowledged")?;
-    tools::run(deployment.command().args(["--keyspace", "redis", "snapshot", "save"]).arg(&backup))?;
+    cluster.redis("redis", 0)?.expect(&format!("get {TO_THIRD}"), "acknowledged")?;
+    tools::run(cluster.admin().bare().args(["--keyspace", "redis", "snapshot", "save"]).arg(&backup))?;
     let saved = String::from_utf8_lossy(&fs::read(&backup)?).into_owned();
     ensure!(
         saved.contains("acknowledged") && !saved.contains("outdated"),
@@ -143,13 +145,13 @@ fn lost_steps(althing: &Althing) -> anyhow::Result<()> {
 }
 
 /// The only member that does not redirect `key` of [`SECOND`].
-fn leader_of(deployment: &Deployment, key: &str) -> anyhow::Result<usize> {
+fn leader_of(cluster: &Cluster, key: &str) -> anyhow::Result<usize> {
     let serves = |member: &usize| {
-        let connection = Connection::open(deployment.second_ports[*member]);
+        let connection = Connection::open(cluster.port(SECOND, *member));
         connection.and_then(|mut it| it.call(&format!("exists {key}"))).is_ok()
     };
     eventually(|| {
-        let mut serving = (0..deployment.second_ports.len()).filter(serves);
+        let mut serving = (0..cluster.nodes.len()).filter(serves);
         serving.next().filter(|_| serving.next().is_none()).context("the members do not agree on a leader")
     })
 }

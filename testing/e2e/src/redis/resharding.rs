@@ -8,7 +8,9 @@ use anyhow::{Context, ensure};
 use serde_json::Value;
 
 use super::clients::script;
-use super::deployment::{Deployment, SECOND};
+use super::members;
+use super::members::SECOND;
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
 
 /// A program whose output is read line by line. It is killed if it is dropped early.
@@ -20,19 +22,18 @@ pub(super) struct Running {
 /// Kills all members in the middle of a reshard from 2 to 4, while a client writes.
 pub(super) fn crash(althing: &Althing) -> anyhow::Result<()> {
     let python = python()?;
-    let mut deployment = Deployment::start(althing, 3)?;
-    deployment.create_second("--shards 2")?;
-    let mut client = Running::start(
-        Command::new(python).arg("-B").arg(script("reshard_load.py")).arg(ports(&deployment)),
-    )?;
+    let mut cluster = members::start(althing, 3)?;
+    members::create_second(&cluster, "--shards 2")?;
+    let mut client =
+        Running::start(Command::new(python).arg("-B").arg(script("reshard_load.py")).arg(ports(&cluster)))?;
     ensure!(client.line()? == "loaded");
 
     let mut reshard = Running::start(
-        deployment.command().args(["--json", "keyspace", "reshard", SECOND, "--shards", "4"]),
+        cluster.admin().bare().args(["--json", "keyspace", "reshard", SECOND, "--shards", "4"]),
     )?;
     let at_kill = reshard.progress_until(|progress| progress["slots_moved"] != 0)?;
-    deployment.kill(&[0, 1, 2])?;
-    deployment.restart(&[0, 1, 2])?;
+    cluster.kill(&[0, 1, 2])?;
+    members::restart(&mut cluster, &[0, 1, 2])?;
     let is_done = |progress: &Value| progress["state"] == "done";
     let last = if is_done(&at_kill) { at_kill.clone() } else { reshard.progress_until(is_done)? };
     ensure!(last["shards"] == 4 && last["slots_moved"] == 8192, "the reshard ended with {last}");
@@ -50,16 +51,11 @@ pub(super) fn crash(althing: &Althing) -> anyhow::Result<()> {
 
 /// Uses a keyspace through members that do not host it, and reshards it up and down under waiting and subscribed clients.
 pub(super) fn features(althing: &Althing) -> anyhow::Result<()> {
-    let (python, deployment) = (python()?, Deployment::start(althing, 3)?);
-    deployment.create_second("--replicas 1")?;
+    let (python, cluster) = (python()?, members::start(althing, 3)?);
+    members::create_second(&cluster, "--replicas 1")?;
     let mut check = Command::new(python);
-    check.arg("-B").arg(script("reshard_features.py")).arg(ports(&deployment));
-    print!(
-        "{}",
-        tools::run(
-            check.arg(&althing.binary).arg(deployment.cluster.endpoints()).arg(deployment.cluster.dir())
-        )?
-    );
+    check.arg("-B").arg(script("reshard_features.py")).arg(ports(&cluster));
+    print!("{}", tools::run(check.arg(&althing.binary).arg(cluster.endpoints()).arg(cluster.dir()))?);
     Ok(())
 }
 
@@ -67,8 +63,8 @@ fn python() -> anyhow::Result<PathBuf> {
     tools::python_with("python-redis-cluster", &["redis==8.2.1"])
 }
 
-fn ports(deployment: &Deployment) -> String {
-    deployment.second_ports.iter().map(u16::to_string).collect::<Vec<_>>().join(",")
+fn ports(cluster: &Cluster) -> String {
+    cluster.ports(SECOND).iter().map(u16::to_string).collect::<Vec<_>>().join(",")
 }
 
 impl Running {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::ensure;
 
-use super::deployment::Deployment;
+use super::members;
 use super::programs;
 use cluster::tools::{self, Althing};
 
@@ -145,10 +145,10 @@ fn run_files<'f>(
 
 /// Runs a file against a new member, prints the tests that fail, and counts those that pass.
 fn run_file(althing: &Althing, source: &Path, file: &str, base_port: usize) -> anyhow::Result<usize> {
-    let mut deployment = Deployment::start(althing, 1)?;
+    let mut cluster = members::start(althing, 1)?;
     let mut command = Command::new("tclsh");
     // The suite empties its `tests/tmp` when it starts, so each file gets a copy.
-    let directory = deployment.cluster.dir();
+    let directory = cluster.dir();
     tools::run(Command::new("cp").arg("--recursive").arg(source.join("tests")).arg(directory))?;
     command.current_dir(directory).env("TERM", "dumb").arg("tests/test_helper.tcl");
     command.args(["--baseport", &base_port.to_string(), "--portcount", "10", "--clients", "1"]);
@@ -156,7 +156,7 @@ fn run_file(althing: &Althing, source: &Path, file: &str, base_port: usize) -> a
         "--host",
         "127.0.0.1",
         "--port",
-        &deployment.ports[0].to_string(),
+        &cluster.port("redis", 0).to_string(),
         "--single",
         &format!("unit/{file}"),
     ]);
@@ -181,10 +181,6 @@ fn run_file(althing: &Althing, source: &Path, file: &str, base_port: usize) -> a
         report += &format!("\n    {line}\n        {reason:.200}");
     }
     println!("{report}");
-    ensure!(
-        deployment.cluster.exit_status(0)?.is_none(),
-        "{file} ended the member:\n{}",
-        deployment.cluster.log_tail(0)
-    );
+    ensure!(cluster.exit_status(0)?.is_none(), "{file} ended the member:\n{}", cluster.log_tail(0));
     Ok(passed)
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use anyhow::ensure;
 use tls::testing::{Authority, Wish};
 
-use super::deployment::eventually;
 use super::programs;
 use crate::memcached;
 use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 use cluster::{Cluster, free_ports};
 
 const USERS: [&str; 7] = [

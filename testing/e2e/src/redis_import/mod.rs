@@ -6,12 +6,15 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-use crate::redis::deployment::{Deployment, SECOND, eventually};
+use crate::redis::members;
+use crate::redis::members::SECOND;
 use crate::redis::programs;
+use cluster::Cluster;
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
+use cluster::wait::eventually;
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)";
 
@@ -50,8 +53,8 @@ struct Redis {
 /// # Errors
 /// If data differs, or Redis cannot be installed.
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
-    let deployment = Deployment::start(althing, 1)?;
-    let directory = deployment.cluster.dir();
+    let cluster = members::start(althing, 1)?;
+    let directory = cluster.dir();
     let mut source = Redis::start(directory, "source.rdb")?;
     source.connection.send([vec!["eval", FILL, "0"], vec!["function", "load", LIBRARY]])?;
     source.connection.read_text().and_then(|_| source.connection.read_text())?;
@@ -61,18 +64,18 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     }
 
     let url = format!("redis://:p%40ss@127.0.0.1:{}", source.port);
-    refuses(&deployment, &format!("import {}", url.replace("%40", "a")), "WRONGPASS")?;
-    print!("{}", deployment.althing(&format!("import {url}"))?);
-    refuses(&deployment, &format!("import {url}"), "is not empty")?;
+    refuses(&cluster, &format!("import {}", url.replace("%40", "a")), "WRONGPASS")?;
+    println!("{}", cluster.admin().run(&format!("import {url}"))?);
+    refuses(&cluster, &format!("import {url}"), "is not empty")?;
     ensure!(
-        fingerprint_of_backup(&deployment, "redis")? == source.fingerprint()?,
+        fingerprint_of_backup(&cluster, "redis")? == source.fingerprint()?,
         "the data changed on its way"
     );
     println!("a running Redis was imported, and Redis loads the backup with the same digest");
 
-    deployment.althing(&format!("keyspace create {SECOND} --model redis --shards 3"))?;
+    cluster.admin().run(&format!("keyspace create {SECOND} --model redis --shards 3"))?;
     refuses(
-        &deployment,
+        &cluster,
         &format!("--keyspace {SECOND} import {}", directory.join("redis.rdb").display()),
         "only database 0",
     )?;
@@ -84,10 +87,10 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut bytes = fs::read(&file)?;
     *bytes.iter_mut().rev().nth(100).context("the file is short")? ^= 1;
     fs::write(&damaged, bytes)?;
-    refuses(&deployment, &format!("--keyspace {SECOND} import {}", damaged.display()), "checksum")?;
-    deployment.althing(&format!("--keyspace {SECOND} import {}", file.display()))?;
+    refuses(&cluster, &format!("--keyspace {SECOND} import {}", damaged.display()), "checksum")?;
+    cluster.admin().run(&format!("--keyspace {SECOND} import {}", file.display()))?;
     ensure!(
-        fingerprint_of_backup(&deployment, SECOND)? == one_database,
+        fingerprint_of_backup(&cluster, SECOND)? == one_database,
         "the data changed on its way through shards"
     );
     println!(
@@ -95,26 +98,27 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     );
 
     let backup = directory.join("all");
-    deployment.connect(0)?.call("config set maxmemory 1gb")?;
-    deployment.althing(&format!("snapshot save --all {}", backup.display()))?;
-    let restored = Deployment::start(althing, 1)?;
-    restored.althing(&format!("snapshot restore {}", backup.display()))?;
-    restored.connect(0)?.expect("config get maxmemory", "maxmemory 1073741824")?;
+    cluster.redis("redis", 0)?.call("config set maxmemory 1gb")?;
+    cluster.admin().run(&format!("snapshot save --all {}", backup.display()))?;
+    let restored = members::start(althing, 1)?;
+    restored.admin().run(&format!("snapshot restore {}", backup.display()))?;
+    restored.redis("redis", 0)?.expect("config get maxmemory", "maxmemory 1073741824")?;
     ensure!(fingerprint_of_backup(&restored, SECOND)? == one_database, "the data changed in a restore");
     println!("a backup of all keyspaces restores their shards, keys and settings");
     Ok(())
 }
 
-fn refuses(deployment: &Deployment, line: &str, expected: &str) -> anyhow::Result<()> {
-    let error = deployment.althing(line).err().with_context(|| format!("`{line}` succeeded"))?;
+fn refuses(cluster: &Cluster, line: &str, expected: &str) -> anyhow::Result<()> {
+    let error = cluster.admin().run(line).err().with_context(|| format!("`{line}` succeeded"))?;
     ensure!(error.to_string().contains(expected), "{error}");
     Ok(())
 }
 
-fn fingerprint_of_backup(deployment: &Deployment, keyspace: &str) -> anyhow::Result<Vec<String>> {
-    let (directory, file) = (deployment.cluster.dir(), format!("{keyspace}.rdb"));
-    deployment
-        .althing(&format!("--keyspace {keyspace} snapshot save {}", directory.join(&file).display()))?;
+fn fingerprint_of_backup(cluster: &Cluster, keyspace: &str) -> anyhow::Result<Vec<String>> {
+    let (directory, file) = (cluster.dir(), format!("{keyspace}.rdb"));
+    cluster
+        .admin()
+        .run(&format!("--keyspace {keyspace} snapshot save {}", directory.join(&file).display()))?;
     Redis::start(directory, &file)?.fingerprint()
 }
 

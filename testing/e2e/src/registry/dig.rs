@@ -5,9 +5,13 @@ use std::process::Command;
 use anyhow::ensure;
 use serde_json::json;
 
-use super::setup::{Registry, conda_program, dig, eventually, get, put, with_log};
+use super::setup;
+use super::setup::{conda_program, dig, get, put};
 use cluster::free_ports;
+use cluster::process::Process;
+use cluster::process::with_log;
 use cluster::tools::Althing;
+use cluster::wait::until_ok;
 
 const QUESTIONS: [&str; 17] = [
     "web.service.consul A",
@@ -31,10 +35,11 @@ const QUESTIONS: [&str; 17] = [
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let program = conda_program("consul")?;
-    let registry = Registry::start(althing)?;
+    let registry = setup::start(althing)?;
     let ports: Vec<u16> = free_ports(3)?.into_iter().flat_map(<[u16; 2]>::from).collect();
     let flags = ["http", "dns", "server", "serf-lan", "serf-wan"].into_iter().zip(&ports);
-    let (_consul, log) = registry.spawn(
+    let (_consul, log) = Process::logged(
+        registry.dir(),
         Command::new(program)
             .args(["agent", "-dev", "-bind=127.0.0.1", "-hcl=disable_update_check=true", "-grpc-port=-1"])
             .args(flags.map(|(name, port)| format!("-{name}-port={port}"))),
@@ -43,14 +48,14 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         ensure!(get(ports[0], "/v1/catalog/nodes")? != json!([]), "its catalog is empty");
         Ok(())
     };
-    with_log(&log, eventually("Consul has started", has_leader))?;
+    with_log(&log, until_ok("Consul has started", has_leader))?;
     fill(ports[0])?;
-    fill(registry.http_port(0))?;
+    fill(registry.port("default", 0))?;
 
     // Both copy registrations to their DNS servers in the background.
-    eventually("both give the same answers", || {
+    until_ok("both give the same answers", || {
         for question in QUESTIONS {
-            let (expected, found) = (ask(ports[1], question)?, ask(registry.dns_port(1), question)?);
+            let (expected, found) = (ask(ports[1], question)?, ask(registry.port("dns", 1), question)?);
             ensure!(expected == found, "dig {question}:\nConsul  {expected:?}\nAlthing {found:?}");
         }
         Ok(())

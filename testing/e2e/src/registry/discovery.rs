@@ -7,21 +7,26 @@ use std::process::Command;
 use anyhow::ensure;
 use serde_json::{Value, json};
 
-use super::setup::{Backend, Registry, await_backends, conda_program, eventually, get, put, with_log};
+use super::setup;
+use super::setup::{Backend, await_backends, conda_program, get, put};
 use cluster::free_ports;
+use cluster::process::Process;
+use cluster::process::with_log;
 use cluster::tools::Althing;
+use cluster::wait::until_ok;
 
 const JOBS: [&str; 2] = ["consul_sd", "http_sd"];
 
 pub fn prometheus(althing: &Althing) -> anyhow::Result<()> {
     let program = conda_program("prometheus")?;
-    let registry = Registry::start(althing)?;
+    let registry = setup::start(althing)?;
     let (blue, green) = (Backend::start("blue")?, Backend::start("green")?);
-    registry.register(&blue, &["scrape"])?;
+    blue.register(&registry, &["scrape"])?;
 
-    let (dir, port) = (registry.cluster.dir(), free_ports(1)?[0].0);
-    fs::write(dir.join("prometheus.yaml"), prometheus_config(registry.http_port(1)).to_string())?;
-    let (_prometheus, log) = registry.spawn(
+    let (dir, port) = (registry.dir(), free_ports(1)?[0].0);
+    fs::write(dir.join("prometheus.yaml"), prometheus_config(registry.port("default", 1)).to_string())?;
+    let (_prometheus, log) = Process::logged(
+        registry.dir(),
         Command::new(program)
             .current_dir(dir)
             .args(["--config.file=prometheus.yaml", &format!("--web.listen-address=127.0.0.1:{port}")]),
@@ -29,8 +34,8 @@ pub fn prometheus(althing: &Althing) -> anyhow::Result<()> {
     with_log(&log, await_targets(port, "blue"))?;
     println!("ok   Prometheus scrapes a registered instance, by consul_sd and by http_sd");
 
-    registry.register(&green, &["scrape"])?;
-    put(registry.http_port(0), "/v1/agent/service/deregister/blue", &Value::Null)?;
+    green.register(&registry, &["scrape"])?;
+    put(registry.port("default", 0), "/v1/agent/service/deregister/blue", &Value::Null)?;
     with_log(&log, await_targets(port, "green"))?;
     println!("ok   both follow a registration and a deregistration");
     Ok(())
@@ -59,7 +64,7 @@ fn prometheus_config(port: u16) -> Value {
 /// Waits until each job has one target, which is `id` and has been scraped.
 fn await_targets(port: u16, id: &str) -> anyhow::Result<()> {
     let expected: BTreeSet<String> = JOBS.iter().map(|job| json!([job, id, "up"]).to_string()).collect();
-    eventually(&format!("Prometheus scrapes only {id}"), || {
+    until_ok(&format!("Prometheus scrapes only {id}"), || {
         let answer = get(port, "/api/v1/targets")?;
         let targets = answer["data"]["activeTargets"].as_array().into_iter().flatten();
         let describe =
@@ -76,13 +81,14 @@ pub fn traefik(althing: &Althing) -> anyhow::Result<()> {
     for (mode, options) in
         [("polling", &["refreshinterval=1s"][..]), ("watching", &["refreshinterval=1h", "watch=true"])]
     {
-        let registry = Registry::start(althing)?;
+        let registry = setup::start(althing)?;
         let port = free_ports(1)?[0].0;
-        let address = format!("endpoint.address=127.0.0.1:{}", registry.http_port(1));
+        let address = format!("endpoint.address=127.0.0.1:{}", registry.port("default", 1));
         let provider = ["exposedbydefault=false", &address].into_iter().chain(options.iter().copied());
-        let (_traefik, log) = registry.spawn(
+        let (_traefik, log) = Process::logged(
+            registry.dir(),
             Command::new(&program)
-                .current_dir(registry.cluster.dir())
+                .current_dir(registry.dir())
                 .args(["--global.checknewversion=false", "--global.sendanonymoususage=false"])
                 .arg(format!("--entrypoints.web.address=127.0.0.1:{port}"))
                 .args(provider.map(|option| format!("--providers.consulcatalog.{option}"))),
@@ -90,8 +96,8 @@ pub fn traefik(althing: &Althing) -> anyhow::Result<()> {
 
         let (blue, green) = (Backend::start("blue")?, Backend::start("green")?);
         let tags = ["traefik.enable=true", "traefik.http.routers.web.rule=Host(`web.test`)"];
-        registry.register(&blue, &tags)?;
-        registry.register(&green, &tags)?;
+        blue.register(&registry, &tags)?;
+        green.register(&registry, &tags)?;
         with_log(&log, await_backends(port, "web.test", &["blue", "green"]))?;
         blue.fail();
         with_log(&log, await_backends(port, "web.test", &["green"]))?;

@@ -12,7 +12,7 @@ use std::process::Command;
 use clap::ValueEnum;
 
 use cluster::tools::{self, Althing};
-use setup::{Registry, script};
+use setup::script;
 
 const NODE_PACKAGES: &[&str] = &["consul@2.0.1"];
 
@@ -64,9 +64,9 @@ pub fn run(althing: &Althing, options: &RegistryOptions) -> anyhow::Result<()> {
 
 fn npm(althing: &Althing) -> anyhow::Result<()> {
     let modules = tools::node_modules_with(NODE_PACKAGES)?.join("node_modules");
-    let registry = Registry::start(althing)?;
+    let registry = setup::start(althing)?;
     let mut node = Command::new("node");
-    node.env("NODE_PATH", modules).arg(script("npm_consul.js")).arg(registry.http_port(1).to_string());
+    node.env("NODE_PATH", modules).arg(script("npm_consul.js")).arg(registry.port("default", 1).to_string());
     print!("{}", tools::run(&mut node)?);
     Ok(())
 }

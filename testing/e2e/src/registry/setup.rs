@@ -2,83 +2,32 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use serde_json::{Value, json};
 
-use cluster::process::Process;
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
+use cluster::wait::until_ok;
 
-/// Only reached if a check fails.
-const TIMEOUT: Duration = Duration::from_secs(90);
-const POLL_EVERY: Duration = Duration::from_millis(200);
 const CONDA_PACKAGES: &[&str] = &["consul=1.7.3", "traefik=3.7.1", "prometheus=2.34"];
 
 pub const PY_CONSUL: &str = "py-consul==1.8.0";
 
-/// Three members, each with a DNS port, whose checks may reach loopback.
-pub struct Registry {
-    pub cluster: Cluster,
-    dns_ports: Vec<u16>,
-}
-
-impl Registry {
-    pub fn start(althing: &Althing) -> anyhow::Result<Registry> {
-        let ports = free_ports(6)?;
-        let (member_ports, spare) = ports.split_at(3);
-        let dns_ports: Vec<u16> = spare.iter().map(|(port, _)| *port).collect();
-        let mut cluster =
-            Cluster::plan_at(althing, member_ports)?.with_flags(&["--allow-outbound=127.0.0.1".to_owned()]);
-        for (node, port) in cluster.nodes.iter_mut().zip(&dns_ports) {
-            node.flags = vec![format!("--listen=dns=127.0.0.1:{port}")];
-        }
-        let registry = Registry { cluster: cluster.started()?, dns_ports };
-        for member in 0..3 {
-            eventually("the registry answers", || get(registry.http_port(member), "/v1/catalog/nodes"))?;
-        }
-        Ok(registry)
+/// Starts three members, each with a DNS port, whose checks may reach loopback.
+pub fn start(althing: &Althing) -> anyhow::Result<Cluster> {
+    let cluster = Cluster::plan(althing, 3)?
+        .with_flags(&["--allow-outbound=127.0.0.1"])
+        .with_ports(&["dns"])?
+        .started()?;
+    for port in cluster.ports("default") {
+        until_ok("the registry answers", || get(port, "/v1/catalog/nodes"))?;
     }
-
-    pub fn http_port(&self, member: usize) -> u16 {
-        self.cluster.nodes[member].client_port
-    }
-
-    pub fn dns_port(&self, member: usize) -> u16 {
-        self.dns_ports[member]
-    }
-
-    /// Registers a backend as an instance of `web`, with an HTTP check.
-    pub fn register(&self, backend: &Backend, tags: &[&str]) -> anyhow::Result<()> {
-        let check = json!({ "HTTP": format!("http://127.0.0.1:{}/health", backend.port), "Interval": "1s" });
-        let definition =
-            json!({ "Name": "web", "ID": backend.name, "Port": backend.port, "Tags": tags, "Check": check });
-        put(self.http_port(0), "/v1/agent/service/register", &definition)
-    }
-
-    /// Starts a program whose output goes to a file, which a failure can quote.
-    pub fn spawn(&self, command: &mut Command) -> anyhow::Result<(Process, PathBuf)> {
-        spawn_logged(self.cluster.dir(), command)
-    }
-}
-
-pub fn spawn_logged(dir: &Path, command: &mut Command) -> anyhow::Result<(Process, PathBuf)> {
-    let (file, log) = tempfile::Builder::new().suffix(".log").tempfile_in(dir)?.keep()?;
-    Ok((Process::start(command.stdout(file.try_clone()?).stderr(file))?, log))
-}
-
-/// Adds the end of a program's log to an error.
-pub fn with_log<T>(log: &Path, result: anyhow::Result<T>) -> anyhow::Result<T> {
-    result.with_context(|| {
-        let text = std::fs::read_to_string(log).unwrap_or_default();
-        let lines: Vec<&str> = text.lines().collect();
-        format!("the client's log ends with:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
-    })
+    Ok(cluster)
 }
 
 /// An HTTP server that answers with its name. When unhealthy it fails only `/health`, so that only the registry can tell.
@@ -106,6 +55,14 @@ impl Backend {
         Ok(backend)
     }
 
+    /// Registers it as an instance of `web`, with an HTTP check.
+    pub fn register(&self, cluster: &Cluster, tags: &[&str]) -> anyhow::Result<()> {
+        let check = json!({ "HTTP": format!("http://127.0.0.1:{}/health", self.port), "Interval": "1s" });
+        let definition =
+            json!({ "Name": "web", "ID": self.name, "Port": self.port, "Tags": tags, "Check": check });
+        put(cluster.port("default", 0), "/v1/agent/service/register", &definition)
+    }
+
     pub fn fail(&self) {
         self.is_healthy.store(false, Ordering::Relaxed);
     }
@@ -124,7 +81,7 @@ fn answer(mut stream: TcpStream, name: &str, is_healthy: bool) -> std::io::Resul
 
 /// Waits until ten requests through a proxy are answered by exactly these backends.
 pub fn await_backends(proxy_port: u16, host: &str, expected: &[&str]) -> anyhow::Result<()> {
-    eventually(&format!("requests for {host} reach {expected:?}"), || {
+    until_ok(&format!("requests for {host} reach {expected:?}"), || {
         let request = || curl(proxy_port, "/", &["--header", &format!("Host: {host}")]);
         let mut names = (0..10).map(|_| request()).collect::<anyhow::Result<Vec<_>>>()?;
         names.sort();
@@ -132,17 +89,6 @@ pub fn await_backends(proxy_port: u16, host: &str, expected: &[&str]) -> anyhow:
         ensure!(names == expected, "they reach {names:?}");
         Ok(())
     })
-}
-
-/// Repeats an attempt until it succeeds.
-pub fn eventually<T>(what: &str, mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(POLL_EVERY),
-            result => return result.with_context(|| format!("waited in vain until {what}")),
-        }
-    }
 }
 
 pub fn get(port: u16, path: &str) -> anyhow::Result<Value> {

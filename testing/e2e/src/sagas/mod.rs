@@ -2,16 +2,14 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::Signal;
 
+use cluster::Cluster;
 use cluster::tools::{self, Althing};
-use cluster::{Cluster, http};
 
 const PACKAGES: &[&str] = &["dtmcli==1.7.7.0"];
-const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the suite.
 ///
@@ -21,13 +19,7 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let python = tools::python_with("python-dtmcli", PACKAGES)?;
     let flags = ["--allow-outbound", "127.0.0.1"].map(str::to_owned);
     let mut cluster = Cluster::plan(althing, althing.nodes())?.with_flags(&flags).started()?;
-    tools::run(Command::new(&althing.binary).args([
-        "--endpoints",
-        &cluster.endpoints(),
-        "keyspace",
-        "create",
-        "system",
-    ]))?;
+    cluster.admin().run("keyspace create system")?;
 
     let mut script = Command::new(python)
         .arg(tools::scripts_dir().join("clients/python_dtmcli.py"))
@@ -42,24 +34,16 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
         match line.strip_prefix("fault: ") {
             None => continue,
             Some("kill the leader") => drop(cluster.stop(leader(&cluster)?, Signal::KILL)?),
-            Some("kill all members") => restart_all(&mut cluster)?,
+            Some("kill all members") => {
+                cluster.kill(&cluster.running())?;
+                cluster.restart(&cluster.all())?;
+            }
             Some(other) => bail!("unknown fault: {other}"),
         }
         writeln!(answers, "{}", follower_url(&cluster)?)?;
     }
     ensure!(script.wait()?.success(), "the dtmcli script failed");
     Ok(())
-}
-
-fn restart_all(cluster: &mut Cluster) -> anyhow::Result<()> {
-    let all = 0..cluster.nodes.len();
-    for index in all.clone() {
-        if cluster.pid(index).is_some() {
-            cluster.stop(index, Signal::KILL)?;
-        }
-    }
-    all.clone().try_for_each(|index| cluster.spawn(index))?;
-    all.into_iter().try_for_each(|index| cluster.wait_until_serving(index))
 }
 
 /// The API of a running member that does not drive the transactions.
@@ -72,16 +56,5 @@ fn follower_url(cluster: &Cluster) -> anyhow::Result<String> {
 
 /// Waits until a member drives the transactions.
 fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
-    let deadline = Instant::now() + LEADER_TIMEOUT;
-    let is_leader = |port| {
-        http::get(("127.0.0.1", port), "/metrics")
-            .is_ok_and(|page| page.contains("\nalthing_dtm_is_leader 1\n"))
-    };
-    loop {
-        if let Some(index) = cluster.nodes.iter().position(|node| is_leader(node.client_port)) {
-            return Ok(index);
-        }
-        ensure!(Instant::now() < deadline, "no member drives the transactions:\n{}", cluster.log_tail(0));
-        std::thread::sleep(Duration::from_millis(200));
-    }
+    cluster.explain(cluster.member_with("althing_dtm_is_leader "))
 }

@@ -9,10 +9,11 @@ use anyhow::{Context, ensure};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use self::setup::{Stage, ensure_chain, eventually, spans, title};
+use self::setup::{Stage, ensure_chain, spans, title};
 use cluster::http::call;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
+use cluster::wait::eventually;
 
 const SYNC_DELAY_US: u64 = 300_000;
 
@@ -67,7 +68,7 @@ fn one_trace(stage: &Stage) -> anyhow::Result<()> {
 
 /// Both go to a member that does not lead, so the context has to reach the leader. It is lost to a saga if that takes too long.
 fn branches(stage: &Stage) -> anyhow::Result<()> {
-    let follower = || anyhow::Ok((stage.leader_of("system")? + 1) % stage.cluster.nodes.len());
+    let follower = || anyhow::Ok((stage.cluster.leader_of("system")? + 1) % stage.cluster.nodes.len());
     let operations = json!({ "operations": [{ "keyspace": "default", "put": "orders/2", "value": "desk" }] });
     eventually(|| {
         let (id, status) = stage.post_traced(follower()?, "/althing/v1/transactions", &operations)?;
@@ -148,7 +149,7 @@ fn slow_disks(stage: &Stage) -> anyhow::Result<()> {
 /// The leader's own sync is fast, so only the followers' spans can explain the time.
 fn slow_followers(stage: &Stage) -> anyhow::Result<()> {
     eventually(|| {
-        let leader = stage.leader_of("default")?;
+        let leader = stage.cluster.leader_of("default")?;
         let _slow = slow_down(stage, (0..stage.cluster.nodes.len()).filter(|member| *member != leader))?;
         let mut ids = Vec::new();
         // The followers add their spans after the answer, so later writes give them time.

@@ -3,7 +3,6 @@
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -11,10 +10,10 @@ use serde_json::{Value, json};
 use cluster::http::{Connection, call};
 use cluster::process::Process;
 use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 use cluster::{Cluster, free_ports};
 
 const PACKAGES: &[&str] = &["opentelemetry-sdk==1.*", "opentelemetry-exporter-otlp==1.*"];
-const WAIT_MAX: Duration = Duration::from_secs(60);
 
 /// Dropping it kills every process.
 pub struct Stage {
@@ -25,7 +24,6 @@ pub struct Stage {
     pub backend: u16,
     /// The first member's Redis port.
     pub redis: u16,
-    binary: PathBuf,
     python: PathBuf,
     processes: Vec<Process>,
 }
@@ -56,7 +54,6 @@ impl Stage {
             standalone_gateway: *standalone_gateway,
             backend: *backend,
             redis: *redis,
-            binary: althing.binary.clone(),
             python,
             processes: vec![backend_process],
         };
@@ -68,18 +65,6 @@ impl Stage {
     /// A member's client port.
     pub fn port(&self, member: usize) -> u16 {
         self.cluster.nodes[member].client_port
-    }
-
-    /// The place of the member that leads a keyspace.
-    pub fn leader_of(&self, keyspace: &str) -> anyhow::Result<usize> {
-        let series = format!("althing_group_is_leader{{keyspace=\"{keyspace}\"");
-        let leads = |member: &usize| {
-            let page = call(self.port(*member), "GET /metrics", "").unwrap_or_default();
-            page.lines().any(|line| line.starts_with(&series) && line.ends_with(" 1"))
-        };
-        eventually(|| {
-            (0..self.cluster.nodes.len()).find(leads).with_context(|| format!("{keyspace} has no leader"))
-        })
     }
 
     /// Sends a request through a gateway with OpenTelemetry's SDK, and returns its trace id.
@@ -100,7 +85,7 @@ impl Stage {
     /// The output of `althing trace`.
     pub fn trace(&self, arguments: &[&str]) -> anyhow::Result<String> {
         tools::run(
-            Command::new(&self.binary)
+            Command::new(self.cluster.program())
                 .args(["--endpoints", &self.cluster.endpoints(), "trace"])
                 .args(arguments),
         )
@@ -113,7 +98,7 @@ impl Stage {
 
     fn start_standalone(&mut self) -> anyhow::Result<()> {
         let dir = self.cluster.dir();
-        let mut command = Command::new(&self.binary);
+        let mut command = Command::new(self.cluster.program());
         command.args([
             "gateway",
             "--threads=1",
@@ -138,17 +123,6 @@ impl Stage {
             eventually(|| call(gateway, "GET /", ""))?;
         }
         Ok(())
-    }
-}
-
-/// Repeats `attempt` until it succeeds.
-pub fn eventually<T>(mut attempt: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
-    let deadline = Instant::now() + WAIT_MAX;
-    loop {
-        match attempt() {
-            Err(_) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(100)),
-            result => return result,
-        }
     }
 }
 

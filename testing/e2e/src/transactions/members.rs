@@ -1,6 +1,5 @@
 //! An Althing cluster that coordinates transactions.
 
-use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use anyhow::{Context, bail, ensure};
@@ -17,7 +16,6 @@ pub struct Members {
     pub cluster: Cluster,
     /// A client of each member.
     pub apis: Vec<Api>,
-    binary: PathBuf,
 }
 
 impl Members {
@@ -30,7 +28,7 @@ impl Members {
         let cluster =
             cluster.with_flags(&["--allow-outbound=127.0.0.1".to_owned()]).with_flags(flags).started()?;
         let apis = cluster.nodes.iter().map(|node| Api::new(node.client_port)).collect();
-        let members = Members { cluster, apis, binary: althing.binary.clone() };
+        let members = Members { cluster, apis };
         members.succeed(&["keyspace", "create", "system"])?;
         Ok(members)
     }
@@ -62,7 +60,7 @@ impl Members {
 
     /// A client command for all members.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(&self.binary);
+        let mut command = Command::new(self.cluster.program());
         command.args(["--endpoints", &self.cluster.endpoints()]).args(arguments);
         command
     }
@@ -97,7 +95,7 @@ impl Members {
     /// # Errors
     /// One does not run.
     pub fn kill_all(&mut self) -> anyhow::Result<()> {
-        (0..self.apis.len()).try_for_each(|index| self.cluster.stop(index, Signal::KILL).map(drop))
+        self.cluster.kill(&self.cluster.all())
     }
 
     /// Starts the members that were killed.
@@ -107,8 +105,7 @@ impl Members {
     pub fn restart(&mut self) -> anyhow::Result<()> {
         let dead: Vec<usize> =
             (0..self.apis.len()).filter(|index| self.cluster.pid(*index).is_none()).collect();
-        dead.iter().try_for_each(|index| self.cluster.spawn(*index))?;
-        dead.iter().try_for_each(|index| self.cluster.wait_until_serving(*index))
+        self.cluster.restart(&dead)
     }
 
     fn run(&self, arguments: &[&str]) -> anyhow::Result<(Output, String)> {

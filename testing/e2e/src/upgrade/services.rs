@@ -161,7 +161,7 @@ impl Upgrade {
         Ok(())
     }
 
-    /// Kills the member that runs `finalize` as soon as another is bound, and then all members as soon as one more group is raised.
+    /// Kills the member that runs `finalize` as soon as another is bound, and then all members as soon as a group is raised.
     fn finalize_with_crashes(&mut self) -> anyhow::Result<()> {
         let identity = self.cluster.nodes[1].data_dir.join("member/identity");
         let unbound = std::fs::read(&identity)?;
@@ -178,11 +178,9 @@ impl Upgrade {
         ensure!(status["finalized"] == false, "the kill came too late to interrupt finalize: {status}");
 
         let mut finalize = self.start_finalize(1)?;
-        let address = self.cluster.nodes[2].address("default");
-        wait::until("finalize raises a group", || {
-            let now = cluster::http::json(address, "GET /althing/v1/upgrade", &Value::Null)?;
-            Ok(raised(&now).1 > raised(&status).1 || finalize.has_ended()?)
-        })?;
+        let is_raising = || Ok(self.cluster.nodes[1].log_since_start().contains("a new version is active"));
+        wait::until("finalize raises a group", is_raising)?;
+        ensure!(!finalize.has_ended()?, "the kill comes too late to interrupt finalize");
         self.crash(&self.cluster.all(), "all members are killed during finalize, and restarted")?;
         self.status()?;
 

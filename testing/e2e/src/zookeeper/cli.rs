@@ -6,9 +6,9 @@ use std::process::Command;
 use anyhow::ensure;
 use regex::Regex;
 
-use super::deployment::Deployment;
 use super::ensemble::{CLI, Ensemble};
 use super::java::FRUGAL_FLAGS;
+use super::members;
 use cluster::tools::Althing;
 
 const COMMANDS: &str = "\
@@ -49,7 +49,7 @@ quit
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let reference = Ensemble::start(1, &FRUGAL_FLAGS, "")?;
     let expected = transcript(&reference.hosts())?;
-    let found = transcript(&Deployment::start(althing, 1)?.hosts())?;
+    let found = transcript(&members::connection_string(&members::start(althing, 1)?))?;
     ensure!(
         expected.iter().any(|line| line == "Created /app/seen"),
         "zkCli.sh fails:\n{}",

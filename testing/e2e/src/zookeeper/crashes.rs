@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::deployment::Deployment;
 use super::java::{FRUGAL_FLAGS, JavaClient};
+use super::members;
 use cluster::tools::Althing;
 
 const MEMBERS: [usize; 3] = [0, 1, 2];
@@ -12,21 +12,22 @@ const ROUNDS: u32 = 4;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
-    let mut deployment = Deployment::start(althing, MEMBERS.len())?;
+    let mut cluster = members::start(althing, MEMBERS.len())?;
     let timeout_ms = SESSION_TIMEOUT.as_millis().to_string();
-    let mut clients = JavaClient::start("Crashes", &FRUGAL_FLAGS, &[&deployment.hosts(), &timeout_ms])?;
+    let mut clients =
+        JavaClient::start("Crashes", &FRUGAL_FLAGS, &[&members::connection_string(&cluster), &timeout_ms])?;
     clients.ask("check")?;
     for round in 1..=ROUNDS {
-        let leader = [deployment.leader()?];
-        deployment.kill(&leader)?;
+        let leader = [members::leader(&cluster)?];
+        cluster.kill(&leader)?;
         println!("the leader was killed: {}", clients.ask("check")?);
-        deployment.restart(&leader)?;
+        members::restart(&mut cluster, &leader)?;
 
         // Time without a leader must not count against a session.
         let outage = if round == 1 { SESSION_TIMEOUT + Duration::from_secs(1) } else { Duration::ZERO };
-        deployment.kill(&MEMBERS)?;
+        cluster.kill(&MEMBERS)?;
         std::thread::sleep(outage);
-        deployment.restart(&MEMBERS)?;
+        members::restart(&mut cluster, &MEMBERS)?;
         println!("all members were killed, and restarted after {outage:?}: {}", clients.ask("check")?);
     }
     println!("an abandoned session expired, and no other: {}", clients.ask("abandon")?);

@@ -1,7 +1,7 @@
 //! The same generated requests go to Debian's ZooKeeper and to Althing (`differential.py`).
 
-use super::deployment::Deployment;
 use super::ensemble::Ensemble;
+use super::members;
 use super::script;
 use cluster::tools::Althing;
 
@@ -11,5 +11,5 @@ pub(super) fn run(althing: &Althing, seed: u64) -> anyhow::Result<()> {
     let reference = Ensemble::start(1, &["-XX:TieredStopAtLevel=1", "-Xmx256m"], "forceSync=no\n")?;
     let mut command = script::kazoo("differential.py")?;
     command.args([reference.hosts(), seed.to_string(), REQUESTS.to_string()]);
-    script::run(command, &mut Deployment::start(althing, 1)?)
+    script::run(command, &mut members::start(althing, 1)?)
 }

@@ -7,11 +7,11 @@ use std::process::Command;
 use anyhow::Context;
 use tempfile::TempDir;
 
-use super::deployment::{hosts, mode};
-use crate::redis::deployment::eventually;
+use super::members::{hosts, mode};
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::tools;
+use cluster::wait::eventually;
 
 const CLASS_PATH: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar";
 /// Comes with the package, which has no service.

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use tls::testing::{Authority, Wish};
 
-use super::deployment::Deployment;
+use super::members;
 use super::script;
 use cluster::tools::{self, Althing};
 use cluster::{Cluster, free_ports};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
-    script::run(script::kazoo("features.py")?, &mut Deployment::start(althing, 3)?)?;
+    script::run(script::kazoo("features.py")?, &mut members::start(althing, 3)?)?;
     over_tls(althing)
 }
 

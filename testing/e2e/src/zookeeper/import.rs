@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::deployment::Deployment;
 use super::ensemble::Ensemble;
 use super::java::{FRUGAL_FLAGS, JavaClient};
+use super::members;
+use cluster::Cluster;
 use cluster::tools::Althing;
 
 /// Each value of `snapshot.compression.method`, with the number of servers and whether they have a `dataLogDir`.
@@ -36,35 +37,35 @@ pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
         );
         source.kill();
 
-        let deployment = Deployment::start(althing, 1)?;
+        let cluster = members::start(althing, 1)?;
         let (mut line, mut log_dir) = (format!("import {}", data_dir.display()), data_dir.clone());
         if has_log_dir {
-            refuses(&deployment, &line, "--log-dir")?;
+            refuses(&cluster, &line, "--log-dir")?;
             log_dir.push(LOG_DIR);
             line.push_str(&format!(" --log-dir {}", log_dir.display()));
         }
         for file in [&snapshot, &newest(&log_dir, "log")?] {
-            refuses_damage(&deployment, &line, file)?;
+            refuses_damage(&cluster, &line, file)?;
         }
-        print!("{}: {}", snapshot.file_name().unwrap_or_default().display(), deployment.althing(&line)?);
-        refuses(&deployment, &line, "is not empty")?;
-        println!("  {}", client.ask(&format!("compare {}", deployment.hosts()))?);
+        println!("{}: {}", snapshot.file_name().unwrap_or_default().display(), cluster.admin().run(&line)?);
+        refuses(&cluster, &line, "is not empty")?;
+        println!("  {}", client.ask(&format!("compare {}", members::connection_string(&cluster)))?);
     }
     Ok(())
 }
 
 /// Flips a bit for one attempt. That it has imported nothing shows when the next attempt finds the keyspace empty.
-fn refuses_damage(deployment: &Deployment, line: &str, file: &Path) -> anyhow::Result<()> {
+fn refuses_damage(cluster: &Cluster, line: &str, file: &Path) -> anyhow::Result<()> {
     let sound = fs::read(file)?;
     let mut damaged = sound.clone();
     damaged[200] ^= 1;
     fs::write(file, damaged)?;
-    refuses(deployment, line, &format!("cannot use {}", file.display()))?;
+    refuses(cluster, line, &format!("cannot use {}", file.display()))?;
     Ok(fs::write(file, sound)?)
 }
 
-fn refuses(deployment: &Deployment, line: &str, expected: &str) -> anyhow::Result<()> {
-    let error = deployment.althing(line).err().with_context(|| format!("`{line}` succeeded"))?;
+fn refuses(cluster: &Cluster, line: &str, expected: &str) -> anyhow::Result<()> {
+    let error = cluster.admin().run(line).err().with_context(|| format!("`{line}` succeeded"))?;
     let error = error.to_string();
     // The first line repeats the command.
     ensure!(error.lines().skip(1).any(|line| line.contains(expected)), "{error}");

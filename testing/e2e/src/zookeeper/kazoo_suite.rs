@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::deployment::Deployment;
+use super::members;
 use super::script::{self, KAZOO};
 use cluster::tools::{self, Althing};
 
@@ -53,5 +53,5 @@ pub(super) fn run(althing: &Althing, only: Option<&str>) -> anyhow::Result<()> {
         .arg(only.map_or(LEFT_OUT.to_owned(), |only| format!("({only}) and {LEFT_OUT}")))
         .arg("--pyargs")
         .args(MODULES.map(|module| format!("kazoo.tests.test_{module}")));
-    script::run(command, &mut Deployment::start(althing, 3)?)
+    script::run(command, &mut members::start(althing, 3)?)
 }

@@ -3,16 +3,14 @@
 mod cli;
 mod crashes;
 mod curator;
-pub mod deployment;
 mod differential;
 pub mod ensemble;
 mod features;
 mod import;
 pub mod java;
 mod kazoo_suite;
+pub mod members;
 mod script;
-
-use deployment::Deployment;
 
 use cluster::tools::Althing;
 
@@ -54,7 +52,7 @@ enum Part {
 /// A check fails, or a program is missing.
 pub fn run(althing: &Althing, options: &ZookeeperOptions) -> anyhow::Result<()> {
     options.parts.iter().try_for_each(|part| match part {
-        Part::Smoke => script::run(script::kazoo("smoke.py")?, &mut Deployment::start(althing, 3)?),
+        Part::Smoke => script::run(script::kazoo("smoke.py")?, &mut members::start(althing, 3)?),
         Part::Features => features::run(althing),
         Part::Kazoo => kazoo_suite::run(althing, options.only.as_deref()),
         Part::Cli => cli::run(althing),

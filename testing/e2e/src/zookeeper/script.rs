@@ -1,4 +1,4 @@
-//! Runs a Python script against a deployment. The script kills and starts members by asking over its standard input, which is a
+//! Runs a Python script against a cluster. The script kills and starts members by asking over its standard input, which is a
 //! socket (`control.py`).
 
 use std::io::{BufRead, BufReader, Write};
@@ -9,7 +9,10 @@ use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
 
-use super::deployment::{Deployment, hosts};
+use super::members;
+use super::members::SECOND;
+use super::members::hosts;
+use cluster::Cluster;
 use cluster::tools;
 
 pub(super) const KAZOO: &str = "kazoo==2.11.0";
@@ -27,19 +30,19 @@ pub(super) fn kazoo(script: &str) -> anyhow::Result<Command> {
 }
 
 /// Runs `command` to its end, and does what it asks meanwhile.
-pub(super) fn run(mut command: Command, deployment: &mut Deployment) -> anyhow::Result<()> {
+pub(super) fn run(mut command: Command, cluster: &mut Cluster) -> anyhow::Result<()> {
     let (requests, their_end) = UnixStream::pair()?;
     let mut script = command
-        .env("ALTHING", &deployment.program.binary)
-        .env("ALTHING_TEST_ENDPOINTS", deployment.cluster.endpoints())
-        .env("ALTHING_TEST_HOSTS", deployment.hosts())
-        .env("ALTHING_TEST_SECOND_HOSTS", hosts(&deployment.second_ports))
+        .env("ALTHING", cluster.program())
+        .env("ALTHING_TEST_ENDPOINTS", cluster.endpoints())
+        .env("ALTHING_TEST_HOSTS", members::connection_string(cluster))
+        .env("ALTHING_TEST_SECOND_HOSTS", hosts(&cluster.ports(SECOND)))
         .stdin(OwnedFd::from(their_end))
         .spawn()
         .context("cannot start Python")?;
     // It holds the script's end of the socket, which must close with the script.
     drop(command);
-    let served = serve(&requests, deployment);
+    let served = serve(&requests, cluster);
     if served.is_err() {
         script.kill()?;
     }
@@ -48,22 +51,22 @@ pub(super) fn run(mut command: Command, deployment: &mut Deployment) -> anyhow::
     ensure!(
         status.success(),
         "the script ended with {status}; the first member's log:\n{}",
-        deployment.cluster.log_tail(0)
+        cluster.log_tail(0)
     );
     Ok(())
 }
 
-fn serve(mut socket: &UnixStream, deployment: &mut Deployment) -> anyhow::Result<()> {
+fn serve(mut socket: &UnixStream, cluster: &mut Cluster) -> anyhow::Result<()> {
     for line in BufReader::new(socket).lines() {
         let line = line?;
         let mut words = line.split(' ');
         let verb = words.next().unwrap_or_default();
         let members = words.map(str::parse).collect::<Result<Vec<usize>, _>>()?;
         let answer = match (verb, &members[..]) {
-            ("kill", members) => deployment.kill(members).map(|()| String::new())?,
-            ("start", members) => deployment.restart(members).map(|()| String::new())?,
-            ("leader", []) => deployment.leader()?.to_string(),
-            ("log", [member]) => deployment.cluster.nodes[*member].log.display().to_string(),
+            ("kill", members) => cluster.kill(members).map(|()| String::new())?,
+            ("start", members) => members::restart(cluster, members).map(|()| String::new())?,
+            ("leader", []) => members::leader(cluster)?.to_string(),
+            ("log", [member]) => cluster.nodes[*member].log.display().to_string(),
             _ => bail!("the script asked for {line:?}"),
         };
         writeln!(socket, "{answer}")?;

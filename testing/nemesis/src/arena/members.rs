@@ -20,7 +20,9 @@ use rustix::process::Signal;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Arena, CLIENT_PORT, Process, address};
+use super::launch::PEER_PORT;
+use super::net::host_name;
+use super::{Arena, CLIENT_PORT, address};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -119,22 +121,22 @@ impl Change {
             Step::Hold => return Ok(self.is_released),
             Step::Lead => return Ok(self.ask(arena, lead) || since.elapsed() > LEAD_LIMIT),
             Step::Remove => return Ok(self.ask(arena, remove)),
-            Step::End if arena.nodes[node].pid().is_some() && since.elapsed() < END_LIMIT => {
+            Step::End if arena.cluster.nodes[node].pid().is_some() && since.elapsed() < END_LIMIT => {
                 return Ok(false);
             }
             Step::End => {
                 arena.end(node, Signal::KILL)?;
-                arena.nodes[node].set_member(false);
+                arena.set_member(node, false);
             }
             Step::Empty => {
-                arena.nodes[node].set_member(false);
+                arena.set_member(node, false);
                 arena.end(node, Signal::KILL)?;
                 arena.empty(node)?;
             }
             Step::Add => return Ok(self.ask(arena, |place, to| add(place, to, false))),
             Step::AddLearner => return Ok(self.ask(arena, |place, to| add(place, to, true))),
             Step::Start => {
-                arena.nodes[node].set_member(true);
+                arena.set_member(node, true);
                 arena.revive(node)?;
             }
             Step::Promote => {
@@ -160,12 +162,16 @@ impl Change {
             arena.tally.mended += 1;
             return Ok(true);
         }
-        let has_ended = arena.nodes[node].pid().is_none();
+        let has_ended = arena.cluster.nodes[node].pid().is_none();
         if !has_ended && since.elapsed() < MEND_LIMIT {
             return Ok(false);
         }
         arena.tally.replaced += 1;
-        arena.tally.reports.push(format!("{}: {}", arena.nodes[node].name, last_words(&arena.nodes[node])));
+        arena.tally.reports.push(format!(
+            "{}: {}",
+            arena.cluster.nodes[node].name,
+            last_words(&arena.cluster.nodes[node])
+        ));
         arena.end(node, Signal::KILL)?;
         self.steps.extend([Step::Remove, Step::Empty, Step::Add, Step::Start, Step::Vote]);
         Ok(true)
@@ -205,10 +211,14 @@ impl fmt::Display for Change {
 }
 
 /// The last line of a log that tells of an error.
-fn last_words(process: &Process) -> String {
+fn last_words(process: &cluster::Node) -> String {
     let tail = process.log_tail();
     let words = tail.lines().rev().find(|line| line.contains("ERROR") || line.starts_with("error"));
     words.or_else(|| tail.lines().last()).unwrap_or_default().to_owned()
+}
+
+fn peer_url(node: usize) -> String {
+    format!("http://{}:{PEER_PORT}", host_name(node))
 }
 
 fn channel(node: usize) -> Channel {
@@ -221,7 +231,7 @@ fn channel(node: usize) -> Channel {
 async fn member(place: usize, to: &Channel) -> anyhow::Result<Option<pb::Member>> {
     let request = pb::MemberListRequest { linearizable: true };
     let members = ClusterClient::new(to.clone()).member_list(request).await?.into_inner().members;
-    let url = Process::peer_url(place);
+    let url = peer_url(place);
     Ok(members.into_iter().find(|member| member.peer_urls.contains(&url)))
 }
 
@@ -235,7 +245,7 @@ async fn add(place: usize, to: Channel, is_learner: bool) -> anyhow::Result<()> 
     if member(place, &to).await?.is_some() {
         return Ok(());
     }
-    let request = pb::MemberAddRequest { peer_urls: vec![Process::peer_url(place)], is_learner };
+    let request = pb::MemberAddRequest { peer_urls: vec![peer_url(place)], is_learner };
     ClusterClient::new(to).member_add(request).await?;
     Ok(())
 }

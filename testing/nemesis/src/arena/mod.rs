@@ -6,6 +6,7 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use cluster::tools::{Althing, run};
@@ -15,19 +16,21 @@ use rustix::process::Signal;
 use tokio::runtime::Handle;
 
 mod disks;
+mod launch;
 mod members;
 mod needs;
 mod net;
-mod process;
 mod tally;
 
 pub use disks::{Disk, DiskKind, SmallDisk};
+pub use launch::{CLIENT_PORT, Clock};
 pub use members::{Change, Step};
 pub use needs::Needs;
 pub use net::{Cut, address, face};
-pub use process::{CLIENT_PORT, Clock, Process};
 pub use tally::Tally;
 
+use cluster::Cluster;
+use launch::Launch;
 use net::Net;
 
 use crate::relay::{Addresses, Relay, Tamper};
@@ -35,18 +38,25 @@ use crate::relay::{Addresses, Relay, Tamper};
 /// Sizes of clusters that a run can have.
 pub const NODES_MAX: usize = 7;
 
+/// How long a node may take to start serving while nothing is wrong with the others.
+const START_LIMIT: Duration = Duration::from_secs(30);
+
+/// How long a node may take to end after SIGTERM.
+const END_LIMIT: Duration = Duration::from_secs(15);
+
 const LOCK: &str = "/run/althing-nemesis.lock";
 
 /// The place of a run.
 pub struct Arena {
     /// The nodes, by their place in the ring.
-    pub nodes: Vec<Process>,
+    pub cluster: Cluster,
     /// What their data directories are on.
     pub disks: Vec<Disk>,
     /// How many of the nodes founded the cluster; clients know these. Whoever is beyond comes and goes.
     pub founders: usize,
     /// What was done to files, and what came of it.
     pub tally: Tally,
+    launches: Vec<Launch>,
     /// Changes of members that are under way.
     changes: Vec<Change>,
     runtime: Handle,
@@ -98,7 +108,8 @@ impl Arena {
         let count = founders + usize::from(needs.spare);
         let net = Net::build(count, needs.relay)?;
         let mut arena = Arena {
-            nodes: Vec::new(),
+            cluster: launch::plan(building, count)?,
+            launches: (0..count).map(|node| Launch::new(node, building)).collect::<anyhow::Result<_>>()?,
             disks: Vec::new(),
             founders,
             tally: Tally::default(),
@@ -111,10 +122,10 @@ impl Arena {
         };
         for node in 0..count {
             arena.disks.push(Disk::prepare(needs.disks, node, directory, seed)?);
-            arena.nodes.push(Process::new(node, building, arena.disks[node].data())?);
+            arena.cluster.nodes[node].data_dir = arena.disks[node].data();
         }
         if needs.relay {
-            let secret = |node: usize| (node, arena.nodes[node].data.join("member/key"));
+            let secret = |node: usize| (node, arena.cluster.nodes[node].data_dir.join("member/key"));
             let liars = (founders - building.liars..founders).map(secret).collect();
             arena.relay = Some(Relay::start(building.runtime, count, ADDRESSES, liars, seed)?);
         }
@@ -132,7 +143,7 @@ impl Arena {
     /// # Errors
     /// The system refuses.
     pub fn signal(&mut self, node: usize, signal: Signal) -> anyhow::Result<()> {
-        self.nodes[node].signal(signal)
+        self.cluster.pid(node).map_or(Ok(()), |_| self.cluster.signal(node, signal))
     }
 
     /// Sends a signal that ends node `node`, and waits for its end.
@@ -140,7 +151,16 @@ impl Arena {
     /// # Errors
     /// It does not end.
     pub fn end(&mut self, node: usize, signal: Signal) -> anyhow::Result<()> {
-        self.nodes[node].end(signal)
+        if self.cluster.pid(node).is_none() {
+            return Ok(());
+        }
+        // It may be standing still.
+        [signal, Signal::CONT].into_iter().try_for_each(|signal| self.cluster.signal(node, signal))?;
+        let ended = self.cluster.wait_until_ended_within(END_LIMIT, node);
+        if ended.is_err() {
+            self.cluster.kill(&[node])?;
+        }
+        ended.map(drop).with_context(|| format!("after {signal:?}"))
     }
 
     /// Starts node `node` if it does not run.
@@ -148,7 +168,31 @@ impl Arena {
     /// # Errors
     /// It cannot be started.
     pub fn revive(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes[node].revive()
+        if self.cluster.pid(node).is_some() || self.launches[node].is_out {
+            return Ok(());
+        }
+        self.cluster.nodes[node].launcher = self.launches[node].launcher();
+        self.cluster.spawn(node)
+    }
+
+    /// Sets the clocks of node `node`.
+    ///
+    /// # Errors
+    /// They cannot be set.
+    pub fn set_clock(&mut self, node: usize, clock: Clock) -> anyhow::Result<()> {
+        self.launches[node].set_clock(clock)
+    }
+
+    /// Node `node` is no member from now on, or a new one.
+    fn set_member(&mut self, node: usize, is_member: bool) {
+        self.launches[node].is_out = !is_member;
+        self.cluster.nodes[node].joins = true;
+    }
+
+    /// How node `node` has ended without having been told to; reported once.
+    fn ended_by_itself(&mut self, node: usize) -> Option<ExitStatus> {
+        self.cluster.exit_status(node).ok()??;
+        self.cluster.wait_until_ended(node).ok()
     }
 
     /// Waits until node `node` says that it is healthy.
@@ -156,13 +200,14 @@ impl Arena {
     /// # Errors
     /// It ends, or takes too long.
     pub fn wait_until_serving(&mut self, node: usize) -> anyhow::Result<()> {
-        self.nodes[node].wait_until_serving()
+        let served = self.cluster.wait_until_serving_within(START_LIMIT, node);
+        // The error reports an end, so `ended_by_themselves` must not.
+        served.inspect_err(|_| _ = self.ended_by_itself(node))
     }
 
     /// Nodes whose process has ended without having been told to, each reported once.
     pub fn ended_by_themselves(&mut self) -> Vec<(usize, ExitStatus)> {
-        let nodes = self.nodes.iter_mut().enumerate();
-        nodes.filter_map(|(node, process)| Some((node, process.ended_by_itself()?))).collect()
+        self.cluster.all().into_iter().filter_map(|node| Some((node, self.ended_by_itself(node)?))).collect()
     }
 
     /// Loses these packets from now on, and no others.
@@ -194,7 +239,7 @@ impl Arena {
     /// strace cannot be started.
     pub fn trace(&mut self, victims: &[usize], inject: &str) -> anyhow::Result<()> {
         for &node in victims {
-            if let Some(pid) = self.nodes[node].pid() {
+            if let Some(pid) = self.cluster.nodes[node].pid() {
                 self.tracers[node] = Some(Tracer::attach(pid, inject)?);
             }
         }
@@ -253,7 +298,7 @@ impl Arena {
     /// # Errors
     /// The arena was built without.
     pub fn spare(&self) -> anyhow::Result<usize> {
-        ensure!(self.nodes.len() > self.founders, "the arena was built without a spare node");
+        ensure!(self.cluster.nodes.len() > self.founders, "the arena was built without a spare node");
         Ok(self.founders)
     }
 
@@ -262,7 +307,7 @@ impl Arena {
     /// # Errors
     /// The file system refuses.
     pub fn empty(&self, node: usize) -> anyhow::Result<()> {
-        let data = &self.nodes[node].data;
+        let data = &self.cluster.nodes[node].data_dir;
         if data.exists() {
             run(Command::new("find").arg(data).args(["-mindepth", "1", "-delete"]))?;
         }
@@ -274,15 +319,15 @@ impl Arena {
     }
 }
 
-const ADDRESSES: Addresses = Addresses { node: address, face, port: process::PEER_PORT };
+const ADDRESSES: Addresses = Addresses { node: address, face, port: launch::PEER_PORT };
 
 impl Drop for Arena {
     fn drop(&mut self) {
         self.changes.clear();
         self.tracers.clear();
-        for node in &mut self.nodes {
+        for node in self.cluster.all() {
             // It may have ended already.
-            drop(node.end(Signal::KILL));
+            drop(self.end(node, Signal::KILL));
         }
         self.disks.clear();
         disks::sweep();

@@ -41,13 +41,13 @@ const CLOCK: Kind = Kind {
 };
 
 fn jump(arena: &mut Arena, victims: &[usize], seconds: i64) -> anyhow::Result<()> {
-    victims.iter().try_for_each(|&node| arena.nodes[node].set_clock(Clock::Offset { seconds }))
+    victims.iter().try_for_each(|&node| arena.set_clock(node, Clock::Offset { seconds }))
 }
 
 fn restart(arena: &mut Arena, victims: &[usize], clock: Clock) -> anyhow::Result<()> {
     victims.iter().try_for_each(|&node| {
         arena.end(node, Signal::TERM)?;
-        arena.nodes[node].set_clock(clock)?;
+        arena.set_clock(node, clock)?;
         arena.revive(node)
     })
 }

@@ -85,7 +85,7 @@ fn down(arena: &mut Arena, victims: &[usize], harms: u64, part: &str) -> anyhow:
 
 fn damage(arena: &mut Arena, victims: &[usize], harms: u64, part: &str) -> anyhow::Result<()> {
     for &node in victims {
-        let member = arena.nodes[node].data.join("member");
+        let member = arena.cluster.nodes[node].data_dir.join("member");
         arena.tally.nodes += 1;
         arena.tally.harms += harm(&member.join(part), harms)?;
     }
@@ -103,7 +103,7 @@ fn cut_state(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()>
 
 fn cut_files(arena: &mut Arena, victims: &[usize], part: &str) -> anyhow::Result<()> {
     for &node in victims {
-        let files = files(&arena.nodes[node].data.join("member").join(part));
+        let files = files(&arena.cluster.nodes[node].data_dir.join("member").join(part));
         arena.tally.nodes += 1;
         let mut rng = Rng::keyed(files.len() as u64, &[arena.tally.nodes]);
         if let Some((path, length)) = rng.pick(&files) {

@@ -72,7 +72,7 @@ fn revive_all(arena: &mut Arena, _: &[usize], _: u64) -> anyhow::Result<()> {
 fn back_up(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()> {
     victims.iter().try_for_each(|&node| {
         arena.end(node, Signal::TERM)?;
-        let (data, backup) = (&arena.nodes[node].data, backup(arena, node));
+        let (data, backup) = (&arena.cluster.nodes[node].data_dir, backup(arena, node));
         run(Command::new("rm").arg("-rf").arg(&backup))?;
         run(Command::new("cp").arg("-a").arg(data).arg(&backup))?;
         arena.revive(node)
@@ -83,11 +83,11 @@ fn restore(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()> {
     victims.iter().try_for_each(|&node| {
         arena.end(node, Signal::KILL)?;
         arena.empty(node)?;
-        let data = &arena.nodes[node].data;
+        let data = &arena.cluster.nodes[node].data_dir;
         run(Command::new("cp").arg("-a").arg(backup(arena, node).join(".")).arg(data)).map(drop)
     })
 }
 
 fn backup(arena: &Arena, node: usize) -> PathBuf {
-    arena.nodes[node].log.with_extension("backup")
+    arena.cluster.nodes[node].log.with_extension("backup")
 }

@@ -79,6 +79,6 @@ fn begin(arena: &mut Arena, victims: &[usize], first: &[Step], then: &[Step]) ->
 }
 
 fn release(arena: &mut Arena, _: &[usize], _: u64) -> anyhow::Result<()> {
-    (0..arena.nodes.len()).for_each(|node| arena.release(node));
+    (0..arena.cluster.nodes.len()).for_each(|node| arena.release(node));
     Ok(())
 }

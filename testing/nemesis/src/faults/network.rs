@@ -50,15 +50,20 @@ const NETWORK: Kind =
     Kind { lane: Lane::Network, nodes_min: 3, hold_ms: (2_000, 12_000), heal: heal_all, ..USUAL };
 
 fn partition(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()> {
-    arena.cut(&between(arena.nodes.len(), |from, to| victims.contains(&from) != victims.contains(&to)))
+    arena
+        .cut(&between(arena.cluster.nodes.len(), |from, to| victims.contains(&from) != victims.contains(&to)))
 }
 
 fn mute(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()> {
-    arena.cut(&between(arena.nodes.len(), |from, to| victims.contains(&from) && !victims.contains(&to)))
+    arena.cut(&between(arena.cluster.nodes.len(), |from, to| {
+        victims.contains(&from) && !victims.contains(&to)
+    }))
 }
 
 fn deaf(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()> {
-    arena.cut(&between(arena.nodes.len(), |from, to| !victims.contains(&from) && victims.contains(&to)))
+    arena.cut(&between(arena.cluster.nodes.len(), |from, to| {
+        !victims.contains(&from) && victims.contains(&to)
+    }))
 }
 
 /// The victim is the bridge; the others are split by which side of it they are on.
@@ -79,7 +84,8 @@ fn ring(arena: &mut Arena, _: &[usize], _: u64) -> anyhow::Result<()> {
 }
 
 fn loss(arena: &mut Arena, victims: &[usize], percent: u64) -> anyhow::Result<()> {
-    let mut cuts = between(arena.nodes.len(), |from, to| victims.contains(&from) || victims.contains(&to));
+    let mut cuts =
+        between(arena.cluster.nodes.len(), |from, to| victims.contains(&from) || victims.contains(&to));
     cuts.iter_mut().for_each(|cut| cut.percent = percent);
     arena.cut(&cuts)
 }
