@@ -6,10 +6,9 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster::free_ports;
 use cluster::http::call;
 use cluster::process::Process;
-use cluster::wait;
+use cluster::{free_ports, wait};
 
 const NGINX: &str = "/usr/sbin/nginx";
 const HAPROXY: &str = "/usr/sbin/haproxy";

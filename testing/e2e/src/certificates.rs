@@ -9,12 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use tls::rustls::{ClientConnection, StreamOwned};
 use tls::testing::Authority;
 use tls::{Options, Tls, Version};
-
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 

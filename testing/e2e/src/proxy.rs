@@ -3,9 +3,8 @@
 use std::net::TcpStream;
 use std::process::Command;
 
-use cluster::Cluster;
 use cluster::process::Process;
-use cluster::wait;
+use cluster::{Cluster, wait};
 
 /// Starts a proxy that listens on `endpoint`. Dropping the process kills it.
 pub fn start(cluster: &Cluster, endpoint: &str) -> anyhow::Result<Process> {

@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 use serde_json::Value;
-
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
 
 /// Peer URLs are stored in the data, so ports are fixed. They lie below the range of ephemeral ports.
 const FIRST_PORT: u16 = 4610;

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::tools::LIBFAKETIME;
+use cluster::tracer::Tracer;
 use rustix::process::{Pid, Resource, Rlimit, Signal, getrlimit, prlimit};
 use storage::{Engine, Scan, Space, View, WriteBatch};
 
@@ -16,8 +18,6 @@ use super::stage::{LIMIT, LOOK_EVERY, Stage, is_among};
 use super::traffic::Traffic;
 use crate::bad_input::disks::{flip_a_bit_in_use, newest_segment};
 use crate::bad_input::state::truncate_a_table;
-use cluster::tools::LIBFAKETIME;
-use cluster::tracer::Tracer;
 
 /// How long an alert may take where much has to be written first: the entries from one comparison of states to the next, or a quota's worth.
 const WRITING_LIMIT: Duration = Duration::from_secs(180);

@@ -22,11 +22,11 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
 
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};
 
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
 use prometheus::{Prometheus, ops};
 use stage::Stage;
 use traffic::{Access, Traffic};

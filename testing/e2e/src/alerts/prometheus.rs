@@ -8,13 +8,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::process::Process;
+use cluster::{Cluster, free_ports, tools};
 use serde_json::Value;
 use tls::Options;
 
 use super::rules::shortened;
-use cluster::process::Process;
-use cluster::tools;
-use cluster::{Cluster, free_ports};
 
 /// How often members are asked, and alerts are looked over.
 const INTERVAL: &str = "500ms";

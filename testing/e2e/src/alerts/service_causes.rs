@@ -3,11 +3,11 @@
 use std::io::Write;
 use std::net::TcpStream;
 
+use cluster::{free_ports, http};
 use rustix::process::Signal;
 
 use super::stage::Stage;
 use crate::transactions::stuck_service::StuckService;
-use cluster::{free_ports, http};
 
 pub fn stranger(stage: &mut Stage) -> anyhow::Result<()> {
     let alerts = [("AlthingPossibleIntrusion", "warning")];

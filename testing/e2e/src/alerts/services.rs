@@ -7,13 +7,13 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports, http};
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
 use super::dashboard;
 use super::prometheus::Prometheus;
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports, http};
 
 /// The names for `--listen`, the gateway and ZooKeeper first.
 const SERVICES: [&str; 6] = ["gateway", "zookeeper", "redis", "memcached", "dns", "gossip"];

@@ -5,13 +5,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::{Cluster, tools};
 use tls::Options;
 use tokio::runtime::Runtime;
 
 use super::prometheus::Prometheus;
 use super::traffic::Access;
-use cluster::Cluster;
-use cluster::tools;
 
 /// A cluster that is watched, and who uses it.
 pub struct Stage {

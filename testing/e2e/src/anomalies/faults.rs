@@ -7,15 +7,14 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::ensure;
+use cluster::free_ports;
+use cluster::tools::Althing;
+use cluster::tracer::Tracer;
+use cluster::wait::{PATIENCE, within};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use super::setup::{NAMED_WITHIN, SteadyClients, Watched, connect, request, summary};
-use cluster::free_ports;
-use cluster::tools::Althing;
-use cluster::tracer::Tracer;
-use cluster::wait::PATIENCE;
-use cluster::wait::within;
 
 /// Long enough for every latency to have a band.
 const LEARNING: Duration = Duration::from_secs(45);

@@ -7,14 +7,13 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use serde_json::{Value, json};
-
-use super::setup::{NAMED_WITHIN, Watched, connect_from, log_in, request};
 use cluster::free_ports;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::within;
+use cluster::wait::{PATIENCE, within};
+use serde_json::{Value, json};
+
+use super::setup::{NAMED_WITHIN, Watched, connect_from, log_in, request};
 
 /// A little over the threshold of denials.
 const DENIALS: usize = 22;

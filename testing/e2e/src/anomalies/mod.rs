@@ -7,7 +7,6 @@ mod setup;
 use std::path::PathBuf;
 
 use anyhow::Context;
-
 use cluster::tools::Althing;
 
 /// `e2e anomalies`.

@@ -7,12 +7,10 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use serde_json::{Value, json};
-
-use cluster::Cluster;
-use cluster::http;
 use cluster::tools::{self, Althing};
 use cluster::wait::{PATIENCE, within};
+use cluster::{Cluster, http};
+use serde_json::{Value, json};
 
 /// An incident must be named within this time.
 pub const NAMED_WITHIN: Duration = Duration::from_secs(30);

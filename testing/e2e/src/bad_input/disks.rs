@@ -7,12 +7,12 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 
 use super::{claim, output_of};
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
 
 /// Runs all cases.
 ///

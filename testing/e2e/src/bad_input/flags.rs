@@ -1,7 +1,8 @@
 //! Unknown and contradictory flags.
 
-use super::{claim, output_of};
 use cluster::tools::Althing;
+
+use super::{claim, output_of};
 
 /// Arguments, and words that the error must contain: what was wrong, and what to do.
 const CASES: &[(&str, &[&str], &[&str])] = &[

@@ -9,7 +9,6 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
-
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 

@@ -5,10 +5,10 @@ use std::net::{Shutdown, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
+use cluster::{Cluster, http};
 use types::Rng;
 
 use super::{claim, output_of};
-use cluster::{Cluster, http};
 
 /// Runs all cases against a cluster that serves, and checks after each that it still does.
 ///

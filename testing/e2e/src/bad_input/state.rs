@@ -6,12 +6,12 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use cluster::tools::Althing;
+use cluster::{Cluster, http};
 use rustix::process::Signal;
 
 use super::disks::{flip_a_bit_in_use, newest_segment};
 use super::{claim, output_of};
-use cluster::tools::Althing;
-use cluster::{Cluster, http};
 
 /// Runs all cases.
 ///

@@ -7,10 +7,10 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-
-use super::etcdctl;
 use cluster::tools::{self, Althing};
 use cluster::{Cluster, free_ports};
+
+use super::etcdctl;
 
 const VERSION: &str = "0.21.1";
 const SCRIPT: &str = "rust_etcd_client";

@@ -6,7 +6,6 @@ mod scripts;
 use std::process::Command;
 
 use clap::ValueEnum;
-
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 

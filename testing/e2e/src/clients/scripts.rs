@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Arc;
 
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 use tls::testing::{Authority, Wish};
 
 use super::{Client, etcd_client, etcdctl};
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
 
 /// The package was generated for protobuf 3, and calls tenacity as releases before 7 had it.
 const PYTHON_PACKAGES: &[&str] = &["etcd3==0.12.0", "protobuf<3.21", "setuptools<80", "tenacity==6.3.1"];

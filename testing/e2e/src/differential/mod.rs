@@ -21,11 +21,11 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, ensure};
 use clap::Args;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use indicatif::{ProgressBar, ProgressStyle};
 
 use answer::Answer;
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 use generate::{Generator, Request};
 
 /// What to send.

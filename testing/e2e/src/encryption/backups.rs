@@ -1,13 +1,13 @@
 //! Backups with and without a key.
 
 use anyhow::ensure;
+use cluster::tools::Althing;
+use cluster::wait::eventually;
 use rustix::process::Signal;
 
 use super::front_ends::Written;
 use super::members::Members;
 use super::search::Files;
-use cluster::tools::Althing;
-use cluster::wait::eventually;
 
 /// Saves every keyspace twice through `member`. Only the backup without a key may hold markers.
 pub fn save(members: &Members, member: usize, written: &Written) -> anyhow::Result<()> {

@@ -4,14 +4,13 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use anyhow::{Context, ensure};
+use cluster::redis::Connection;
+use cluster::wait::{PATIENCE, eventually};
 use serde_json::json;
 
 use super::members::Ports;
 use super::search::Marker;
 use super::zookeeper::Session;
-use cluster::redis::Connection;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
 
 struct FrontEnd {
     name: &'static str,

@@ -5,15 +5,13 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
+use cluster::wait::{PATIENCE, eventually};
+use cluster::{Client, Cluster, free_ports, http};
 use rustix::process::Signal;
 
 use super::key_flag;
 use super::search::Files;
-use cluster::Client;
-use cluster::tools::{self, Althing};
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
-use cluster::{Cluster, free_ports, http};
 
 /// Where one member serves.
 #[derive(Clone)]

@@ -14,7 +14,6 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-
 use cluster::tools::Althing;
 
 /// How much is checked.

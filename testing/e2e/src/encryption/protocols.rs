@@ -1,13 +1,13 @@
 //! Under every consensus protocol, all members turn encryption on and rotate their key, and are killed in between.
 
 use anyhow::Context;
+use cluster::tools::Althing;
+use cluster::wait::eventually;
 use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 
 use super::members::Members;
 use super::search::{Files, Marker};
-use cluster::tools::Althing;
-use cluster::wait::eventually;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     for &consensus in ProtocolName::ALL {

@@ -4,15 +4,14 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use cluster::tools::Althing;
+use cluster::wait::{PATIENCE, eventually};
 use rustix::process::Signal;
+use workloads::etcd::{Load, LoadOptions};
 
 use super::members::Members;
 use super::search::{Files, Marker};
 use crate::plug;
-use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
-use workloads::etcd::{Load, LoadOptions};
 
 const LOAD: LoadOptions = LoadOptions {
     writers: 8,

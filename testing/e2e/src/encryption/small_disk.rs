@@ -4,14 +4,13 @@ use std::fs::{self, File};
 use std::io;
 
 use anyhow::ensure;
+use cluster::tools::Althing;
+use cluster::wait::{PATIENCE, eventually};
 use rustix::process::Signal;
 
 use super::members::Members;
 use super::search::{Files, Marker};
 use crate::bad_input::disks::SmallDisk;
-use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
 
 /// Enough to serve, and too little for a copy of the log.
 const FREE_BYTES: u64 = 1 << 20;

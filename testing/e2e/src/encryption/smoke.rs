@@ -1,12 +1,12 @@
 //! Three members with different keys, one of them none. That one shows that the search finds what is there.
 
+use cluster::tools::Althing;
 use rustix::process::Signal;
 
 use super::backups;
 use super::front_ends::{Written, cause_checkpoints};
 use super::members::Members;
 use super::search::{Files, Marker};
-use cluster::tools::Althing;
 
 /// Log entries between checkpoints.
 const CHECKPOINT_ENTRIES: usize = 5;

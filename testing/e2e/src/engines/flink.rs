@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use cluster::free_ports;
+use cluster::tools::{self, Althing};
 use serde_json::Value;
 
 use super::service::{Service, java, package_dir};
 use crate::zookeeper::java::compile;
 use crate::zookeeper::members;
-use cluster::free_ports;
-use cluster::tools::{self, Althing};
 
 const PACKAGE: &str = "apache-flink-libraries==2.3.0";
 const JOB: &str = "CountingJob";

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::ensure;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use rustix::process::Signal;
 
 use super::service::Service;
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 
 const PACKAGE: &str = "seaweedfs=4.18";
 const BUCKET: &str = "/files";

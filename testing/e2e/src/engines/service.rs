@@ -6,11 +6,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use cluster::process::Process;
+use cluster::tools;
 use serde_json::Value;
 
 use crate::zookeeper::java::FRUGAL_FLAGS;
-use cluster::process::Process;
-use cluster::tools;
 
 /// How long an engine may take to start or to fail over.
 const TIMEOUT: Duration = Duration::from_secs(300);

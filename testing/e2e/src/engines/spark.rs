@@ -5,13 +5,13 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::ensure;
+use cluster::free_ports;
+use cluster::tools::Althing;
 use serde_json::Value;
 
 use super::service::{Service, java, package_dir};
 use crate::zookeeper::java::provide_jdk;
 use crate::zookeeper::members;
-use cluster::free_ports;
-use cluster::tools::Althing;
 
 const PACKAGE: &str = "pyspark==4.3.0";
 const STATUS: &str = "/json/";

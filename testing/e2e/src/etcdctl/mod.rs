@@ -10,12 +10,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-
 use cluster::tools::{self, Althing};
 use cluster::{Cluster, free_ports};
+use tls::testing::{Authority, Wish};
+
 use run::Transcript;
 use script::Step;
-use tls::testing::{Authority, Wish};
 
 /// Runs the script against both, and prints and counts the differences. With `against_itself` etcd takes both
 /// parts, which shows that the masks hide what differs from run to run. If `proxied`, Althing is spoken to through its proxy; if

@@ -9,12 +9,12 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use cluster::tools;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::mask::mask;
 use super::script::Step;
-use cluster::tools;
 
 /// A step that takes longer than this is stopped; what it printed until then is its output.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
-use super::deployment::{CART, Deployment};
 use cluster::tools::{self, Althing};
+
+use super::deployment::{CART, Deployment};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let python = tools::python_with("eventual", &["redis==8.2.1"])?;

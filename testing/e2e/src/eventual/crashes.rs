@@ -7,11 +7,11 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-
-use super::deployment::{CART, Deployment};
 use cluster::redis::Connection;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+
+use super::deployment::{CART, Deployment};
 
 const MARKER: &str = "plaintext-marker";
 

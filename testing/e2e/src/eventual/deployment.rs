@@ -1,12 +1,12 @@
 //! A cluster behind a network that can be split, with a Redis port for the keyspace `cart` on each member.
 
 use anyhow::{Context, ensure};
-use serde_json::Value;
-
-use super::network::Network;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
 use cluster::{Cluster, free_port, http, items};
+use serde_json::Value;
+
+use super::network::Network;
 
 /// The keyspace that has a Redis port.
 pub const CART: &str = "cart";

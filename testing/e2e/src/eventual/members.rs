@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, ensure};
-
-use super::deployment::{CART, Deployment};
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+
+use super::deployment::{CART, Deployment};
 
 const KEYS: usize = 200;
 const DELETED_KEYS: usize = 20;

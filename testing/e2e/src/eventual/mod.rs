@@ -10,7 +10,6 @@ mod partition;
 mod security;
 
 use anyhow::Context;
-
 use cluster::tools::Althing;
 
 /// `e2e eventual`.

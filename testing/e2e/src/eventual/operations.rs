@@ -3,11 +3,11 @@
 use std::fs;
 
 use anyhow::ensure;
+use cluster::tools::Althing;
+use cluster::wait::eventually;
 use serde_json::Value;
 
 use super::deployment::{CART, Deployment};
-use cluster::tools::Althing;
-use cluster::wait::eventually;
 
 /// More than one page of a listing.
 const KEYS: usize = 1200;

@@ -1,11 +1,11 @@
 //! Both sides of a partition take writes, and converge by anti-entropy alone. Then all members are killed.
 
 use anyhow::{Context, ensure};
+use cluster::tools::Althing;
+use cluster::wait::eventually;
 use serde_json::{Value, json};
 
 use super::deployment::{CART, Deployment};
-use cluster::tools::Althing;
-use cluster::wait::eventually;
 
 const MINORITY: usize = 0;
 const MAJORITY: usize = 1;

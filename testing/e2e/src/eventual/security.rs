@@ -4,14 +4,14 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
+use cluster::{Cluster, free_ports};
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
 use super::deployment::{CART, Deployment};
 use crate::redis::programs;
-use cluster::tools::{self, Althing};
-use cluster::wait::eventually;
-use cluster::{Cluster, free_ports};
 
 const USERS: [&str; 8] = [
     "user add root:secret",

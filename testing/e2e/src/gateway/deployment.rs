@@ -4,13 +4,11 @@ use std::fs::File;
 use std::process::Command;
 
 use anyhow::Context;
-use serde_json::{Value, json};
-
 use cluster::http::call;
 use cluster::process::Process;
 use cluster::tools::Althing;
-use cluster::wait;
-use cluster::{Cluster, free_port};
+use cluster::{Cluster, free_port, wait};
+use serde_json::{Value, json};
 
 /// Dropping it kills every process.
 pub struct Deployment {

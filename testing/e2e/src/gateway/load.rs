@@ -6,13 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::ensure;
-
-use super::deployment::GatewayPorts;
-use cluster::free_ports;
 use cluster::http::{Connection, call};
 use cluster::process::Process;
 use cluster::tools::scripts_dir;
-use cluster::wait;
+use cluster::{free_ports, wait};
+
+use super::deployment::GatewayPorts;
 
 const CLIENTS_PER_GATEWAY: usize = 8;
 const PAUSE: Duration = Duration::from_millis(20);

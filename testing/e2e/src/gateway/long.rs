@@ -6,13 +6,13 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::free_ports;
+use cluster::http::Connection;
+use cluster::tools::{self, Althing};
 use serde_json::{Value, json};
 use tls::testing::{Authority, Wish};
 
 use super::deployment::Deployment;
-use cluster::free_ports;
-use cluster::http::Connection;
-use cluster::tools::{self, Althing};
 
 const SATURATION_SECONDS: u32 = 8;
 const CONNECTIONS: u32 = 200;

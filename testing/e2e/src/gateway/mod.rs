@@ -7,14 +7,14 @@ mod long;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::http::{Connection, call};
+use cluster::tools::Althing;
+use cluster::wait;
 use rustix::process::Signal;
 use serde_json::json;
 
 use self::deployment::Deployment;
 use self::load::{Backend, under_load};
-use cluster::http::{Connection, call};
-use cluster::tools::Althing;
-use cluster::wait;
 
 const BACKENDS: usize = 5;
 const AVAILABLE: &str = r#"backends{route="web",pool="all",state="available"}"#;

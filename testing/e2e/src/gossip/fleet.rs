@@ -5,15 +5,15 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
-
-use crate::registry::setup::{Backend, curl, dig, get, put};
 use cluster::process::Process;
 use cluster::process::with_log;
 use cluster::tools::Althing;
 use cluster::wait::until_ok;
 use cluster::{Cluster, free_port, free_ports};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use crate::registry::setup::{Backend, curl, dig, get, put};
 
 pub const MEMBERS: usize = 3;
 pub const AGENTS: usize = NAMES.len();

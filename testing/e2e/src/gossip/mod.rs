@@ -5,12 +5,12 @@ mod fleet;
 use std::time::Instant;
 
 use anyhow::{Context, ensure};
+use cluster::tools::Althing;
+use cluster::wait::until_ok;
 use rustix::process::Signal;
 use serde_json::json;
 
 use crate::registry::setup::{curl, get, put};
-use cluster::tools::Althing;
-use cluster::wait::until_ok;
 use fleet::{AGENTS, Fleet, MEMBERS};
 
 /// The agent that is killed.

@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{bail, ensure};
+use cluster::tools;
 
 use super::control_plane::Kubernetes;
-use cluster::tools;
 
 /// Files of values in `testing/e2e/helm`.
 const VARIANTS: [&str; 3] = ["secure.yaml", "five.yaml", "scheduling.yaml"];

@@ -6,9 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::Context;
-use rustix::process::{Pid, Signal, kill_process};
-
 use cluster::tools;
+use rustix::process::{Pid, Signal, kill_process};
 
 /// The suite's own address on the pods' network.
 pub const BRIDGE_IP: Ipv4Addr = pod_ip(1);

@@ -4,13 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use cluster::Cluster;
+use cluster::tools::Althing;
 use serde_json::{Value, json};
 use tls::testing::Authority;
 
 use super::container::BRIDGE_IP;
 use crate::kubernetes::control_plane::{ControlPlane, ExtraFlags};
-use cluster::Cluster;
-use cluster::tools::Althing;
 
 /// The label that names the zone of a node, and of its pods.
 pub const ZONE_LABEL: &str = "topology.kubernetes.io/zone";

@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-
-use super::container::{Container, ContainerSpec, Mount, User, pod_ip};
 use cluster::tools;
 use cluster::wait::eventually;
+
+use super::container::{Container, ContainerSpec, Mount, User, pod_ip};
 
 /// The libraries that Althing may expect of `distroless/cc`.
 const BASE_LIBRARIES: [&str; 4] = ["libc.so", "libm.so", "libgcc_s.so", "ld-linux"];

@@ -12,6 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::tools;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -19,7 +20,6 @@ use super::container::{self, Container, pod_ip};
 use super::control_plane::Kubernetes;
 use super::image::Image;
 use super::pod::{Objects, Probe, Sandbox, container_spec, items, text};
-use cluster::tools;
 
 const KINDS: &str = "pods,endpointslices,configmaps,secrets,persistentvolumeclaims,statefulsets";
 const RESTART_BACKOFF: Duration = Duration::from_secs(3);

@@ -21,9 +21,9 @@ mod secure;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
 
 use chart::Helm;
-use cluster::tools::{self, Althing};
 use control_plane::Kubernetes;
 use image::Image;
 

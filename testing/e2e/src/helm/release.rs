@@ -5,11 +5,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::tools;
 
 use super::chart::Helm;
 use super::kubelet::Kubelet;
 use super::pod::text;
-use cluster::tools;
 
 /// The release's name, which is also that of its StatefulSet and its client Service.
 pub const NAME: &str = "althing";

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::tools;
 use serde_json::json;
 
 use super::chart::{Helm, expect_refusal};
@@ -14,7 +15,6 @@ use super::image::Image;
 use super::kubelet::Kubelet;
 use super::pod::{items, text};
 use super::release::{MARKER, NAME, Release, pod_name};
-use cluster::tools;
 
 const NAMESPACE: &str = "secure";
 const MEMBERS: usize = 3;

@@ -1,13 +1,12 @@
 //! The files that etcd's own tools write, and a backup of ours that etcd has to change.
 
 use anyhow::{Context, ensure};
+use cluster::{Cluster, tools};
 use rustix::process::Signal;
 
 use super::contents::Contents;
 use super::fill;
 use super::fixture::Fixture;
-use cluster::Cluster;
-use cluster::tools;
 
 /// One store in the forms that it takes over its life. Each must import as what etcd itself serves from it.
 pub fn of_etcds_tools(fixture: &Fixture, seed: u64) -> anyhow::Result<()> {

@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::process::Command;
 
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
 use super::contents::Contents;
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 
 /// Both servers, with their tools and a directory for files.
 pub struct Fixture {

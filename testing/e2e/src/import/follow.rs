@@ -5,11 +5,11 @@ use std::process::Child;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::fill;
 use super::fixture::Fixture;
-use cluster::Cluster;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 

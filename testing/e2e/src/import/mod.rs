@@ -18,8 +18,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-
 use cluster::tools::{self, Althing};
+
 use fixture::Fixture;
 use follow::Import;
 

@@ -4,14 +4,13 @@ use std::fs;
 use std::io::{Read, Write};
 use std::path::Path;
 
-use super::members;
 use anyhow::{Context, ensure};
 use cluster::tools::Althing;
-use cluster::{http, redis};
+use cluster::wait::eventually;
+use cluster::{Cluster, http, redis};
 use serde_json::Value;
 
-use cluster::Cluster;
-use cluster::wait::eventually;
+use super::members;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let (cluster, directory) = (members::start(althing, &[])?, tempfile::tempdir()?);

@@ -5,7 +5,6 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-
 use cluster::Client;
 use cluster::process::Process;
 use cluster::tools::Althing;

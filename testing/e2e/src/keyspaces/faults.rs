@@ -3,15 +3,14 @@
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::tools::Althing;
+use cluster::wait::{PATIENCE, eventually};
 use tokio::runtime::Runtime;
+use workloads::etcd::{Load, LoadOptions};
 
 use super::members;
 use crate::plug::judge;
-use cluster::Cluster;
-use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
-use workloads::etcd::{Load, LoadOptions};
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
 const ALL: [usize; 3] = [0, 1, 2];

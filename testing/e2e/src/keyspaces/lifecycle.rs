@@ -1,15 +1,13 @@
 //! The short suite: keyspaces are refused, created, restarted, limited and deleted.
 
 use anyhow::ensure;
+use cluster::tools::Althing;
+use cluster::wait::eventually;
+use cluster::{Client, Cluster, items};
 
 use super::members;
 use super::members::sorted;
 use super::users;
-use cluster::Client;
-use cluster::Cluster;
-use cluster::items;
-use cluster::tools::Althing;
-use cluster::wait::eventually;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut cluster = members::start(althing, &["--bcrypt-cost=4"])?;

@@ -3,12 +3,10 @@
 use std::path::Path;
 
 use anyhow::ensure;
-use rustix::process::Signal;
-
-use cluster::Client;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
-use cluster::{Cluster, free_ports};
+use cluster::{Client, Cluster, free_ports};
+use rustix::process::Signal;
 
 pub fn run(althing: &Althing, released: &Path) -> anyhow::Result<()> {
     let released = released.canonicalize()?;

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use rustix::process::Signal;
-
-use super::members;
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 use cluster::wait::eventually;
+use rustix::process::Signal;
+
+use super::members;
 
 const KEYSPACES: [&str; 3] = ["default", "events", "jobs"];
 

@@ -1,15 +1,14 @@
 //! One table of users holds on every port.
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::wait::PATIENCE;
 use etcd::proto::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::watch_client::WatchClient;
 use tokio_stream::StreamExt;
 use tonic::Streaming;
-
-use cluster::Cluster;
-use cluster::wait::PATIENCE;
 
 const ROOT: &str = "--user root:secret";
 const ALICE: &str = "--user alice:secret";

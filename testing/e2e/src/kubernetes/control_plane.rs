@@ -6,12 +6,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use cluster::process::Process;
+use cluster::{Cluster, free_ports, tools};
 use tempfile::TempDir;
 use tls::testing::{Authority, Wish};
-
-use cluster::process::Process;
-use cluster::tools;
-use cluster::{Cluster, free_ports};
 
 const START_TIMEOUT: Duration = Duration::from_secs(120);
 

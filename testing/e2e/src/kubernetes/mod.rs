@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use rustix::process::Signal;
 use serde_json::Value;
 use tls::testing::{Authority, Wish};
 
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 use control_plane::{ControlPlane, ExtraFlags};
 
 /// Pods of `shop.yaml`, and how many there are later.

@@ -4,9 +4,9 @@
 use std::thread;
 
 use anyhow::{anyhow, bail, ensure};
+use cluster::wait;
 
 use super::holder::{Cli, Holder};
-use cluster::wait;
 
 /// The options of the paused holder, and of the others. Readers do not exclude each other, so writers follow the reader.
 const KINDS: [(&str, &str); 6] = [

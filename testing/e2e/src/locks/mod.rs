@@ -6,14 +6,13 @@ mod holder;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::process::Process;
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, wait};
 use rustix::process::Signal;
 use serde_json::Value;
 
 use self::holder::{Cli, Holder};
-use cluster::Cluster;
-use cluster::process::Process;
-use cluster::tools::{self, Althing};
-use cluster::wait;
 
 const TICKETS: usize = 5;
 

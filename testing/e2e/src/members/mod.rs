@@ -6,16 +6,16 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::tools::Althing;
+use cluster::{Cluster, free_ports};
 use etcd::proto::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 use pb::maintenance_client::MaintenanceClient;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
+use workloads::etcd::{Load, LoadOptions};
 
 use crate::plug::judge;
-use cluster::tools::Althing;
-use cluster::{Cluster, free_ports};
-use workloads::etcd::{Load, LoadOptions};
 
 /// How much load.
 #[derive(clap::Args)]

@@ -4,10 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::ensure;
-use rustix::process::Signal;
-
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
+use rustix::process::Signal;
 
 const PYMEMCACHE: &str = "pymemcache==4.0.0";
 const MEMCCAPABLE: &str = "/usr/bin/memccapable";

@@ -13,10 +13,10 @@ mod node;
 use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
-use rustix::process::Signal;
-
 use cluster::Cluster;
 use cluster::tools::Althing;
+use rustix::process::Signal;
+
 use node::{Installation, Node};
 
 /// How long one member runs without the others: long enough for Patroni to ask it several times.

@@ -7,13 +7,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
+use cluster::process::Process;
+use cluster::{free_ports, http, tools};
 use rustix::process::geteuid;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-
-use cluster::process::Process;
-use cluster::tools;
-use cluster::{free_ports, http};
 
 const PACKAGES: [&str; 2] = ["patroni[etcd3]==4.1.5", "psycopg2-binary==2.9.13"];
 

@@ -4,12 +4,12 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use tls::testing::{Authority, Wish};
-
-use super::{EVENTS, SECOND};
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 use cluster::wait::eventually;
+use tls::testing::{Authority, Wish};
+
+use super::{EVENTS, SECOND};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const PYTHON_PACKAGES: [&str; 2] = ["kazoo==2.11.0", "websocket-client==1.8.*"];

@@ -4,17 +4,15 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::tools::Althing;
+use cluster::wait::{PATIENCE, eventually};
+use cluster::{Cluster, items};
 use tokio::runtime::Runtime;
+use workloads::etcd::{Load, LoadOptions};
 
 use super::redis_load::RedisLoad;
 use super::{EVENTS, SECOND};
 use crate::plug::judge;
-use cluster::Cluster;
-use cluster::items;
-use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
-use workloads::etcd::{Load, LoadOptions};
 
 /// Of the first six members, and of the seventh. Draining the first leaves two in each zone.
 const ZONES: [&str; 7] = ["a", "a", "b", "b", "c", "c", "a"];

@@ -3,13 +3,12 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
+use cluster::{Cluster, items};
 use serde_json::Value;
 
 use super::{EVENTS, SECOND};
-use cluster::Cluster;
-use cluster::items;
-use cluster::tools::{self, Althing};
-use cluster::wait::eventually;
 
 const ZONES: [&str; 6] = ["a", "a", "b", "b", "c", "c"];
 

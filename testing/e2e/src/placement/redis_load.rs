@@ -4,7 +4,6 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
-
 use cluster::tools;
 
 const PYTHON_PACKAGES: [&str; 1] = ["redis==8.2.1"];

@@ -6,18 +6,16 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::redis::{Connection, Reply};
+use cluster::tools::Althing;
+use cluster::wait::{PATIENCE, eventually};
+use cluster::{Cluster, http};
 use etcd::proto::etcdserverpb::kv_client::KvClient;
 use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
 use rand::distr::{Alphanumeric, SampleString};
 use tonic::transport::{Channel, Endpoint};
 
 use super::{EVENTS, SECOND};
-use cluster::Cluster;
-use cluster::http;
-use cluster::redis::{Connection, Reply};
-use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
 
 const MIB: usize = 1 << 20;
 const KEYS: usize = 400;

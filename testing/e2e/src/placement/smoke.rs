@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use anyhow::ensure;
-
-use super::EVENTS;
 use cluster::Cluster;
 use cluster::process::Process;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+
+use super::EVENTS;
 
 /// The first two members share a zone, so one of them gets no replica.
 const ZONES: [&str; 4] = ["a", "a", "b", "c"];

@@ -5,14 +5,13 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
 use anyhow::{Context, ensure};
-use rustix::process::Signal;
-
-use super::EVENTS;
 use cluster::Cluster;
 use cluster::process::Process;
 use cluster::tools::Althing;
-use cluster::wait::PATIENCE;
-use cluster::wait::eventually;
+use cluster::wait::{PATIENCE, eventually};
+use rustix::process::Signal;
+
+use super::EVENTS;
 
 const JSON_WATCH: &str = "POST /v3/watch HTTP/1.1\r\nHost: localhost\r\nContent-Length: 33\r\n\r\n{\"create_request\":{\"key\":\"aw==\"}}";
 const WEBSOCKET: &str = "GET /v3/watch HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\

@@ -5,12 +5,11 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use anyhow::{Context, ensure};
-
-use super::{EVENTS, SECOND};
-use cluster::Client;
-use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+use cluster::{Client, Cluster};
+
+use super::{EVENTS, SECOND};
 
 /// [`EVENTS`] is on three of the members, and [`SECOND`] on the fourth. So wherever the coordinator is, it lacks one of them.
 const ZONES: [&str; 4] = ["a", "a", "b", "c"];

@@ -3,14 +3,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
 use indicatif::{ProgressBar, ProgressStyle};
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use types::Rng;
+use workloads::etcd::Load;
 
 use super::PlugOptions;
-use cluster::Cluster;
-use workloads::etcd::Load;
 
 /// Writes must resume within this time of a kill (for a whole cluster: of its restart).
 const RESUME_LIMIT: Duration = Duration::from_secs(30);

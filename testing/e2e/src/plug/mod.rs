@@ -13,13 +13,13 @@ mod stuck_disk;
 use std::sync::Arc;
 use std::time::Duration;
 
-use consensus_dispatch::ProtocolName;
-
-use crate::encryption::key_flag;
 use cluster::Cluster;
 use cluster::tools::Althing;
+use consensus_dispatch::ProtocolName;
 use workloads::Workload;
 use workloads::etcd::{Etcd, Load, LoadOptions, Recorded};
+
+use crate::encryption::key_flag;
 
 /// How hard and how often.
 #[derive(clap::Args)]

@@ -4,13 +4,12 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use etcd::proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
-use tokio::runtime::Runtime;
-
 use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
+use etcd::proto::etcdserverpb as pb;
+use pb::kv_client::KvClient;
+use tokio::runtime::Runtime;
 use workloads::etcd::leader_of_majority;
 
 /// A leader gives up a stuck disk after an election time-out. Until then writes have to go on with it.

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 
 use super::members;
 use super::members::SECOND;
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
 
 const PYTHON_PACKAGES: [&str; 3] = ["redis==8.2.1", "celery==5.7.*", "packaging"];
 const NODE_PACKAGES: [&str; 2] = ["bullmq@6.9", "ioredis@6.2"];

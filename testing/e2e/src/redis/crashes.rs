@@ -4,13 +4,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
-
-use super::members;
-use super::programs;
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 use workloads::Running;
 use workloads::redis::Structures;
+
+use super::members;
+use super::programs;
 
 /// Between two operations of a client.
 const PACE: Duration = Duration::from_millis(10);

@@ -1,13 +1,13 @@
 //! What Redis' own suite cannot show, because it knows one server and no users of ours.
 
 use anyhow::ensure;
-
-use super::members;
-use super::members::SECOND;
 use cluster::Cluster;
 use cluster::redis::{Connection, Reply};
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+
+use super::members;
+use super::members::SECOND;
 
 type Check = fn(&mut Cluster) -> anyhow::Result<()>;
 

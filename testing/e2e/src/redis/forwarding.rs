@@ -1,13 +1,13 @@
 //! Uses a keyspace with one shard through a member that does not host it, while the hosts fail and the shard moves.
 
 use anyhow::{Context, ensure};
-
-use super::members;
-use super::members::{SECOND, wait_until_serving};
 use cluster::Cluster;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+
+use super::members;
+use super::members::{SECOND, wait_until_serving};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     let mut cluster = members::start(althing, 4)?;

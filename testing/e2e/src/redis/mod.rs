@@ -15,7 +15,6 @@ mod tls;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-
 use cluster::tools::Althing;
 
 /// `e2e redis`.

@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::Context;
-
-use super::members::wait_until_serving;
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::tools::{install, run, tools_dir};
+
+use super::members::wait_until_serving;
 
 /// Bookworm is the release with Redis 7.0.
 const SOURCES: &str = "deb-src [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] http://deb.debian.org/debian bookworm main";

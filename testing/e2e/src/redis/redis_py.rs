@@ -5,10 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::ensure;
+use cluster::tools::{self, Althing};
 
 use super::members;
 use super::programs::{self, Redis};
-use cluster::tools::{self, Althing};
 
 const VERSION: &str = "8.2.1";
 const FILES: [&str; 8] =

@@ -4,15 +4,15 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
+use cluster::Cluster;
+use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
 use rustix::process::Signal;
 
 use super::members;
 use super::members::SECOND;
 use super::resharding::Running;
-use cluster::Cluster;
-use cluster::redis::Connection;
-use cluster::tools::{self, Althing};
-use cluster::wait::eventually;
 
 /// A key of the first of two shards: slot 685.
 const STAYING: &str = "t3";

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
 use serde_json::Value;
 
 use super::clients::script;
 use super::members;
 use super::members::SECOND;
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
 
 /// A program whose output is read line by line. It is killed if it is dropped early.
 pub(super) struct Running {

@@ -6,10 +6,10 @@ use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::ensure;
+use cluster::tools::{self, Althing};
 
 use super::members;
 use super::programs;
-use cluster::tools::{self, Althing};
 
 const TAGS: &str = "-slow -needs:debug -needs:repl -needs:save -needs:pfdebug";
 

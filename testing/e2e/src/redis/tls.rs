@@ -4,13 +4,13 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::ensure;
+use cluster::tools::{self, Althing};
+use cluster::wait::eventually;
+use cluster::{Cluster, free_ports};
 use tls::testing::{Authority, Wish};
 
 use super::programs;
 use crate::memcached;
-use cluster::tools::{self, Althing};
-use cluster::wait::eventually;
-use cluster::{Cluster, free_ports};
 
 const USERS: [&str; 7] = [
     "user add root:secret",

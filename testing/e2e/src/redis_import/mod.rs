@@ -5,16 +5,15 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
-
-use crate::redis::members;
-use crate::redis::members::SECOND;
-use crate::redis::programs;
-use cluster::Cluster;
-use cluster::free_ports;
 use cluster::process::Process;
 use cluster::redis::Connection;
 use cluster::tools::Althing;
 use cluster::wait::eventually;
+use cluster::{Cluster, free_ports};
+
+use crate::redis::members;
+use crate::redis::members::SECOND;
+use crate::redis::programs;
 
 const LIBRARY: &str = "#!lua name=lib\nredis.register_function('answer', function() return 42 end)";
 

@@ -3,14 +3,14 @@
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::tools::{self, Althing};
+use cluster::wait::until_ok;
 use rustix::process::Signal;
 use serde_json::json;
 
 use super::setup;
 use super::setup::{Backend, PY_CONSUL, curl, dig, get, script};
-use cluster::Cluster;
-use cluster::tools::{self, Althing};
-use cluster::wait::until_ok;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let python = tools::python_with("python-consul", &[PY_CONSUL])?;

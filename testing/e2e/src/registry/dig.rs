@@ -3,15 +3,15 @@
 use std::process::Command;
 
 use anyhow::ensure;
-use serde_json::json;
-
-use super::setup;
-use super::setup::{conda_program, dig, get, put};
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::process::with_log;
 use cluster::tools::Althing;
 use cluster::wait::until_ok;
+use serde_json::json;
+
+use super::setup;
+use super::setup::{conda_program, dig, get, put};
 
 const QUESTIONS: [&str; 17] = [
     "web.service.consul A",

@@ -5,15 +5,15 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::ensure;
-use serde_json::{Value, json};
-
-use super::setup;
-use super::setup::{Backend, await_backends, conda_program, get, put};
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::process::with_log;
 use cluster::tools::Althing;
 use cluster::wait::until_ok;
+use serde_json::{Value, json};
+
+use super::setup;
+use super::setup::{Backend, await_backends, conda_program, get, put};
 
 const JOBS: [&str; 2] = ["consul_sd", "http_sd"];
 

@@ -10,8 +10,8 @@ mod xds;
 use std::process::Command;
 
 use clap::ValueEnum;
-
 use cluster::tools::{self, Althing};
+
 use setup::script;
 
 const NODE_PACKAGES: &[&str] = &["consul@2.0.1"];

@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
 
 use super::setup::{PY_CONSUL, conda_program, script};
-use cluster::tools::{self, Althing};
 
 const PYTHON_PACKAGES: &[&str] = &[PY_CONSUL, "pytest==9.*", "packaging"];
 const FILES: [&str; 7] = ["agent", "catalog", "health", "kv", "session", "status", "txn"];

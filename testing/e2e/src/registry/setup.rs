@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::ensure;
-use serde_json::{Value, json};
-
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
 use cluster::wait::until_ok;
+use serde_json::{Value, json};
 
 const CONDA_PACKAGES: &[&str] = &["consul=1.7.3", "traefik=3.7.1", "prometheus=2.34"];
 

@@ -4,10 +4,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail, ensure};
-use rustix::process::Signal;
-
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
+use rustix::process::Signal;
 
 const PACKAGES: &[&str] = &["dtmcli==1.7.7.0"];
 

@@ -11,11 +11,11 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use tls::testing::{Authority, Wish};
-
 use cluster::free_ports;
 use cluster::process::Process;
 use cluster::tools::{self, Althing};
+use tls::testing::{Authority, Wish};
+
 use scenarios::{Probe, SCENARIOS, Scenario};
 
 /// How long a server may take to start, on a busy machine.

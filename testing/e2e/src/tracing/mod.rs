@@ -6,14 +6,14 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use anyhow::{Context, ensure};
-use rustix::process::Signal;
-use serde_json::{Value, json};
-
-use self::setup::{Stage, ensure_chain, spans, title};
 use cluster::http::call;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
 use cluster::wait::eventually;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use self::setup::{Stage, ensure_chain, spans, title};
 
 const SYNC_DELAY_US: u64 = 300_000;
 

@@ -5,13 +5,12 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use serde_json::{Value, json};
-
 use cluster::http::{Connection, call};
 use cluster::process::Process;
 use cluster::tools::{self, Althing};
 use cluster::wait::eventually;
 use cluster::{Cluster, free_ports};
+use serde_json::{Value, json};
 
 const PACKAGES: &[&str] = &["opentelemetry-sdk==1.*", "opentelemetry-exporter-otlp==1.*"];
 

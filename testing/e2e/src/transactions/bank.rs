@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use cluster::wait::by;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
 use super::relay::Fault;
 use super::rig::Rig;
 use super::teller::{ACCOUNTS, Book, KEYSPACES, Teller};
-use cluster::wait::by;
 
 const TELLERS: usize = 16;
 const OPENING_BALANCE: i64 = 1000;

@@ -7,15 +7,13 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, ensure};
+use cluster::wait::until_ok_async;
+use cluster::{free_ports, tools};
 use mysql_async::prelude::Queryable;
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use tempfile::TempDir;
 use tls::testing::{Authority, Wish};
 use tokio_postgres::{NoTls, SimpleQueryMessage};
-
-use cluster::free_ports;
-use cluster::tools;
-use cluster::wait::until_ok_async;
 
 /// The password of `app`.
 pub const PASSWORD: &str = "s3cret";

@@ -3,11 +3,11 @@
 use std::process::Stdio;
 
 use anyhow::ensure;
+use cluster::process::Process;
+use cluster::wait::until_ok_async;
 
 use super::relay::Fault;
 use super::rig::{Rig, marking};
-use cluster::process::Process;
-use cluster::wait::until_ok_async;
 
 pub async fn run(rig: &mut Rig) -> anyhow::Result<()> {
     rig.members.succeed(&marking("first", &["--put", "first=1"]))?;

@@ -1,10 +1,10 @@
 //! The ways in which MariaDB's XA misleads a coordinator.
 
 use anyhow::{Context, ensure};
+use cluster::wait::until_ok_async;
 
 use super::relay::Fault;
 use super::rig::{Rig, marking, xid_in};
-use cluster::wait::until_ok_async;
 
 pub async fn an_attached_branch_is_unknown_to_other_connections(rig: &mut Rig) -> anyhow::Result<()> {
     rig.to_mariadb.arm("XA COMMIT", Fault::HalfOpen);

@@ -3,12 +3,12 @@
 use std::process::{Command, Output};
 
 use anyhow::{Context, bail, ensure};
-use rustix::process::Signal;
-
-use super::api::Api;
 use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::wait::until_ok_async;
+use rustix::process::Signal;
+
+use super::api::Api;
 
 /// A running cluster with the keyspace `system`, which may connect to 127.0.0.1.
 pub struct Members {

@@ -16,9 +16,9 @@ mod usage;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::tools::Althing;
 
 use self::rig::Rig;
-use cluster::tools::Althing;
 
 /// `e2e transactions`. Without a part: one member, then all, are killed between the phases of a transaction.
 #[derive(Clone, Debug, clap::Args)]

@@ -1,11 +1,11 @@
 //! The ways in which PostgreSQL's two-phase commit misleads a coordinator.
 
 use anyhow::ensure;
+use cluster::wait::until_ok_async;
 
 use super::databases::PASSWORD;
 use super::relay::Fault;
 use super::rig::{Rig, marking, xid_in};
-use cluster::wait::until_ok_async;
 
 pub async fn prepared_transactions_are_off_by_default(rig: &mut Rig) -> anyhow::Result<()> {
     rig.postgres.restart(&["--max_prepared_transactions=0"]).await?;

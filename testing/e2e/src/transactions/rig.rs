@@ -1,14 +1,14 @@
 //! A cluster and both databases, with a relay before each. The resources are `pg` and `maria`.
 
 use anyhow::{Context, ensure};
+use cluster::tools::Althing;
+use cluster::wait::until_ok_async;
 use serde_json::Value;
 use tls::testing::Authority;
 
 use super::databases::{self, Database};
 use super::members::Members;
 use super::relay::Relay;
-use cluster::tools::Althing;
-use cluster::wait::until_ok_async;
 
 /// The statements with which a test's transaction leaves its id in the table `marks` of each database.
 const MARK_POSTGRES: &str = "pg: INSERT INTO marks VALUES ($1)";

@@ -4,14 +4,13 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use anyhow::ensure;
+use cluster::{free_ports, tools};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tls::testing::Authority;
 
 use super::databases::PASSWORD;
 use super::rig::{Rig, marking};
-use cluster::free_ports;
-use cluster::tools;
 
 pub async fn parameters_are_bound_and_values_come_back_exactly(rig: &mut Rig) -> anyhow::Result<()> {
     let text = "'); DROP TABLE marks; -- \\ é 🏦 $1 ?";

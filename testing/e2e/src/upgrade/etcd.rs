@@ -9,12 +9,12 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-
-use crate::plug;
 use cluster::Cluster;
 use cluster::process::Process;
 use cluster::tools::{self, Althing};
 use workloads::etcd::{Load, LoadOptions};
+
+use crate::plug;
 
 const LOAD: LoadOptions = LoadOptions {
     writers: 8,

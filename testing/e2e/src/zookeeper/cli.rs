@@ -4,12 +4,12 @@ use std::fs::{self, File};
 use std::process::Command;
 
 use anyhow::ensure;
+use cluster::tools::Althing;
 use regex::Regex;
 
 use super::ensemble::{CLI, Ensemble};
 use super::java::FRUGAL_FLAGS;
 use super::members;
-use cluster::tools::Althing;
 
 const COMMANDS: &str = "\
 ls /

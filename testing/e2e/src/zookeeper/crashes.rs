@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use cluster::tools::Althing;
+
 use super::java::{FRUGAL_FLAGS, JavaClient};
 use super::members;
-use cluster::tools::Althing;
 
 const MEMBERS: [usize; 3] = [0, 1, 2];
 const ROUNDS: u32 = 4;

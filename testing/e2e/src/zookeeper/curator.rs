@@ -1,8 +1,9 @@
 //! Curator's recipes, with a client at each member.
 
+use cluster::tools::Althing;
+
 use super::java::{FRUGAL_FLAGS, JavaClient};
 use super::members;
-use cluster::tools::Althing;
 
 const RECIPES: [&str; 5] = ["mutex", "read-write-lock", "semaphore", "leader-latch", "cache"];
 

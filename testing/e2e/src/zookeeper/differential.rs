@@ -1,9 +1,10 @@
 //! The same generated requests go to Debian's ZooKeeper and to Althing (`differential.py`).
 
+use cluster::tools::Althing;
+
 use super::ensemble::Ensemble;
 use super::members;
 use super::script;
-use cluster::tools::Althing;
 
 const REQUESTS: u32 = 2_000;
 

@@ -5,13 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::Context;
+use cluster::process::Process;
+use cluster::wait::eventually;
+use cluster::{free_ports, tools};
 use tempfile::TempDir;
 
 use super::members::{hosts, mode};
-use cluster::free_ports;
-use cluster::process::Process;
-use cluster::tools;
-use cluster::wait::eventually;
 
 const CLASS_PATH: &str = "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-nop.jar";
 /// Comes with the package, which has no service.

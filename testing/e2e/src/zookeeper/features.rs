@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use cluster::tools::{self, Althing};
+use cluster::{Cluster, free_ports};
 use tls::testing::{Authority, Wish};
 
 use super::members;
 use super::script;
-use cluster::tools::{self, Althing};
-use cluster::{Cluster, free_ports};
 
 pub(super) fn run(althing: &Althing) -> anyhow::Result<()> {
     script::run(script::kazoo("features.py")?, &mut members::start(althing, 3)?)?;

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::Cluster;
+use cluster::tools::Althing;
 
 use super::ensemble::Ensemble;
 use super::java::{FRUGAL_FLAGS, JavaClient};
 use super::members;
-use cluster::Cluster;
-use cluster::tools::Althing;
 
 /// Each value of `snapshot.compression.method`, with the number of servers and whether they have a `dataLogDir`.
 const SOURCES: [(&str, usize, bool); 3] = [("", 3, false), ("gz", 1, true), ("snappy", 1, false)];

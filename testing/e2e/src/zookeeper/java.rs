@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 
 use anyhow::{Context, ensure};
-
 use cluster::tools;
 
 /// For a JVM that lives for a minute: it starts with a fraction of the CPU time.

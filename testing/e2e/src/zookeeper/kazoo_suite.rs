@@ -2,9 +2,10 @@
 
 use std::process::Command;
 
+use cluster::tools::{self, Althing};
+
 use super::members;
 use super::script::{self, KAZOO};
-use cluster::tools::{self, Althing};
 
 /// The newest pyOpenSSL breaks the suite's harness.
 const PACKAGES: [&str; 5] = [KAZOO, "pytest==8.4.2", "objgraph", "pyjks", "pyOpenSSL==24.2.1"];

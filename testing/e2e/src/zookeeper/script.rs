@@ -8,12 +8,11 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, bail, ensure};
+use cluster::{Cluster, tools};
 
 use super::members;
 use super::members::SECOND;
 use super::members::hosts;
-use cluster::Cluster;
-use cluster::tools;
 
 pub(super) const KAZOO: &str = "kazoo==2.11.0";
 
