@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::command::{cargo_program, output, root};
 
 /// For each folder below `crates/`, the folders that its crates may import. `ARCHITECTURE.md` shows this table.
-const MAY_IMPORT: [(&str, &[&str]); 9] = [
+const MAY_IMPORT: [(&str, &[&str]); 11] = [
     ("base", &["base"]),
     ("consensus", &["base", "consensus"]),
     ("algorithms", &["base"]),
@@ -20,6 +20,11 @@ const MAY_IMPORT: [(&str, &[&str]); 9] = [
     ("runtime", &["base", "consensus", "algorithms", "runtime"]),
     ("stores", &["base", "consensus", "algorithms", "machines", "runtime", "stores"]),
     ("frontends", &["base", "consensus", "algorithms", "machines", "runtime", "stores"]),
+    ("tools", &["base", "consensus", "algorithms", "machines", "runtime", "stores", "frontends", "tools"]),
+    (
+        "server",
+        &["base", "consensus", "algorithms", "machines", "runtime", "stores", "frontends", "tools", "server"],
+    ),
     ("simulation", &["base", "consensus", "algorithms", "machines", "simulation"]),
     (
         "cli",
@@ -31,6 +36,8 @@ const MAY_IMPORT: [(&str, &[&str]); 9] = [
             "runtime",
             "stores",
             "frontends",
+            "tools",
+            "server",
             "simulation",
             "cli",
         ],

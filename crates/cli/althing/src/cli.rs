@@ -73,6 +73,9 @@ pub enum Command {
     /// Create, list, show, reshard and delete keyspaces, and plan their moves
     #[command(subcommand)]
     Keyspace(keyspace::KeyspaceCommand),
+    /// Show the versions of the members and keyspaces, and finalize an upgrade
+    #[command(subcommand)]
+    Upgrade(crate::upgrade::UpgradeCommand),
     /// Transfer leadership to another member
     MoveLeader(client::move_leader::MoveLeaderArgs),
     /// Add, change and list users
@@ -153,7 +156,7 @@ fn uses(command: &str, option: &Arg) -> bool {
         "route" | "trace" | "anomaly" => option != "keyspace",
         "proxy" => option == "endpoints",
         "bench" => matches!(option, "endpoints" | "json"),
-        "keyspace" | "resource" | "user" | "role" | "auth" => option != "keyspace",
+        "keyspace" | "upgrade" | "resource" | "user" | "role" | "auth" => option != "keyspace",
         _ => true,
     }
 }

@@ -3,7 +3,8 @@
 use prost::Message;
 use sim_cli::show::{parse_node, parse_op, parse_time};
 
-use crate::client::{authority, show, txn_syntax};
+use crate::client::{show, txn_syntax};
+use client::authority;
 
 pub use crate::serve::fuzzing::{config_file, flags, urls};
 

@@ -1,9 +1,8 @@
 //! `--encryption-key-file`, in `serve` and in every command that reads or writes stored data.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
-use encryption::{FileReader, KeyError, Keyring, KeyringError};
+use encryption::{Keyring, KeyringError};
 use report::input;
 
 use crate::failure::Failure;
@@ -53,27 +52,4 @@ pub fn read(path: &Path, cited: &str) -> Result<Keyring, Failure> {
         |why: String| Failure::new(format_args!("{cited} {}: {why}", path.display())).next(HOW_TO_CREATE);
     let text = input::read_text_file(path, FILE_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
     text.parse().map_err(|error: KeyringError| wrong(error.to_string()))
-}
-
-/// Why the file called `name`, which may be encrypted, cannot be read.
-pub fn unreadable(name: impl std::fmt::Display, error: io::Error) -> Failure {
-    match error.downcast::<KeyError>() {
-        Ok(key) => Failure::new(key),
-        Err(error) => Failure::new(format_args!("cannot read {name}: {error}")),
-    }
-}
-
-/// The first bytes of a file's contents, by which its format is known. `None` if `path` is no file, or is shorter.
-///
-/// # Errors
-/// It cannot be read or decrypted.
-pub fn magic<const LEN: usize>(path: &Path, keys: Option<&Keyring>) -> Result<Option<[u8; LEN]>, Failure> {
-    if !path.is_file() {
-        return Ok(None);
-    }
-    let read = || {
-        let (file, mut start) = (FileReader::open(path, keys)?, [0; LEN]);
-        (file.size() >= LEN as u64).then(|| file.read_exact_at(&mut start, 0).map(|()| start)).transpose()
-    };
-    read().map_err(|error| unreadable(path.display(), error))
 }

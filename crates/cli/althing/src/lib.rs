@@ -21,14 +21,12 @@ mod membership;
 mod pages;
 mod protocol;
 mod proxy;
-mod rdb;
 mod repair;
 mod serve;
 mod service;
-mod srv;
 mod trace;
 mod tx;
-mod znode_image;
+mod upgrade;
 
 use std::process::ExitCode;
 
@@ -75,6 +73,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Trace(args) => client.run(async |c| trace::run(c, &args).await),
         Command::Members(args) => client.run(async |c| client::members::run(c, &args).await),
         Command::Keyspace(command) => client.run(async |c| keyspace::run(c, &command).await),
+        Command::Upgrade(command) => client.run(async |c| upgrade::run(c, &command).await),
         Command::Service(command) => client.run(async |c| service::run(c, &command).await),
         Command::MoveLeader(args) => client.run(async |c| client::move_leader::run(c, &args).await),
         Command::User(command) => client.run(async |c| client::user::run(c, &command).await),

@@ -15,9 +15,9 @@ use service_kit::ApiError;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 
-use crate::client::{self, Cause, Channel, Client, Credentials};
 use crate::failure::chain;
 use crate::membership::Metadata;
+use client::{Cause, Channel, Client, Credentials};
 
 /// A request with one of these speaks for its own user, and not for the agent.
 const CREDENTIAL_HEADERS: [&str; 3] = ["token", "authorization", "x-consul-token"];

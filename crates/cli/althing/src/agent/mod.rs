@@ -22,10 +22,9 @@ use registry::{AgentSettings, Registry};
 use service_catalog::Node;
 use service_kit::Outbound;
 use serving::Tasks;
-use serving::http::RouteTable;
 use tokio::net::{TcpListener, UdpSocket};
 
-use crate::client::{self, ClientArgs};
+use crate::client::ClientArgs;
 use crate::failure::{Failure, Outcome};
 use crate::logging;
 use crate::membership::{self, GossipRoutes, Metadata};
@@ -94,11 +93,8 @@ fn serve(args: &AgentArgs, gossip: &Gossip, members: Members, ports: LocalPorts)
         outbound: Outbound::new(args.allow_outbound.clone().unwrap_or_default()),
         shutdown: tasks.shutdown(),
     });
-    let mut routes = RouteTable::default();
-    routes.mount(Arc::new(GossipRoutes { gossip: gossip.clone(), host: None }));
-    routes.mount(registry.clone());
     let shutdown = tasks.shutdown();
-    tasks.spawn(http_port::serve(ports.http, routes, registry.clone(), shutdown));
+    tasks.spawn(http_port::serve(ports.http, GossipRoutes::new(gossip.clone()), registry.clone(), shutdown));
     tasks.spawn(registry::dns::serve(registry, ports.dns_udp, ports.dns_tcp));
     tracing::info!(%name, gossip = %address, http = %args.http_address(), dns = %args.dns_address(), "agent is ready");
     tasks

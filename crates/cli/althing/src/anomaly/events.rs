@@ -9,11 +9,11 @@ use http::StatusCode;
 use monitor::{EventList, PATH};
 use report::escape;
 
-use crate::client::Client;
-use crate::client::api::ApiFailure;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::{Cell, Table};
+use client::Client;
+use client::api::ApiFailure;
 
 /// The characters of an id that the table shows.
 const SHORT_ID_CHARS: usize = 8;

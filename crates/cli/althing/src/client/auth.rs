@@ -3,12 +3,12 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use super::connect::Client;
-use super::proto::pb::{self, auth_client::AuthClient};
 use super::role::{self, ROOT};
 use super::show::confirm;
 use super::user;
 use crate::failure::{Failure, Outcome};
+use client::Client;
+use client::proto::pb::{self, auth_client::AuthClient};
 
 /// `althing auth`.
 #[derive(Clone, Debug, Subcommand)]

@@ -3,13 +3,13 @@
 use clap::Args;
 use serde_json::json;
 
-use super::connect::Client;
-use super::proto::pb;
 use super::range::RangeArgs;
 use super::show;
 use crate::eventual::{Target, keys};
 use crate::failure::Outcome;
 use crate::output;
+use client::Client;
+use client::proto::pb;
 
 /// `althing del`.
 #[derive(Clone, Debug, Args)]

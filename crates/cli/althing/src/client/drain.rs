@@ -6,11 +6,11 @@ use http::Method;
 use report::escape::shell_word;
 use serde_json::{Value, json};
 
-use super::connect::Client;
-use super::placement::{self, DrainState, Move, PATH, Placement};
-use super::proto::pb;
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use client::Client;
+use client::placement::{self, DrainState, Move, PATH, Placement};
+use client::proto::pb;
 
 /// The first change of the catalog waits for every member.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);

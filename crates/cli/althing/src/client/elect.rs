@@ -8,14 +8,14 @@ use clap::Args;
 use serde_json::json;
 use tonic::{Code, Status};
 
-use super::connect::Client;
-use super::errors::refused;
-use super::proto::v3electionpb::{CampaignRequest, LeaderRequest, election_client::ElectionClient};
-use super::session::Session;
 use super::{seconds, show};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, readable};
 use crate::serve::shutdown_requested;
+use client::Client;
+use client::proto::v3electionpb::{CampaignRequest, LeaderRequest, election_client::ElectionClient};
+use client::refused;
+use client::session::Session;
 
 /// Between attempts after an endpoint failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -100,7 +100,7 @@ async fn observe(client: &Client, name: Bytes) -> Outcome {
 /// Prints leaders until the stream ends, and says why it ended.
 async fn print_leaders(
     client: &Client,
-    mut answers: tonic::Streaming<super::proto::v3electionpb::LeaderResponse>,
+    mut answers: tonic::Streaming<client::proto::v3electionpb::LeaderResponse>,
 ) -> Result<Status, Failure> {
     loop {
         let answer = match answers.message().await {

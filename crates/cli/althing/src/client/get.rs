@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 
-use super::connect::Client;
-use super::proto::pb;
 use super::range::RangeArgs;
 use super::show;
 use crate::eventual::Target;
 use crate::eventual::keys::{self, Shown};
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use client::Client;
+use client::proto::pb;
 
 /// `althing get`.
 #[derive(Clone, Debug, Args)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 use clap::Subcommand;
 use serde_json::json;
 
-use super::connect::Client;
-use super::proto::pb::{self, lease_client::LeaseClient};
 use super::seconds;
-use super::session::keep_alive;
 use super::show::{lease_id, parse_lease_id};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, json_bytes, readable};
 use crate::table::Table;
+use client::Client;
+use client::proto::pb::{self, lease_client::LeaseClient};
+use client::session::keep_alive;
 
 /// `althing lease`.
 #[derive(Clone, Debug, Subcommand)]

@@ -6,14 +6,14 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
-use super::connect::Client;
-use super::members;
-use super::proto::pb::alarm_request::AlarmAction;
-use super::proto::pb::{self, maintenance_client::MaintenanceClient};
 use super::show::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, size};
 use crate::table::Table;
+use client::Client;
+use client::members;
+use client::proto::pb::alarm_request::AlarmAction;
+use client::proto::pb::{self, maintenance_client::MaintenanceClient};
 
 /// How long rewriting a large store may take.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(3600);

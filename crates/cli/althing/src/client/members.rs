@@ -4,14 +4,14 @@ use clap::{Args, Subcommand};
 use report::escape::shell_word;
 use serde_json::{Value, json};
 
-use super::connect::Client;
 use super::drain;
-use super::errors::CallError;
-use super::placement::{MemberLoad, Placement, Role};
-use super::proto::pb::{self, cluster_client::ClusterClient};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
+use client::Client;
+use client::members::{find, members};
+use client::placement::{MemberLoad, Placement, Role};
+use client::proto::pb::{self, cluster_client::ClusterClient};
 
 /// `althing members`.
 #[derive(Clone, Debug, Args)]
@@ -85,46 +85,6 @@ pub async fn run(client: &Client, args: &MembersArgs) -> Outcome {
             drain::drain(client, &find(client, member).await?, !no_wait).await
         }
         MembersCommand::Undrain { member } => drain::undrain(client, &find(client, member).await?).await,
-    }
-}
-
-/// Everybody who belongs to the cluster.
-///
-/// # Errors
-/// No answer.
-pub async fn members(client: &Client) -> Result<Vec<pb::Member>, Failure> {
-    Ok(list_members(client, true).await?)
-}
-
-/// Everybody who belongs to the cluster, as far as one member knows: it answers without a leader, too.
-///
-/// # Errors
-/// No answer.
-pub async fn known_members(client: &Client) -> Result<Vec<pb::Member>, CallError> {
-    list_members(client, false).await
-}
-
-async fn list_members(client: &Client, linearizable: bool) -> Result<Vec<pb::Member>, CallError> {
-    let request = pb::MemberListRequest { linearizable };
-    let answer =
-        client.try_read(async |channel| ClusterClient::new(channel).member_list(request).await).await?;
-    Ok(answer.members)
-}
-
-/// The member of this name or id.
-///
-/// # Errors
-/// There is none, or no answer.
-pub async fn find(client: &Client, member: &str) -> Result<pb::Member, Failure> {
-    let id = u64::from_str_radix(member, 16).ok();
-    let members = members(client).await?;
-    let is_meant = |one: &pb::Member| (!member.is_empty() && one.name == member) || Some(one.id) == id;
-    let mut found = members.into_iter().filter(is_meant);
-    match (found.next(), found.next()) {
-        (Some(only), None) => Ok(only),
-        (None, _) => Err(Failure::new(format_args!("there is no member {member}")).next("althing members")),
-        _ => Err(Failure::new(format_args!("several members are named {member}"))
-            .next("use the id that althing members shows")),
     }
 }
 

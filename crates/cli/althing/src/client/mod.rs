@@ -1,30 +1,20 @@
 //! The client commands: each speaks etcd's API to any endpoint, ours or etcd's.
 
-pub mod api;
 pub mod auth;
-mod connect;
 pub mod del;
 mod drain;
 pub mod elect;
-mod endpoint;
-mod errors;
 pub mod get;
-pub mod groups;
 pub mod lease;
 pub mod lock;
 pub mod maintenance;
 pub mod members;
-pub mod metrics_page;
 pub mod move_leader;
 mod password;
-pub mod placement;
-mod proto;
 pub mod put;
 mod range;
-pub mod rings;
 pub mod role;
 pub mod seconds;
-mod session;
 pub mod show;
 pub mod status;
 pub mod txn;
@@ -38,13 +28,10 @@ use std::sync::Arc;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
-pub use connect::{Channel, Client, Credentials};
-pub use endpoint::authority;
-pub use errors::{CallError, Cause, is_outage, refused};
-pub use status::ServerStatus;
 
 use crate::failure::{Failure, Outcome, chain};
-use crate::{output, srv};
+use crate::output;
+use client::{Client, Credentials, authority, runtime, srv};
 
 /// Where etcd and `althing dev` listen.
 const ENDPOINT: &str = "127.0.0.1:2379";
@@ -154,7 +141,7 @@ impl ClientArgs {
     /// Whatever the command's.
     pub fn run(&self, command: impl AsyncFnOnce(&Client) -> Outcome) -> Outcome {
         let given = self.given_endpoints()?;
-        let is_secure = given.iter().any(|endpoint| endpoint::is_secure(endpoint));
+        let is_secure = given.iter().any(|endpoint| client::is_secure(endpoint));
         let credentials = Arc::new(Credentials {
             keyspace: non_empty(&self.keyspace),
             ..self.credentials.read(is_secure)?
@@ -171,7 +158,7 @@ impl ClientArgs {
         let given = self.given_endpoints()?;
         let addresses = authorities(&given)?;
         let is_unsupported =
-            |(given, address): &(&String, &String)| endpoint::is_secure(given) || endpoint::is_unix(address);
+            |(given, address): &(&String, &String)| client::is_secure(given) || client::is_unix(address);
         if let Some((given, _)) = given.iter().zip(&addresses).find(is_unsupported) {
             return Err(Failure::new(format_args!(
                 "althing {command} supports only TCP without TLS, not {given}"
@@ -227,17 +214,6 @@ fn look_up(domain: &str) -> Result<Vec<String>, Failure> {
 
 fn authorities(endpoints: &[String]) -> Result<Vec<String>, Failure> {
     endpoints.iter().map(|endpoint| authority(endpoint)).collect()
-}
-
-/// A runtime for a client: one thread, since it waits more than it works.
-///
-/// # Errors
-/// The operating system refuses.
-pub fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
-    tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .map_err(|error| Failure::new(format_args!("cannot start the runtime: {error}")))
 }
 
 /// An empty value counts as unset, as it does for etcdctl's variables.

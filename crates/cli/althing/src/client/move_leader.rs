@@ -3,11 +3,11 @@
 use clap::Args;
 use serde_json::json;
 
-use super::connect::Client;
-use super::members;
-use super::proto::pb::{self, maintenance_client::MaintenanceClient};
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use client::Client;
+use client::members;
+use client::proto::pb::{self, maintenance_client::MaintenanceClient};
 
 /// `althing move-leader`.
 #[derive(Clone, Debug, Args)]

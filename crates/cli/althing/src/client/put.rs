@@ -5,13 +5,13 @@ use clap::Args;
 use report::input::{self, InputError};
 use serde_json::json;
 
-use super::connect::Client;
 use super::lock::guard::{self, Guard};
-use super::proto::pb;
 use super::show;
 use crate::eventual::{Target, keys};
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use client::Client;
+use client::proto::pb;
 
 /// The highest `--max-request-bytes` that a member accepts.
 pub const INPUT_BYTES_MAX: u64 = 64 << 20;

@@ -5,13 +5,13 @@ use clap::{Subcommand, ValueEnum};
 use etcd::proto::authpb;
 use serde_json::{Value, json};
 
-use super::connect::Client;
-use super::proto::pb::{self, auth_client::AuthClient};
 use super::range::{RangeArgs, prefix_bounds};
 use super::show::{confirm, names};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, json_bytes, readable};
 use crate::table::Table;
+use client::Client;
+use client::proto::pb::{self, auth_client::AuthClient};
 
 /// The role that may do everything, and the user who must have it.
 pub const ROOT: &str = "root";

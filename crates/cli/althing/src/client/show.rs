@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use report::escape;
 use serde_json::{Value, json};
 
-use super::connect::Client;
-use super::proto::{mvccpb, pb};
 use crate::failure::Outcome;
 use crate::output::{self, faint, json_bytes, readable};
 use crate::table::Table;
+use client::Client;
+use client::proto::{mvccpb, pb};
 
 /// Prints the result of a command: `fields` with `--json`, else `text`, escaped.
 ///

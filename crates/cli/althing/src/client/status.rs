@@ -4,82 +4,15 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::connect::Client;
-use super::errors::{CallError, Cause};
-use super::groups::GroupStatus;
-use super::metrics_page::Page;
-use super::proto::pb::{self, maintenance_client::MaintenanceClient};
-use super::rings::RingStatus;
-use super::show;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, size};
 use crate::table::{Cell, Table};
-
-/// How one member is doing.
-#[derive(Clone, Debug)]
-pub struct ServerStatus {
-    /// Its id.
-    pub member: u64,
-    /// The member it believes to lead; 0: none.
-    pub leader: u64,
-    /// The term it is in.
-    pub term: u64,
-    /// The store's revision as it has applied it.
-    pub revision: i64,
-    /// Its version.
-    pub version: String,
-    /// The consensus protocol that it runs; empty if it does not say, as etcd.
-    pub consensus: String,
-    /// The last log index it has.
-    pub index: u64,
-    /// The last log index it has applied.
-    pub applied: u64,
-    /// Bytes of state.
-    pub size_bytes: u64,
-    /// Bytes that these may be; 0 if there is no limit, or it does not say.
-    pub quota_bytes: u64,
-    /// What is wrong with it.
-    pub errors: Vec<String>,
-}
-
-impl Client {
-    /// Asks the first endpoint that answers how it is doing.
-    ///
-    /// # Errors
-    /// None answers.
-    pub async fn status(&self) -> Result<ServerStatus, Failure> {
-        Ok(self.try_status().await?)
-    }
-
-    /// As [`Client::status`], for callers that act on the kind of failure.
-    ///
-    /// # Errors
-    /// None answers.
-    pub async fn try_status(&self) -> Result<ServerStatus, CallError> {
-        let answer = self
-            .try_read(async |channel| MaintenanceClient::new(channel).status(pb::StatusRequest {}).await)
-            .await?;
-        Ok(answer.into())
-    }
-}
-
-impl From<pb::StatusResponse> for ServerStatus {
-    fn from(answer: pb::StatusResponse) -> ServerStatus {
-        ServerStatus {
-            member: answer.header.as_ref().map_or(0, |header| header.member_id),
-            leader: answer.leader,
-            term: answer.raft_term,
-            revision: show::revision(answer.header.as_ref()),
-            version: answer.version,
-            consensus: answer.consensus,
-            index: answer.raft_index,
-            applied: answer.raft_applied_index,
-            size_bytes: u64::try_from(answer.db_size).unwrap_or_default(),
-            quota_bytes: u64::try_from(answer.db_size_quota).unwrap_or_default(),
-            errors: answer.errors,
-        }
-    }
-}
+use client::Client;
+use client::ServerStatus;
+use client::groups::GroupStatus;
+use client::metrics_page::Page;
+use client::rings::RingStatus;
+use client::{CallError, Cause};
 
 /// Prints a row an endpoint. Succeeds only if all of them are well.
 ///

@@ -3,12 +3,12 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::connect::Client;
-use super::proto::pb::response_op::Response;
 use super::put::{standard_input, unreadable_input};
 use super::{show, txn_syntax};
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, bad, good};
+use client::Client;
+use client::proto::pb::response_op::Response;
 
 /// `althing txn`.
 #[derive(Clone, Debug, Args)]

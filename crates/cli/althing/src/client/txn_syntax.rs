@@ -13,9 +13,9 @@
 
 use bytes::Bytes;
 
-use super::proto::pb;
 use super::range::prefix_bounds;
 use super::show::parse_lease_id;
+use client::proto::pb;
 
 /// People quote with these too. They are refused, because they would become part of the key or value.
 const OTHER_QUOTES: [char; 6] = ['\'', '‘', '’', '“', '”', '„'];

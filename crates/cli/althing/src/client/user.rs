@@ -5,12 +5,12 @@ use std::process::ExitCode;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::connect::Client;
-use super::proto::pb::{self, auth_client::AuthClient};
 use super::show::{confirm, names};
 use super::{password, role};
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use client::Client;
+use client::proto::pb::{self, auth_client::AuthClient};
 
 /// `althing user`.
 #[derive(Clone, Debug, Subcommand)]

@@ -8,11 +8,11 @@ use http::{Method, StatusCode};
 
 use super::nodes::{Death, Nodes, RESTART_DELAY};
 use super::plan::Plan;
-use crate::client::api::ApiFailure;
-use crate::client::{Client, ServerStatus};
-use crate::keyspace::{CreateRequest, PATH};
 use crate::output::{bad, faint, good};
 use crate::table::{Cell, Table};
+use client::api::ApiFailure;
+use client::keyspace::{CreateRequest, PATH};
+use client::{Client, ServerStatus};
 
 /// How long a node may take to tell how it is doing.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);

@@ -83,7 +83,7 @@ pub fn run(args: &DevArgs) -> Outcome {
     plan.check_ports()?;
     plan.choose_named_ports(args)?;
     plan.claim_dir(args)?;
-    let runtime = crate::client::runtime()?;
+    let runtime = client::runtime()?;
     tokio::task::LocalSet::new().block_on(&runtime, supervise(plan, args))
 }
 

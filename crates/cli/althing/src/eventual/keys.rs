@@ -7,10 +7,10 @@ use eventual::messages::{Blob, Contents, Entry, Written};
 use report::escape::shell_word;
 use serde_json::json;
 
-use super::target::Target;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, readable};
 use crate::table::Table;
+use client::eventual::Target;
 
 /// What `get` prints of the keys that it finds.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -3,5 +3,5 @@
 pub mod keys;
 mod options;
 
-pub use options::EventualOptions;
 pub use client::eventual::Target;
+pub use options::EventualOptions;

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 
 use super::route_args::RouteCommand;
 use super::route_file;
-use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
+use client::Client;
 
 /// The fields that have a column in the list.
 const COLUMNS: [&str; 5] = ["name", "host", "path", "service", "policy"];

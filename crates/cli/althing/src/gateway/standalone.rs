@@ -12,12 +12,13 @@ use tls::Tls;
 use tls::rustls::ServerConfig;
 
 use super::transport::Members;
-use crate::client::{Client, ClientArgs};
+use crate::client::ClientArgs;
 use crate::failure::{Failure, Outcome, chain};
 use crate::key_file::KeyFileArg;
 use crate::logging;
 use crate::serve::gateway::{GatewayPort, THREADS_MAX, prepare_snapshot, snapshot_file};
 use crate::serve::{raise_file_limit, shutdown_requested};
+use client::Client;
 
 /// `althing gateway`.
 #[derive(Debug, clap::Args)]

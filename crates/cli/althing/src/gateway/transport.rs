@@ -11,9 +11,9 @@ use http_body_util::BodyExt;
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 
-use crate::client::Client;
-use crate::client::api::ApiFailure;
 use crate::failure::Failure;
+use client::Client;
+use client::api::ApiFailure;
 
 /// For the body of an answer, which may hold the whole catalog.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);

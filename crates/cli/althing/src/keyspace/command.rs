@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, IsTerminal};
-use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use consensus_dispatch::ProtocolName;
@@ -10,16 +9,15 @@ use http::Method;
 use keyspaces::{EVENTUAL, QUOTA_OPTION};
 use redis_store::RedisModel;
 
-use client::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
 use super::plan::{self, PlanArgs};
 use super::reshard::{self, ReshardArgs};
-use client::Client;
-use client::placement::{MemberName, Placement, failure};
 use crate::eventual::{EventualOptions, Target};
 use crate::failure::{Failure, Outcome};
 use crate::table::{Cell, Table};
 use crate::{output, protocol};
-
+use client::Client;
+use client::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
+use client::placement::{MemberName, Placement, failure};
 
 /// `althing keyspace`.
 #[derive(Debug, Subcommand)]

@@ -2,11 +2,11 @@
 
 use clap::Args;
 
-use client::placement::Placement;
-use client::{Client, members};
 use crate::failure::Outcome;
 use crate::output;
 use crate::table::Table;
+use client::placement::Placement;
+use client::{Client, members};
 
 /// `althing keyspace plan`.
 #[derive(Debug, Args)]

@@ -7,13 +7,14 @@ use clap::Args;
 use http::Method;
 use indicatif::ProgressBar;
 
-use super::command::{CHANGE_TIMEOUT, parse_name};
-use client::reshard::{Phase, Progress, ReshardRequest, path_of};
-use client::Client;
-use client::api::ApiFailure;
-use client::placement::failure;
+use super::command::parse_name;
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use client::Client;
+use client::api::ApiFailure;
+use client::keyspace::CHANGE_TIMEOUT;
+use client::placement::failure;
+use client::reshard::{Phase, Progress, ReshardRequest, path_of};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use gossip::{Gossip, Member, State};
-use http::{Method, Request, Response, StatusCode};
+use http::StatusCode;
 use serde::Serialize;
-use service_kit::{ApiError, Host, json};
-use serving::http::{Answer, Body, Routes};
-use serving::prometheus::Text;
+use service_kit::{ApiError, json};
+use serving::prometheus::{Collector, Text};
+use serving::routes::{Access, Operation, Route, Schema, handler};
 
 use super::Metadata;
 
@@ -16,10 +16,7 @@ const PATH: &str = "/althing/v1/gossip/members";
 
 /// Shows this process's view of the group.
 pub struct GossipRoutes {
-    /// This process in the group.
-    pub gossip: Gossip,
-    /// In a member, identifies callers. An agent trusts its local clients.
-    pub host: Option<Host>,
+    gossip: Gossip,
 }
 
 #[derive(Serialize)]
@@ -38,18 +35,33 @@ struct Row {
 }
 
 impl GossipRoutes {
+    /// Shows what `gossip` knows.
+    pub fn new(gossip: Gossip) -> Arc<GossipRoutes> {
+        Arc::new(GossipRoutes { gossip })
+    }
+
+    /// The routes, for a member or an agent.
+    pub fn routes<C: 'static>(self: &Arc<Self>) -> Vec<Route<C>> {
+        let list = handler(self, |this, _, _| std::future::ready(Ok(json::ok(&this.listing()))));
+        let wrong_method = handler(&(), |(), _, _| {
+            std::future::ready(Err(ApiError::new(
+                StatusCode::METHOD_NOT_ALLOWED,
+                "method_not_allowed",
+                "use GET",
+            )))
+        });
+        vec![
+            Route::get(PATH, Access::User, Some(list_gossip_members()), list),
+            Route::any(PATH, Access::Public, wrong_method),
+        ]
+    }
+
     /// This process first.
     fn members(&self) -> Vec<Member> {
         std::iter::once(self.gossip.me()).chain(self.gossip.others()).collect()
     }
 
-    async fn list(&self, request: Request<()>) -> Result<Response<Body>, ApiError> {
-        if request.method() != Method::GET {
-            return Err(ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", "use GET"));
-        }
-        if let Some(host) = &self.host {
-            host.identify(&request).await?;
-        }
+    fn listing(&self) -> Listing {
         let row = |member: &Member| Row {
             name: member.name.to_string(),
             address: member.address,
@@ -57,20 +69,11 @@ impl GossipRoutes {
             incarnation: member.incarnation,
             metadata: Metadata::of(member),
         };
-        Ok(json::ok(&Listing { members: self.members().iter().map(row).collect() }))
+        Listing { members: self.members().iter().map(row).collect() }
     }
 }
 
-impl Routes for GossipRoutes {
-    fn owns(&self, path: &str) -> bool {
-        path == PATH
-    }
-
-    fn answer(self: Arc<Self>, request: Request<Body>) -> Answer {
-        let request = request.map(drop);
-        Box::pin(async move { self.list(request).await.unwrap_or_else(ApiError::into_response) })
-    }
-
+impl Collector for GossipRoutes {
     fn write_metrics(&self, text: &mut Text) {
         let members = self.members();
         text.family(
@@ -94,4 +97,42 @@ impl Routes for GossipRoutes {
         let help = "Gossip datagrams dropped because of a wrong key or format.";
         text.counter("althing_gossip_rejected_datagrams_total", help, traffic.rejected);
     }
+}
+
+fn list_gossip_members() -> Operation {
+    Operation::new(
+        "gossip",
+        "listGossipMembers",
+        "List the members and agents that this process knows by gossip, itself first",
+    )
+    .description("Served by agents, and by members that have --listen gossip=.")
+    .response(
+        200,
+        "This process's view.",
+        Schema::literal(
+            r#"{
+                "type": "object",
+                "required": ["members"],
+                "properties": {
+                    "members": {
+                        "type": "array",
+                        "items": {
+                            "type": "object",
+                            "required": ["name", "address", "state", "incarnation"],
+                            "properties": {
+                                "name": {"type": "string"},
+                                "address": {"type": "string"},
+                                "state": {"enum": ["alive", "suspect", "dead", "left"]},
+                                "incarnation": {"type": "integer"},
+                                "role": {"enum": ["member", "agent"]},
+                                "client_urls": {"type": "array", "items": {"type": "string"}},
+                                "zone": {"type": "string"}
+                            }
+                        }
+                    }
+                }
+            }"#,
+            &[],
+        ),
+    )
 }

@@ -6,13 +6,13 @@ use keyspaces::{ETCD, Keyspaces, SYSTEM};
 use memcached::Memcached;
 use registry::Registry;
 use service_kit::Host;
-use serving::http::RouteTable;
 use serving::{Acceptor, Tasks};
 
 use super::dns;
 use super::gateway::{self, GatewaySettings};
 use super::gossip_port::GossipConfig;
 use super::ports::BoundPort;
+use super::services::Mounted;
 use crate::failure::Failure;
 use crate::membership;
 
@@ -38,7 +38,7 @@ pub const BUILT_IN: &[BuiltIn] = &[
             for listener in port.listeners()? {
                 services.tasks.spawn(services.acceptor.clone().run(listener, memcached.clone()));
             }
-            services.routes.collect(Arc::new(memcached));
+            services.mounted.collectors.push(Arc::new(memcached));
             Ok(())
         },
     },
@@ -65,8 +65,8 @@ pub const BUILT_IN: &[BuiltIn] = &[
         dev_port: 8080,
         try_line: |port| format!("curl -H 'Host: web.test' 127.0.0.1:{port}"),
         start: |services, port| {
-            let Services { gateway, host, routes, tasks, .. } = services;
-            services.gateway_monitor = Some(gateway.start(host, routes, tasks, port)?);
+            let Services { gateway, host, mounted, tasks, .. } = services;
+            services.gateway_monitor = Some(gateway.start(host, mounted, tasks, port)?);
             Ok(())
         },
     },
@@ -82,8 +82,9 @@ pub const BUILT_IN: &[BuiltIn] = &[
             )
         },
         start: |services, port| {
-            let Services { gossip, host, keyspaces, registry, routes, .. } = services;
-            routes.mount(gossip.start(&port, host, keyspaces, registry)?);
+            let Services { gossip, host, keyspaces, registry, mounted, .. } = services;
+            let gossip = gossip.start(&port, host, keyspaces, registry)?;
+            mounted.add(gossip.routes(), gossip);
             Ok(())
         },
     },
@@ -122,7 +123,7 @@ pub struct Services {
     /// Keyspaces of any model.
     pub keyspaces: Keyspaces,
     /// The APIs on the client port.
-    pub routes: RouteTable,
+    pub mounted: Mounted,
     /// Accepts connections and does the TLS handshake: `tasks.spawn(acceptor.clone().run(listener, handler))`.
     pub acceptor: Acceptor,
     /// Waited for when the member stops.

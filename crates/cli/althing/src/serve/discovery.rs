@@ -3,9 +3,8 @@
 use super::members::Members;
 use super::settings::Settings;
 use super::url::{self, Url};
-use crate::client;
 use crate::failure::Failure;
-use crate::srv::{self, Found};
+use client::srv::{self, Found};
 
 /// Writes what DNS says into `--initial-cluster`, if it is asked for. Returns whether it is.
 ///

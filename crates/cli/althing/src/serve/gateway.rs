@@ -9,7 +9,6 @@ use encryption::{KeyError, Keyring};
 use gateway::{AccessLogTarget, Gateway, Link, Listener, Monitor, SnapshotFile};
 use service_kit::{AllowList, Host};
 use serving::Tasks;
-use serving::http::RouteTable;
 use tls::Tls;
 use tls::rustls::ServerConfig;
 
@@ -177,7 +176,7 @@ impl GatewaySettings {
     pub fn start(
         &self,
         host: &Host,
-        routes: &mut RouteTable,
+        mounted: &mut super::services::Mounted,
         tasks: &mut Tasks,
         port: BoundPort,
     ) -> Result<Monitor, Failure> {
@@ -203,7 +202,7 @@ impl GatewaySettings {
         let gateway =
             Gateway::start(config, Link::local(host.clone())).map_err(|error| Failure::new(chain(&error)))?;
         let monitor = gateway.monitor();
-        routes.mount(Arc::new(monitor.clone()));
+        mounted.add(monitor.routes(), Arc::new(monitor.clone()));
         let shutdown = tasks.shutdown();
         tasks.spawn(async move {
             shutdown.requested().await;

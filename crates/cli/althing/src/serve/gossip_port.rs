@@ -12,7 +12,6 @@ use gossip::{Gossip, Member};
 use keyspaces::Keyspaces;
 use registry::Registry;
 use service_kit::Host;
-use serving::http::Routes;
 use tokio::net::UdpSocket;
 use tokio::time::Instant;
 
@@ -64,7 +63,7 @@ impl GossipConfig {
         host: &Host,
         keyspaces: &Keyspaces,
         registry: &Arc<Registry>,
-    ) -> Result<Arc<dyn Routes>, Failure> {
+    ) -> Result<Arc<GossipRoutes>, Failure> {
         let unbound = |error| Failure::new(format_args!("cannot listen for {LISTENER} on UDP: {error}"));
         let listening = listening_address(port).map_err(unbound)?;
         let advertised = self.advertised_address(listening)?;
@@ -84,7 +83,7 @@ impl GossipConfig {
             deregister_after: self.deregister_after,
         };
         host.spawn(reconciler.run());
-        Ok(Arc::new(GossipRoutes { gossip, host: Some(host.clone()) }))
+        Ok(GossipRoutes::new(gossip))
     }
 
     fn advertised_address(&self, local: SocketAddr) -> Result<SocketAddr, Failure> {

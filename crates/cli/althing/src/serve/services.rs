@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use admin::{
+    BackupRoutes, DoctorRoutes, KeyspaceRoutes, PlacementRoutes, RdbRoutes, ReshardRoutes, UpgradeRoutes,
+};
 use dashboard::Dashboard;
 use etcd::{Inspector, Server, ServerConfig};
 use eventual_store::Stores;
@@ -10,9 +13,10 @@ use keyspaces::{ETCD, Keyspace, Keyspaces, Model, RESTORING_OPTION, SYSTEM};
 use kv_store::Handle;
 use monitor::Monitor;
 use registry::Registry;
-use service_kit::{AllowList, Directory, Host, HostSettings, Outbound, StoreLimits};
-use serving::http::RouteTable;
+use service_kit::{AllowList, BackupMethod, Directory, Host, HostSettings, Outbound, Route, StoreLimits};
 use serving::login::{Passwords, Tokens};
+use serving::prometheus::Collector;
+use serving::routes::with_openapi;
 use serving::{Acceptor, Shutdown, Tasks};
 use types::NodeId;
 
@@ -24,22 +28,63 @@ use super::group_metrics::GroupMetrics;
 use super::keyspace_port::{FrontEnds, create_needed};
 use super::listen::Sockets;
 use super::monitoring::Counters;
-use crate::doctor::DoctorRoutes;
 use crate::failure::Failure;
-use crate::keyspace::{KeyspaceRoutes, PlacementRoutes, ReshardRoutes};
-use crate::rdb::RdbRoutes;
+
+/// What the services add to the client port.
+#[derive(Default)]
+pub struct Mounted {
+    /// In any order.
+    pub routes: Vec<Route>,
+    /// For `/metrics`.
+    pub collectors: Vec<Arc<dyn Collector>>,
+}
+
+impl Mounted {
+    /// Adds an API and its series.
+    pub fn add(&mut self, routes: Vec<Route>, collector: Arc<dyn Collector>) {
+        self.routes.extend(routes);
+        self.collectors.push(collector);
+    }
+}
 
 /// Starts every service's background work, and returns their routes.
-fn start(host: &Host, forwarder: &Forwarder, config: &Config, registry: &Arc<Registry>) -> RouteTable {
-    let mut routes = RouteTable::default();
-    // Before the registry, which owns the rest of `/v1/`.
-    routes.mount(traces::Traces::start(host, spans::recorder(), config.traces.export.clone()));
-    routes.mount(forwarded::locks(forwarder, locks::Locks::new(host)));
-    routes.mount(coordinator::Coordinator::start(host, config.transaction_retention));
-    routes.mount(dtm::Dtm::start(host));
-    routes.mount(registry.clone());
-    routes.mount(Arc::new(gateway::Api::new(host.clone())));
-    routes
+fn start(host: &Host, forwarder: &Forwarder, config: &Config, registry: &Arc<Registry>) -> Mounted {
+    let mut mounted = Mounted::default();
+    let traces = traces::Traces::start(host, spans::recorder(), config.traces.export.clone());
+    mounted.add(traces.routes(), traces);
+    let locks = locks::Locks::new(host);
+    mounted.add(forwarded::locks(forwarder, locks.routes()), locks);
+    let coordinator = coordinator::Coordinator::start(host, config.transaction_retention);
+    mounted.add(coordinator.routes(), coordinator);
+    let dtm = dtm::Dtm::start(host);
+    mounted.add(dtm.routes(), dtm);
+    mounted.add(registry.routes(), registry.clone());
+    mounted.routes.extend(gateway::Api::new(host.clone()).routes());
+    mounted
+}
+
+/// The routes for operators.
+fn admin_routes(host: &Host, keyspaces: &Keyspaces, forwarder: &Forwarder, rings: &Stores) -> Vec<Route> {
+    let reserved = built_in::reserved_names();
+    let redis = redis_store::RedisBackup { host: host.clone(), keyspaces: keyspaces.clone() };
+    let znodes = zookeeper::Api { host: host.clone(), keyspaces: keyspaces.clone() };
+    let models = [
+        (ETCD, BackupMethod::ByClient),
+        (redis_store::MODEL, BackupMethod::Streams(Arc::new(redis))),
+        (znode_store::MODEL, BackupMethod::Streams(Arc::new(znodes))),
+        (keyspaces::EVENTUAL, BackupMethod::Streams(Arc::new(eventual::EventualBackup(rings.clone())))),
+    ];
+    let models = models.map(|(name, method)| (name.to_owned(), method)).into();
+    let apis = [
+        Arc::new(KeyspaceRoutes { host: host.clone(), keyspaces: keyspaces.clone(), reserved }).routes(),
+        Arc::new(ReshardRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
+        Arc::new(RdbRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
+        Arc::new(PlacementRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
+        Arc::new(UpgradeRoutes { keyspaces: keyspaces.clone() }).routes(),
+        Arc::new(BackupRoutes { keyspaces: keyspaces.clone(), forwarder: forwarder.clone(), models })
+            .routes(),
+    ];
+    apis.into_iter().flatten().collect()
 }
 
 /// The data models that keyspaces can have besides etcd. `quota_bytes` is `--quota-backend-bytes`; 0 is none.
@@ -81,7 +126,7 @@ pub fn serve(
             forwarder.clone(),
             acceptor.clone(),
         ),
-        routes: start(&host, &forwarder, config, &registry),
+        mounted: start(&host, &forwarder, config, &registry),
         host,
         registry,
         gateway: config.gateway.clone(),
@@ -101,34 +146,32 @@ pub fn serve(
             None => keyspace_ports.push(port),
         }
     }
-    let Services { host, keyspaces, redis, zookeeper, gateway_monitor, mut routes, mut tasks, .. } = services;
-    routes.collect(redis.clone());
-    routes.collect(zookeeper.clone());
+    let Services { host, keyspaces, redis, zookeeper, gateway_monitor, mut mounted, mut tasks, .. } =
+        services;
+    mounted.collectors.push(redis.clone());
+    mounted.collectors.push(zookeeper.clone());
     let znodes = zookeeper::Api { host: host.clone(), keyspaces: keyspaces.clone() };
-    routes.mount(forwarded::zookeeper(&forwarder, Arc::new(znodes)));
+    mounted.routes.extend(forwarded::zookeeper(&forwarder, Arc::new(znodes).routes()));
     host.spawn(service_kit::compact_system(host.clone()));
-    routes.collect(Arc::new(GroupMetrics { keyspaces: keyspaces.clone(), quota_bytes: api.quota_bytes }));
+    mounted
+        .collectors
+        .push(Arc::new(GroupMetrics { keyspaces: keyspaces.clone(), quota_bytes: api.quota_bytes }));
     if let Some(keys) = config.encryption.clone() {
-        routes.collect(Arc::new(KeysInUse { data_dir: config.data_dir.clone(), keys }));
+        mounted.collectors.push(Arc::new(KeysInUse { data_dir: config.data_dir.clone(), keys }));
     }
     redis_store::start(&host, &keyspaces);
-    // Before the routes of keyspaces, which own the rest of that path.
-    routes.mount(Arc::new(ReshardRoutes { host: host.clone(), keyspaces: keyspaces.clone() }));
-    let reserved = built_in::reserved_names();
-    routes.mount(Arc::new(KeyspaceRoutes { host: host.clone(), keyspaces: keyspaces.clone(), reserved }));
-    routes.mount(Arc::new(RdbRoutes { host: host.clone(), keyspaces: keyspaces.clone() }));
-    routes.mount(Arc::new(PlacementRoutes { host: host.clone(), keyspaces: keyspaces.clone() }));
-    routes.mount(Arc::new(eventual::Api::new(host.users(), rings.clone())));
-    let inspector = mount_dashboard(&mut routes, &host, &keyspaces, &forwarder, config);
+    mounted.routes.extend(admin_routes(&host, &keyspaces, &forwarder, &rings));
+    let eventual_api = Arc::new(eventual::Api::new(host.users(), rings.clone()));
+    mounted.add(eventual_api.routes(), eventual_api);
+    let inspector = mount_dashboard(&mut mounted.routes, &host, &keyspaces, &forwarder, config);
     let monitor = Monitor::new(host.clone());
-    routes.mount(monitor.clone());
-    let (login, access_log) = (Some(host.users().login()), host.users().access_log().clone());
+    mounted.add(monitor.routes(), monitor.clone());
     let api = ServerConfig {
-        routes,
+        routes: host.route_table(with_openapi(mounted.routes)).map_err(Failure::new)?,
+        collectors: mounted.collectors,
         keyspaces: Some(keyspaces.clone()),
         forwarder: Some(forwarder),
-        login,
-        access_log,
+        users: Some(host.users().clone()),
         ..api
     };
     let server = Server::serve(keyspaces.default_store().clone(), sockets.listeners, api);
@@ -148,7 +191,7 @@ pub fn serve(
 
 /// Mounts the dashboard and the doctor that it shows. Both read this member through the inspector.
 fn mount_dashboard(
-    routes: &mut RouteTable,
+    routes: &mut Vec<Route>,
     host: &Host,
     keyspaces: &Keyspaces,
     forwarder: &Forwarder,
@@ -157,7 +200,7 @@ fn mount_dashboard(
     let inspector = Inspector::default();
     let source = inspector.clone();
     let dashboard = Dashboard::start(host, keyspaces.clone(), Box::new(move || source.metrics()));
-    routes.mount(forwarded::dashboard(forwarder, dashboard));
+    routes.extend(forwarded::dashboard(forwarder, dashboard.routes()));
     let doctor = DoctorRoutes {
         host: host.clone(),
         keyspaces: keyspaces.clone(),
@@ -165,7 +208,7 @@ fn mount_dashboard(
         heartbeat_interval: config.heartbeat,
         election_timeout: config.election_timeout,
     };
-    routes.mount(doctor.start());
+    routes.extend(doctor.start().routes());
     inspector
 }
 

@@ -8,10 +8,10 @@ use report::escape;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use crate::client::Client;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::{Cell, Table};
+use client::Client;
 
 const PATH: &str = "/althing/v1/registry/instances";
 

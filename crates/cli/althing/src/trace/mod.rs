@@ -12,11 +12,11 @@ use spans::{Context, Reason, Summary, Trace, TraceId};
 use traces::{LIMIT_MAX, TRACES_PATH, TraceList};
 
 use self::waterfall::{Waterfall, duration};
-use crate::client::Client;
-use crate::client::api::ApiFailure;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::{Cell, Table};
+use client::Client;
+use client::api::ApiFailure;
 
 /// `althing trace`.
 #[derive(Debug, Args)]

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 use super::inspect::{self, ListArgs, ResolveArgs, parse_name};
 use super::operations::Operations;
 use super::send;
-use crate::client::Client;
 use crate::failure::{Failure, Outcome};
+use client::Client;
 
 /// The server's limit for a request.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -7,10 +7,10 @@ use http::Method;
 use report::escape;
 use serde_json::{Value, json};
 
-use crate::client::Client;
 use crate::failure::Outcome;
 use crate::output;
 use crate::table::{Cell, Table};
+use client::Client;
 
 pub const PATH: &str = "/althing/v1/transactions";
 

@@ -9,11 +9,11 @@ use report::input;
 use serde_json::{Value, json};
 
 use super::inspect::{items, parse_name, text};
-use crate::client::Client;
 use crate::client::show::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::{Cell, Table};
+use client::Client;
 
 const PATH: &str = "/althing/v1/resources";
 

@@ -8,12 +8,12 @@ use report::escape;
 use serde_json::{Value, json};
 
 use super::inspect::{PATH, items, participant, text};
-use crate::client::Client;
-use crate::client::api::ApiFailure;
 use crate::client::show::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
+use client::Client;
+use client::api::ApiFailure;
 
 const EXIT_UNKNOWN_OUTCOME: u8 = 3;
 

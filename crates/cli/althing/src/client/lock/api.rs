@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep};
 
 use super::args::LockArgs;
 use super::holder::{self, Held, lost};
-use crate::client::api::ApiFailure;
-use crate::client::connect::Client;
-use crate::client::errors::Cause;
-use crate::client::session::Renewal;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::serve::shutdown_requested;
+use client::Cause;
+use client::Client;
+use client::api::ApiFailure;
+use client::session::Renewal;
 
 /// The lock is held by others; sysexits' `EX_TEMPFAIL`.
 const NOT_GRANTED: u8 = 75;

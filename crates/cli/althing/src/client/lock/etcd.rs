@@ -8,13 +8,13 @@ use tonic::{Code, Status};
 
 use super::args::LockArgs;
 use super::holder::{self, Held, lost};
-use crate::client::connect::Client;
-use crate::client::errors::refused;
-use crate::client::proto::pb;
-use crate::client::proto::v3lockpb::{LockRequest, lock_client::LockClient};
-use crate::client::session::Session;
 use crate::failure::{Failure, Outcome};
 use crate::serve::shutdown_requested;
+use client::Client;
+use client::proto::pb;
+use client::proto::v3lockpb::{LockRequest, lock_client::LockClient};
+use client::refused;
+use client::session::Session;
 
 /// Between attempts to queue up again after an endpoint failed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use locks::Queue;
 use service_kit::ops::prefix_end;
 
-use crate::client::connect::Client;
-use crate::client::proto::{mvccpb, pb};
 use crate::failure::Failure;
+use client::Client;
+use client::proto::{mvccpb, pb};
 
 /// A lock, and the fence of its holder.
 #[derive(Clone, Debug, PartialEq, Eq)]

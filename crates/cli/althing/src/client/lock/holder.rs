@@ -11,12 +11,12 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::process::{Child, Command};
 
-use crate::client::connect::Client;
-use crate::client::session::Renewal;
 use crate::client::show::{confirm, lease_id};
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::serve::shutdown_requested;
+use client::Client;
+use client::session::Renewal;
 
 /// The share of a lease that is left when its loss is announced to the command.
 const NOTICE: u32 = 4;

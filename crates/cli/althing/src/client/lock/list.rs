@@ -7,11 +7,11 @@ use locks::api::{Break, Broken, Listing, Member, State};
 use serde_json::json;
 
 use super::api::{explain, path, post};
-use crate::client::connect::Client;
 use crate::client::show::confirm;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, faint, readable};
 use crate::table::Table;
+use client::Client;
 
 /// `althing locks`.
 #[derive(Clone, Debug, Args)]

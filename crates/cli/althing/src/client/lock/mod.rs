@@ -13,8 +13,8 @@ pub mod list;
 
 pub use args::LockArgs;
 
-use super::connect::Client;
 use crate::failure::Outcome;
+use client::Client;
 
 /// Holds a lock.
 ///
