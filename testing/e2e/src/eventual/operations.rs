@@ -135,7 +135,12 @@ fn backup(althing: &Althing, deployment: &mut Deployment) -> anyhow::Result<()> 
     })?;
     deployment.cluster.kill(&[2])?;
     doctor_finds(deployment, &["cart: n1 reaches too few replicas to read or write 100 % of the keys"])?;
-    eventually(|| deployment.cluster.althing(0).is_refused("status", "too few replicas"))?;
+    eventually(|| {
+        // It fails, and gives the reason in its table on standard output.
+        let error = deployment.cluster.althing(0).run("status").err().map(|error| format!("{error:#}"));
+        ensure!(error.as_ref().is_some_and(|it| it.contains("too few replicas")), "`status`: {error:?}");
+        Ok(())
+    })?;
     deployment.cluster.kill(&[0])?;
 
     let restored = Deployment::start(althing, 2, &[])?;
