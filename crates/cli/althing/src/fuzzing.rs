@@ -6,7 +6,9 @@ use sim_cli::show::{parse_node, parse_op, parse_time};
 use crate::client::{show, txn_syntax};
 use client::authority;
 
-pub use crate::serve::fuzzing::{config_file, flags, urls};
+pub use config::fuzzing::{config_file, urls};
+
+pub use crate::serve::fuzzing::flags;
 
 /// A transaction is read or refused with the place of the mistake; returns it as it goes over the wire.
 ///

@@ -9,7 +9,7 @@ use report::failure::Outcome;
 use report::output;
 
 use crate::key_file::KeyFileArg;
-use crate::serve::DIRECTORIES_METRIC;
+use member::DIRECTORIES_METRIC;
 
 /// `althing import`.
 #[derive(Clone, Debug, Args)]

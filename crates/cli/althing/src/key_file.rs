@@ -1,18 +1,11 @@
 //! `--encryption-key-file`, in `serve` and in every command that reads or writes stored data.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use encryption::{Keyring, KeyringError};
-use report::input;
+use config::key_file::{ENCRYPTION_KEY_FILE, read};
+use encryption::Keyring;
 
 use crate::failure::Failure;
-
-/// The flag's name.
-pub const ENCRYPTION_KEY_FILE: &str = "encryption-key-file";
-
-const FILE_BYTES_MAX: u64 = 64 << 10;
-const HOW_TO_CREATE: &str =
-    "name the file with this data's key; to create a new key: openssl rand -base64 32 > althing.key";
 
 /// The flag, for commands other than `serve`.
 #[derive(Clone, Debug, clap::Args)]
@@ -41,15 +34,4 @@ impl KeyFileArg {
         };
         self.encryption_key_file.as_ref().map(flag).unwrap_or_default()
     }
-}
-
-/// Reads a key file. `cited` says where it was named.
-///
-/// # Errors
-/// It cannot be read, or has something else than keys. No message quotes it.
-pub fn read(path: &Path, cited: &str) -> Result<Keyring, Failure> {
-    let wrong =
-        |why: String| Failure::new(format_args!("{cited} {}: {why}", path.display())).next(HOW_TO_CREATE);
-    let text = input::read_text_file(path, FILE_BYTES_MAX).map_err(|error| wrong(error.to_string()))?;
-    text.parse().map_err(|error: KeyringError| wrong(error.to_string()))
 }

@@ -17,7 +17,6 @@ mod key_file;
 mod keyspace;
 mod logging;
 mod man;
-mod membership;
 mod pages;
 mod protocol;
 mod proxy;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use clap::Args;
 use encryption::Keyring;
-use keyspaces::{Catalog, EtcdModel, Keyspace, Replica, StoredGroup, Survivor};
+use keyspaces::{Catalog, Keyspace, Replica, StoredGroup, Survivor};
 use node::{OfflineMember, Survey};
 use types::NodeId;
 
@@ -35,7 +35,7 @@ pub fn run(args: &RepairArgs) -> Outcome {
     let dir = report::escape::shell_word(args.data_dir.display());
     let failed = |error: node::RepairError| Failure::new(chain(&error));
     let (keys, key_flag) = (args.key_file.keys()?, args.key_file.repeated());
-    crate::serve::check_keys(&args.data_dir, keys.as_ref())?;
+    member::check_keys(&args.data_dir, keys.as_ref())?;
     let Survivor { member, catalog } = Survivor::open(&args.data_dir, keys.as_ref()).map_err(failed)?;
     let stored = keyspaces::stored_groups(&args.data_dir).map_err(Failure::new)?;
     let groups = open_groups(&stored, keys.as_ref())?;
@@ -82,8 +82,11 @@ pub fn run(args: &RepairArgs) -> Outcome {
 /// Opens every group but group 0.
 fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<OfflineMember>, Failure> {
     // Only new requests need a quota, and there are none.
-    let mut models = crate::serve::models(0);
-    models.push(Arc::new(EtcdModel));
+    let machine = |model: Arc<dyn member::Model>| match model.replication(0) {
+        member::Replication::Consensus(machine) => Some(machine),
+        member::Replication::Leaderless(_) => None,
+    };
+    let models: Vec<_> = built_in::models().into_iter().filter_map(machine).collect();
     let open = |StoredGroup { path, keyspace, model, .. }: &StoredGroup| {
         let refusal = |why: String| {
             Failure::new(format_args!("keyspace {keyspace} cannot be repaired: {why}")).next(format_args!(

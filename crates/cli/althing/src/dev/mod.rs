@@ -7,6 +7,7 @@
 //! ```
 
 mod board;
+mod built_in;
 mod demo;
 mod nodes;
 mod plan;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{TcpListener, UdpSocket};
 
-use crate::serve::built_in::{self, BUILT_IN};
+use super::built_in::{self, BUILT_IN};
 
 /// The base port for which built-in services are on their usual ports.
 const USUAL_BASE_PORT: i32 = 2379;

@@ -7,7 +7,7 @@ use report::input;
 use serde_json::Value;
 
 use crate::failure::Failure;
-use crate::serve::yaml::{self, Node};
+use config::yaml::{self, Node};
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 

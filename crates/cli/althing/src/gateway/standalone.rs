@@ -16,9 +16,9 @@ use crate::client::ClientArgs;
 use crate::failure::{Failure, Outcome, chain};
 use crate::key_file::KeyFileArg;
 use crate::logging;
-use crate::serve::gateway::{GatewayPort, THREADS_MAX, prepare_snapshot, snapshot_file};
 use crate::serve::{raise_file_limit, shutdown_requested};
 use client::Client;
+use config::gateway::{GatewayPort, THREADS_MAX, prepare_snapshot, snapshot_file};
 
 /// `althing gateway`.
 #[derive(Debug, clap::Args)]

@@ -8,12 +8,12 @@ use std::path::Path;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
-use super::flags::{self, Flag, Support};
-use super::ports;
-use super::settings::Settings;
 use crate::client::ClientArgs;
 use crate::failure::Failure;
 use crate::protocol;
+use config::flags::{self, Flag, Support};
+use config::ports;
+use config::settings::Settings;
 
 /// What clap exits with for a command line that it cannot read.
 const EXIT_USAGE: u8 = 2;

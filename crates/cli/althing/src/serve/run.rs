@@ -9,36 +9,22 @@
 
 use std::io;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Command, ExitCode};
-use std::sync::Arc;
-use std::time::Duration;
 
-use etcd::{ETCD_API_VERSION, ListenerKind, Server, ServerConfig};
-use keyspaces::{GroupFailure, Runner};
-use kv_store::{Cluster, Node, NodeError, PeerTls, StartError, Storage};
+use config::settings::{self, Settings};
+use config::{Config, configure, url, values};
+use etcd::{ETCD_API_VERSION, ListenerKind};
+use member::{Fault, Member};
 use report::escape::shell_word;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use tls::Tls;
 use tokio::runtime::Runtime;
 
 use super::args::ServeArgs;
-use super::config::Config;
-use super::data_dir::DataDir;
-use super::discovery::discover;
-use super::encrypted_data::check_keys;
-use super::gateway::prepare_snapshot;
-use super::listen::Sockets;
-use super::settings::{self, Settings};
+use super::notify;
 use super::signals::shutdown_requested;
-use super::tokens::JwtOptions;
-use super::url::{self, Url};
-use super::{listen, notify, services, values};
-use crate::failure::{Failure, Outcome, chain};
+use crate::failure::{Failure, Outcome};
 use crate::{logging, output};
 
-/// How long clients have to take their last answers.
-const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// What a process ends with whose member was removed: restarting it is of no use.
 const EXIT_REMOVED: u8 = 3;
 /// Threads for clients' connections, at most one per two cores: the core, the disk and the state have their own.
@@ -64,21 +50,15 @@ pub fn run(args: &ServeArgs) -> Outcome {
         tracing::warn!("{warning}");
     }
     let config = config?;
-    check_keys(&config.data_dir, config.encryption.as_ref())?;
     spans::recorder().set_memory_bytes(config.traces.memory_bytes);
     raise_file_limit();
     let runtime = runtime()?;
-    let (sockets, _socket_files) = runtime.block_on(async { listen::bind(&config) })?;
-    let jwt = config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
-    let server_config = ServerConfig { jwt, ..config.api.clone() };
-    let node_config = node_config(&config)?;
-    let node = Node::start(&node_config).map_err(|error| start_failure(&error, &config))?;
-    prepare_snapshot(&config.gateway.snapshot_file)?;
-    let data_dir = config.data_dir.display();
-    tracing::info!(name = config.members.name, consensus = %node.handle().protocol(), %data_dir, "started");
-    let shown_to_peers = node_config.peer_tls.clone().map(|tls| ("peer", tls.accepting));
-    let server_config = ServerConfig { certificates: shown_to_peers.into_iter().collect(), ..server_config };
-    runtime.block_on(serve((node, node_config), (sockets, server_config), &config, args.stop_with_stdin))
+    let started = {
+        let _runtime = runtime.enter();
+        Member::start(config.clone(), built_in::models(), built_in::services())
+    };
+    let member = started.map_err(|fault| failure(fault, &config))?;
+    runtime.block_on(serve(member, &config, args.stop_with_stdin))
 }
 
 fn start_logging(settings: &Settings) -> Result<(), Failure> {
@@ -87,91 +67,47 @@ fn start_logging(settings: &Settings) -> Result<(), Failure> {
     logging::init_to(level, settings.text("log-format"), &outputs)
 }
 
-/// Completes the settings with what the disk and DNS say. Writes nothing.
-fn configure(settings: &mut Settings) -> Result<Config, Failure> {
-    let data_dir = DataDir::choose(settings, Path::new(""))?;
-    let mut config = Config::from_settings(settings, &data_dir)?;
-    if !data_dir.is_used && discover(settings, &config.members)? {
-        config = Config::from_settings(settings, &data_dir)?;
-    }
-    config.members.reconcile(settings, data_dir.is_used)?;
-    Ok(config)
-}
-
-async fn serve(
-    (node, node_config): (Node, node::Config),
-    (sockets, server_config): (Sockets, ServerConfig),
-    config: &Config,
-    stop_with_stdin: bool,
-) -> Outcome {
-    let handle = node.handle();
-    let settings = keyspaces::Settings {
-        models: services::models(server_config.quota_bytes),
-        addresses: config.ports.advertised(handle.id()),
-        zone: config.zone.clone(),
-        check_ring: Some(eventual_store::Options::check),
-    };
-    let mut groups = Runner::start(node.handle(), node_config, settings);
-    let mut rings =
-        eventual_store::Runner::start(groups.keyspaces(), &config.data_dir, server_config.quota_bytes);
-    let (server, service_tasks) =
-        services::serve(groups.keyspaces(), rings.stores(), sockets, server_config, config)?;
-    let mut catalog = groups.keyspaces().changes();
+async fn serve(mut member: Member, config: &Config, stop_with_stdin: bool) -> Outcome {
+    let context = member.context().clone();
     let announced = async {
-        if handle.wait_ready().await {
-            catalog.next().await; // every group has been started
+        if context.ready().await {
             announce(config);
         }
         std::future::pending::<()>().await;
     };
     let why = tokio::select! {
-        why = shutdown_requested(stop_with_stdin) => why,
-        error = node.failed() => return Err(ended(server, error, config).await),
-        failure = groups.failed() => return Err(match failure {
-            GroupFailure::Failed { error: error @ NodeError::Rebuild { .. }, .. } => ended(server, error, config).await,
-            other => Failure::new(chain(&other)),
-        }),
-        failure = rings.failed() => return Err(ring_failure(&failure)),
-        () = announced => "never",
+    why = shutdown_requested(stop_with_stdin) => why,
+    fault = member.failed() => return Err(ended(member, fault, config).await),
+    () = announced => "never",
     };
     tracing::info!("{why}: stopping");
     notify::tell("STOPPING=1");
-    groups.hand_over().await;
-    tokio::join!(service_tasks.stop(DRAIN_TIMEOUT), server.stop(DRAIN_TIMEOUT));
-    groups.hand_over().await; // it may have been elected again while it drained
-    let handles = (handle, groups.keyspaces().groups(), rings.stores().all());
-    rings.stop().await;
-    groups.stop().await;
-    node.stop().await;
-    std::mem::forget(handles); // closing the state would wait for the end of a merge, and everything is on the disk
+    // Closing the state would wait for the end of a merge, and everything is on the disk.
+    std::mem::forget(member.stop().await);
     tracing::info!("stopped");
     Ok(ExitCode::SUCCESS)
 }
 
-fn ring_failure(failure: &eventual_store::Failure) -> Failure {
-    let reported = Failure::new(chain(failure));
-    match failure.fault.is_damage() {
-        true => reported.next(format_args!(
-            "move {} out of the data directory and start again: the member then copies its keys from the other replicas",
-            shell_word(failure.path.display())
-        )),
-        false => reported,
+async fn ended(member: Member, fault: Fault, config: &Config) -> Failure {
+    match fault {
+        Fault::Removed(_) => {
+            tracing::error!("{fault}: stopping");
+            member.drain().await;
+        }
+        Fault::Rebuild(_) => tracing::warn!("restarting to rebuild the damaged state"),
+        Fault::Failed(_) => {}
     }
+    failure(fault, config)
 }
 
-async fn ended(server: Server, error: NodeError, config: &Config) -> Failure {
-    match error {
-        NodeError::Removed => {
-            tracing::error!("{error}: stopping");
-            server.stop(DRAIN_TIMEOUT).await;
-            removed(&error, config)
-        }
-        NodeError::Rebuild { .. } => {
-            tracing::warn!("restarting to rebuild the damaged state");
-            Failure::new(format_args!("{error}, but this process cannot restart itself: {}", restart()))
+fn failure(fault: Fault, config: &Config) -> Failure {
+    match fault {
+        Fault::Removed(why) => removed(&why, config),
+        Fault::Rebuild(why) => {
+            Failure::new(format_args!("{why}, but this process cannot restart itself: {}", restart()))
                 .next("start the member again")
         }
-        other => Failure::new(other),
+        Fault::Failed(failure) => failure,
     }
 }
 
@@ -221,49 +157,5 @@ pub fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
         tracing::debug!("cannot raise the file descriptor limit: {error}");
-    }
-}
-
-fn node_config(config: &Config) -> Result<node::Config, Failure> {
-    let urls = |urls: &[Url]| urls.iter().map(Url::to_string).collect::<Vec<_>>();
-    let members = &config.members;
-    let lives_at = |(name, founded_at): (&String, &Vec<Url>)| match *name == members.name {
-        true => (name.clone(), urls(&members.advertised)), // it may have moved
-        false => (name.clone(), urls(founded_at)),
-    };
-    let cluster =
-        Cluster::new(members.all.iter().map(lives_at).collect(), &config.token).map_err(Failure::new)?;
-    let mut node = node::Config::new(&members.name, cluster, Storage::Directory(config.data_dir.clone()));
-    node.encryption = config.encryption.clone();
-    node.joins = !config.founding;
-    node.consensus = config.consensus;
-    node.listen_peers = urls(&config.listen_peer);
-    if let Some(certificates) = &config.peer_certificates {
-        let options = certificates.ready(&config.data_dir)?;
-        let dialing = match config.peer_dialing.clone() {
-            Some(identity) => identity.apply(options.clone()),
-            None => options.clone(),
-        };
-        let failed = |error| Failure::new(chain(&error));
-        node.peer_tls = Some(PeerTls {
-            accepting: Arc::new(Tls::accepting(options).map_err(failed)?),
-            dialing: Arc::new(Tls::dialing(dialing).map_err(failed)?),
-        });
-    }
-    node.client_urls = urls(&config.advertise_client);
-    node.heartbeat_interval = config.heartbeat;
-    node.election_timeout = config.election_timeout;
-    node.leader_priority = config.leader_priority;
-    node.quiesce_after = config.quiesce_after;
-    node.checkpoint_entries = config.snapshot_count;
-    node.retained_entries = config.catchup_entries;
-    node.reuse_port = config.reuse_port;
-    Ok(node)
-}
-
-fn start_failure(error: &StartError, config: &Config) -> Failure {
-    match error {
-        StartError::Removed { .. } => removed(error, config),
-        _ => Failure::new(chain(error)),
     }
 }

@@ -1,0 +1,56 @@
+//! The ports that `althing dev` opens for the built-in models and services, and how to try each.
+
+/// Every built-in name.
+pub const BUILT_IN: &[BuiltIn] = &[
+    BuiltIn {
+        name: "redis",
+        dev_port: 6379,
+        try_line: |port| format!("redis-cli -p {port} set greeting hello"),
+    },
+    BuiltIn {
+        name: "memcached",
+        dev_port: 11211,
+        try_line: |port| format!("printf 'stats\\r\\nquit\\r\\n' | nc 127.0.0.1 {port}"),
+    },
+    BuiltIn {
+        name: "zookeeper",
+        dev_port: 2181,
+        try_line: |port| format!("zkCli.sh -server 127.0.0.1:{port} create /greeting hello"),
+    },
+    BuiltIn {
+        name: "dns",
+        dev_port: 8600,
+        try_line: |port| format!("dig @127.0.0.1 -p {port} web.service.consul SRV"),
+    },
+    BuiltIn {
+        name: config::gateway::NAME,
+        dev_port: 8080,
+        try_line: |port| format!("curl -H 'Host: web.test' 127.0.0.1:{port}"),
+    },
+    BuiltIn {
+        name: membership::LISTENER,
+        dev_port: membership::PORT,
+        // The cluster has the agent's default ports for gossip and DNS.
+        try_line: |port| {
+            let (gossip, dns) = (port.saturating_add(100), port.saturating_add(399));
+            format!(
+                "althing agent --join 127.0.0.1:{port} --listen gossip=127.0.0.1:{gossip},dns=127.0.0.1:{dns}"
+            )
+        },
+    },
+];
+
+/// A name in `--listen` that needs no `keyspace create`.
+pub struct BuiltIn {
+    /// The name.
+    pub name: &'static str,
+    /// Its port on the first node.
+    pub dev_port: u16,
+    /// A command to suggest, given the port.
+    pub try_line: fn(u16) -> String,
+}
+
+/// The built-in service called `name`.
+pub fn find(name: &str) -> Option<&'static BuiltIn> {
+    BUILT_IN.iter().find(|built_in| built_in.name == name)
+}

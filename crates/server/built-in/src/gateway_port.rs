@@ -1,0 +1,49 @@
+//! `--listen gateway=ADDRESS`: a gateway inside a member.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::ports::BoundPort;
+use gateway::{Gateway, Link, Listener, Monitor};
+use member::{Context, Setup};
+use report::failure::{Failure, chain};
+
+/// A little less than a stopping member waits for its services, so that the snapshot is saved too.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
+
+/// Starts the gateway on threads of its own. It drains when the member stops. Returns its counters.
+///
+/// # Errors
+/// An address cannot be bound, or a file cannot be used.
+pub fn start(context: &Context, setup: &mut Setup, port: BoundPort) -> Result<Monitor, Failure> {
+    let (settings, host) = (&context.config.gateway, &context.host);
+    let tls = port.sockets.iter().find_map(|(_, tls)| tls.clone());
+    let mut listeners: Vec<_> =
+        port.sockets.into_iter().map(|(socket, tls)| Listener { socket, tls, tcp_route: None }).collect();
+    for port in &settings.tcp {
+        listeners.extend(
+            port.bind(tls.as_ref(), "add --listen gateway=tls://HOST:PORT, whose certificate it shares")?,
+        );
+    }
+    let config = gateway::Config {
+        listeners,
+        threads: settings.threads,
+        low_priority: true,
+        zone: settings.zone.clone(),
+        snapshot_file: settings.snapshot_file.clone(),
+        outbound: host.outbound().clone(),
+        backend_tls: settings.backend_tls.clone(),
+        trusted_proxies: settings.trusted_proxies.clone(),
+        access_log: settings.access_log.clone(),
+    };
+    let gateway =
+        Gateway::start(config, Link::local(host.clone())).map_err(|error| Failure::new(chain(&error)))?;
+    let monitor = gateway.monitor();
+    setup.add(monitor.routes(), Arc::new(monitor.clone()));
+    let shutdown = setup.tasks.shutdown();
+    setup.tasks.spawn(async move {
+        shutdown.requested().await;
+        gateway.stop(DRAIN_TIMEOUT).await;
+    });
+    Ok(monitor)
+}

@@ -1,0 +1,144 @@
+//! `--listen gossip=HOST:PORT`: this member joins the gossip group of members and agents.
+//!
+//! A member never announces that it leaves. Agents keep trying a dead member, and so find it again after a restart.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::sync::Arc;
+use std::time::Duration;
+
+use gossip::{Gossip, Member};
+use keyspaces::Keyspaces;
+use registry::Registry;
+use service_kit::Host;
+use tokio::net::UdpSocket;
+use tokio::time::Instant;
+
+use config::GossipConfig;
+use config::ports::BoundPort;
+use membership::reconcile::Reconciler;
+use membership::{GossipRoutes, LISTENER, Metadata};
+use report::failure::Failure;
+
+/// How often the member list is read for changed addresses.
+const REFRESH_EVERY: Duration = Duration::from_millis(500);
+/// How often unchanged names are looked up again.
+const LOOK_UP_EVERY: Duration = Duration::from_secs(30);
+
+/// Joins the group on the UDP port of the same number as `port`, and returns the routes that show it.
+///
+/// # Errors
+/// The port cannot be bound, its advertised address is unusable, or there is no valid key.
+pub fn start(
+    settings: &GossipConfig,
+    port: &BoundPort,
+    host: &Host,
+    keyspaces: &Keyspaces,
+    registry: &Arc<Registry>,
+) -> Result<Arc<GossipRoutes>, Failure> {
+    let unbound = |error| Failure::new(format_args!("cannot listen for {LISTENER} on UDP: {error}"));
+    let listening = listening_address(port).map_err(unbound)?;
+    let advertised = advertised_address(settings, listening)?;
+    let local = in_family_of(advertised, listening);
+    let socket = bind(local).map_err(unbound)?;
+    let keyring = membership::keyring(settings.key_file.as_deref(), local.ip())?;
+    let name = membership::member_name(host.member_id());
+    let me = Member::new(&name, advertised, metadata(host).encode()).map_err(Failure::new)?;
+    let gossip = Gossip::new(socket, me, &keyring, gossip::Config::LAN);
+    host.spawn(gossip.clone().run());
+    host.spawn(follow_members(gossip.clone(), host.clone(), keyspaces.clone()));
+    let reconciler = Reconciler {
+        gossip: gossip.clone(),
+        host: host.clone(),
+        keyspaces: keyspaces.clone(),
+        registry: registry.clone(),
+        deregister_after: settings.deregister_after,
+    };
+    host.spawn(reconciler.run());
+    Ok(GossipRoutes::new(gossip))
+}
+
+fn advertised_address(settings: &GossipConfig, local: SocketAddr) -> Result<SocketAddr, Failure> {
+    let unusable = |why: &dyn std::fmt::Display| {
+        Failure::new(format_args!("cannot advertise {LISTENER} at {}: {why}", settings.advertised)).next(
+            format_args!("--advertise {LISTENER}=IP:{}, with an address that agents reach", local.port()),
+        )
+    };
+    let found = settings.advertised.to_socket_addrs().map_err(|error| unusable(&error))?;
+    let is_served = |address: &SocketAddr| in_family_of(*address, local).is_ipv4() == address.is_ipv4();
+    let usable = found.filter(|address| is_served(address) && !address.ip().is_unspecified());
+    usable
+        .min_by_key(SocketAddr::is_ipv6)
+        .ok_or_else(|| unusable(&format_args!("it has no specific address of the same family as {local}")))
+}
+
+/// A group uses one address family: IPv4, if the port's host has both.
+fn listening_address(port: &BoundPort) -> io::Result<SocketAddr> {
+    let addresses: Vec<SocketAddr> =
+        port.sockets.iter().map(|(tcp, _)| tcp.local_addr()).collect::<Result<_, _>>()?;
+    addresses.into_iter().min_by_key(SocketAddr::is_ipv6).ok_or(io::ErrorKind::AddrNotAvailable.into())
+}
+
+/// The TCP socket for `0.0.0.0` is bound to `[::]`, which serves both families. Gossip keeps to that of its advertised address.
+fn in_family_of(advertised: SocketAddr, listening: SocketAddr) -> SocketAddr {
+    match advertised.is_ipv4() && listening.ip().is_unspecified() {
+        true => (Ipv4Addr::UNSPECIFIED, listening.port()).into(),
+        false => listening,
+    }
+}
+
+fn bind(local: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind(local)?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+fn metadata(host: &Host) -> Metadata {
+    let me = host.members().into_iter().find(|member| member.id.0 == host.member_id());
+    let urls = me.into_iter().flat_map(|member| member.client_urls);
+    Metadata::Member { client_urls: urls.filter(|url| url.starts_with("http")).collect() }
+}
+
+/// Publishes this member's client URLs, and joins through the gossip ports that the other members advertise.
+async fn follow_members(gossip: Gossip, host: Host, keyspaces: Keyspaces) {
+    let (mut seeds, mut looked_up) = (Vec::new(), Instant::now());
+    loop {
+        if let Err(error) = gossip.set_metadata(metadata(&host).encode()) {
+            tracing::warn!(%error, "cannot publish this member's client URLs");
+        }
+        let current = seed_addresses(&keyspaces);
+        if current != seeds || looked_up.elapsed() >= LOOK_UP_EVERY {
+            (seeds, looked_up) = (current, Instant::now());
+            membership::set_seeds(&gossip, &seeds).await;
+        }
+        tokio::time::sleep(REFRESH_EVERY).await;
+    }
+}
+
+fn seed_addresses(keyspaces: &Keyspaces) -> Vec<String> {
+    let catalog = keyspaces.catalog();
+    let ports = catalog.addresses().iter().filter(|port| port.listener == LISTENER);
+    ports.map(|port| port.address.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn udp_address(listening: &str, advertised: &str) -> Option<String> {
+        let config = GossipConfig {
+            key_file: None,
+            advertised: advertised.to_owned(),
+            deregister_after: Duration::ZERO,
+        };
+        let listening = listening.parse().unwrap();
+        Some(in_family_of(advertised_address(&config, listening).ok()?, listening).to_string())
+    }
+
+    #[test]
+    fn a_wildcard_takes_the_family_of_the_advertised_address() {
+        assert_eq!(udp_address("[::]:8301", "10.0.0.1:8301").unwrap(), "0.0.0.0:8301");
+        assert_eq!(udp_address("[::]:8301", "[fd00::1]:8301").unwrap(), "[::]:8301");
+        assert_eq!(udp_address("[::1]:8301", "10.0.0.1:8301"), None);
+    }
+}

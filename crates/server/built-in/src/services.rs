@@ -1,0 +1,196 @@
+//! The services, and what they share within a member.
+
+use std::sync::{Arc, OnceLock};
+
+use admin::{BackupRoutes, DoctorRoutes, KeyspaceRoutes, PlacementRoutes, UpgradeRoutes};
+use config::ports::BoundPort;
+use dashboard::Dashboard;
+use forwarding::Target;
+use keyspaces::{ETCD, SYSTEM};
+use member::{Context, NeededKeyspace, Service, Setup};
+use memcached::Memcached;
+use registry::Registry;
+use report::failure::Failure;
+use service_kit::json;
+
+use crate::monitoring::Counters;
+use crate::{dns, gateway_port, gossip_port};
+
+const IN_SYSTEM: NeededKeyspace = NeededKeyspace { name: SYSTEM, model: ETCD };
+
+const SERVICES: [(&str, Start); 12] = [
+    ("admin", Start::Always(admin)),
+    (
+        "traces",
+        Start::Always(|_, Context { host, config, .. }, setup| {
+            let traces = traces::Traces::start(host, spans::recorder(), config.traces.export.clone());
+            setup.add(traces.routes(), traces);
+        }),
+    ),
+    (
+        "locks",
+        Start::Always(|_, Context { host, forwarder, .. }, setup| {
+            let locks = locks::Locks::new(host);
+            let routes = forwarder.to_hosts(locks.routes(), |request, _| {
+                json::query(request, "keyspace").map(Target::first_shard)
+            });
+            setup.add(routes, locks);
+        }),
+    ),
+    (
+        "transactions",
+        Start::Always(|_, Context { host, config, .. }, setup| {
+            let coordinator = coordinator::Coordinator::start(host, config.transaction_retention);
+            setup.add(coordinator.routes(), coordinator);
+        }),
+    ),
+    (
+        "sagas",
+        Start::Always(|_, context, setup| {
+            let dtm = dtm::Dtm::start(&context.host);
+            setup.add(dtm.routes(), dtm);
+        }),
+    ),
+    (
+        "registry",
+        Start::Always(|shared, context, setup| {
+            let registry = shared.registry(context);
+            setup.add(registry.routes(), registry.clone());
+            setup.routes.extend(gateway::Api::new(context.host.clone()).routes());
+        }),
+    ),
+    ("dashboard", Start::Always(dashboard)),
+    (
+        memcached::KEYSPACE,
+        Start::OnPort(NeededKeyspace { name: memcached::KEYSPACE, model: redis_store::MODEL }, memcached),
+    ),
+    (
+        "dns",
+        Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
+            dns::start(shared.registry(context), &mut setup.tasks, port)
+        }),
+    ),
+    (
+        config::gateway::NAME,
+        Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
+            let monitor = gateway_port::start(context, setup, port)?;
+            shared.gateway.get_or_init(|| monitor);
+            Ok(())
+        }),
+    ),
+    (
+        membership::LISTENER,
+        Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
+            let Context { config, host, keyspaces, .. } = context;
+            let gossip =
+                gossip_port::start(&config.gossip, &port, host, keyspaces, shared.registry(context))?;
+            setup.add(gossip.routes(), gossip);
+            Ok(())
+        }),
+    ),
+    // After the gateway, whose counters it reads.
+    (
+        "anomalies",
+        Start::Always(|shared, context, setup| {
+            let monitor = monitor::Monitor::new(context.host.clone());
+            monitor.start(Counters { context: context.clone(), gateway: shared.gateway.get().cloned() });
+            setup.add(monitor.routes(), monitor);
+        }),
+    ),
+];
+
+#[derive(Clone, Copy)]
+enum Start {
+    Always(fn(&Shared, &Context, &mut Setup)),
+    OnPort(NeededKeyspace, fn(&Shared, &Context, &mut Setup, BoundPort) -> Result<(), Failure>),
+}
+
+#[derive(Default)]
+struct Shared {
+    registry: OnceLock<Arc<Registry>>,
+    gateway: OnceLock<gateway::Monitor>,
+}
+
+struct BuiltIn {
+    name: &'static str,
+    start: Start,
+    shared: Arc<Shared>,
+}
+
+/// The services for one member.
+pub fn services() -> Vec<Arc<dyn Service>> {
+    let shared = Arc::new(Shared::default());
+    SERVICES
+        .map(|(name, start)| Arc::new(BuiltIn { name, start, shared: shared.clone() }) as Arc<dyn Service>)
+        .into()
+}
+
+impl Service for BuiltIn {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn port_needs(&self) -> Option<NeededKeyspace> {
+        match self.start {
+            Start::Always(_) => None,
+            Start::OnPort(needed, _) => Some(needed),
+        }
+    }
+
+    fn start(&self, context: &Context, setup: &mut Setup, port: Option<BoundPort>) -> Result<(), Failure> {
+        match self.start {
+            Start::Always(start) => {
+                start(&self.shared, context, setup);
+                Ok(())
+            }
+            Start::OnPort(_, start) => port.map_or(Ok(()), |port| start(&self.shared, context, setup, port)),
+        }
+    }
+}
+
+impl Shared {
+    fn registry(&self, context: &Context) -> &Arc<Registry> {
+        self.registry.get_or_init(|| Registry::for_member(context.host.clone()))
+    }
+}
+
+fn admin(_: &Shared, context: &Context, setup: &mut Setup) {
+    let Context { config, host, keyspaces, forwarder, inspector, .. } = context;
+    let reserved = context.reserved_names();
+    let models =
+        context.models.iter().map(|model| (model.name().to_owned(), model.backup(context))).collect();
+    let doctor = DoctorRoutes {
+        host: host.clone(),
+        keyspaces: keyspaces.clone(),
+        inspector: inspector.clone(),
+        heartbeat_interval: config.heartbeat,
+        election_timeout: config.election_timeout,
+    };
+    let apis = [
+        Arc::new(KeyspaceRoutes { host: host.clone(), keyspaces: keyspaces.clone(), reserved }).routes(),
+        Arc::new(PlacementRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
+        Arc::new(UpgradeRoutes { keyspaces: keyspaces.clone() }).routes(),
+        Arc::new(BackupRoutes { keyspaces: keyspaces.clone(), forwarder: forwarder.clone(), models })
+            .routes(),
+        doctor.start().routes(),
+    ];
+    setup.routes.extend(apis.into_iter().flatten());
+}
+
+fn dashboard(_: &Shared, context: &Context, setup: &mut Setup) {
+    let inspector = context.inspector.clone();
+    let dashboard =
+        Dashboard::start(&context.host, context.keyspaces.clone(), Box::new(move || inspector.metrics()));
+    setup.routes.extend(context.forwarder.to_hosts(dashboard.routes(), |request, catalog| {
+        dashboard::browsed_shard(request, catalog).map(|(keyspace, shard)| Target { keyspace, shard })
+    }));
+}
+
+fn memcached(_: &Shared, context: &Context, setup: &mut Setup, port: BoundPort) -> Result<(), Failure> {
+    let memcached = Memcached::start(&context.host, &context.keyspaces);
+    for listener in port.listeners()? {
+        setup.tasks.spawn(context.acceptor.clone().run(listener, memcached.clone()));
+    }
+    setup.collectors.push(Arc::new(memcached));
+    Ok(())
+}

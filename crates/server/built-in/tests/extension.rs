@@ -1,0 +1,286 @@
+//! A model and a service that no other crate knows run beside the built-in ones.
+#![allow(clippy::unwrap_used)]
+
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use client::Client;
+use config::ports::BoundPort;
+use config::settings::Settings;
+use http::Request;
+use http_body_util::BodyExt;
+use keyspaces::{Keyspace, Keyspaces, RunningGroup, Spec, Started};
+use member::{Context, Member, Model, ReplicaStatus, Replication, Service, Setup};
+use node::{Binding, Keyring, MachineHandle, Node, OfflineMember, RepairError, Source, StartError};
+use report::failure::Failure;
+use serde_json::{Value, json};
+use service_kit::{ApiError, Backup, BackupMethod, Identity, Route};
+use serving::http::{Body, full_body};
+use serving::routes::{Access, Operation, Outcome, Pending, handler};
+use serving::{Listener, Tasks};
+use state_machine::{
+    EntryContext, Fatal, Header, InstallError, LeaderTimers, Record, RecordIter, Records, Snapshot, Space,
+    StateMachine,
+};
+use types::{Now, Time};
+
+#[test]
+fn a_new_model_and_service_appear_in_status_backup_and_openapi() {
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let _runtime = runtime.enter();
+    let dir = tempfile::tempdir().unwrap();
+    let (source, from) = start(&dir.path().join("source"));
+    let (target, to) = start(&dir.path().join("target"));
+    runtime.block_on(async {
+        assert!(source.context().ready().await && target.context().ready().await);
+        source.context().keyspaces.ensure("notes", "register").await.unwrap();
+        Registers(source.context().keyspaces.clone()).import("notes", full_body("hello")).await.unwrap();
+
+        let status = get(&from, "/althing/v1/status").await;
+        let replica = json!({ "keyspace": "notes", "shard": 0, "size_bytes": 5, "quota_bytes": 0 });
+        assert!(
+            status["models"]
+                .as_array()
+                .unwrap()
+                .contains(&json!({ "name": "register", "replicas": [replica] })),
+            "{status}"
+        );
+        assert!(status["services"].as_array().unwrap().contains(&json!("greeter")), "{status}");
+
+        assert_eq!(get(&from, "/greeting").await, "hello");
+        let openapi = get(&from, "/althing/v1/openapi.json").await;
+        assert_eq!(openapi["paths"]["/greeting"]["get"]["operationId"], "greet");
+
+        let backup = dir.path().join("backup");
+        migrate::save_all(&from, &backup, None).await.unwrap();
+        migrate::import(&to, backup.to_str().unwrap(), &Default::default()).await.unwrap();
+        let restored = target.context().keyspaces.open("notes").await.unwrap();
+        assert_eq!(value(&restored.groups[0]).unwrap(), "hello");
+
+        source.stop().await;
+        target.stop().await;
+    });
+}
+
+fn start(data_dir: &Path) -> (Member, Client) {
+    let free = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
+    let [clients, peers] = free.map(|socket| socket.local_addr().unwrap().to_string());
+    let flags = [
+        ("data-dir", data_dir.display().to_string()),
+        ("listen-client-urls", format!("http://{clients}")),
+        ("listen-peer-urls", format!("http://{peers}")),
+    ];
+    let config = config::configure(&mut Settings::gather(&flags.into(), None, []).unwrap()).unwrap();
+    let (mut models, mut services) = (built_in::models(), built_in::services());
+    models.push(Arc::new(RegisterModel));
+    services.push(Arc::new(Greeter));
+    (Member::start(config, models, services).unwrap(), Client::to(&[clients]))
+}
+
+async fn get(client: &Client, path: &str) -> Value {
+    client.api_get(path).await.unwrap_or_else(|_| panic!("GET {path} failed"))
+}
+
+struct Greeter;
+
+impl Greeter {
+    async fn greet(self: Arc<Self>, _: Identity, _: Request<Body>) -> Outcome {
+        Ok(service_kit::json::ok(&"hello"))
+    }
+}
+
+impl Service for Greeter {
+    fn name(&self) -> &'static str {
+        "greeter"
+    }
+
+    fn start(&self, _: &Context, setup: &mut Setup, _: Option<BoundPort>) -> Result<(), Failure> {
+        let operation = Operation::new("greeter", "greet", "Greet").status(200, "A greeting.");
+        setup.routes.push(Route::get(
+            "/greeting",
+            Access::User,
+            Some(operation),
+            handler(&Arc::new(Greeter), Greeter::greet),
+        ));
+        Ok(())
+    }
+}
+
+/// A keyspace is one value, which each command replaces.
+struct RegisterModel;
+
+impl Model for RegisterModel {
+    fn name(&self) -> &'static str {
+        "register"
+    }
+
+    fn replication(&self, _: u64) -> Replication {
+        Replication::Consensus(Arc::new(RegisterModel))
+    }
+
+    fn serve(&self, _: &Context, _: &str, _: Vec<Listener>, _: &mut Tasks) {}
+
+    fn status(&self, context: &Context) -> Vec<ReplicaStatus> {
+        let status =
+            |group: &Arc<RunningGroup>| Some(ReplicaStatus::of(group, value(group)?.len() as u64, 0));
+        context.keyspaces.groups().iter().filter_map(status).collect()
+    }
+
+    fn backup(&self, context: &Context) -> BackupMethod {
+        BackupMethod::Streams(Arc::new(Registers(context.keyspaces.clone())))
+    }
+}
+
+impl keyspaces::Model for RegisterModel {
+    fn name(&self) -> &'static str {
+        "register"
+    }
+
+    fn check(&self, _: &Spec) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn start(&self, config: node::Config, _: &Keyspace, _: usize) -> Result<Started, StartError> {
+        let (node, handle) = Node::start(&config, RegisterModel)?;
+        Ok(Started { node, machine: Arc::new(handle) })
+    }
+
+    fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
+        OfflineMember::open(directory, RegisterModel, keys)
+    }
+}
+
+impl Binding for RegisterModel {
+    type Machine = Register;
+
+    fn source(&self) -> Source<Register> {
+        Source::Memory(Register::default())
+    }
+
+    fn timers(&self) -> Box<dyn LeaderTimers<Register>> {
+        Box::new(NoTimers)
+    }
+}
+
+fn value(group: &RunningGroup) -> Option<Bytes> {
+    Some(group.machine::<MachineHandle<Register>>()?.reader().lock().unwrap().clone())
+}
+
+struct Registers(Keyspaces);
+
+impl Registers {
+    async fn group(&self, keyspace: &str) -> Arc<RunningGroup> {
+        self.0.open(keyspace).await.unwrap().groups[0].clone()
+    }
+}
+
+impl Backup for Registers {
+    fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
+        Box::pin(async move { Ok(value(&*self.group(keyspace).await).unwrap().is_empty()) })
+    }
+
+    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
+        Box::pin(async move { Ok(full_body(value(&*self.group(keyspace).await).unwrap())) })
+    }
+
+    fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(async move {
+            let (group, data) = (self.group(keyspace).await, data.collect().await.unwrap().to_bytes());
+            let machine = group.machine::<MachineHandle<Register>>().unwrap();
+            machine.propose(&data, Duration::from_secs(30)).await.unwrap();
+            Ok(())
+        })
+    }
+}
+
+const VALUE: Space = Space(1);
+
+#[derive(Default)]
+struct Register {
+    value: Bytes,
+    committed: Arc<Mutex<Bytes>>,
+}
+
+impl StateMachine for Register {
+    type Command = Bytes;
+    type Reply = ();
+    type Changes = ();
+    type Reader = Arc<Mutex<Bytes>>;
+    type Snapshot = RegisterSnapshot;
+
+    fn apply(
+        &mut self,
+        _: &EntryContext,
+        commands: Vec<Option<Bytes>>,
+        replies: &mut Vec<()>,
+    ) -> Result<(), Fatal> {
+        replies.extend(commands.iter().map(drop));
+        if let Some(last) = commands.into_iter().flatten().next_back() {
+            self.value = last;
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, _: &Header) -> Result<(), Fatal> {
+        *self.committed.lock().unwrap() = self.value.clone();
+        Ok(())
+    }
+
+    fn reader(&self) -> Self::Reader {
+        self.committed.clone()
+    }
+
+    fn snapshot(&self, header: &Header) -> Result<RegisterSnapshot, Fatal> {
+        Ok(RegisterSnapshot([
+            header.to_record(),
+            Record { space: VALUE, key: "value".into(), value: self.value.clone() },
+        ]))
+    }
+
+    fn restore(&mut self, records: &mut Records<'_>) -> Result<Header, InstallError> {
+        let mut all = Vec::new();
+        while let Some(chunk) = records.next_chunk()? {
+            all.extend(chunk);
+        }
+        let header = Header::from_record(&all[0])?;
+        self.value = all[1].value.clone();
+        self.commit(&header)?;
+        Ok(header)
+    }
+
+    fn is_readable(record: &Record) -> bool {
+        record.space == VALUE
+    }
+}
+
+struct RegisterSnapshot([Record; 2]);
+
+impl Snapshot for RegisterSnapshot {
+    fn records(&self, after: Option<(Space, Bytes)>) -> Result<RecordIter<'_>, Fatal> {
+        let is_above = move |record: &&Record| Some((record.space, record.key.clone())) > after;
+        Ok(Box::new(self.0.iter().filter(is_above).cloned().map(Ok)))
+    }
+}
+
+struct NoTimers;
+
+impl LeaderTimers<Register> for NoTimers {
+    fn lead(&mut self, _: Now, _: &Register) -> Result<(), Fatal> {
+        Ok(())
+    }
+
+    fn follow(&mut self) {}
+
+    fn observe(&mut self, _: Now, _: &Register, (): &()) {}
+
+    fn deadline(&self) -> Option<Time> {
+        None
+    }
+
+    fn fire(&mut self, _: Now, _: &Register) -> Option<Bytes> {
+        None
+    }
+}

@@ -1,0 +1,254 @@
+//! Configuration files as etcd's: YAML or JSON whose keys are the flags' names, some of them in groups.
+//!
+//! etcd skips keys that it does not know, so files that it has run with may hold any. Those get a warning here. A key
+//! that is a flag but for a typing error is refused, because it may be meant to protect something.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use super::flags;
+use super::yaml::{self, Node, Scalar};
+use report::failure::Failure;
+
+/// A file larger than this is not a configuration, bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// Groups of keys, and the prefixes that turn their keys into flags.
+const GROUPS: [(&str, &[&str]); 4] = [
+    ("client-transport-security", &["", "client-cert-", "client-"]),
+    ("peer-transport-security", &["peer-", "peer-cert-"]),
+    ("socket-options", &["socket-"]),
+    ("discovery-config", &["discovery-"]),
+];
+
+/// What a configuration file sets.
+#[derive(Debug, Default)]
+pub struct File {
+    /// Where it is.
+    pub path: String,
+    /// Flag name to value. Lists are joined with commas, as flags take them.
+    pub values: BTreeMap<&'static str, Scalar>,
+    /// Keys that were skipped or overridden, one sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// Reads the file.
+///
+/// # Errors
+/// It cannot be read, is too large, is not a YAML mapping, or has a misspelled key.
+pub fn read(path: &str) -> Result<File, Failure> {
+    let text =
+        report::input::read_text_file(Path::new(path), FILE_BYTES_MAX).map_err(|error| error.to_string());
+    text.and_then(|text| parse(path, &text)).map_err(|what| {
+        Failure::new(format_args!("configuration file {path}: {what}"))
+            .next("write one `key: value` a line; `althing serve --help` lists the keys")
+    })
+}
+
+pub(super) fn parse(path: &str, text: &str) -> Result<File, String> {
+    if text.trim_start().starts_with("ETCD_") || text.contains("\nETCD_") {
+        return Err("it sets ETCD_* variables: load it with systemd's EnvironmentFile= or a shell".to_owned());
+    }
+    check_spaces(text)?;
+    let entries = match yaml::parse(text).map_err(|error| format!("not YAML or JSON: {error}"))? {
+        Node::Map(entries) => entries,
+        Node::Null => Vec::new(),
+        _ => return Err("not a mapping of keys to values".to_owned()),
+    };
+    let mut file = File { path: path.to_owned(), ..File::default() };
+    for (key, node) in entries {
+        match (GROUPS.iter().find(|(group, _)| group.eq_ignore_ascii_case(key.trim())), node) {
+            (_, Node::Null) => {}
+            (Some((_, prefixes)), Node::Map(inner)) => {
+                for (inner_key, node) in inner {
+                    file.insert(&format!("{key}.{inner_key}"), prefixes, &inner_key, node)?;
+                }
+            }
+            (Some(_), _) => return Err(format!("{key} takes a mapping, with its keys indented below it")),
+            (None, node) => file.insert(&key, &[""], &key, node)?,
+        }
+    }
+    if file.values.is_empty() {
+        if let Some(unknown) = file.warnings.first() {
+            return Err(format!("it has no known key: {unknown}"));
+        }
+        file.warnings.push(format!("the configuration file {path} sets nothing"));
+    }
+    Ok(file)
+}
+
+/// Text pasted from a web page may have no-break spaces, which YAML takes for letters: an indented key leaves its group.
+fn check_spaces(text: &str) -> Result<(), String> {
+    let is_wrong = |line: &str| {
+        let line = line.split('#').next().unwrap_or_default();
+        !line.trim().is_empty()
+            && (line.trim_start_matches(' ').starts_with('\u{a0}') || line.contains(":\u{a0}"))
+    };
+    match text.lines().position(is_wrong) {
+        Some(index) => Err(format!("line {} has a no-break space (U+00A0) where a space belongs", index + 1)),
+        None => Ok(()),
+    }
+}
+
+impl File {
+    /// `shown` is the key with its group.
+    fn insert(&mut self, shown: &str, prefixes: &[&str], key: &str, node: Node) -> Result<(), String> {
+        if matches!(node, Node::Null) {
+            return Ok(());
+        }
+        // Go matches keys in any case.
+        let names = || prefixes.iter().map(|prefix| format!("{prefix}{}", key.trim().to_lowercase()));
+        let Some(flag) = names().find_map(|name| flags::find(&name)) else {
+            let flag = names().find_map(|name| flags::misspelled(&name)).map(|flag| flag.name);
+            if let Some(name) = flag.or_else(|| misspelled_group(key)) {
+                let name = prefixes.iter().find_map(|prefix| name.strip_prefix(prefix)).unwrap_or(name);
+                return Err(format!("unknown key {shown}; did you mean {name}?"));
+            }
+            self.warnings.push(format!("the unknown key {shown} in {} is ignored", self.path));
+            return Ok(());
+        };
+        let mut value = joined(node).ok_or_else(|| format!("{shown} takes a value, not a mapping"))?;
+        if value.text.contains('\0') {
+            return Err(format!("the value of {shown} has a NUL character"));
+        }
+        if flag.switch {
+            value.text = value.typed.clone(); // YAML also has `yes` and `off`
+        }
+        if self.values.insert(flag.name, value.clone()).is_some_and(|earlier| earlier != value) {
+            self.warnings.push(format!("{shown} is set twice in {}: the last value is used", self.path));
+        }
+        Ok(())
+    }
+}
+
+fn misspelled_group(key: &str) -> Option<&'static str> {
+    let key = key.to_lowercase().replace('_', "-");
+    let is_close =
+        |group: &&str| group.len().abs_diff(key.len()) <= 2 && strsim::osa_distance(group, &key) <= 2;
+    GROUPS.into_iter().map(|(group, _)| group).find(is_close)
+}
+
+fn joined(node: Node) -> Option<Scalar> {
+    match node {
+        Node::Null => Some(Scalar::default()),
+        Node::Scalar(scalar) => Some(scalar),
+        Node::List(items) => {
+            let items: Vec<Scalar> = items.into_iter().map(joined).collect::<Option<_>>()?;
+            let (texts, typed): (Vec<_>, Vec<_>) =
+                items.into_iter().map(|item| (item.text, item.typed)).unzip();
+            Some(Scalar { text: texts.join(","), typed: typed.join(",") })
+        }
+        Node::Map(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn values(text: &str) -> BTreeMap<&'static str, String> {
+        parse("f", text).unwrap().values.into_iter().map(|(name, value)| (name, value.text)).collect()
+    }
+
+    fn refusal(text: &str) -> String {
+        parse("f", text).unwrap_err()
+    }
+
+    #[test]
+    fn yaml_and_json_mean_the_same() {
+        let yaml = values("Name: s1\nsnapshot-count: 5000\npre-vote: yes\nwal-dir:\n");
+        assert_eq!(
+            yaml,
+            values(r#"{"name": "s1", "snapshot-count": 5000, "pre-vote": true, "wal-dir": null}"#)
+        );
+        assert_eq!(yaml["snapshot-count"], "5000");
+        assert!(!yaml.contains_key("wal-dir"));
+        assert!(values("# nothing\n").is_empty() && values("").is_empty());
+    }
+
+    #[test]
+    fn text_stays_text() {
+        for text in ["007", "1.10", "no", "y", "0x10", "1e3", "1e999", ".inf", "1_000", "True", "12:30"] {
+            let values = values(&format!("name: {text}\npeer-cert-allowed-cn: [{text}, b]\n"));
+            assert_eq!(values["name"], text);
+            assert_eq!(values["peer-cert-allowed-cn"], format!("{text},b"));
+        }
+    }
+
+    #[test]
+    fn groups_lists_and_anchors_become_flags() {
+        let values = values(
+            "log-outputs: [stderr]\n\
+             client-transport-security: &tls\n  cert-file: /c\n  allowed-cn: [a, b]\n  allowed-hostname:\n\
+             peer-transport-security:\n  <<: *tls\n  auto-tls: off\n\
+             socket-options: {reuse-port: true}\n",
+        );
+        let expected = [
+            ("cert-file", "/c"),
+            ("client-cert-allowed-cn", "a,b"),
+            ("log-outputs", "stderr"),
+            ("peer-auto-tls", "false"),
+            ("peer-cert-allowed-cn", "a,b"),
+            ("peer-cert-file", "/c"),
+            ("socket-reuse-port", "true"),
+        ];
+        assert_eq!(values, expected.map(|(name, value)| (name, value.to_owned())).into());
+    }
+
+    #[test]
+    fn a_misspelled_key_is_refused_with_the_right_one() {
+        assert_eq!(refusal("data_dir: x"), "unknown key data_dir; did you mean data-dir?");
+        assert!(refusal("peer-transport-security: {cert-fiel: x}").ends_with("did you mean cert-file?"));
+        assert!(
+            refusal("peer_transport_security: {cert-file: x}").ends_with("mean peer-transport-security?")
+        );
+    }
+
+    #[test]
+    fn unknown_and_repeated_keys_get_a_warning() {
+        let file =
+            parse("f", "name: a\nname: b\npeer-transport-security: {ca-file: x}\nours: [{a: 1}]").unwrap();
+        assert_eq!(file.values["name"].text, "b");
+        assert_eq!(file.warnings.len(), 3, "{:?}", file.warnings);
+        assert_eq!(file.warnings[1], "the unknown key peer-transport-security.ca-file in f is ignored");
+    }
+
+    #[test]
+    fn another_kind_of_file_is_refused() {
+        assert!(refusal("- a\n- b").starts_with("not a mapping"));
+        assert!(refusal("{").starts_with("not YAML"));
+        assert!(refusal("apiVersion: v1\nkind: Pod").starts_with("it has no known key"));
+        assert!(refusal("# member\nETCD_NAME=a").contains("EnvironmentFile"));
+        assert!(refusal("name: {a: b}").contains("not a mapping"));
+    }
+
+    #[test]
+    fn invisible_damage_is_named() {
+        assert!(refusal("name:\u{a0}a").starts_with("line 1 has a no-break space"));
+        assert!(
+            refusal("peer-transport-security:\n\u{a0} cert-file: c")
+                .starts_with("line 2 has a no-break space")
+        );
+        assert!(refusal(r#"name: "a\0""#).contains("NUL"));
+        assert_eq!(values("# note:\u{a0}x\nname: a\u{a0}b")["name"], "a\u{a0}b");
+        assert_eq!(parse("f", "").unwrap().warnings, ["the configuration file f sets nothing"]);
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them_up_to_a_limit() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("etcd.yaml");
+        let read = |bytes: Vec<u8>| {
+            std::fs::write(&path, bytes).unwrap();
+            read(path.to_str().unwrap())
+        };
+        let text = "\u{feff}name: é\r\ndata-dir: d\r\n";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
+        for bytes in [text.into(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            let values = read(bytes).unwrap().values;
+            assert_eq!((&*values["name"].text, &*values["data-dir"].text), ("é", "d"));
+        }
+        assert!(read(vec![b'#'; 2 << 20]).unwrap_err().what().contains("limit"));
+        assert!(super::read("/dev/zero").unwrap_err().what().contains("limit"));
+    }
+}

@@ -1,0 +1,173 @@
+//! `--listen gateway=ADDRESS` and the `--gateway-*` flags: a gateway inside a member.
+
+use std::num::NonZero;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use encryption::{KeyError, Keyring};
+use gateway::{AccessLogTarget, Listener, SnapshotFile};
+use service_kit::AllowList;
+use tls::Tls;
+use tls::rustls::ServerConfig;
+
+use super::ports::Ports;
+use super::settings::Settings;
+use super::values;
+use report::failure::Failure;
+
+/// Its name in `--listen`.
+pub const NAME: &str = "gateway";
+/// The gateway's copy of routes and instances, in the data directory.
+const SNAPSHOT_FILE: &str = "gateway-snapshot.json";
+/// The most worker threads.
+pub const THREADS_MAX: u16 = 256;
+
+/// An address on which a gateway listens.
+#[derive(Clone, Debug)]
+pub struct GatewayPort {
+    /// `HOST:PORT`.
+    pub address: String,
+    /// Whether it was given with `tls://`.
+    pub is_secure: bool,
+    tcp_route: Option<String>,
+}
+
+/// The `--gateway-*` flags.
+#[derive(Clone, Debug)]
+pub struct GatewaySettings {
+    /// The ports of TCP routes.
+    pub tcp: Vec<GatewayPort>,
+    /// Its worker threads.
+    pub threads: NonZero<usize>,
+    /// The zone whose instances it prefers.
+    pub zone: Option<String>,
+    /// Where requests are logged.
+    pub access_log: Option<AccessLogTarget>,
+    /// The peers whose forwarding headers are trusted.
+    pub trusted_proxies: AllowList,
+    /// TLS towards backends.
+    pub backend_tls: tls::Options,
+    /// Its copy of routes and instances.
+    pub snapshot_file: SnapshotFile,
+}
+
+/// The gateway's snapshot in a data directory.
+pub fn snapshot_file(data_dir: &Path, keys: Option<Keyring>) -> SnapshotFile {
+    SnapshotFile { path: data_dir.join(SNAPSHOT_FILE), keys }
+}
+
+/// Brings a snapshot under the current key. A member does so even without a gateway, because it may have had one.
+///
+/// # Errors
+/// Its key is missing, or it cannot be replaced.
+pub fn prepare_snapshot(file: &SnapshotFile) -> Result<(), Failure> {
+    file.bring_under_key().map_err(|error| match error.downcast::<KeyError>() {
+        Ok(key) => {
+            Failure::new(key).next("if the key is lost, remove that file: it is only a copy of the routes")
+        }
+        Err(error) => Failure::new(format_args!("cannot encrypt {}: {error}", file.path.display())),
+    })
+}
+
+impl GatewayPort {
+    /// Reads `HOST:PORT` or `tls://HOST:PORT`.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn http(text: &str) -> Result<GatewayPort, String> {
+        let (is_secure, address) = match text.trim().split_once("://") {
+            None => (false, text.trim()),
+            Some(("http" | "tcp", address)) => (false, address),
+            Some(("tls" | "https", address)) => (true, address),
+            Some((scheme, _)) => return Err(format!("unknown scheme {scheme}://")),
+        };
+        if !address
+            .rsplit_once(':')
+            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<NonZero<u16>>().is_ok())
+        {
+            return Err("expected HOST:PORT, with a port from 1 to 65535".to_owned());
+        }
+        Ok(GatewayPort { address: address.to_owned(), is_secure, tcp_route: None })
+    }
+
+    /// Reads `ROUTE=ADDRESS`.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    pub fn tcp(text: &str) -> Result<GatewayPort, String> {
+        let (route, address) = text.trim().split_once('=').ok_or("expected ROUTE=HOST:PORT")?;
+        let route = gateway::route::check_name(route).map_err(|why| format!("invalid route name: {why}"))?;
+        Ok(GatewayPort { tcp_route: Some(route), ..GatewayPort::http(address)? })
+    }
+
+    /// Binds each address of the host.
+    ///
+    /// # Errors
+    /// One cannot be bound, or TLS is asked for and there is no certificate; `tls_advice` says how to give one.
+    pub fn bind(
+        &self,
+        tls: Option<&Arc<Tls<ServerConfig>>>,
+        tls_advice: &str,
+    ) -> Result<Vec<Listener>, Failure> {
+        if self.is_secure && tls.is_none() {
+            return Err(
+                Failure::new(format_args!("tls://{} needs a certificate", self.address)).next(tls_advice)
+            );
+        }
+        let sockets = node::bind_tcp(std::slice::from_ref(&self.address), false).map_err(|error| {
+            Failure::new(format_args!("cannot listen on {}: {}", self.address, error.source))
+                .next("use an address of this machine and a free port")
+        })?;
+        let listener = |socket| Listener {
+            socket,
+            tls: tls.filter(|_| self.is_secure).cloned(),
+            tcp_route: self.tcp_route.clone(),
+        };
+        Ok(sockets.into_iter().flatten().map(listener).collect())
+    }
+}
+
+impl GatewaySettings {
+    /// # Errors
+    /// A value cannot be read, or needs another flag.
+    pub fn from_settings(
+        settings: &Settings,
+        ports: &Ports,
+        snapshot_file: SnapshotFile,
+    ) -> Result<GatewaySettings, Failure> {
+        let refuse =
+            |flag, why: &dyn std::fmt::Display| Failure::new(format_args!("{}: {why}", settings.cite(flag)));
+        let text = |flag| Some(settings.text(flag).trim()).filter(|text| !text.is_empty());
+        let tcp =
+            values::list(settings.text("gateway-tcp")).map(GatewayPort::tcp).collect::<Result<Vec<_>, _>>();
+        let tcp = tcp.map_err(|why| refuse("gateway-tcp", &why).next("--gateway-tcp db=127.0.0.1:5432"))?;
+        if !tcp.is_empty() && ports.listen.iter().all(|port| port.name != NAME) {
+            return Err(
+                refuse("gateway-tcp", &"this member runs no gateway").next("--listen gateway=127.0.0.1:8080")
+            );
+        }
+        let backend_tls = tls::Options {
+            trusted_ca_file: text("gateway-backend-ca-file").map(PathBuf::from),
+            cert_file: text("gateway-backend-cert-file").map(PathBuf::from),
+            key_file: text("gateway-backend-key-file").map(PathBuf::from),
+            ..tls::Options::default()
+        };
+        if backend_tls.cert_file.is_some() != backend_tls.key_file.is_some() {
+            return Err(Failure::new(
+                "--gateway-backend-cert-file and --gateway-backend-key-file need each other",
+            ));
+        }
+        let half_the_cpus = || NonZero::new(std::thread::available_parallelism().ok()?.get() / 2);
+        let threads = NonZero::new(settings.number("gateway-threads", 0, usize::from(THREADS_MAX))?);
+        let trusted_proxies = settings.text("gateway-trusted-proxies").parse::<AllowList>();
+        Ok(GatewaySettings {
+            tcp,
+            threads: threads.or_else(half_the_cpus).unwrap_or(NonZero::<usize>::MIN),
+            zone: text("gateway-zone").map(str::to_owned),
+            access_log: text("gateway-access-log").map(|path| AccessLogTarget::new(path.into())),
+            trusted_proxies: trusted_proxies.map_err(|error| refuse("gateway-trusted-proxies", &error))?,
+            backend_tls,
+            snapshot_file,
+        })
+    }
+}

@@ -1,0 +1,208 @@
+//! `--listen NAME=ADDRESS` and `--advertise NAME=ADDRESS`: the ports of keyspaces and built-in services.
+
+use std::io;
+use std::net::TcpListener;
+use std::sync::Arc;
+
+use keyspaces::ListenerAddress;
+use tls::Tls;
+use tls::rustls::ServerConfig as ServerTls;
+use types::NodeId;
+
+use super::settings::Settings;
+use super::url::{Address, Url};
+use super::values;
+use report::failure::Failure;
+
+/// The flag that opens a port.
+pub const LISTEN: &str = "listen";
+/// The flag that says where clients reach it.
+pub const ADVERTISE: &str = "advertise";
+
+/// One `NAME=ADDRESS`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NamedAddress {
+    /// A keyspace or a built-in service.
+    pub name: String,
+    /// A TCP address.
+    pub url: Url,
+}
+
+/// The ports of a member.
+#[derive(Clone, Debug, Default)]
+pub struct Ports {
+    /// Where it listens.
+    pub listen: Vec<NamedAddress>,
+    /// What clients are told.
+    advertise: Vec<NamedAddress>,
+}
+
+/// All sockets of one name.
+#[derive(Debug)]
+pub struct BoundPort {
+    /// The name in `--listen`.
+    pub name: String,
+    /// Each socket, with its certificates if it uses TLS.
+    pub sockets: Vec<(TcpListener, Option<Arc<Tls<ServerTls>>>)>,
+}
+
+impl Ports {
+    /// Reads both flags. A name without `--advertise` is advertised where it listens, and a wildcard on the host of `client_urls`.
+    ///
+    /// # Errors
+    /// An element is malformed, or a name is advertised and not listened on.
+    pub fn from_settings(settings: &Settings, client_urls: &[Url]) -> Result<Ports, Failure> {
+        let (listen, mut advertise) = (parse_list(settings, LISTEN)?, parse_list(settings, ADVERTISE)?);
+        for NamedAddress { name, url } in &mut advertise {
+            let mut listeners = listen.iter().filter(|port| port.name == *name).peekable();
+            if listeners.peek().is_none() {
+                let what = format!("{} names {name:?}, which is not in --{LISTEN}", settings.cite(ADVERTISE));
+                return Err(Failure::new(what).next(format_args!("--{LISTEN} {name}={}", url.address)));
+            }
+            url.is_secure |= listeners.all(|port| port.url.is_secure);
+        }
+        let unnamed = listen.iter().filter(|port| advertise.iter().all(|other| other.name != port.name));
+        let implied: Vec<_> = unnamed.map(|port| reachable(port, client_urls)).collect();
+        advertise.extend(implied);
+        Ok(Ports { listen, advertise })
+    }
+
+    /// What `member` publishes in the catalog.
+    pub fn advertised(&self, member: NodeId) -> Vec<ListenerAddress> {
+        let publish = |NamedAddress { name, url }: &NamedAddress| ListenerAddress {
+            member,
+            listener: name.clone(),
+            address: url.address.to_string(),
+            is_tls: url.is_secure,
+        };
+        self.advertise.iter().map(publish).collect()
+    }
+
+    /// Where the port called `name` is advertised, if there is one.
+    pub fn advertised_url(&self, name: &str) -> Option<&Url> {
+        self.advertise.iter().find(|port| port.name == name).map(|port| &port.url)
+    }
+
+    /// Binds every port. `tls` is that of the client port.
+    ///
+    /// # Errors
+    /// An address cannot be bound.
+    pub fn bind(
+        &self,
+        tls: Option<&Arc<Tls<ServerTls>>>,
+        reuse_port: bool,
+    ) -> Result<Vec<BoundPort>, Failure> {
+        let authorities: Vec<_> = self.listen.iter().map(|port| port.url.address.to_string()).collect();
+        let sockets = node::bind_tcp(&authorities, reuse_port).map_err(|error| {
+            let (name, address) = (&self.listen[error.index].name, &authorities[error.index]);
+            Failure::new(format_args!("cannot listen for {name} on {address}: {}", error.source))
+                .next("use an address of this machine and a free port")
+        })?;
+        let mut ports: Vec<BoundPort> = Vec::new();
+        for (NamedAddress { name, url }, sockets) in self.listen.iter().zip(sockets) {
+            let sockets = sockets.into_iter().map(|socket| (socket, tls.filter(|_| url.is_secure).cloned()));
+            match ports.iter_mut().find(|port| port.name == *name) {
+                Some(port) => port.sockets.extend(sockets),
+                None => ports.push(BoundPort { name: name.clone(), sockets: sockets.collect() }),
+            }
+        }
+        Ok(ports)
+    }
+}
+
+impl BoundPort {
+    /// A listener on each socket. The sockets stay open after these are dropped. Must be called inside a tokio runtime.
+    ///
+    /// # Errors
+    /// The system refuses a descriptor.
+    pub fn listeners(&self) -> Result<Vec<serving::Listener>, Failure> {
+        let register = |(socket, tls): &(TcpListener, Option<Arc<Tls<ServerTls>>>)| -> io::Result<_> {
+            let socket = tokio::net::TcpListener::from_std(socket.try_clone()?)?;
+            Ok(match tls {
+                Some(tls) => serving::Listener::encrypted(socket, tls.clone()),
+                None => socket.into(),
+            })
+        };
+        let listeners: io::Result<_> = self.sockets.iter().map(register).collect();
+        listeners.map_err(|error| Failure::new(format_args!("cannot listen for {}: {error}", self.name)))
+    }
+}
+
+fn parse_list(settings: &Settings, flag: &'static str) -> Result<Vec<NamedAddress>, Failure> {
+    let mut ports = Vec::new();
+    for element in values::list(settings.text(flag)) {
+        let port = parse(element).map_err(|why| {
+            Failure::new(format_args!("{}: {element:?}: {why}", settings.cite(flag)))
+                .next(format_args!("--{flag} events=127.0.0.1:2479, or events=tls://127.0.0.1:2479"))
+        })?;
+        if !ports.contains(&port) {
+            ports.push(port);
+        }
+    }
+    Ok(ports)
+}
+
+fn parse(element: &str) -> Result<NamedAddress, String> {
+    let (name, address) = element.split_once('=').ok_or("expected NAME=HOST:PORT")?;
+    keyspaces::check_name(name).map_err(|rule| format!("invalid name: {rule}"))?;
+    let (is_secure, authority) = match address.split_once("://") {
+        None => (false, address),
+        Some(("http", authority)) => (false, authority),
+        Some(("tls" | "https", authority)) => (true, authority),
+        Some((scheme, _)) => return Err(format!("unknown scheme {scheme}://")),
+    };
+    match Url::parse(&format!("http://{authority}"), "") {
+        Ok(url) if !url.address.is_ephemeral() => {
+            Ok(NamedAddress { name: name.to_owned(), url: Url { is_secure, ..url } })
+        }
+        _ => Err("expected HOST:PORT, with a port from 1 to 65535".to_owned()),
+    }
+}
+
+/// Replaces a wildcard host by the one that clients reach this member on.
+fn reachable(port: &NamedAddress, client_urls: &[Url]) -> NamedAddress {
+    let client_host = client_urls.iter().find_map(|url| match &url.address {
+        Address::Tcp { host, .. } if !url.is_wildcard() => Some(host),
+        _ => None,
+    });
+    let mut reachable = port.clone();
+    if let (true, Some(client_host), Address::Tcp { host, .. }) =
+        (port.url.is_wildcard(), client_host, &mut reachable.url.address)
+    {
+        host.clone_from(client_host);
+    }
+    reachable
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn advertised(listen: &str, advertise: &str) -> Result<Vec<String>, String> {
+        let settings = Settings::of(&[(LISTEN, listen), (ADVERTISE, advertise)], &[], "").unwrap();
+        let ports = Ports::from_settings(&settings, &[Url::parse("http://db1:2379", "").unwrap()]);
+        let addresses = ports.map_err(|failure| failure.to_string())?.advertised(NodeId(1));
+        Ok(addresses.iter().map(|it| format!("{} {} {}", it.listener, it.address, it.is_tls)).collect())
+    }
+
+    #[test]
+    fn a_port_is_advertised_where_clients_can_reach_it() {
+        let found = advertised("a=0.0.0.0:1,b=tls://0.0.0.0:2,c=[::1]:3", "b=proxy:9").unwrap();
+        assert_eq!(found, ["b proxy:9 true", "a db1:1 false", "c [::1]:3 false"]);
+    }
+
+    #[test]
+    fn a_malformed_port_is_refused_with_the_reason() {
+        for (listen, advertise, reason) in [
+            ("events", "", "expected NAME=HOST:PORT"),
+            ("Events=h:1", "", "invalid name"),
+            ("a=2479", "", "expected HOST:PORT"),
+            ("a=h:0", "", "from 1 to 65535"),
+            ("a=unix:///s", "", "unknown scheme"),
+            ("a=h:1", "b=h:1", "not in --listen"),
+        ] {
+            let why = advertised(listen, advertise).unwrap_err();
+            assert!(why.contains(reason), "{why}");
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Serves a keyspace's port in the protocol of its model.
+//!
+//! The port is open before the keyspace exists, and speaks etcd's API meanwhile, so that clients are told what is missing.
+
+use std::time::Duration;
+
+use config::ports::BoundPort;
+use futures_util::future::select_all;
+use keyspaces::{ETCD, KeyspaceError, Keyspaces};
+use report::failure::Failure;
+use serving::Tasks;
+
+use crate::Context;
+
+/// How long clients have to take their last answers.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Between two attempts to create a keyspace that a built-in service needs.
+const CREATE_AGAIN_AFTER: Duration = Duration::from_secs(1);
+
+/// Serves `port` until the member stops. A keyspace may be deleted and created again with another model.
+pub async fn serve(context: Context, port: BoundPort) {
+    let mut current: Option<(String, Tasks)> = None;
+    let mut has_tried = false;
+    let mut changes = context.keyspaces.changes();
+    loop {
+        let model = tokio::select! {
+            catalog = changes.next() => catalog.keyspace(&port.name).map_or(ETCD, |keyspace| &keyspace.model).to_owned(),
+            // A leaderless replica runs even while this member has no quorum, and so no current catalog.
+            model = running_model(&context, &port.name), if !has_tried => model.to_owned(),
+            () = context.host.shutdown().requested() => break,
+        };
+        has_tried = true;
+        if let Some((_, tasks)) = current.take_if(|(served, _)| *served != model) {
+            tasks.stop(DRAIN_TIMEOUT).await;
+        }
+        if current.is_none() {
+            let started = start(&context, &model, &port).inspect_err(|failure| tracing::error!("{failure}"));
+            current = started.ok().map(|tasks| (model, tasks));
+        }
+    }
+    if let Some((_, tasks)) = current {
+        tasks.stop(DRAIN_TIMEOUT).await;
+    }
+}
+
+async fn running_model(context: &Context, keyspace: &str) -> &'static str {
+    let (_, first, _) = select_all(context.models.iter().map(|model| model.wait_for(keyspace))).await;
+    context.models[first].name()
+}
+
+fn start(context: &Context, model: &str, port: &BoundPort) -> Result<Tasks, Failure> {
+    let unknown = || Failure::new(format_args!("no front-end serves the model {model} of {}", port.name));
+    let mut tasks = Tasks::default();
+    context.model(model).ok_or_else(unknown)?.serve(context, &port.name, port.listeners()?, &mut tasks);
+    Ok(tasks)
+}
+
+/// Creates a keyspace unless it exists, and tries until that succeeds or never can.
+pub async fn create_needed(keyspaces: Keyspaces, name: &str, model: &str) {
+    keyspaces.default_store().wait_ready().await;
+    let mut logged = None;
+    while let Err(error) = keyspaces.ensure(name, model).await {
+        if matches!(error, KeyspaceError::Byzantine | KeyspaceError::OtherModel { .. }) {
+            return tracing::error!("--listen needs the keyspace {name:?}, which cannot be created: {error}");
+        }
+        if logged.as_ref() != Some(&error) {
+            tracing::warn!("--listen needs the keyspace {name:?}, which cannot be created yet: {error}");
+        }
+        logged = Some(error);
+        tokio::time::sleep(CREATE_AGAIN_AFTER).await;
+    }
+}

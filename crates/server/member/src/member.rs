@@ -1,0 +1,233 @@
+//! A member from start to stop.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::gateway::prepare_snapshot;
+use config::ports::BoundPort;
+use config::{Config, JwtOptions};
+use etcd::{Server, ServerConfig};
+use forwarding::Forwarder;
+use futures_util::future::select_all;
+use keyspaces::{ETCD, GroupFailure, Runner, RunningGroup};
+use kv_store::{Node, NodeError, StartError};
+use report::failure::{Failure, chain};
+use serving::routes::with_openapi;
+use serving::{Acceptor, Tasks};
+
+use crate::encrypted_data::{KeysInUse, check_keys};
+use crate::group_metrics::GroupMetrics;
+use crate::host::host;
+use crate::keyspace_port::{self, create_needed};
+use crate::listen::{self, SocketFiles};
+use crate::node_config::node_config;
+use crate::status::StatusRoutes;
+use crate::{Context, Model, Replication, Service, Setup};
+
+/// How long clients have to take their last answers.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A running member.
+pub struct Member {
+    server: Server,
+    tasks: Tasks,
+    groups: Runner,
+    node: Node,
+    context: Context,
+    _socket_files: SocketFiles,
+}
+
+/// Why a member cannot start, or cannot go on.
+#[derive(Debug)]
+pub enum Fault {
+    /// It was removed from the cluster, so starting it again is of no use.
+    Removed(String),
+    /// Its state is damaged. A new process rebuilds it.
+    Rebuild(String),
+    /// Anything else.
+    Failed(Failure),
+}
+
+/// Keeps a stopped member's state open. Dropping it waits for the storage engines, which a process that exits need not do.
+pub struct Stopped {
+    _groups: Vec<Arc<RunningGroup>>,
+    _context: Context,
+}
+
+impl Member {
+    /// Opens the data, and serves. Blocks until a new cluster has bootstrapped, so call it from a thread that has entered a tokio
+    /// runtime and is not one of its workers.
+    ///
+    /// # Errors
+    /// No model is etcd, a port is taken, the data cannot be opened, two routes clash, or a service cannot start.
+    pub fn start(
+        config: Config,
+        models: Vec<Arc<dyn Model>>,
+        services: Vec<Arc<dyn Service>>,
+    ) -> Result<Member, Fault> {
+        if models.iter().all(|model| model.name() != ETCD) {
+            return Err(Failure::new(format_args!(
+                "a member needs the model {ETCD}, for the keyspace default"
+            ))
+            .into());
+        }
+        check_keys(&config.data_dir, config.encryption.as_ref())?;
+        let (sockets, socket_files) = listen::bind(&config)?;
+        let jwt = config.jwt.as_ref().map(JwtOptions::ready).transpose()?;
+        let node_config = node_config(&config)?;
+        let node = Node::start(&node_config).map_err(|error| match error {
+            StartError::Removed { .. } => Fault::Removed(error.to_string()),
+            _ => Failure::new(chain(&error)).into(),
+        })?;
+        prepare_snapshot(&config.gateway.snapshot_file)?;
+        let data_dir = config.data_dir.display();
+        tracing::info!(name = config.members.name, consensus = %node.handle().protocol(), %data_dir, "started");
+        let certificates = node_config.peer_tls.iter().map(|tls| ("peer", tls.accepting.clone())).collect();
+        let api = ServerConfig { jwt, certificates, ..config.api.clone() };
+
+        let groups = Runner::start(node.handle(), node_config, keyspace_settings(&config, &models, &node));
+        let (keyspaces, mut setup) = (groups.keyspaces(), Setup::default());
+        let host = host(&keyspaces, &api, &config.allow_outbound, setup.tasks.shutdown());
+        let context = Context {
+            config: Arc::new(config),
+            forwarder: Forwarder::start(host.clone(), keyspaces.clone()),
+            acceptor: Acceptor {
+                handshake_timeout: api.handshake_timeout,
+                certificates_name_users: api.certificates_name_users,
+                traffic: Arc::default(),
+                shutdown: setup.tasks.shutdown(),
+            },
+            inspector: Default::default(),
+            models: models.into(),
+            services: services.into(),
+            client_port: Arc::default(),
+            keyspaces,
+            host,
+        };
+        let keyspace_ports = start_parts(&context, &mut setup, sockets.ports)?;
+
+        let Setup { routes, collectors, mut tasks } = setup;
+        let api = ServerConfig {
+            routes: context.host.route_table(with_openapi(routes)).map_err(Failure::new)?,
+            collectors,
+            keyspaces: Some(context.keyspaces.clone()),
+            forwarder: Some(context.forwarder.clone()),
+            users: Some(context.host.users().clone()),
+            ..api
+        };
+        let server = Server::serve(node.handle(), sockets.listeners, api);
+        server.attach(&context.inspector);
+        context.client_port.get_or_init(|| (server.keyspace_ports(), server.request_totals()));
+        for port in keyspace_ports {
+            tasks.spawn(keyspace_port::serve(context.clone(), port));
+        }
+        Ok(Member { server, tasks, groups, node, context, _socket_files: socket_files })
+    }
+
+    /// What its models and services see.
+    pub fn context(&self) -> &Context {
+        &self.context
+    }
+
+    /// Waits until it cannot go on. Cancel safe.
+    pub async fn failed(&mut self) -> Fault {
+        tokio::select! {
+            error = self.node.failed() => match error {
+                NodeError::Removed => Fault::Removed(error.to_string()),
+                NodeError::Rebuild { .. } => Fault::Rebuild(error.to_string()),
+                other => Failure::new(other).into(),
+            },
+            failure = self.groups.failed() => match failure {
+                GroupFailure::Failed { error: error @ NodeError::Rebuild { .. }, .. } => Fault::Rebuild(error.to_string()),
+                other => Failure::new(chain(&other)).into(),
+            },
+            (failure, ..) = select_all(self.context.models.iter().map(|model| model.failed())) => failure.into(),
+        }
+    }
+
+    /// After a fault, lets the clients of the client port take their last answers.
+    pub async fn drain(self) {
+        self.server.stop(DRAIN_TIMEOUT).await;
+    }
+
+    /// Hands its leaderships over, finishes the requests in flight, and stops every replica.
+    pub async fn stop(self) -> Stopped {
+        self.groups.hand_over().await;
+        tokio::join!(self.tasks.stop(DRAIN_TIMEOUT), self.server.stop(DRAIN_TIMEOUT));
+        self.groups.hand_over().await; // it may have been elected again while it drained
+        let groups = self.context.keyspaces.groups();
+        for model in &*self.context.models {
+            model.stop().await;
+        }
+        self.groups.stop().await;
+        self.node.stop().await;
+        Stopped { _groups: groups, _context: self.context }
+    }
+}
+
+fn keyspace_settings(config: &Config, models: &[Arc<dyn Model>], node: &Node) -> keyspaces::Settings {
+    let mut settings = keyspaces::Settings {
+        models: Vec::new(),
+        addresses: config.ports.advertised(node.handle().id()),
+        zone: config.zone.clone(),
+        check_ring: None,
+    };
+    // `keyspaces` has etcd's machine itself, since group 0 runs it.
+    for model in models.iter().filter(|model| model.name() != ETCD) {
+        match model.replication(config.api.quota_bytes) {
+            Replication::Consensus(machine) => settings.models.push(machine),
+            Replication::Leaderless(check) => settings.check_ring = Some(check),
+        }
+    }
+    settings
+}
+
+/// Starts the models and services. Returns the ports that none of them claims, which follow their keyspace's model.
+fn start_parts(
+    context: &Context,
+    setup: &mut Setup,
+    mut ports: Vec<BoundPort>,
+) -> Result<Vec<BoundPort>, Failure> {
+    let mut claim = |listener: &str, keyspace: &'static str, model: &'static str| {
+        let port = ports.remove(ports.iter().position(|port| port.name == listener)?);
+        context.host.spawn(create_needed(context.keyspaces.clone(), keyspace, model));
+        Some(port)
+    };
+    for model in &*context.models {
+        model.start(context, setup);
+        if let Some(port) = model.default_keyspace().and_then(|name| claim(name, name, model.name())) {
+            model.serve(context, &port.name, port.listeners()?, &mut setup.tasks);
+        }
+    }
+    let mut services = Vec::new();
+    for service in &*context.services {
+        let port = service.port_needs().map(|needed| claim(service.name(), needed.name, needed.model));
+        if !matches!(port, Some(None)) {
+            service.start(context, setup, port.flatten())?;
+            services.push(service.name());
+        }
+    }
+    setup.routes.extend(Arc::new(StatusRoutes { context: context.clone(), services }).routes());
+    context.host.spawn(service_kit::compact_system(context.host.clone()));
+    setup.collectors.push(Arc::new(GroupMetrics(context.clone())));
+    if let Some(keys) = context.config.encryption.clone() {
+        setup.collectors.push(Arc::new(KeysInUse { data_dir: context.config.data_dir.clone(), keys }));
+    }
+    Ok(ports)
+}
+
+impl From<Failure> for Fault {
+    fn from(failure: Failure) -> Fault {
+        Fault::Failed(failure)
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Fault::Removed(why) | Fault::Rebuild(why) => f.write_str(why),
+            Fault::Failed(failure) => failure.fmt(f),
+        }
+    }
+}
