@@ -5,7 +5,7 @@
 //!       └───────spool.rs─────────────────────follow.rs──┴──batch.rs──▶ target.rs
 //! ```
 //!
-//! Files are in etcd's format, whoever wrote them. Keys keep their revisions and versions, so that watchers and remembered
+//! Files from either system are in etcd's format. Keys keep their revisions and versions, so that watchers and remembered
 //! revisions stay valid. Nothing is written before the file has been read whole.
 
 mod batch;
