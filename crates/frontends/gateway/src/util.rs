@@ -15,7 +15,9 @@ pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+env::process_local! {
+    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+}
 
 /// The monotonic time, as `balancing` takes it.
 pub(crate) fn now() -> Time {

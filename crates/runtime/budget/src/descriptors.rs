@@ -18,7 +18,9 @@ const PORT_CONNECTIONS_MIN: u64 = 4;
 const COUNT_EVERY: Duration = Duration::from_millis(100);
 const COUNT_PARTS: u32 = 200;
 
-static PROCESS: Mutex<Ledger> = Mutex::new(Ledger::new(u64::MAX));
+env::process_local! {
+    static PROCESS: Mutex<Ledger> = Mutex::new(Ledger::new(u64::MAX));
+}
 
 #[derive(Debug)]
 struct Ledger {

@@ -9,8 +9,10 @@ use crate::{Resource, Shortage};
 /// The reserve is a tenth of the file system, up to this much.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
-static FREE: AtomicU64 = AtomicU64::new(u64::MAX);
-static RESERVE: AtomicU64 = AtomicU64::new(0);
+env::process_local! {
+    static FREE: AtomicU64 = AtomicU64::new(u64::MAX);
+    static RESERVE: AtomicU64 = AtomicU64::new(0);
+}
 
 /// The file system of the data directory.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,14 @@ use tokio::sync::Semaphore;
 /// On a busy core such a thread gets a third of the time of an ordinary one.
 const NICE: i32 = 5;
 
-/// Only its blocking pool is used. A thread cannot take its priority back, so these are not the main runtime's.
-static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
-    let mut builder = Builder::new_current_thread();
-    builder.thread_name("long-reads").on_thread_start(|| os::set_thread_nice(NICE));
-    builder.build().expect("a runtime without drivers needs nothing from the system")
-});
+env::process_local! {
+    /// Only its blocking pool is used. A thread cannot take its priority back, so these are not the main runtime's.
+    static THREADS: LazyLock<Runtime> = LazyLock::new(|| {
+        let mut builder = Builder::new_current_thread();
+        builder.thread_name("long-reads").on_thread_start(|| os::set_thread_nice(NICE));
+        builder.build().expect("a runtime without drivers needs nothing from the system")
+    });
+}
 
 /// One replica's queue of long reads. A few run at a time, which bounds their memory, and none waits for another replica's.
 #[derive(Clone, Debug)]

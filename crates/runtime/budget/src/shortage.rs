@@ -9,7 +9,9 @@ use crate::lock;
 const RECENT: Duration = Duration::from_secs(60);
 const LOG_EVERY: Duration = Duration::from_secs(10);
 
-static RECORDS: Mutex<[Record; 3]> = Mutex::new([const { Record { count: 0, last: None, logged: None } }; 3]);
+env::process_local! {
+    static RECORDS: Mutex<[Record; 3]> = Mutex::new([const { Record { count: 0, last: None, logged: None } }; 3]);
+}
 
 /// What a process can run out of.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,7 +14,9 @@ pub const TOLERANCE_MS: u64 = 500;
 
 const NOT_AGREED: i64 = i64::MIN;
 
-static AGREED: AtomicI64 = AtomicI64::new(NOT_AGREED);
+env::process_local! {
+    static AGREED: AtomicI64 = AtomicI64::new(NOT_AGREED);
+}
 
 /// A wall clock minus this machine's monotonic clock, in milliseconds. It stays the same until that wall clock is set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

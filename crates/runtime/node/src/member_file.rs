@@ -43,8 +43,10 @@ const FORMAT: u8 = 2;
 /// It had no protocol: there was only one.
 const FORMAT_WITHOUT_PROTOCOL: u8 = 1;
 
-/// A removal and a raised version may be recorded at the same time; neither may undo the other.
-static WRITING: Mutex<()> = Mutex::new(());
+env::process_local! {
+    /// A removal and a raised version may be recorded at the same time; neither may undo the other.
+    static WRITING: Mutex<()> = Mutex::new(());
+}
 
 impl MemberIdentity {
     /// Reads the identity in `directory`; `None` if none was ever written.

@@ -5,7 +5,9 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-static ROTATIONS: AtomicU64 = AtomicU64::new(0);
+env::process_local! {
+    static ROTATIONS: AtomicU64 = AtomicU64::new(0);
+}
 
 /// A file that is appended to.
 #[derive(Debug)]

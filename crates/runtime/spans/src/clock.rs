@@ -6,8 +6,10 @@ use std::time::{Duration, SystemTime};
 /// A smaller change of the distance between the clocks is measurement noise.
 const STEP_NS_MIN: u64 = 1_000_000;
 
-/// The wall time of `Tick(0)`, in nanoseconds since 1970. It is shared so that the spans of one process fit together exactly.
-static BOOT_UNIX_NS: AtomicU64 = AtomicU64::new(0);
+env::process_local! {
+    /// The wall time of `Tick(0)`, in nanoseconds since 1970. It is shared so that the spans of one process fit together exactly.
+    static BOOT_UNIX_NS: AtomicU64 = AtomicU64::new(0);
+}
 
 /// A reading of [`os::since_boot`], the clock of a node's core, in nanoseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -31,7 +31,9 @@ const NOTICES_MAX: usize = 1024;
 const NOTICE_WRITES_MAX: usize = 16;
 const EXPORT_SPANS_MAX: usize = 8192;
 
-static RECORDER: LazyLock<Recorder> = LazyLock::new(Recorder::default);
+env::process_local! {
+    static RECORDER: LazyLock<Recorder> = LazyLock::new(Recorder::default);
+}
 
 /// The recorder of this process, which every [`Span`](crate::Span) reports to.
 pub fn recorder() -> &'static Recorder {

@@ -10,7 +10,9 @@ use crate::clock::Tick;
 /// Enough for a peer's question to arrive in time at several thousand syncs a second.
 const SYNCS_MAX: usize = 1024;
 
-static LOGS: Mutex<Vec<Weak<SyncLog>>> = Mutex::new(Vec::new());
+env::process_local! {
+    static LOGS: Mutex<Vec<Weak<SyncLog>>> = Mutex::new(Vec::new());
+}
 
 /// The recent syncs of one consensus group.
 #[derive(Debug)]

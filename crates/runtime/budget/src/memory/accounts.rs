@@ -19,12 +19,16 @@ const HEARD_FOR: Duration = Duration::from_secs(5);
 /// A keyspace may always have this much, so that locks and sessions work on a full member.
 const KEYSPACE_BYTES_MIN: u64 = 4 << 20;
 
-static ACCOUNTS: Mutex<Vec<Weak<Account>>> = Mutex::new(Vec::new());
-static HEARD: Mutex<BTreeMap<String, (Instant, Vec<Allowance>)>> = Mutex::new(BTreeMap::new());
+env::process_local! {
+    static ACCOUNTS: Mutex<Vec<Weak<Account>>> = Mutex::new(Vec::new());
+    static HEARD: Mutex<BTreeMap<String, (Instant, Vec<Allowance>)>> = Mutex::new(BTreeMap::new());
+}
 
-/// The keyspaces that may not grow, and whether there is any.
-static SHORTAGES: Mutex<BTreeMap<String, Shortage>> = Mutex::new(BTreeMap::new());
-static IS_ANY_SHORT: AtomicBool = AtomicBool::new(false);
+env::process_local! {
+    /// The keyspaces that may not grow, and whether there is any.
+    static SHORTAGES: Mutex<BTreeMap<String, Shortage>> = Mutex::new(BTreeMap::new());
+    static IS_ANY_SHORT: AtomicBool = AtomicBool::new(false);
+}
 
 /// One replica's memory. It counts until it is dropped.
 pub struct Account {

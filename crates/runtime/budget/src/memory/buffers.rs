@@ -10,8 +10,10 @@ use crate::{Resource, Shortage};
 /// Buffers are counted in these units, rounded down. So a small one touches no shared counter, and is never refused.
 const UNIT_BYTES: usize = 64 << 10;
 
-static CAPACITY: AtomicU64 = AtomicU64::new(u64::MAX);
-static HELD: AtomicU64 = AtomicU64::new(0);
+env::process_local! {
+    static CAPACITY: AtomicU64 = AtomicU64::new(u64::MAX);
+    static HELD: AtomicU64 = AtomicU64::new(0);
+}
 
 /// Counts what one connection or request holds, until it is dropped.
 #[derive(Debug, Default)]

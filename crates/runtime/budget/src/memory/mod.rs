@@ -25,8 +25,10 @@ const BUFFERS_STOP_PERCENT: u64 = 90;
 
 const UNLIMITED: u64 = u64::MAX;
 
-static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
-static KEYSPACE_BYTES: AtomicU64 = AtomicU64::new(0);
+env::process_local! {
+    static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
+    static KEYSPACE_BYTES: AtomicU64 = AtomicU64::new(0);
+}
 
 /// The memory of this process.
 #[derive(Clone, Copy, Debug)]

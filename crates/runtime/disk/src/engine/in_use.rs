@@ -7,8 +7,10 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use super::BufferedView;
 use super::row_cache::RowCache;
 
-/// An engine and each of its views hold its row cache, and drop it after their tables.
-static OPEN: Mutex<Vec<(PathBuf, Weak<RowCache>)>> = Mutex::new(Vec::new());
+env::process_local! {
+    /// An engine and each of its views hold its row cache, and drop it after their tables.
+    static OPEN: Mutex<Vec<(PathBuf, Weak<RowCache>)>> = Mutex::new(Vec::new());
+}
 
 pub(super) fn record(path: &Path, view: &BufferedView) {
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,0 +1,26 @@
+//! What the server's code needs to run under simulation: statics for each simulated process, and planted bugs.
+//!
+//! Clocks, randomness, files, sockets and threads need nothing here: `sim-env` replaces them when a simulator is linked. Without the
+//! feature `simulated`, this crate compiles to nothing.
+
+#[cfg(feature = "simulated")]
+pub mod simulated;
+
+#[cfg(feature = "simulated")]
+pub use simulated::is_planted;
+
+/// Whether the simulator has planted the bug with this name.
+#[cfg(not(feature = "simulated"))]
+#[inline(always)]
+pub fn is_planted(_bug: &str) -> bool {
+    false
+}
+
+/// Declares statics that belong to one process. Simulated members share an address space, and each gets its own copy.
+#[cfg(not(feature = "simulated"))]
+#[macro_export]
+macro_rules! process_local {
+    ($($(#[$attribute:meta])* static $name:ident: $type:ty = $value:expr;)+) => {
+        $($(#[$attribute])* static $name: $type = $value;)+
+    };
+}

@@ -1,0 +1,1 @@
+//! A deterministic environment for real programs.
