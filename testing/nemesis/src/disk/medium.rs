@@ -7,12 +7,9 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use disk_model::{Faults, Names, Unsynced};
 use rustix::io::Errno;
 use types::Rng;
-
-use super::Faults;
-use super::names::Names;
-use super::unsynced::Unsynced;
 
 /// What is on a disk.
 pub(super) struct Medium {
@@ -78,10 +75,7 @@ impl Medium {
             }
         }
         bytes.truncate(filled);
-        if !bytes.is_empty() && self.rng.chance_ppm(self.faults.rot_ppm) {
-            let bit = self.rng.below(bytes.len() as u64 * 8);
-            bytes[(bit / 8) as usize] ^= 1 << (bit % 8);
-        }
+        self.faults.corrupt_read(&mut bytes, &mut self.rng);
         Ok(bytes)
     }
 
@@ -89,9 +83,7 @@ impl Medium {
         std::thread::sleep(self.faults.slow);
         let (inode, file) = self.open.get(&handle).ok_or(Errno::BADF)?;
         let growth = (offset + bytes.len() as u64).saturating_sub(file.metadata()?.len());
-        if let Some(room) = &mut self.faults.room {
-            *room = room.checked_sub(growth).ok_or(Errno::NOSPC)?;
-        }
+        self.faults.admit_write(growth)?;
         unsynced(&mut self.unsynced, *inode, file)?.remember(file, offset, bytes.len() as u64)?;
         file.write_all_at(bytes, offset)
     }
@@ -178,7 +170,7 @@ mod tests {
             let (inode, handle) = medium.create(&path).unwrap();
             medium.write(handle, 0, &[1; 2048]).unwrap();
             medium.sync(inode).unwrap();
-            medium.sync_directory(super::super::names::ROOT).unwrap();
+            medium.sync_directory(disk_model::ROOT).unwrap();
             medium.write(handle, 1024, &[2; 2048]).unwrap();
             medium.lose_power().unwrap();
             let content = fs::read(&path).unwrap();

@@ -10,7 +10,6 @@
 use std::fs;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use anyhow::Context;
 use fuser::{BackgroundSession, Config, MountOption};
@@ -18,25 +17,9 @@ use types::Rng;
 
 mod fs_requests;
 mod medium;
-mod names;
-mod unsynced;
 
+pub use disk_model::Faults;
 use medium::Medium;
-
-/// How a disk misbehaves at the moment.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Faults {
-    /// Every write and sync takes so much longer.
-    pub slow: Duration,
-    /// The next sync does not return, and all later requests wait behind it.
-    pub hangs: bool,
-    /// Syncs fail with EIO, and what they should have made durable is gone.
-    pub sync_fails: bool,
-    /// So many of a million reads have one wrong bit.
-    pub rot_ppm: u32,
-    /// Bytes by which files may still grow.
-    pub room: Option<u64>,
-}
 
 /// A mounted disk; dropping it unmounts it.
 pub struct FaultyDisk {

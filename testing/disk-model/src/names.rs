@@ -1,17 +1,19 @@
 //! Which file an inode number means, and what directories would look like without what is not synced.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use rustix::io::Errno;
 use types::Rng;
 
-pub(super) const ROOT: u64 = 1;
+/// The inode number of the root directory.
+pub const ROOT: u64 = 1;
 
 /// The tree of names. Paths are those of the files below.
 #[derive(Debug)]
-pub(super) struct Names {
+pub struct Names {
     /// Where removed files wait until their removal is synced.
     trash: PathBuf,
     by_inode: BTreeMap<u64, PathBuf>,
@@ -28,25 +30,35 @@ enum Change {
     Created(PathBuf),
     CreatedDirectory(PathBuf),
     Removed { path: PathBuf, kept: PathBuf },
-    RemovedDirectory(PathBuf),
+    Exchanged(PathBuf, PathBuf),
     Renamed { from: PathBuf, to: PathBuf, replaced: Option<PathBuf> },
 }
 
 impl Change {
-    fn concerns(&self, directory: &Path) -> bool {
-        let within = |path: &Path| path.parent() == Some(directory);
-        match self {
-            Change::Created(path) | Change::CreatedDirectory(path) | Change::RemovedDirectory(path) => {
-                within(path)
+    /// The directory entries that it changes.
+    fn entries(&mut self) -> impl Iterator<Item = &mut PathBuf> {
+        let (first, second) = match self {
+            Change::Created(path) | Change::CreatedDirectory(path) | Change::Removed { path, .. } => {
+                (path, None)
             }
-            Change::Removed { path, .. } => within(path),
-            Change::Renamed { from, to, .. } => within(from) || within(to),
+            Change::Renamed { from, to, .. } | Change::Exchanged(from, to) => (from, Some(to)),
+        };
+        std::iter::once(first).chain(second)
+    }
+
+    /// What it has moved to the trash.
+    fn into_kept(self) -> Option<PathBuf> {
+        match self {
+            Change::Removed { kept, .. } => Some(kept),
+            Change::Renamed { replaced, .. } => replaced,
+            _ => None,
         }
     }
 }
 
 impl Names {
-    pub(super) fn new(root: &Path, trash: &Path) -> Names {
+    /// Tracks the tree below `root`. `trash` is an empty directory on the same file system.
+    pub fn new(root: &Path, trash: &Path) -> Names {
         Names {
             trash: trash.to_owned(),
             by_inode: BTreeMap::from([(ROOT, root.to_owned())]),
@@ -58,12 +70,12 @@ impl Names {
     }
 
     /// The file that an inode number means.
-    pub(super) fn path(&self, inode: u64) -> io::Result<PathBuf> {
+    pub fn path(&self, inode: u64) -> io::Result<PathBuf> {
         self.by_inode.get(&inode).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     /// The inode number of a file, which it keeps for as long as it lives.
-    pub(super) fn inode(&mut self, path: &Path) -> u64 {
+    pub fn inode(&mut self, path: &Path) -> u64 {
         if let Some(inode) = self.by_path.get(path) {
             return *inode;
         }
@@ -78,62 +90,87 @@ impl Names {
         self.by_path.insert(path.to_owned(), inode);
     }
 
-    pub(super) fn created(&mut self, path: &Path) {
+    /// Records a file or link that the caller has created.
+    pub fn created(&mut self, path: &Path) {
         self.unsynced.push(Change::Created(path.to_owned()));
     }
 
-    pub(super) fn create_directory(&mut self, path: &Path) -> io::Result<()> {
+    /// `mkdir`.
+    pub fn create_directory(&mut self, path: &Path) -> io::Result<()> {
         fs::create_dir(path)?;
         self.unsynced.push(Change::CreatedDirectory(path.to_owned()));
         Ok(())
     }
 
-    pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
+    /// `unlink`.
+    pub fn remove(&mut self, path: &Path) -> io::Result<()> {
+        if fs::symlink_metadata(path)?.is_dir() {
+            return Err(Errno::ISDIR.into());
+        }
+        self.remove_entry(path)
+    }
+
+    /// `rmdir`.
+    pub fn remove_directory(&mut self, path: &Path) -> io::Result<()> {
+        if fs::read_dir(path)?.next().is_some() {
+            return Err(Errno::NOTEMPTY.into());
+        }
+        self.remove_entry(path)
+    }
+
+    fn remove_entry(&mut self, path: &Path) -> io::Result<()> {
         let kept = self.put_aside(path)?;
         self.unsynced.push(Change::Removed { path: path.to_owned(), kept });
         Ok(())
     }
 
-    pub(super) fn remove_directory(&mut self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(path)?;
-        self.forget(path);
-        self.unsynced.push(Change::RemovedDirectory(path.to_owned()));
-        Ok(())
-    }
-
-    pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
-        let replaced = if to.is_file() { Some(self.put_aside(to)?) } else { None };
+    /// `rename`.
+    pub fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
+        let replaces = if fs::symlink_metadata(from)?.is_dir() {
+            fs::read_dir(to).is_ok_and(|mut entries| entries.next().is_none())
+        } else {
+            to.is_file()
+        };
+        let replaced = if replaces && from != to { Some(self.put_aside(to)?) } else { None };
         self.move_names(from, to)?;
         self.unsynced.push(Change::Renamed { from: from.to_owned(), to: to.to_owned(), replaced });
         Ok(())
     }
 
-    /// Makes a directory's changes durable.
-    pub(super) fn sync(&mut self, directory: &Path) -> io::Result<()> {
-        let (synced, rest) =
-            std::mem::take(&mut self.unsynced).into_iter().partition(|change| change.concerns(directory));
-        self.unsynced = rest;
-        let synced: Vec<Change> = synced;
-        synced.into_iter().try_for_each(|change| match change {
-            Change::Removed { kept, .. } | Change::Renamed { replaced: Some(kept), .. } => {
-                self.destroy(&kept)
+    /// `renameat2` with `RENAME_EXCHANGE`.
+    pub fn exchange(&mut self, one: &Path, other: &Path) -> io::Result<()> {
+        self.swap(one, other)?;
+        self.unsynced.push(Change::Exchanged(one.to_owned(), other.to_owned()));
+        Ok(())
+    }
+
+    /// Makes a directory's changes durable, with the earlier changes that they depend on: those of the same entries in other
+    /// directories, and those that emptied a removed directory.
+    pub fn sync(&mut self, directory: &Path) -> io::Result<()> {
+        let (mut entries, mut removed) = (BTreeSet::<PathBuf>::new(), BTreeSet::<PathBuf>::new());
+        for mut change in std::mem::take(&mut self.unsynced).into_iter().rev() {
+            let is_synced = |parent: &Path| parent == directory || removed.contains(parent);
+            if change.entries().any(|path| entries.contains(path) || path.parent().is_some_and(is_synced)) {
+                entries.extend(change.entries().map(|path| path.clone()));
+                removed.extend(change.into_kept());
+            } else {
+                self.unsynced.push(change);
             }
-            _ => Ok(()),
-        })
+        }
+        self.unsynced.reverse();
+        removed.iter().try_for_each(|kept| self.destroy(kept))
     }
 
     /// Makes everything durable.
-    pub(super) fn settle(&mut self) -> io::Result<()> {
-        std::mem::take(&mut self.unsynced).into_iter().try_for_each(|change| match change {
-            Change::Removed { kept, .. } | Change::Renamed { replaced: Some(kept), .. } => {
-                self.destroy(&kept)
-            }
-            _ => Ok(()),
-        })
+    pub fn settle(&mut self) -> io::Result<()> {
+        std::mem::take(&mut self.unsynced)
+            .into_iter()
+            .filter_map(Change::into_kept)
+            .try_for_each(|kept| self.destroy(&kept))
     }
 
     /// Undoes the last of what is not synced: all of it, or some.
-    pub(super) fn lose(&mut self, rng: &mut Rng) -> io::Result<()> {
+    pub fn lose(&mut self, rng: &mut Rng) -> io::Result<()> {
         let kept = usize::try_from(rng.below(self.unsynced.len() as u64 + 1)).unwrap_or_default();
         let kept = if rng.below(3) == 0 { 0 } else { kept };
         while self.unsynced.len() > kept {
@@ -161,12 +198,19 @@ impl Names {
                 }
             },
             Change::Removed { path, kept } => self.move_names(&kept, &path),
-            Change::RemovedDirectory(path) => fs::create_dir(path),
+            Change::Exchanged(one, other) => self.swap(&one, &other),
             Change::Renamed { from, to, replaced } => {
                 self.move_names(&to, &from)?;
                 replaced.map_or(Ok(()), |kept| self.move_names(&kept, &to))
             }
         }
+    }
+
+    fn swap(&mut self, one: &Path, other: &Path) -> io::Result<()> {
+        fs::symlink_metadata(other)?;
+        let kept = self.put_aside(one)?;
+        self.move_names(other, one)?;
+        self.move_names(&kept, other)
     }
 
     fn put_aside(&mut self, path: &Path) -> io::Result<PathBuf> {
@@ -177,7 +221,7 @@ impl Names {
     }
 
     fn destroy(&mut self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)?;
+        fs::remove_file(path).or_else(|_| fs::remove_dir(path))?;
         self.by_path.remove(path);
         Ok(())
     }
@@ -190,6 +234,14 @@ impl Names {
 
     fn move_names(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)?;
+        // Unsynced changes inside a directory move with it.
+        if to.is_dir() {
+            for path in self.unsynced.iter_mut().flat_map(Change::entries).filter(|path| **path != from) {
+                if let Ok(rest) = path.strip_prefix(from) {
+                    *path = to.join(rest);
+                }
+            }
+        }
         let moved: Vec<(PathBuf, u64)> = self
             .by_path
             .iter()
@@ -288,6 +340,34 @@ mod tests {
         world.sync();
         world.lose_all();
         assert!(!world.path("d").exists());
+    }
+
+    #[test]
+    fn unsynced_entries_move_with_their_directory() {
+        let mut world = world();
+        for directory in ["a", "b"] {
+            world.names.create_directory(&world.path(directory)).unwrap();
+            world.write(&format!("{directory}/f"), directory);
+        }
+        world.names.sync(&world.path("a")).unwrap();
+        world.names.exchange(&world.path("a"), &world.path("b")).unwrap();
+        world.sync();
+        world.lose_all();
+        assert_eq!((world.read("a/f"), world.read("b/f").as_deref()), (None, Some("a")));
+    }
+
+    #[test]
+    fn a_synced_rename_is_not_undone_by_an_earlier_removal_of_its_target() {
+        let mut world = world();
+        world.names.create_directory(&world.path("d")).unwrap();
+        world.write("d/f", "old");
+        world.write("f", "new");
+        world.names.settle().unwrap();
+        world.names.remove(&world.path("d/f")).unwrap();
+        world.names.rename(&world.path("f"), &world.path("d/f")).unwrap();
+        world.sync();
+        world.lose_all();
+        assert_eq!(world.read("d/f").as_deref(), Some("new"));
     }
 
     #[test]

@@ -5,14 +5,16 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 
+use rustix::fs::{SeekFrom, seek};
+use rustix::io::Errno;
 use types::Rng;
 
 /// What a disk writes whole or not at all.
-pub(super) const SECTOR: u64 = 512;
+pub const SECTOR: u64 = 512;
 
 /// The sectors that writes have changed since the last sync, as they were.
 #[derive(Debug)]
-pub(super) struct Unsynced {
+pub struct Unsynced {
     /// Length of the file at the last sync.
     len: u64,
     /// By number. Shorter than a sector, or empty, where the file ended.
@@ -20,38 +22,48 @@ pub(super) struct Unsynced {
 }
 
 impl Unsynced {
-    pub(super) fn new(file: &File) -> io::Result<Unsynced> {
+    /// Starts tracking a file whose present contents are durable.
+    pub fn new(file: &File) -> io::Result<Unsynced> {
         Ok(Unsynced { len: file.metadata()?.len(), sectors: BTreeMap::new() })
     }
 
     /// Remembers `len` bytes from `offset` before they change.
-    pub(super) fn remember(&mut self, file: &File, offset: u64, len: u64) -> io::Result<()> {
+    pub fn remember(&mut self, file: &File, offset: u64, len: u64) -> io::Result<()> {
         if len == 0 {
             return Ok(());
         }
-        for sector in offset / SECTOR..=(offset + len - 1) / SECTOR {
-            if !self.sectors.contains_key(&sector) {
-                let content =
-                    if sector * SECTOR < self.len { read_sector(file, sector)? } else { Vec::new() };
-                self.sectors.insert(sector, content);
-            }
+        let sectors = offset / SECTOR..(offset + len).div_ceil(SECTOR);
+        let old = read_range(file, sectors.start * SECTOR, self.len.min(sectors.end * SECTOR))?;
+        let mut old = old.chunks(SECTOR as usize);
+        for sector in sectors {
+            let content = old.next().unwrap_or_default();
+            self.sectors.entry(sector).or_insert_with(|| content.to_vec());
         }
         Ok(())
     }
 
-    /// Remembers what lies beyond `len` before the file is cut there.
-    pub(super) fn remember_tail(&mut self, file: &File, len: u64) -> io::Result<()> {
-        let end = file.metadata()?.len();
-        self.remember(file, len, end.saturating_sub(len))
+    /// Remembers what lies beyond `len` before the file is cut there. Moves the file's position.
+    ///
+    /// Holes and zeros are skipped: they come back with the old length, and a preallocated file has many.
+    pub fn remember_tail(&mut self, file: &File, len: u64) -> io::Result<()> {
+        let mut end = len;
+        loop {
+            let first = match seek(file, SeekFrom::Data(end)) {
+                Err(Errno::NXIO) => return Ok(()),
+                start => start? / SECTOR,
+            };
+            end = seek(file, SeekFrom::Hole(first * SECTOR))?;
+            let old = read_range(file, first * SECTOR, self.len.min(end))?;
+            for (sector, content) in (first..).zip(old.chunks(SECTOR as usize)) {
+                if ![0; SECTOR as usize].starts_with(content) {
+                    self.sectors.entry(sector).or_insert_with(|| content.to_vec());
+                }
+            }
+        }
     }
 
     /// Takes back what `lost` says, sector by sector, and the length too if `shorter`.
-    pub(super) fn take_back(
-        &self,
-        file: &File,
-        shorter: bool,
-        mut lost: impl FnMut() -> bool,
-    ) -> io::Result<()> {
+    pub fn take_back(&self, file: &File, shorter: bool, mut lost: impl FnMut() -> bool) -> io::Result<()> {
         let end = if shorter { self.len } else { file.metadata()?.len().max(self.len) };
         file.set_len(end)?;
         for (sector, content) in &self.sectors {
@@ -66,7 +78,7 @@ impl Unsynced {
     }
 
     /// Loses power: everything goes, or each sector by a throw.
-    pub(super) fn lose(&self, file: &File, rng: &mut Rng) -> io::Result<()> {
+    pub fn lose(&self, file: &File, rng: &mut Rng) -> io::Result<()> {
         let percent = match rng.below(3) {
             0 => 100,
             _ => rng.between(1, 99),
@@ -76,11 +88,11 @@ impl Unsynced {
     }
 }
 
-fn read_sector(file: &File, sector: u64) -> io::Result<Vec<u8>> {
-    let mut content = vec![0; SECTOR as usize];
+fn read_range(file: &File, start: u64, end: u64) -> io::Result<Vec<u8>> {
+    let mut content = vec![0; end.saturating_sub(start) as usize];
     let mut filled = 0;
     while filled < content.len() {
-        match file.read_at(&mut content[filled..], sector * SECTOR + filled as u64)? {
+        match file.read_at(&mut content[filled..], start + filled as u64)? {
             0 => break,
             read => filled += read,
         }
