@@ -252,7 +252,7 @@ impl Shared {
             self.metrics.leader_changes.add(1);
         }
         if self.leader.send_replace(leader) != leader {
-            tracing::info!(keyspace = self.keyspace, leader = ?leader, "the leader changed");
+            tracing::info!(keyspace = self.keyspace, leader = ?leader, is_self = leader == Some(self.id), "the leader changed");
         }
     }
 
