@@ -26,7 +26,7 @@ pub(crate) fn now() -> Time {
 
 /// A time of [`now`]'s clock, as tokio's timers take it.
 pub(crate) fn instant(time: Time) -> tokio::time::Instant {
-    (*START + time.since(Time::default())).into()
+    (*LazyLock::force(&START) + time.since(Time::default())).into()
 }
 
 /// Locks even after a panic: one failed request must not take the others down.
