@@ -54,7 +54,9 @@ impl Fence {
         match row.as_ref().map(rows::decode::<Fence>) {
             Some(Ok(last)) => {
                 (fence.epoch, fence.former_origins) = (last.epoch + 1, last.former_origins);
-                if last.cluster == cluster && last.restored == fence.restored {
+                if last.cluster == cluster
+                    && (last.restored == fence.restored || env::is_planted("restore-presumes-abort"))
+                {
                     fence.origin = last.origin;
                 } else {
                     fence.former_origins.push(last.origin);

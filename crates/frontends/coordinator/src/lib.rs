@@ -14,6 +14,8 @@
 //! - OwnHistory     A missing decision means abort only for transactions that began since the last restore.
 //! - DamageShown    A transaction with heuristic damage stays open until an operator forgets it.
 
+#![cfg_attr(feature = "simulated", allow(missing_docs, reason = "the simulator sees internal types"))]
+
 mod address;
 mod admission;
 mod api;
@@ -37,6 +39,8 @@ mod resource;
 mod routes;
 mod rows;
 mod service;
+#[cfg(feature = "simulated")]
+pub mod simulated;
 mod sql;
 mod term;
 mod transaction;

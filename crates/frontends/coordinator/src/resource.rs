@@ -50,6 +50,10 @@ impl Resource {
     /// Opens no connection yet.
     pub fn participant(&self, host: &Host) -> Result<Arc<dyn Participant>, BranchError> {
         let address = self.address()?;
+        #[cfg(feature = "simulated")]
+        if let Some(database) = crate::simulated::database(&address) {
+            return Ok(database);
+        }
         let endpoint = |address| Endpoint::new(host.clone(), address, self.ca.as_deref(), self.settings());
         Ok(match address.kind {
             Kind::Postgresql => Arc::new(Postgres::new(endpoint(address)?)),

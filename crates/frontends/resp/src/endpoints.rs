@@ -59,6 +59,9 @@ impl Hub {
     /// The master that Sentinel names. A member that reaches no leader names none, so that clients ask another.
     pub(crate) fn master(&self, shards: &Shards) -> Option<Endpoint> {
         let link = shards.link(0);
+        if env::is_planted("cut-off-member-is-master") && link.leader().is_none() {
+            return self.hosts(0).into_iter().find(|host| host.member == self.member());
+        }
         // During an election it names a host, where commands wait.
         let is_electing = || link.local().is_some_and(|local| local.node().outage().is_none());
         self.primary(shards, 0).filter(|_| shards.count() == 1 && (link.leader().is_some() || is_electing()))

@@ -20,6 +20,9 @@ pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
     let mut were_out = Vec::new();
     loop {
         sleep(INTERVAL).await;
+        if env::is_planted("cut-off-member-keeps-subscribers") {
+            continue;
+        }
         let shards = hub.shards();
         let is_out =
             |shard: &usize| shards.link(*shard).local().is_some_and(|it| it.node().outage().is_some());

@@ -121,6 +121,7 @@ async fn attempt(
 fn was_primary(session: &Session, shard: usize) -> bool {
     lock(&session.shards.links[shard].last_led)
         .is_some_and(|led| led + CLIENT_MAP_AGE_MAX > session.client.connected)
+        && !env::is_planted("scan-misses-moved-shard")
 }
 
 async fn run_on(

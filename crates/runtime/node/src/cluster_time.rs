@@ -46,7 +46,9 @@ pub fn system() -> WallTime {
 
 /// Sets the time that most members agree on.
 pub fn agree(offset: Offset) {
-    AGREED.store(offset.0, Ordering::Relaxed);
+    if !env::is_planted("clock-freezes-expiry") {
+        AGREED.store(offset.0, Ordering::Relaxed);
+    }
 }
 
 pub(crate) fn at(since_boot: Duration) -> WallTime {

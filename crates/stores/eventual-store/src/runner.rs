@@ -227,7 +227,7 @@ impl Supervisor {
                     }
                 },
             };
-            if wanted.has_joining {
+            if wanted.has_joining && !env::is_planted("empty-replica-counts") {
                 // Before `follow`, which lets the other members in.
                 let input = Input::EnableJoining { is_complete: self.is_new(definition.id, wanted) };
                 let core = replica.store.0.local.core.clone();

@@ -86,9 +86,10 @@ impl State {
 
     /// A revision at or after the last change of any key with a prefix.
     pub fn prefix_index(&self, prefix: &str) -> Revision {
+        let deleted_below = if env::is_planted("delete-moves-every-index") { "" } else { prefix };
         self.entries_with_prefix(prefix)
             .map(|(_, entry)| entry.mod_revision)
-            .fold(self.tombstones.of_prefix(prefix), Ord::max)
+            .fold(self.tombstones.of_prefix(deleted_below), Ord::max)
     }
 
     /// About the size of a listing of the entries with a prefix.

@@ -83,8 +83,12 @@ impl Watch {
         let before = progress.outage();
         progress.observe(sample(group, &health.state().peers), elapsed);
         let (outage, out_of_sync) = (progress.outage(), health.state().peers.out_of_sync(group.id));
+        if env::is_planted("stalled-zookeeper-follower") && group.keyspace == "zookeeper" {
+            return;
+        }
         // As in etcd, its clients say themselves whether they wait for a leader.
-        let refuses = outage == Some(Outage::Stalled) || group.kv().is_none();
+        let refuses = outage == Some(Outage::Stalled)
+            || (group.kv().is_none() && !env::is_planted("abandoned-command-runs"));
         group.node.set_health(node::Health { outage, refuses, out_of_sync });
         match outage {
             _ if outage == before => {}

@@ -89,7 +89,8 @@ impl BackupFile for Image {
     }
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
-        let zxid = self.zxid.saturating_add(EPOCH).saturating_add(how.bump);
+        let epoch = if env::is_planted("restore-keeps-zxid") { 0 } else { EPOCH };
+        let zxid = self.zxid.saturating_add(epoch).saturating_add(how.bump);
         if how.resumes {
             let found = Target::open(client).await?.contents.zxid;
             // An image is loaded whole, and nothing else takes a keyspace past the image's zxid by an epoch.

@@ -1,0 +1,27 @@
+//! Lets a simulator put a model in place of every SQL database.
+
+use std::sync::{Arc, OnceLock};
+
+pub use atomic_commit::{Outcome, Protocol};
+
+use crate::address::{Address, Kind};
+pub use crate::operation::{Action, Output};
+pub use crate::participant::{
+    Answer, Branch, BranchError, BranchStart, Ending, ErrorKind, InDoubt, Participant, Prepared,
+};
+pub use crate::xid::Xid;
+
+/// Creates the participant for a database's host and port.
+pub type Driver = fn(&str, u16) -> Arc<dyn Participant>;
+
+static DRIVER: OnceLock<Driver> = OnceLock::new();
+
+/// Sets the driver of all simulated processes. Only the first call has an effect.
+pub fn set_driver(driver: Driver) {
+    DRIVER.get_or_init(|| driver);
+}
+
+pub(crate) fn database(address: &Address) -> Option<Arc<dyn Participant>> {
+    let (host, port) = address.hosts.first().filter(|_| address.kind != Kind::Http)?;
+    DRIVER.get().map(|driver| driver(host, *port))
+}
