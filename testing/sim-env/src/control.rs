@@ -1,0 +1,167 @@
+//! What a test does to a simulation: it starts machines and processes, and injects faults.
+
+use std::net::Ipv4Addr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+use crate::clock::Clock;
+use crate::kernel::{self, MachineState, ProcessState, Simulation, with};
+use crate::scheduler::Wait;
+
+/// The address of the machine on which [`run`] calls its function.
+pub const CONTROLLER_IP: Ipv4Addr = Ipv4Addr::new(10, 0, 0, 100);
+
+const MAIN_STACK_BYTES: usize = 8 << 20;
+const PANICKED: i32 = 101;
+const KILLED: i32 = 137;
+
+/// A host with an address, clocks and a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Machine(pub(crate) usize);
+
+/// Threads, sockets and open files that end together.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Process(usize);
+
+/// Runs `main`, and every thread that it starts, under simulation. Threads that remain when it returns never run again.
+///
+/// The calling thread must not have made a hash map or drawn a random number yet, because it keeps those seeds. Libraries have
+/// statics too, so an exact replay needs a fresh process.
+pub fn run<T>(seed: u64, main: impl FnOnce() -> T) -> T {
+    crate::calls::stay_on_this_processor();
+    let _simulation = Simulation::start(seed, CONTROLLER_IP);
+    main()
+}
+
+/// True time since the start.
+pub fn now() -> Duration {
+    with(|kernel| kernel.now)
+}
+
+/// A hash of every scheduling decision and every byte sent so far, with their times.
+pub fn fingerprint() -> u64 {
+    with(|kernel| kernel.fingerprint)
+}
+
+/// Ends the calling simulated process.
+pub fn exit(code: i32) -> ! {
+    with(|kernel| kernel.end_process(kernel.process(), code));
+    loop {
+        kernel::block(&[], None);
+    }
+}
+
+/// Sets the delay of each packet between two machines, from the time, the sender and the receiver. `None` loses the packet, and
+/// TCP retransmits it. The function must not block.
+pub fn set_network(delay: impl FnMut(Duration, Ipv4Addr, Ipv4Addr) -> Option<Duration> + Send + 'static) {
+    with(|kernel| kernel.net.links.delay = Some(Box::new(delay)));
+}
+
+/// Resets both ends of every connection between two machines.
+pub fn reset_connections(a: Machine, b: Machine) {
+    let (a, b) = (a.ip(), b.ip());
+    with(|kernel| kernel.net.reset_between(a, b));
+}
+
+impl Machine {
+    /// Adds a machine.
+    pub fn new(ip: Ipv4Addr) -> Machine {
+        with(|kernel| {
+            kernel.machines.push(MachineState { ip, clock: Clock::default() });
+            Machine(kernel.machines.len() - 1)
+        })
+    }
+
+    /// The machine of the calling thread, if that is in a simulation.
+    pub fn current() -> Option<Machine> {
+        kernel::is_simulated().then(|| Machine(with(|kernel| kernel.machine())))
+    }
+
+    /// Its address.
+    pub fn ip(self) -> Ipv4Addr {
+        with(|kernel| kernel.machines[self.0].ip)
+    }
+
+    /// Starts a process, which ends when `main` returns its exit code. This turns the power back on.
+    pub fn spawn(self, main: impl FnOnce() -> i32 + Send + 'static) -> Process {
+        let process = with(|kernel| {
+            kernel.net.links.powered_off.remove(&kernel.machines[self.0].ip);
+            kernel.processes.push(ProcessState { machine: self.0, ..ProcessState::default() });
+            Process(kernel.processes.len() - 1)
+        });
+        let start = move || {
+            with(|kernel| kernel.move_to(process.0));
+            // It may have been killed or paused before its first turn.
+            kernel::block(&[], process.exit_code().is_none().then_some(Duration::ZERO));
+            exit(catch_unwind(AssertUnwindSafe(main)).unwrap_or(PANICKED))
+        };
+        let thread = std::thread::Builder::new().name("main".to_owned()).stack_size(MAIN_STACK_BYTES);
+        thread.spawn(start).expect("the host can start another thread");
+        process
+    }
+
+    /// From now on its clocks gain this many parts per million.
+    pub fn set_clock_drift(self, ppm: i64) {
+        with(|kernel| kernel.machines[self.0].clock.set_drift(kernel.now, ppm));
+    }
+
+    /// Steps its wall clock.
+    pub fn shift_wall_clock(self, nanos: i64) {
+        with(|kernel| kernel.machines[self.0].clock.shift_wall(nanos));
+    }
+
+    /// Ends its processes without closing their connections. The disk may lose whatever was not synced.
+    pub fn lose_power(self) {
+        with(|kernel| {
+            kernel.net.lose_power(kernel.machines[self.0].ip);
+            for process in 0..kernel.processes.len() {
+                if kernel.processes[process].machine == self.0 {
+                    kernel.end_process(process, KILLED);
+                }
+            }
+            kernel.disks.lose_power(self.0, &mut kernel.rng);
+        });
+    }
+}
+
+impl Process {
+    /// As `SIGKILL`: no destructor runs.
+    pub fn kill(self) {
+        with(|kernel| kernel.end_process(self.0, KILLED));
+    }
+
+    /// As `SIGSTOP`.
+    pub fn pause(self) {
+        with(|kernel| kernel.scheduler.pause(self.0));
+    }
+
+    /// As `SIGCONT`.
+    pub fn resume(self) {
+        with(|kernel| kernel.scheduler.resume(self.0));
+    }
+
+    /// `None` while it runs; 101 after a panic of its main thread, and 137 if it was killed.
+    pub fn exit_code(self) -> Option<i32> {
+        with(|kernel| kernel.processes[self.0].exit_code)
+    }
+
+    /// Waits for its exit code.
+    pub fn wait(self) -> i32 {
+        loop {
+            if let Some(code) = self.exit_code() {
+                return code;
+            }
+            kernel::block(&[Wait::ProcessExit(self.0)], None);
+        }
+    }
+
+    /// What it has written to standard output since the last call.
+    pub fn take_stdout(self) -> Vec<u8> {
+        with(|kernel| std::mem::take(&mut kernel.processes[self.0].stdout))
+    }
+
+    /// What it has written to standard error since the last call.
+    pub fn take_stderr(self) -> Vec<u8> {
+        with(|kernel| std::mem::take(&mut kernel.processes[self.0].stderr))
+    }
+}
