@@ -107,7 +107,7 @@ fn a_power_loss_leaves_connections_half_open() {
 fn a_partition_loses_datagrams() {
     let process =
         Machine::new(SERVER.0).spawn(|| UdpSocket::bind(SERVER).unwrap().recv(&mut [0; 16]).unwrap() as i32);
-    sim_env::set_network(|now, _, _| (now > 3 * SECOND).then_some(SECOND));
+    sim_env::set_network(|now, _, _| (now >= 3 * SECOND).then_some(SECOND));
     for len in 1..6 {
         sleep(SECOND);
         UdpSocket::bind("0.0.0.0:0").unwrap().send_to(&vec![0; len], SERVER).unwrap();
