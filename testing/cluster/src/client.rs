@@ -1,12 +1,12 @@
 //! `althing` and `etcdctl` as clients.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Output, Stdio};
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use serde_json::Value;
 
-use crate::tools;
+use crate::simulated;
 
 /// A command-line client of some endpoints. A `line` is its arguments, none of which has a space.
 ///
@@ -47,12 +47,21 @@ impl Client {
 
     /// Its output without the last line break.
     pub fn run(&self, line: &str) -> anyhow::Result<String> {
-        Ok(tools::run(&mut self.command(line))?.trim_end().to_owned())
+        self.stdout_of_success(line, &self.execute(line)?)
+    }
+
+    /// The same without blocking. Dropping the future kills a real process.
+    pub async fn run_async(self, line: String) -> anyhow::Result<String> {
+        if simulated::installed().is_some() {
+            return tokio::task::spawn_blocking(move || self.run(&line)).await?;
+        }
+        let mut command = tokio::process::Command::from(self.command(&line));
+        self.stdout_of_success(&line, &command.stdin(Stdio::null()).kill_on_drop(true).output().await?)
     }
 
     /// Its output, even if it fails.
     pub fn output(&self, line: &str) -> anyhow::Result<String> {
-        Ok(String::from_utf8(self.command(line).output()?.stdout)?)
+        Ok(String::from_utf8(self.execute(line)?.stdout)?)
     }
 
     /// Its output, parsed.
@@ -80,7 +89,7 @@ impl Client {
 
     /// Checks that the command fails, with `reason` on its standard error.
     pub fn is_refused(&self, line: &str, reason: &str) -> anyhow::Result<()> {
-        let output = self.command(line).output()?;
+        let output = self.execute(line)?;
         let said = String::from_utf8_lossy(&output.stderr);
         ensure!(!output.status.success(), "`{line}` was not refused");
         ensure!(said.contains(reason), "`{line}` does not say {reason:?}: {said}");
@@ -93,5 +102,26 @@ impl Client {
             Err(error) if !format!("{error:#}").contains(done) => Err(error),
             _ => Ok(()),
         })
+    }
+
+    fn execute(&self, line: &str) -> anyhow::Result<Output> {
+        let mut command = self.command(line);
+        match simulated::installed() {
+            Some(simulator) => {
+                Ok(simulator.run(command.get_args().map(|it| it.display().to_string()).collect()))
+            }
+            None => command.output().with_context(|| format!("cannot start {command:?}")),
+        }
+    }
+
+    fn stdout_of_success(&self, line: &str, output: &Output) -> anyhow::Result<String> {
+        let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+        ensure!(
+            output.status.success(),
+            "{:?} ended with {}:\n{stdout}{stderr}",
+            self.command(line),
+            output.status
+        );
+        Ok(stdout.trim_end().to_owned())
     }
 }

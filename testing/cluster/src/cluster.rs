@@ -2,17 +2,18 @@
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tls::testing::Authority;
 
+use crate::process::Process;
 use crate::wait::{self, PATIENCE};
-use crate::{Node, http};
+use crate::{Node, http, simulated};
 
 /// Members of Althing or of etcd, addressed by their index. Dropping it kills them and removes their data.
 ///
@@ -54,13 +55,17 @@ impl Cluster {
     pub fn spawn_with(&mut self, index: usize, variables: &[(&str, &str)]) -> anyhow::Result<()> {
         let flags = self.flags(index);
         let node = &mut self.nodes[index];
+        if let Some(simulator) = simulated::installed() {
+            node.process = Some(simulator.start(node, flags)?);
+            return Ok(());
+        }
         let log = File::options().create(true).append(true).open(&node.log)?;
         node.log_start = log.metadata()?.len().try_into()?;
         let words: Vec<&Path> = node.launcher.iter().map(Path::new).chain([self.binary.as_path()]).collect();
         let mut command = Command::new(words[0]);
         command.args(&words[1..]).args(flags).envs(variables.iter().copied());
-        let process = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn();
-        node.process = Some(process.with_context(|| format!("cannot start {}", words[0].display()))?);
+        let process = Process::start(command.stdout(log.try_clone()?).stderr(log))?;
+        node.process = Some(Box::new(process));
         Ok(())
     }
 
@@ -97,8 +102,7 @@ impl Cluster {
     pub fn signal(&self, index: usize, signal: Signal) -> anyhow::Result<()> {
         let process = self.nodes[index].process.as_ref();
         let process = process.with_context(|| format!("{} does not run", self.name(index)))?;
-        kill_process(Pid::from_child(process), signal)
-            .with_context(|| format!("cannot signal {}", self.name(index)))
+        process.signal(signal).with_context(|| format!("cannot signal {}", self.name(index)))
     }
 
     /// Sends a signal to a member, and waits for its end.
@@ -128,7 +132,7 @@ impl Cluster {
 
     /// How a member ended, if it has ended by itself.
     pub fn exit_status(&mut self, index: usize) -> anyhow::Result<Option<ExitStatus>> {
-        self.nodes[index].process.as_mut().map_or(Ok(None), |process| Ok(process.try_wait()?))
+        self.nodes[index].process.as_mut().map_or(Ok(None), |process| Ok(process.exit_status()?))
     }
 
     /// Adds the end of every member's log to a failure.

@@ -19,6 +19,7 @@ mod node;
 mod ports;
 pub mod process;
 pub mod redis;
+pub mod simulated;
 pub mod tools;
 pub mod tracer;
 pub mod wait;

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::process::Child;
 
-use crate::process;
+use crate::process::{self, Control};
 
 /// One member of a cluster: what it is started with, and its process while it runs. Changes take effect at its next start.
 pub struct Node {
@@ -31,7 +30,7 @@ pub struct Node {
     pub launcher: Vec<String>,
     /// Its `--listen` ports, by keyspace or service.
     pub(crate) ports: BTreeMap<String, u16>,
-    pub(crate) process: Option<Child>,
+    pub(crate) process: Option<Box<dyn Control>>,
     /// The length of `log` at its last start.
     pub(crate) log_start: usize,
 }
@@ -67,7 +66,7 @@ impl Node {
 
     /// Its process id, while it runs.
     pub fn pid(&self) -> Option<u32> {
-        self.process.as_ref().map(Child::id)
+        self.process.as_ref().map(|process| process.id())
     }
 
     /// The last lines that it wrote.
@@ -83,15 +82,5 @@ impl Node {
 
     pub(crate) fn has_place_of(&self, other: &Node) -> bool {
         (self.ip, self.peer_port) == (other.ip, other.peer_port)
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            // It may have ended already; either way nothing is left to do about an error here.
-            drop(process.kill());
-            drop(process.wait());
-        }
     }
 }

@@ -1,9 +1,22 @@
 //! A process that does not outlive whoever started it.
 
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::Context;
+use rustix::process::{Pid, Signal, kill_process};
+
+/// A member's process, real or simulated. Dropping it kills the process.
+pub trait Control: Send + Sync {
+    /// Its process id.
+    fn id(&self) -> u32;
+
+    /// Sends it a signal.
+    fn signal(&self, signal: Signal) -> std::io::Result<()>;
+
+    /// How it ended, if it has.
+    fn exit_status(&mut self) -> std::io::Result<Option<ExitStatus>>;
+}
 
 /// A running process. Dropping it kills it.
 pub struct Process(Child);
@@ -38,6 +51,20 @@ impl Process {
     /// If the operating system cannot tell.
     pub fn has_ended(&mut self) -> anyhow::Result<bool> {
         Ok(self.0.try_wait()?.is_some())
+    }
+}
+
+impl Control for Process {
+    fn id(&self) -> u32 {
+        self.0.id()
+    }
+
+    fn signal(&self, signal: Signal) -> std::io::Result<()> {
+        Ok(kill_process(Pid::from_child(&self.0), signal)?)
+    }
+
+    fn exit_status(&mut self) -> std::io::Result<Option<ExitStatus>> {
+        self.0.try_wait()
     }
 }
 

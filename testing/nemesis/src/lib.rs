@@ -8,13 +8,11 @@
 //!
 //! `plan` decides what happens and can be read before anything does; `faults` knows how each kind is brought
 //! about and healed; `arena` owns everything that has to be cleaned up; `clients` see what the load does not;
-//! `judge` is where checkers are plugged in. `services` adds the workloads of all other services, and `doctor` compares
-//! the cluster's diagnosis with the faults.
+//! `judge` is where checkers are plugged in. `services` adds the workloads of all other services.
 
 pub mod arena;
 pub mod clients;
 pub mod disk;
-mod doctor;
 pub mod faults;
 pub mod judge;
 pub mod ledger;

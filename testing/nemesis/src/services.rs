@@ -5,11 +5,11 @@ use std::time::Instant;
 
 use anyhow::Context;
 use cluster::tools::run;
+use operator::doctor;
 use rustix::process::Signal;
 use workloads::{Running, Violation, digests, services};
 
 use crate::arena::Arena;
-use crate::doctor;
 use crate::judge::Judgement;
 
 pub(crate) struct Services {

@@ -9,6 +9,7 @@ mod client;
 mod dev;
 mod doctor;
 mod duration;
+pub mod embedded;
 mod eventual;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -31,7 +32,7 @@ mod upgrade;
 
 use std::process::ExitCode;
 
-use clap::FromArgMatches;
+use clap::{ArgMatches, FromArgMatches};
 use cli::{Cli, Command};
 use report::failure::{self, Outcome};
 use report::{output, table};
@@ -44,10 +45,12 @@ pub use dev::built_in::BUILT_IN;
 pub fn main() -> ExitCode {
     let matches = cli::command().get_matches_from(serve::command_line(std::env::args_os()));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    cli::refuse_ignored_limits(&matches)
-        .and_then(|()| cli::refuse_misplaced_options(&matches))
-        .and_then(|()| run(cli))
-        .unwrap_or_else(|failure| failure.report())
+    check_options(&matches).and_then(|()| run(cli)).unwrap_or_else(|failure| failure.report())
+}
+
+fn check_options(matches: &ArgMatches) -> Result<(), failure::Failure> {
+    cli::refuse_ignored_limits(matches)?;
+    cli::refuse_misplaced_options(matches)
 }
 
 fn run(cli: Cli) -> Outcome {

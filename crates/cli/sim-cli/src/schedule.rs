@@ -158,6 +158,9 @@ impl<'a> Run<'a> {
             Fault::Member { who: Target::Node(node), .. } => self.absence(*node).and_then(partly),
             Fault::Transfer { to: Target::Node(node) } => self.unknown(*node).and_then(partly),
             Fault::Transfer { .. } => None,
+            Fault::Operator { .. } => {
+                skipped("only the simulation of the whole server has an operator".to_owned())
+            }
             Fault::Cut { shape }
             | Fault::Clog { shape }
             | Fault::Storm { shape, .. }

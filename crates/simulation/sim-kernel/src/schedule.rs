@@ -144,6 +144,13 @@ pub enum Fault {
         /// What shall become of it.
         change: MemberChange,
     },
+    /// `operator WHO do=ACTION`: a procedure that only the whole server has, such as a drain or a backup.
+    Operator {
+        /// Whom it is about.
+        who: Target,
+        /// Its name, which the simulator of the server defines.
+        action: String,
+    },
     /// `transfer WHO`: the operator asks the leader to let this node lead; `all` leaves the choice to the leader.
     Transfer {
         /// Who shall lead.
@@ -269,6 +276,7 @@ impl Fault {
             Fault::Clock { .. } => "clock",
             Fault::Drift { .. } => "drift",
             Fault::Member { .. } => "member",
+            Fault::Operator { .. } => "operator",
             Fault::Transfer { .. } => "transfer",
         }
     }

@@ -17,17 +17,16 @@ use tokio::runtime::Handle;
 
 mod disks;
 mod launch;
-mod members;
+mod machines;
 mod needs;
 mod net;
-mod operator;
 mod tally;
 
 pub use disks::{Disk, DiskKind, SmallDisk};
 pub use launch::{CLIENT_PORT, Clock};
-pub use members::{Change, Step};
 pub use needs::Needs;
 pub use net::{Cut, address, face};
+pub use operator::{Change, Step};
 pub use tally::Tally;
 
 use cluster::{Client, Cluster};
@@ -188,12 +187,6 @@ impl Arena {
     /// They cannot be set.
     pub fn set_clock(&mut self, node: usize, clock: Clock) -> anyhow::Result<()> {
         self.launches[node].set_clock(clock)
-    }
-
-    /// Node `node` is no member from now on, or a new one.
-    fn set_member(&mut self, node: usize, is_member: bool) {
-        self.launches[node].is_out = !is_member;
-        self.cluster.nodes[node].joins = true;
     }
 
     /// How node `node` has ended without having been told to; reported once.

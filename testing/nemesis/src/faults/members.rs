@@ -3,6 +3,8 @@
 //! Only one voter is missing at a time, and the change goes on until it is done, however long the cluster needs. A
 //! removed member's disk is emptied, and what starts on it is another member, with an id of its own.
 
+use operator::JOIN;
+
 use super::{Act, Kind, Lane, Need, USUAL};
 use crate::arena::{Arena, Change, Step};
 
@@ -68,9 +70,6 @@ fn move_leader(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<(
     let next = (victims[0] + 1) % arena.founders;
     begin(arena, &[next], &[Step::Lead], &[])
 }
-
-/// How a new member comes to vote.
-pub(super) const JOIN: [Step; 4] = [Step::Empty, Step::Add, Step::Start, Step::Vote];
 
 pub(super) fn begin(
     arena: &mut Arena,

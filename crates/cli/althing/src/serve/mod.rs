@@ -8,5 +8,5 @@ mod run;
 mod signals;
 
 pub use args::{ServeArgs, command_line};
-pub use run::{raise_file_limit, run, runtime};
+pub use run::{Host, raise_file_limit, run, run_in, runtime};
 pub use signals::shutdown_requested;

@@ -30,11 +30,25 @@ const EXIT_REMOVED: u8 = 3;
 /// Threads for clients' connections, at most one per two cores: the core, the disk and the state have their own.
 const CLIENT_THREADS_MAX: usize = 8;
 
+/// What a member needs from the process that it runs in.
+pub struct Host<F> {
+    pub start_logging: fn(&Settings) -> Result<(), Failure>,
+    /// Completes, with the reason, when the member must stop.
+    pub shutdown: F,
+    /// Replaces the process. Returns only if that fails.
+    pub restart: fn() -> io::Error,
+}
+
 /// Serves until it is told to stop.
 ///
 /// # Errors
 /// A configuration that cannot be served, or a failure while serving.
 pub fn run(args: &ServeArgs) -> Outcome {
+    run_in(args, Host { start_logging, shutdown: shutdown_requested(args.stop_with_stdin), restart })
+}
+
+/// [`run`] in a given host.
+pub fn run_in(args: &ServeArgs, host: Host<impl Future<Output = &'static str>>) -> Outcome {
     if args.version {
         // Scripts take the API's version from the first line.
         let own = env!("CARGO_PKG_VERSION");
@@ -43,7 +57,7 @@ pub fn run(args: &ServeArgs) -> Outcome {
     args.check()?;
     let mut settings = Settings::gather(&args.given, args.config_file.as_deref(), settings::environment()?)?;
     args.warn(&settings);
-    start_logging(&settings)?;
+    (host.start_logging)(&settings)?;
     let config = configure(&mut settings);
     // They may explain a refusal.
     for warning in settings.warnings() {
@@ -60,8 +74,8 @@ pub fn run(args: &ServeArgs) -> Outcome {
         let _runtime = runtime.enter();
         Member::start(config.clone(), built_in::models(), built_in::services())
     };
-    let member = started.map_err(|fault| failure(fault, &config))?;
-    runtime.block_on(serve(member, &config, args.stop_with_stdin))
+    let member = started.map_err(|fault| failure(fault, &config, host.restart))?;
+    runtime.block_on(serve(member, &config, host))
 }
 
 fn start_logging(settings: &Settings) -> Result<(), Failure> {
@@ -70,7 +84,11 @@ fn start_logging(settings: &Settings) -> Result<(), Failure> {
     logging::init_to(level, settings.text("log-format"), &outputs)
 }
 
-async fn serve(mut member: Member, config: &Config, stop_with_stdin: bool) -> Outcome {
+async fn serve(
+    mut member: Member,
+    config: &Config,
+    host: Host<impl Future<Output = &'static str>>,
+) -> Outcome {
     let context = member.context().clone();
     let announced = async {
         if context.ready().await {
@@ -79,8 +97,8 @@ async fn serve(mut member: Member, config: &Config, stop_with_stdin: bool) -> Ou
         std::future::pending::<()>().await;
     };
     let why = tokio::select! {
-    why = shutdown_requested(stop_with_stdin) => why,
-    fault = member.failed() => return Err(ended(member, fault, config).await),
+    why = host.shutdown => why,
+    fault = member.failed() => return Err(ended(member, fault, config, host.restart).await),
     () = announced => "never",
     };
     tracing::info!("{why}: stopping");
@@ -91,7 +109,7 @@ async fn serve(mut member: Member, config: &Config, stop_with_stdin: bool) -> Ou
     Ok(ExitCode::SUCCESS)
 }
 
-async fn ended(member: Member, fault: Fault, config: &Config) -> Failure {
+async fn ended(member: Member, fault: Fault, config: &Config, restart: fn() -> io::Error) -> Failure {
     match fault {
         Fault::Removed(_) => {
             tracing::error!("{fault}: stopping");
@@ -100,10 +118,10 @@ async fn ended(member: Member, fault: Fault, config: &Config) -> Failure {
         Fault::Rebuild(_) => tracing::warn!("restarting to rebuild the damaged state"),
         Fault::Failed(_) => {}
     }
-    failure(fault, config)
+    failure(fault, config, restart)
 }
 
-fn failure(fault: Fault, config: &Config) -> Failure {
+fn failure(fault: Fault, config: &Config, restart: fn() -> io::Error) -> Failure {
     match fault {
         Fault::Removed(why) => removed(&why, config),
         Fault::Rebuild(why) => {

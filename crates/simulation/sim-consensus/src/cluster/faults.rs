@@ -76,6 +76,7 @@ impl<P: Consensus> Cluster<P> {
             Fault::Drift { who, ppm } => self.drift(who, Some(ppm)),
             Fault::Member { who, change } => self.change_members(key, who, change)?,
             Fault::Transfer { to } => self.transfer_leadership(key, to)?,
+            Fault::Operator { .. } => {}
             Fault::Pause { who } => self.pause(who, at + lasts),
             Fault::Reset { shape } => self.reset(&shape)?,
             Fault::Poison { who } => self.poison(key, who)?,

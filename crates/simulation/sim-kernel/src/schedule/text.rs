@@ -94,6 +94,7 @@ impl fmt::Display for Fault {
             Fault::Clock { who, step_ms } => write!(f, "clock {who} step={step_ms}"),
             Fault::Drift { who, ppm } => write!(f, "drift {who} ppm={ppm}"),
             Fault::Member { who, change } => write!(f, "member {who} do={change}"),
+            Fault::Operator { who, action } => write!(f, "operator {who} do={action}"),
             Fault::Transfer { to } => write!(f, "transfer {to}"),
         }
     }
@@ -243,6 +244,7 @@ fn fault(kind: &str, who: &str, parameters: &[&str]) -> Result<Fault, String> {
         "slowapply" => Fault::SlowApply { who: target(who)?, extra: span(needed(&mut given, "extra")?)? },
         "drift" => Fault::Drift { who: target(who)?, ppm: number(needed(&mut given, "ppm")?)? },
         "member" => Fault::Member { who: target(who)?, change: member_change(needed(&mut given, "do")?)? },
+        "operator" => Fault::Operator { who: target(who)?, action: needed(&mut given, "do")?.to_owned() },
         "transfer" => Fault::Transfer { to: target(who)? },
         "suspend" => Fault::Suspend { who: target(who)? },
         "strobe" => Fault::Strobe {

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use cluster::wait::eventually;
 use serde_json::Value;
 
-use crate::arena::Arena;
+use crate::Machines;
 
 /// Findings about the machine of the run and its speed, which no fault explains.
 const ABOUT_THE_MACHINE: [&str; 5] = ["disk", "space", "files", "network", "clock source"];
@@ -14,28 +14,30 @@ const ABOUT_THE_MACHINE: [&str; 5] = ["disk", "space", "files", "network", "cloc
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// After a recovery, doctor must soon find nothing.
-pub(crate) fn finds_nothing(arena: &Arena) -> anyhow::Result<()> {
-    until(arena, "doctor reports faults in a healthy cluster", |wrong| wrong.is_empty())
+pub fn finds_nothing(machines: &impl Machines) -> anyhow::Result<()> {
+    until(machines, "doctor reports faults in a healthy cluster", |wrong| wrong.is_empty())
 }
 
 /// While `victim` is out, doctor must name it, and a member that the quorum then needs must not be allowed to stop.
-pub(crate) fn finds_outage(arena: &Arena, victim: usize) -> anyhow::Result<()> {
-    let name = arena.cluster.name(victim);
-    until(arena, &format!("doctor does not name {name}"), |wrong| wrong.iter().any(|it| it.contains(name)))?;
-    if arena.founders - 2 > arena.founders / 2 {
+pub fn finds_outage(machines: &impl Machines, victim: usize) -> anyhow::Result<()> {
+    let (name, count) = (machines.cluster().name(victim), machines.cluster().initial_count());
+    until(machines, &format!("doctor does not name {name}"), |wrong| {
+        wrong.iter().any(|it| it.contains(name))
+    })?;
+    if count - 2 > count / 2 {
         return Ok(());
     }
-    let other = arena.cluster.name((victim + 1) % arena.founders);
+    let other = machines.cluster().name((victim + 1) % count);
     eventually(|| {
-        let answer = arena.admin().output(&format!("members can-stop {other}"))?;
+        let answer = machines.admin().output(&format!("members can-stop {other}"))?;
         ensure!(answer.contains("cannot stop"), "while {name} is out, can-stop says {answer:?}");
         Ok(())
     })
 }
 
-fn until(arena: &Arena, failure: &str, is_true: impl Fn(&[String]) -> bool) -> anyhow::Result<()> {
+fn until(machines: &impl Machines, failure: &str, is_true: impl Fn(&[String]) -> bool) -> anyhow::Result<()> {
     eventually(|| {
-        let wrong = wrong_in(&arena.admin().output("doctor --json")?)?;
+        let wrong = wrong_in(&machines.admin().output("doctor --json")?)?;
         if !is_true(&wrong) {
             std::thread::sleep(PAUSE);
             anyhow::bail!("{failure}: {wrong:?}");

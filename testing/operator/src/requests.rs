@@ -1,0 +1,110 @@
+//! Single attempts at what an operator asks of a cluster. Each can be repeated after a lost answer.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use cluster::{Client, http};
+use etcd::proto::etcdserverpb as pb;
+use pb::cluster_client::ClusterClient;
+use pb::maintenance_client::MaintenanceClient;
+use tonic::service::interceptor::{InterceptedService, Interceptor};
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// The addresses of the member that a request is about.
+#[derive(Clone)]
+pub(crate) struct Place {
+    pub(crate) peer_url: String,
+    pub(crate) address: SocketAddr,
+}
+
+pub(crate) type Connection = InterceptedService<Channel, Token>;
+
+#[derive(Clone)]
+pub(crate) struct Token(Option<String>);
+
+impl Interceptor for Token {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(token) = &self.0 {
+            let value = format!("Bearer {token}").parse().expect("a token is printable ASCII");
+            request.metadata_mut().insert("authorization", value);
+        }
+        Ok(request)
+    }
+}
+
+pub(crate) fn connect(address: SocketAddr, token: Option<String>) -> Connection {
+    let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address is an endpoint");
+    let channel = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT).connect_lazy();
+    InterceptedService::new(channel, Token(token))
+}
+
+pub(crate) async fn run(client: Client, line: String) -> anyhow::Result<()> {
+    client.run_async(line).await.map(drop)
+}
+
+/// Saves every keyspace to a directory that is removed again.
+pub(crate) async fn back_up(client: Client) -> anyhow::Result<()> {
+    let directory = tempfile::tempdir()?;
+    run(client, format!("snapshot save --all {}", directory.path().join("backup").display())).await
+}
+
+/// The member that lives at `place`, if there is one.
+async fn member(place: &Place, to: &Connection) -> anyhow::Result<Option<pb::Member>> {
+    let request = pb::MemberListRequest { linearizable: true };
+    let members = ClusterClient::new(to.clone()).member_list(request).await?.into_inner().members;
+    Ok(members.into_iter().find(|member| member.peer_urls.contains(&place.peer_url)))
+}
+
+pub(crate) async fn remove(place: Place, to: Connection) -> anyhow::Result<()> {
+    let Some(member) = member(&place, &to).await? else { return Ok(()) };
+    ClusterClient::new(to).member_remove(pb::MemberRemoveRequest { id: member.id }).await?;
+    Ok(())
+}
+
+pub(crate) async fn add(place: Place, to: Connection, is_learner: bool) -> anyhow::Result<()> {
+    if member(&place, &to).await?.is_some() {
+        return Ok(());
+    }
+    let request = pb::MemberAddRequest { peer_urls: vec![place.peer_url], is_learner };
+    ClusterClient::new(to).member_add(request).await?;
+    Ok(())
+}
+
+pub(crate) async fn promote(place: Place, to: Connection) -> anyhow::Result<()> {
+    let member = member(&place, &to).await?.context("it is no member")?;
+    if member.is_learner {
+        ClusterClient::new(to).member_promote(pb::MemberPromoteRequest { id: member.id }).await?;
+    }
+    Ok(())
+}
+
+/// Whoever leads is asked, as soon as it is the one that is asked.
+pub(crate) async fn lead(place: Place, to: Connection) -> anyhow::Result<()> {
+    let target_id = member(&place, &to).await?.context("it is no member")?.id;
+    let mut maintenance = MaintenanceClient::new(to);
+    let status = maintenance.status(pb::StatusRequest {}).await?.into_inner();
+    if status.leader == target_id {
+        return Ok(());
+    }
+    if status.header.is_none_or(|header| header.member_id != status.leader) {
+        bail!("this one does not lead");
+    }
+    maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await?;
+    Ok(())
+}
+
+/// It says so itself.
+pub(crate) async fn votes(place: Place) -> anyhow::Result<()> {
+    let asked = tokio::task::spawn_blocking(move || {
+        let get = |target| http::request(http::connect(place.address)?, target, "", "");
+        anyhow::Ok((get("GET /readyz")?, get("GET /metrics")?.body))
+    });
+    let (health, metrics) = asked.await??;
+    let is_voter = metrics.lines().any(|line| line == "etcd_server_is_learner 0");
+    anyhow::ensure!(health.status == 200 && is_voter, "it does not serve with a vote: {}", health.body);
+    Ok(())
+}
