@@ -1,0 +1,108 @@
+//! What `operator WHO do=ACTION` does.
+
+use std::time::Duration;
+
+use operator::{JOIN, Machines, Step};
+use rustix::process::Signal;
+use workloads::services::SHARDED;
+
+use crate::setup::Setup;
+use crate::site::{Lane, Site};
+
+/// One procedure.
+pub struct Action {
+    pub name: &'static str,
+    /// How often a seed chooses it, relative to the others.
+    pub weight: usize,
+    /// Whether a cluster allows it.
+    pub fits: fn(&Setup) -> bool,
+    /// Begins it for a member and a time. It must not block.
+    pub begin: fn(&mut Site, usize, Duration) -> anyhow::Result<()>,
+}
+
+pub const ACTIONS: &[Action] = &[
+    Action { name: "kill", weight: 4, fits: |_| true, begin: kill },
+    Action { name: "stop", weight: 3, fits: |_| true, begin: Site::stop },
+    Action { name: "lead", weight: 2, fits: |_| true, begin: lead },
+    Action { name: "grow", weight: 2, fits: can_add, begin: grow },
+    Action { name: "replace", weight: 2, fits: can_remove, begin: replace },
+    Action { name: "replace-dead", weight: 2, fits: can_remove, begin: replace_dead },
+    Action { name: "learner", weight: 1, fits: can_remove, begin: learner },
+    Action { name: "drain", weight: 2, fits: can_remove, begin: drain },
+    Action { name: "reshard", weight: 5, fits: |setup| setup.has_port(SHARDED), begin: reshard },
+    Action { name: "backup", weight: 1, fits: |_| true, begin: backup },
+    Action { name: "inspect", weight: 1, fits: |_| true, begin: inspect },
+];
+
+/// Commands that change nothing. Under faults they may fail, but must end.
+const INSPECTIONS: [&str; 8] = [
+    "doctor",
+    "status",
+    "members list",
+    "keyspace list",
+    "keyspace plan",
+    "locks",
+    "tx list",
+    "service list",
+];
+
+pub fn find(name: &str) -> Option<&'static Action> {
+    ACTIONS.iter().find(|action| action.name == name)
+}
+
+fn can_add(setup: &Setup) -> bool {
+    !setup.protocol.capabilities().reconfigure.is_empty()
+}
+
+/// A placed keyspace needs three members to be left.
+pub fn can_remove(setup: &Setup) -> bool {
+    can_add(setup) && (setup.members > 3 || setup.services.iter().all(|service| service.create.is_none()))
+}
+
+/// Unlike a crash, this keeps what was written and not synced.
+fn kill(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.keep_down(node, lasts);
+    site.end(node, Signal::KILL)
+}
+
+fn lead(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Leader, node, lasts, &[&[Step::Lead]])
+}
+
+fn grow(site: &mut Site, _: usize, lasts: Duration) -> anyhow::Result<()> {
+    let leave = [Step::Hold, Step::CanStop, Step::Remove, Step::End];
+    site.change(Lane::Members, site.setup.members, lasts, &[&JOIN, &leave])
+}
+
+fn replace(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Members, node, lasts, &[&[Step::CanStop, Step::Remove, Step::End, Step::Hold], &JOIN])
+}
+
+fn replace_dead(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Members, node, lasts, &[&[Step::CanStop, Step::Empty, Step::Hold, Step::Remove], &JOIN])
+}
+
+fn learner(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    let join = [Step::Empty, Step::AddLearner, Step::Start, Step::Hold, Step::Promote, Step::Vote];
+    site.change(Lane::Members, node, lasts, &[&[Step::CanStop, Step::Remove, Step::End], &join])
+}
+
+fn drain(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Members, node, lasts, &[&[Step::Drain, Step::Hold, Step::Undrain]])
+}
+
+fn reshard(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Shards, node, lasts, &[&[Step::Reshard(3), Step::Hold, Step::Reshard(2)]])
+}
+
+fn backup(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Backup, node, lasts, &[&[Step::Backup]])
+}
+
+fn inspect(site: &mut Site, node: usize, _: Duration) -> anyhow::Result<()> {
+    let client = site.cluster.althing(node);
+    site.background("inspection", move || {
+        INSPECTIONS.iter().try_for_each(|line| client.output(line).map(drop))
+    });
+    Ok(())
+}

@@ -1,0 +1,134 @@
+//! One seed in a process of its own, because a simulation never ends its threads. The two sides exchange files.
+
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::process::{Command, ExitCode};
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use cluster::process::{Control, Process, log_tail};
+use nix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+use sim_kernel::schedule::Schedule;
+
+use crate::args::{Args, Options};
+use crate::setup::Setup;
+use crate::{journal, scenario, schedule};
+
+const JOB: &str = "job.json";
+const REPORT: &str = "report.json";
+const TRACE: &str = "trace";
+const POLL: Duration = Duration::from_millis(20);
+
+/// All inputs of a run.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Job {
+    pub seed: u64,
+    pub options: Options,
+    /// Replaces the seed's own.
+    pub schedule: Option<String>,
+}
+
+/// How a run went.
+#[derive(Default, Serialize, Deserialize)]
+pub struct Report {
+    pub seed: u64,
+    pub setup: String,
+    /// Covers the trace, every scheduling decision and every byte sent.
+    pub hash: String,
+    pub simulated_seconds: f64,
+    pub cpu_seconds: f64,
+    pub failure: Option<Failure>,
+    #[serde(skip)]
+    pub log: String,
+}
+
+/// The first check that failed.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Failure {
+    pub check: String,
+    pub detail: String,
+}
+
+impl Failure {
+    pub fn new(check: &str, detail: impl Display) -> Failure {
+        Failure { check: check.to_owned(), detail: format!("{detail:#}") }
+    }
+}
+
+impl Job {
+    /// The cluster and its faults.
+    pub fn plan(&self) -> anyhow::Result<(Setup, Schedule)> {
+        let setup = Setup::draw(self.seed, &self.options)?;
+        let schedule =
+            self.schedule.as_ref().map_or_else(|| Ok(schedule::draw(&setup)), |text| text.parse())?;
+        Ok((setup, schedule))
+    }
+
+    /// Runs it in a child process. A child that hangs or dies fails the seed.
+    pub fn run(&self, args: &Args) -> anyhow::Result<Report> {
+        let dir = tempfile::Builder::new().prefix("sim-cluster-").tempdir()?;
+        let file = |name| dir.path().join(name);
+        fs::write(file(JOB), serde_json::to_vec(self)?)?;
+        // Neither the environment nor a real path may reach the members.
+        let mut command = Command::new("/proc/self/exe");
+        command.arg("--child").current_dir(&dir).env_clear().env("TMPDIR", "/proc/self/cwd");
+        command.envs(std::env::vars_os().filter(|(name, _)| name == "LLVM_PROFILE_FILE"));
+        if !args.logs {
+            command.stderr(File::create(file("log"))?);
+        }
+        let mut report = match wait(Process::start(&mut command)?, Duration::from_secs(args.timeout)) {
+            Ok(()) => serde_json::from_slice(&fs::read(file(REPORT))?)?,
+            Err(error) => {
+                let failure =
+                    Failure::new("the simulation ends", format!("{error}\n{}", log_tail(&file("log"))));
+                Report { failure: Some(failure), hash: "none".to_owned(), ..Report::default() }
+            }
+        };
+        if let Some(path) = args.trace.as_ref().filter(|_| file(TRACE).exists()) {
+            fs::copy(file(TRACE), path).with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        report.log = fs::read_to_string(file("log")).unwrap_or_default();
+        Ok(Report { seed: self.seed, setup: self.plan()?.0.to_string(), ..report })
+    }
+}
+
+fn wait(mut child: Process, limit: Duration) -> anyhow::Result<()> {
+    let started = Instant::now();
+    loop {
+        match child.exit_status()? {
+            Some(status) if status.success() => return Ok(()),
+            Some(status) => anyhow::bail!("its process ended with {status}"),
+            None if started.elapsed() >= limit => anyhow::bail!("it still ran after {limit:?} of real time"),
+            None => std::thread::sleep(POLL),
+        }
+    }
+}
+
+/// The child's side.
+pub fn main() -> anyhow::Result<ExitCode> {
+    rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::KILL))?;
+    let job: Job = serde_json::from_slice(&fs::read(JOB)?)?;
+    let (setup, schedule) = job.plan()?;
+    eprintln!("{setup}\n{}\n{schedule}", setup.flags.join(" "));
+    if let Some(bug) = &job.options.plant {
+        env::simulated::plant(bug);
+    }
+    journal::install()?;
+    // Tokio creates one socket pair for the signals of all runtimes, which no simulated process may own.
+    tokio::runtime::Builder::new_current_thread().enable_io().build()?;
+    let run = || (scenario::run(setup.clone(), schedule).err(), sim_env::now(), sim_env::fingerprint());
+    // This thread has drawn real keys for its hash maps.
+    let ended = std::thread::scope(|scope| scope.spawn(|| sim_env::run(job.seed, run)).join());
+    let (failure, now, fingerprint) = ended.ok().context("the simulator panicked")?;
+    let cpu = Duration::from(clock_gettime(ClockId::CLOCK_PROCESS_CPUTIME_ID)?);
+    let report = Report {
+        hash: journal::write_trace(TRACE, &setup, fingerprint)?,
+        simulated_seconds: now.as_secs_f64(),
+        cpu_seconds: cpu.as_secs_f64(),
+        failure,
+        ..Report::default()
+    };
+    fs::write(REPORT, serde_json::to_vec(&report)?)?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,176 @@
+//! What each fault of a schedule means for a whole member.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use operator::{Machines, Step};
+use rustix::process::Signal;
+use sim_kernel::network::{Disturbance, Link};
+use sim_kernel::random::millis_between;
+use sim_kernel::schedule::{CrashPoint, Fault, Shape, Target, Timed};
+use storage::{Act, DiskFault};
+use types::{NodeId, Time};
+
+use crate::processes::{self, locked};
+use crate::site::{DiskTrouble, Lane, Site};
+use crate::{actions, journal};
+
+/// For this long before a crash at a sync, no sync completes, so that there are writes to lose.
+const SYNC_WINDOW: Duration = Duration::from_millis(300);
+
+/// Whether [`begin`] knows the fault.
+pub fn is_supported(fault: &Fault) -> bool {
+    match fault {
+        Fault::Operator { action, .. } => actions::find(action).is_some(),
+        Fault::Disk { armed, .. } => {
+            matches!(armed.fault, DiskFault::Error | DiskFault::Full)
+                && matches!(armed.act, Act::Write | Act::Sync)
+        }
+        Fault::Wipe { .. }
+        | Fault::Poison { .. }
+        | Fault::SlowCpu { .. }
+        | Fault::SlowApply { .. }
+        | Fault::Member { .. }
+        | Fault::Transfer { .. } => false,
+        _ => true,
+    }
+}
+
+/// Begins a fault, and sets the timer that ends it.
+pub fn begin(site: &mut Site, timed: &Timed) -> anyhow::Result<()> {
+    journal::record_fault(timed);
+    let lasts = timed.lasts;
+    match &timed.fault {
+        Fault::Cut { shape } => disturb(site, shape, lasts, Disturbance::Cut),
+        Fault::Clog { shape } => {
+            disturb(site, shape, lasts, Disturbance::Clog(Time(0) + sim_env::now() + lasts))
+        }
+        Fault::Storm { shape, net } => disturb(site, shape, lasts, Disturbance::Storm(*net)),
+        Fault::Reset { shape } => {
+            for (from, to) in links(site, shape) {
+                sim_env::reset_connections(site.machine(index(from)), site.machine(index(to)));
+                sim_env::reset_connections(site.machine(index(from)), processes::controller());
+            }
+        }
+        Fault::Crash { who, .. }
+        | Fault::Disk { who, .. }
+        | Fault::SlowDisk { who, .. }
+        | Fault::Pause { who }
+        | Fault::Suspend { who }
+        | Fault::Drift { who, .. }
+        | Fault::Clock { who, .. }
+        | Fault::Strobe { who, .. }
+        | Fault::Operator { who, .. } => {
+            for node in resolve(site, *who) {
+                strike(site, index(node), &timed.fault, lasts)?;
+            }
+        }
+        other => unreachable!("`{other}` is not supported"),
+    }
+    Ok(())
+}
+
+fn strike(site: &mut Site, node: usize, fault: &Fault, lasts: Duration) -> anyhow::Result<()> {
+    match *fault {
+        Fault::Crash { point, rot, .. } => crash(site, node, point, rot, lasts)?,
+        Fault::Disk { armed, .. } => {
+            let trouble = match (armed.fault, armed.act) {
+                (DiskFault::Full, _) => DiskTrouble::Full,
+                (_, Act::Sync) => DiskTrouble::SyncFails,
+                _ => DiskTrouble::WriteFails,
+            };
+            site.trouble_disk(node, trouble, lasts);
+        }
+        Fault::SlowDisk { extra, .. } => site.trouble_disk(node, DiskTrouble::Slow(extra), lasts),
+        Fault::Pause { .. } => pause(site, node, lasts)?,
+        Fault::Suspend { who } => {
+            disturb(site, &Shape::Around { who, says: true, hears: true }, lasts, Disturbance::Cut);
+            pause(site, node, lasts)?;
+        }
+        Fault::Drift { ppm, .. } => {
+            site.machine(node).set_clock_drift(ppm);
+            site.after(lasts, move |site| site.machine(node).set_clock_drift(0));
+        }
+        Fault::Clock { step_ms, .. } => site.shift_clock(node, step_ms),
+        Fault::Strobe { step_ms, every, .. } => strobe(site, node, step_ms, every, lasts),
+        Fault::Operator { ref action, .. } => match actions::find(action).filter(|it| (it.fits)(&site.setup))
+        {
+            Some(action) => (action.begin)(site, node, lasts)?,
+            None => journal::note(None, "skipped", format!("this cluster does not allow {action}")),
+        },
+        _ => unreachable!("`{fault}` strikes no member"),
+    }
+    Ok(())
+}
+
+fn crash(site: &mut Site, node: usize, point: CrashPoint, rot: u32, lasts: Duration) -> anyhow::Result<()> {
+    let trouble = match point {
+        CrashPoint::Write | CrashPoint::Disk | CrashPoint::Sync => DiskTrouble::Slow(SYNC_WINDOW),
+        CrashPoint::SyncFails => DiskTrouble::SyncFails,
+        CrashPoint::Recovery => {
+            let again = lasts + millis_between(&mut site.rng, 1, 200);
+            site.try_after(again, move |site| lose_power(site, node, 0, SYNC_WINDOW));
+            return lose_power(site, node, rot, lasts);
+        }
+        _ => return lose_power(site, node, rot, lasts),
+    };
+    site.try_after(SYNC_WINDOW, move |site| lose_power(site, node, rot, lasts));
+    site.trouble_disk(node, trouble, SYNC_WINDOW);
+    Ok(())
+}
+
+fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow::Result<()> {
+    site.machine(node).lose_power();
+    site.end(node, Signal::KILL)?;
+    site.keep_down(node, lasts);
+    // The remedy may be to replace the member.
+    if rot > 0 && actions::can_remove(&site.setup) && site.is_free(Lane::Members) {
+        journal::record(Some(NodeId(node as u64 + 1)), trace::Kind::DiskFault, "bits of its log flip");
+        site.machine(node).flip_bits(&site.cluster.nodes[node].data_dir.join("log"), rot);
+        site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])?;
+    }
+    Ok(())
+}
+
+fn pause(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.try_after(lasts, move |site| site.signal(node, Signal::CONT));
+    site.signal(node, Signal::STOP)
+}
+
+fn strobe(site: &mut Site, node: usize, step_ms: i64, every: Duration, lasts: Duration) {
+    site.shift_clock(node, step_ms);
+    site.after(every.min(lasts), move |site| site.shift_clock(node, step_ms.saturating_neg()));
+    if let Some(rest) = lasts.checked_sub(every * 2) {
+        site.after(every * 2, move |site| strobe(site, node, step_ms, every, rest));
+    }
+}
+
+fn disturb(site: &mut Site, shape: &Shape, lasts: Duration, disturbance: Disturbance) {
+    let key = site.next_key();
+    locked(&site.network).disturb(key, links(site, shape), disturbance);
+    site.after(lasts, move |site| locked(&site.network).clear(key));
+}
+
+fn links(site: &Site, shape: &Shape) -> BTreeSet<Link> {
+    shape.links(&resolve(site, Target::All), |who| resolve(site, who))
+}
+
+/// `all` includes the spare machine. Any other target is an initial member.
+fn resolve(site: &Site, who: Target) -> Vec<NodeId> {
+    let count = site.setup.members as u64;
+    let node = match who {
+        Target::All => return (1..=count + 1).map(NodeId).collect(),
+        Target::Node(node) => Some(node),
+        Target::Leader => journal::leader(),
+        Target::Follower => journal::leader().map(|leader| NodeId(leader.0 % count + 1)),
+    };
+    let node = node.filter(|node| (1..=count).contains(&node.0));
+    if node.is_none() {
+        journal::note(None, "skipped", format!("{who} is not an initial member"));
+    }
+    node.into_iter().collect()
+}
+
+fn index(node: NodeId) -> usize {
+    node.0 as usize - 1
+}

@@ -1,0 +1,37 @@
+//! The whole server under deterministic simulation: real members, clients and operator, with faults from a seed.
+//!
+//! ```text
+//!   search ──▶ child: one process for each seed
+//!                └─ scenario: setup ─▶ workloads ─▶ faults and actions ─▶ heal ─▶ liveness ─▶ checkers
+//!                     └─ site (machines, network, timers) ─▶ processes (`althing` on `sim-env`) ─▶ journal
+//! ```
+
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
+
+mod actions;
+mod args;
+mod child;
+mod faults;
+mod journal;
+mod planted;
+mod processes;
+mod scenario;
+mod schedule;
+mod search;
+mod services;
+mod setup;
+mod site;
+
+use std::process::ExitCode;
+
+use clap::Parser;
+
+/// Runs the command line. Exits with 1 if a seed fails, and with 2 if the search itself does.
+pub fn main() -> ExitCode {
+    let args = args::Args::parse();
+    let outcome = if args.child { child::main() } else { search::run(&args) };
+    outcome.unwrap_or_else(|error| {
+        eprintln!("error: {error:#}");
+        ExitCode::from(2)
+    })
+}

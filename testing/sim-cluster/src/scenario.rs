@@ -1,0 +1,135 @@
+//! One run, from the first start to the last check.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use cluster::wait::{PATIENCE, eventually};
+use operator::{Machines, doctor};
+use sim_kernel::schedule::Schedule;
+use trace::Kind;
+use types::Time;
+use workloads::services::await_progress;
+use workloads::{Running, digests};
+
+use crate::child::Failure;
+use crate::processes::{self, Launcher};
+use crate::schedule::{FAULT_PHASE, LENGTH_MAX};
+use crate::setup::{KEY_FILE, Setup};
+use crate::site::Site;
+use crate::{faults, journal};
+
+const POLL: Duration = Duration::from_millis(100);
+const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
+const ROOT: &str = "root:simulated";
+
+/// Runs in the simulation's controller, and returns at the first failure of any thread.
+pub fn run(setup: Setup, schedule: Schedule) -> Result<(), Failure> {
+    cluster::simulated::install(&Launcher);
+    let scenario = std::thread::spawn(move || match Site::new(setup) {
+        Ok(mut site) => {
+            let outcome = phases(&mut site, schedule);
+            // An exit comes first: it explains what failed after it.
+            check("harness", site.check_exits()).and(outcome).unwrap_or_else(journal::fail);
+            // The members' ends do not belong in the trace.
+            std::mem::forget(site);
+        }
+        Err(error) => journal::fail(Failure::new("harness", error)),
+    });
+    while !scenario.is_finished() && journal::failure().is_none() {
+        std::thread::sleep(POLL);
+        if sim_env::now() > LENGTH_MAX + PATIENCE * 3 {
+            journal::fail(Failure::new("liveness", "a client or a command never returns"));
+        }
+    }
+    journal::failure().map_or(Ok(()), Err)
+}
+
+fn phases(site: &mut Site, schedule: Schedule) -> Result<(), Failure> {
+    let mut loads = check("start", start(site))?;
+    check("harness", inject(site, schedule))?;
+    journal::record(None, Kind::Net, "heal");
+    site.heal();
+    check("the operator finishes", settle(site))?;
+    check("liveness", await_progress(&mut loads, &site.cluster.running(), 1))?;
+    loads.iter().for_each(Running::stop);
+    for load in loads {
+        let name = load.name();
+        journal::note(None, "checked", format!("{name}: {}", check(name, load.finish())?));
+    }
+    if site.token.take().is_some() {
+        check("liveness", eventually(|| site.admin().run("auth disable")))?;
+        processes::set_login(None);
+    }
+    check("doctor", doctor::finds_nothing(site))?;
+    check("replicas are equal", digests::compare(&site.cluster))
+}
+
+fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
+    outcome.map_err(|error| Failure::new(name, error))
+}
+
+fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
+    std::fs::write(KEY_FILE, KEY)?;
+    (0..site.setup.members).try_for_each(|node| site.revive(node))?;
+    (0..site.setup.members).try_for_each(|node| site.cluster.wait_until_serving(node))?;
+    create_keyspaces(site)?;
+    if site.setup.has_authentication {
+        enable_authentication(site)?;
+    }
+    let loads = site.setup.services.iter().map(|service| (service.start)(&site.cluster)).collect();
+    // Workloads that begin by reading or writing an initial state do so without faults.
+    std::thread::sleep(Duration::from_secs(1));
+    loads
+}
+
+fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
+    let admin = site.admin();
+    let created: BTreeMap<_, _> =
+        site.setup.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
+    for (name, options) in created {
+        admin.insist(format!("keyspace create {name} {options}").trim_end(), "already exists")?;
+    }
+    eventually(|| {
+        std::thread::sleep(Duration::from_millis(500));
+        admin.run("members can-stop n1").map(drop)
+    })
+}
+
+fn enable_authentication(site: &mut Site) -> anyhow::Result<()> {
+    let admin = site.admin();
+    admin.run(&format!("user add {ROOT}"))?;
+    // The two spaces enclose the empty prefix.
+    admin.run("role grant-permission althing:anonymous readwrite  --prefix")?;
+    admin.run("auth enable")?;
+    processes::set_login(Some(ROOT));
+    let created = admin.json("token create root operator --json")?;
+    site.token = Some(created["token"].as_str().context("no token was printed")?.to_owned());
+    Ok(())
+}
+
+fn inject(site: &mut Site, schedule: Schedule) -> anyhow::Result<()> {
+    site.set_network(schedule.net);
+    let end = sim_env::now() + schedule.end().since(Time(0)).max(FAULT_PHASE);
+    for timed in schedule.faults {
+        site.try_after(timed.at.since(Time(0)), move |site| faults::begin(site, &timed));
+    }
+    while site.has_timers() || sim_env::now() < end {
+        site.step()?;
+    }
+    Ok(())
+}
+
+/// Waits for the operator's work, and for members that a last disk fault is still ending.
+fn settle(site: &mut Site) -> anyhow::Result<()> {
+    let healed = sim_env::now();
+    while !site.unfinished().is_empty() || sim_env::now() < healed + Duration::from_secs(1) {
+        ensure!(
+            sim_env::now() < healed + PATIENCE,
+            "not done after {PATIENCE:?}: {}",
+            site.unfinished().join("; ")
+        );
+        site.step()?;
+    }
+    Ok(())
+}

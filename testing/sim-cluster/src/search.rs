@@ -1,0 +1,165 @@
+//! Running many seeds, shrinking one, and printing the results.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use report::escape::shell_word;
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use serde_json::json;
+use sim_kernel::Violation;
+use sim_kernel::shrink::{self, Case};
+
+use crate::args::Args;
+use crate::child::{Failure, Job, Report};
+use crate::schedule;
+
+const DEFAULT_SEEDS: u64 = 10;
+const SHRINK_RUNS_MAX: u64 = 60;
+
+/// Runs the seeds that `args` select.
+pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
+    sim_env::disable_address_randomization();
+    let fresh = args.minutes.map(|_| u64::from(rand::random::<u32>()));
+    let mut first = Job {
+        seed: args.seed.or(args.first_seed).or(fresh).unwrap_or(1),
+        options: args.options.clone(),
+        schedule: args.schedule.as_deref().map(schedule::read).transpose()?.map(|it| it.to_string()),
+    };
+    if let Some(file) = &args.shrink {
+        let minimal = first.schedule.insert(minimize(args, &first)?);
+        std::fs::write(file, minimal).with_context(|| format!("cannot write {}", file.display()))?;
+    }
+    let reports = sweep(args, &first)?;
+    let failed: Vec<u64> = reports.iter().filter(|it| it.failure.is_some()).map(|it| it.seed).collect();
+    print_summary(args, &reports, &failed);
+    Ok(if failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+}
+
+fn sweep(args: &Args, first: &Job) -> anyhow::Result<Vec<Report>> {
+    let count =
+        args.seed.map(|_| 1).or(args.seeds).or(args.minutes.map(|_| u64::MAX)).unwrap_or(DEFAULT_SEEDS);
+    let deadline = args.minutes.map(|minutes| Instant::now() + Duration::from_secs(60 * minutes));
+    let (started, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
+    let next = || {
+        let number = started.fetch_add(1, Ordering::Relaxed);
+        let has_time = deadline.is_none_or(|deadline| Instant::now() < deadline);
+        (number < count && has_time && !is_over.load(Ordering::Relaxed))
+            .then(|| Job { seed: first.seed.wrapping_add(number), ..first.clone() })
+    };
+    let work = |results: mpsc::Sender<_>| {
+        while let Some(job) = next() {
+            let result = run_seed(args, &job);
+            let goes_on = result.as_ref().is_ok_and(|report| args.keep_going || report.failure.is_none());
+            if results.send(result).is_err() || !goes_on {
+                is_over.store(true, Ordering::Relaxed);
+            }
+        }
+    };
+    let jobs = args.jobs.map_or_else(std::thread::available_parallelism, Ok)?.get();
+    std::thread::scope(|scope| {
+        let (sender, results) = mpsc::channel();
+        for (worker, sender) in std::iter::repeat_n(sender, jobs).enumerate() {
+            scope.spawn(move || {
+                if jobs > 1 && count > 1 {
+                    // It only costs speed if this fails.
+                    pin(worker).ok();
+                }
+                work(sender);
+            });
+        }
+        results.into_iter().map(|result| result.inspect(|report| print_seed(args, report))).collect()
+    })
+}
+
+/// A simulation stays on the CPU on which it starts, so each worker gives its children another one.
+fn pin(worker: usize) -> rustix::io::Result<()> {
+    let (allowed, mut chosen) = (sched_getaffinity(None)?, CpuSet::new());
+    chosen.set((0..CpuSet::MAX_CPU).filter(|cpu| allowed.is_set(*cpu)).cycle().nth(worker).unwrap_or(0));
+    sched_setaffinity(None, &chosen)
+}
+
+fn run_seed(args: &Args, job: &Job) -> anyhow::Result<Report> {
+    let mut report = job.run(args)?;
+    if args.twice {
+        let again = job.run(args)?;
+        if again.hash != report.hash {
+            let mut pairs = report.log.lines().zip(again.log.lines());
+            let lines = pairs.find(|(one, other)| one != other).map_or_else(
+                || "no line of the logs differs".to_owned(),
+                |(one, other)| format!("the logs first differ at\n{one}\n{other}"),
+            );
+            report.failure = Some(Failure::new(
+                "determinism",
+                format!("a second run has the hash {}; {lines}", again.hash),
+            ));
+        }
+    }
+    Ok(Report { log: String::new(), ..report })
+}
+
+/// Returns the smallest schedule found that fails the same check. The cluster keeps its size.
+fn minimize(args: &Args, job: &Job) -> anyhow::Result<String> {
+    let (_, schedule) = job.plan()?;
+    let mut broken = Ok(());
+    let mut run = |case: &Case| {
+        let job = Job { schedule: Some(case.schedule.to_string()), ..job.clone() };
+        let Failure { check, detail } = job.run(args).map_err(|error| broken = Err(error)).ok()?.failure?;
+        Some(Violation { check: check.leak(), detail })
+    };
+    let minimal = shrink::shrink(Case { nodes: 1, schedule }, SHRINK_RUNS_MAX, &mut run, &mut |tried| {
+        eprintln!(
+            "run {} of at most {SHRINK_RUNS_MAX} ({}): {} faults left",
+            tried.runs, tried.what, tried.faults
+        );
+    });
+    broken?;
+    Ok(minimal.context("the seed holds, so there is nothing to shrink")?.case.schedule.to_string())
+}
+
+fn replay_line(args: &Args, report: &Report, failure: &Failure) -> String {
+    let file = args.shrink.as_deref().or(args.schedule.as_deref()).map(Path::display);
+    let schedule = file.map(|file| format!(" --schedule {}", shell_word(file))).unwrap_or_default();
+    let twice = if failure.check == "determinism" { " --twice" } else { "" };
+    let (seed, options) = (report.seed, args.options.flags());
+    format!(
+        "cargo xtask sim cluster --seed {seed}{options}{schedule}{twice} --logs --trace cluster-{seed}.labtrace"
+    )
+}
+
+fn print_seed(args: &Args, report: &Report) {
+    let replay = report.failure.as_ref().map(|failure| replay_line(args, report, failure));
+    if args.json {
+        let mut line = json!(report);
+        line["replay"] = json!(replay);
+        return println!("{line}");
+    }
+    let Report { seed, hash, setup, simulated_seconds, cpu_seconds, .. } = report;
+    let verdict = if replay.is_some() { "FAILS" } else { "holds" };
+    println!(
+        "seed {seed} {verdict}: {simulated_seconds:.0} s simulated in {cpu_seconds:.1} s of CPU, hash {hash}; {setup}"
+    );
+    if let (Some(Failure { check, detail }), Some(replay)) = (&report.failure, replay) {
+        println!("  {check}: {}\n  replay: {replay}", detail.trim_end().replace('\n', "\n    "));
+    }
+}
+
+fn print_summary(args: &Args, reports: &[Report], failed: &[u64]) {
+    let simulated: f64 = reports.iter().map(|it| it.simulated_seconds).sum();
+    let cpu: f64 = reports.iter().map(|it| it.cpu_seconds).sum();
+    let (seeds, speed) = (reports.len(), if cpu > 0.0 { simulated / cpu } else { 0.0 });
+    if args.json {
+        let summary =
+            json!({ "seeds": seeds, "failed": failed, "simulated_seconds": simulated, "cpu_seconds": cpu });
+        println!("{summary}");
+    } else {
+        let (held, twice) =
+            (seeds - failed.len(), if args.twice { ", each with one hash in two processes" } else { "" });
+        println!(
+            "{held} of {seeds} seeds hold{twice}; {simulated:.0} s simulated, {speed:.1} per second of CPU"
+        );
+    }
+}

@@ -1,0 +1,133 @@
+//! The services that a seed chooses from, each with its workload.
+
+use std::time::Duration;
+
+use cluster::Cluster;
+use workloads::Running;
+use workloads::eventual::Eventual;
+use workloads::inserts::Inserts;
+use workloads::locks::Locks;
+use workloads::memcached::Items;
+use workloads::redis::{RedisKeys, Scripts, Structures};
+use workloads::registry::{Instances, Routes};
+use workloads::sagas::Sagas;
+use workloads::services::{SHARDED, start_etcd};
+use workloads::transactions::Transactions;
+use workloads::zookeeper::Znodes;
+
+/// A workload, and what it needs of a cluster.
+pub struct Service {
+    pub name: &'static str,
+    /// Its `--listen` port; empty if the client port is enough.
+    pub port: &'static str,
+    /// The options of `keyspace create` for that port's keyspace, unless the members create it.
+    pub create: Option<&'static str>,
+    /// Whether the anonymous role cannot use it. Workloads do not log in.
+    pub needs_login: bool,
+    pub start: fn(&Cluster) -> anyhow::Result<Running>,
+}
+
+pub const SERVICES: &[Service] = &[
+    Service {
+        name: "etcd",
+        port: "",
+        create: None,
+        needs_login: false,
+        start: |cluster| Ok(start_etcd("etcd", "default", cluster)),
+    },
+    Service {
+        name: "placed-etcd",
+        port: "placed",
+        create: Some("--replicas 3"),
+        needs_login: false,
+        start: |cluster| Ok(start_etcd("placed-etcd", "placed", cluster)),
+    },
+    Service {
+        name: "redis",
+        port: "redis",
+        create: None,
+        needs_login: false,
+        start: |cluster| Ok(Running::start("redis", structures("redis"), cluster)),
+    },
+    Service {
+        name: "placed-redis",
+        port: "cache",
+        create: Some("--model redis --replicas 3"),
+        needs_login: false,
+        start: |cluster| Ok(Running::start("placed-redis", structures("cache"), cluster)),
+    },
+    Service {
+        name: "sharded-redis",
+        port: SHARDED,
+        create: Some("--model redis --shards 2 --replicas 3"),
+        needs_login: false,
+        start: |cluster| Ok(Running::start("sharded-redis", Inserts(RedisKeys(SHARDED)), cluster)),
+    },
+    Service {
+        name: "scripts",
+        port: "scripts",
+        create: Some("--model redis --replicas 3"),
+        needs_login: false,
+        start: |cluster| Ok(Running::start("scripts", Scripts("scripts"), cluster)),
+    },
+    Service {
+        name: "memcached",
+        port: "memcached",
+        create: None,
+        needs_login: true,
+        start: |cluster| Ok(Running::start("memcached", Inserts(Items), cluster)),
+    },
+    Service {
+        name: "zookeeper",
+        port: "zookeeper",
+        create: None,
+        needs_login: false,
+        start: |cluster| Ok(Running::start("zookeeper", Inserts(Znodes("zookeeper")), cluster)),
+    },
+    Service {
+        name: "eventual",
+        port: "cart",
+        create: Some("--model eventual --quorum strict"),
+        needs_login: true,
+        start: |cluster| Ok(Running::start("eventual", Eventual("cart"), cluster)),
+    },
+    Service {
+        name: "locks",
+        port: "",
+        create: None,
+        needs_login: true,
+        start: |cluster| Ok(Running::start("locks", Locks, cluster)),
+    },
+    Service {
+        name: "transactions",
+        port: "placed",
+        create: Some("--replicas 3"),
+        needs_login: true,
+        start: |cluster| Ok(Running::start("transactions", Transactions(["default", "placed"]), cluster)),
+    },
+    Service {
+        name: "sagas",
+        port: "",
+        create: None,
+        needs_login: true,
+        start: |cluster| Ok(Running::start("sagas", Sagas, cluster)),
+    },
+    Service {
+        name: "registry",
+        port: "",
+        create: None,
+        needs_login: false,
+        start: |cluster| Ok(Running::start("registry", Inserts(Instances), cluster)),
+    },
+    Service {
+        name: "gateway",
+        port: "gateway",
+        create: None,
+        needs_login: true,
+        start: |cluster| Ok(Running::start("gateway", Inserts(Routes::new(cluster)?), cluster)),
+    },
+];
+
+fn structures(keyspace: &'static str) -> Structures {
+    Structures { keyspace, pause: Duration::from_millis(500) }
+}

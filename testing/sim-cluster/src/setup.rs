@@ -1,0 +1,109 @@
+//! What a seed chooses besides its faults: members, protocol, services, settings and budgets.
+
+use std::fmt;
+use std::time::Duration;
+
+use consensus::FaultModel;
+use consensus_dispatch::ProtocolName;
+use sim_kernel::random::{self, Purpose};
+use types::Rng;
+
+use crate::args::Options;
+use crate::services::{SERVICES, Service};
+
+/// Holds the key of clusters that encrypt their data.
+pub const KEY_FILE: &str = "data.key";
+
+pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A seed takes one value of each flag. An empty one leaves the flag out.
+const SETTINGS: &[(&str, &[&str])] = &[
+    ("heartbeat-interval", &["", "200", "200"]),
+    ("snapshot-count", &["", "10", "30", "100"]),
+    ("snapshot-catchup-entries", &["", "1", "5", "20"]),
+    ("quiesce-after", &["", "", "2000"]),
+    ("memory-limit", &["", "0", "512MiB", "1GiB"]),
+    ("disk-reserve", &["", "0", "16MiB"]),
+    ("quota-backend-bytes", &["", "67108864"]),
+    ("trace-memory", &["", "0", "1MiB"]),
+    ("trace-sample-ratio", &["", "", "0.2"]),
+    ("encryption-key-file", &["", "", KEY_FILE]),
+    ("bcrypt-cost", &["4"]),
+];
+
+/// The cluster of one run.
+#[derive(Clone)]
+pub struct Setup {
+    pub seed: u64,
+    pub members: usize,
+    pub protocol: ProtocolName,
+    pub services: Vec<&'static Service>,
+    /// Flags of `althing serve`, for all members.
+    pub flags: Vec<String>,
+    /// Whether the operator logs in, and clients have the rights of the anonymous role.
+    pub has_authentication: bool,
+    pub has_zones: bool,
+    /// How long a sync takes on a healthy disk.
+    pub sync_time: Duration,
+}
+
+impl Setup {
+    pub fn draw(seed: u64, options: &Options) -> anyhow::Result<Setup> {
+        let mut rng = random::rng(seed, Purpose::Setup, [0; 3]);
+        let other = pick(&mut rng, ProtocolName::ALL);
+        let drawn = pick(&mut rng, &[ProtocolName::default(), other]);
+        let protocol = options.protocol.as_ref().map_or(Ok(drawn), |name| name.parse())?;
+        let members = match protocol.capabilities().fault {
+            FaultModel::Crash => pick(&mut rng, &[3, 3, 3, 4, 4, 5]),
+            FaultModel::Byzantine => 4,
+        };
+        let setting = |(name, values): &(&str, &[&str])| {
+            let value = pick(&mut rng, values);
+            (!value.is_empty()).then(|| format!("--{name}={value}"))
+        };
+        let mut flags: Vec<String> = SETTINGS.iter().filter_map(setting).collect();
+        if !protocol.capabilities().extras.contains(&consensus::Extra::Quiescence) {
+            flags.retain(|flag| !flag.starts_with("--quiesce-after"));
+        }
+        flags.push("--allow-outbound=10.0.0.0/8".to_owned());
+        let (wants_authentication, has_zones) = (rng.below(6) == 0, rng.below(3) == 0);
+        let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
+        let services = choose_services(&mut rng, options, wants_authentication);
+        let has_authentication = wants_authentication && services.iter().all(|it| !it.needs_login);
+        Ok(Setup { seed, members, protocol, services, flags, has_authentication, has_zones, sync_time })
+    }
+
+    /// Whether a service of this run uses this port.
+    pub fn has_port(&self, port: &str) -> bool {
+        self.services.iter().any(|service| service.port == port)
+    }
+}
+
+impl fmt::Display for Setup {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names: Vec<_> = self.services.iter().map(|it| it.name).collect();
+        let services =
+            if names.len() == SERVICES.len() { "all services".to_owned() } else { names.join(" ") };
+        let login = if self.has_authentication { ", authentication" } else { "" };
+        write!(f, "{} members, {}{login}, {services}", self.members, self.protocol)
+    }
+}
+
+/// Few services make a cheap run, in which each meets more faults per second of CPU.
+fn choose_services(rng: &mut Rng, options: &Options, without_login: bool) -> Vec<&'static Service> {
+    if options.all_services || !options.service.is_empty() {
+        let is_named = |service: &&Service| options.service.iter().any(|name| name == service.name);
+        return SERVICES.iter().filter(|service| options.all_services || is_named(service)).collect();
+    }
+    let mut services: Vec<_> = SERVICES.iter().filter(|it| !(without_login && it.needs_login)).collect();
+    let count = rng.between(2, 6) as usize;
+    while services.len() > count {
+        services.remove(rng.below(services.len() as u64) as usize);
+    }
+    services
+}
+
+/// One of `choices`.
+pub fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    *rng.pick(choices).expect("there is a choice")
+}
