@@ -25,6 +25,7 @@ pub use calls::disable_address_randomization;
 pub use control::{
     CONTROLLER_IP, Machine, Process, exit, fingerprint, now, reset_connections, run, set_network,
 };
+pub use disk::DiskFaults;
 
 /// An error number of the C library.
 type Errno = i32;

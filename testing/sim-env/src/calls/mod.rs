@@ -4,7 +4,10 @@
 //! function is defined with its longest list of integer arguments, which Linux passes in the same way on x86-64 and AArch64.
 
 mod descriptors;
+mod directories;
+pub(crate) mod files;
 mod host;
+mod metadata;
 mod polling;
 mod sockets;
 mod threads;
