@@ -2,6 +2,8 @@
 //!
 //! Development dependencies are not checked: they are in no shipped build.
 
+mod statics;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
@@ -50,10 +52,13 @@ const MACHINE_TRAIT: (&str, &str) = ("runtime", "machines/state-machine");
 /// Folders whose crates touch no clock, file or socket. Each has a `clippy.toml` that bans the types.
 const PURE: [&str; 5] = ["base", "consensus", "algorithms", "machines", "simulation"];
 
+/// Folders whose crates make up a member. A simulation runs several members in one address space.
+pub const SERVER: [&str; 4] = ["runtime", "stores", "frontends", "server"];
+
 /// Checks the workspace.
 ///
 /// # Errors
-/// Lists every forbidden import.
+/// Lists every forbidden import, and every static that simulated members would share.
 pub fn check() -> anyhow::Result<()> {
     let metadata =
         output(Command::new(cargo_program()).args(["metadata", "--no-deps", "--format-version=1"]))?;
@@ -62,6 +67,9 @@ pub fn check() -> anyhow::Result<()> {
     for (importer, imported) in &imports {
         let forbidden = imported.iter().filter(|imported| !may_import(importer, imported));
         faults.extend(forbidden.map(|imported| format!("{importer} may not import {imported}")));
+        if SERVER.contains(&folder(importer)) && importer != "runtime/env" {
+            faults.extend(statics::check(&root().join("crates").join(importer).join("src"))?);
+        }
         if PURE.contains(&folder(importer))
             && !root().join("crates").join(importer).join("clippy.toml").is_file()
         {

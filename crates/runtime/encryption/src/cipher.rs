@@ -13,6 +13,8 @@ use std::sync::{Mutex, PoisonError, RwLock};
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use bytes::Bytes;
+use rand::TryRng;
+use rand::rngs::SysRng;
 
 use crate::keyring::Key;
 
@@ -118,7 +120,7 @@ impl Sealer {
 /// A number that is never drawn twice, for binding messages to one file.
 pub fn random_id() -> u128 {
     let mut bytes = [0; 16];
-    aws_lc_rs::rand::fill(&mut bytes).expect("the system has random numbers");
+    SysRng.try_fill_bytes(&mut bytes).expect("the system has random numbers");
     u128::from_le_bytes(bytes)
 }
 

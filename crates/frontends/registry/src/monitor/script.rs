@@ -26,6 +26,7 @@ pub(super) async fn run(script: &Script, timeout: Duration) -> Outcome {
     Outcome { status: Status::Critical, output }
 }
 
+#[expect(clippy::disallowed_methods, reason = "script checks are not simulated")]
 async fn execute(script: &Script) -> io::Result<Outcome> {
     let (reader, writer) = io::pipe()?;
     let mut reader = pipe::Receiver::from_owned_fd(reader.into())?;
@@ -53,6 +54,7 @@ async fn execute(script: &Script) -> io::Result<Outcome> {
 }
 
 impl Drop for ProcessGroup {
+    #[expect(clippy::disallowed_methods, reason = "script checks are not simulated")]
     fn drop(&mut self) {
         // There is an id only until the child is reaped, so it cannot be another process's.
         if let Some(leader) = self.0.id().and_then(|id| Pid::from_raw(id.cast_signed())) {

@@ -71,6 +71,7 @@ impl Es512 {
     }
 
     /// A token with these claims, or `None` without the private key.
+    #[expect(clippy::disallowed_methods, reason = "ECDSA takes no other source; ES512 is not simulated")]
     pub(super) fn sign(&self, claims: &impl Serialize) -> Option<Result<String, Error>> {
         let private = self.private.as_ref()?;
         Some(serde_json::to_vec(claims).map_err(Error::from).and_then(|claims| {
@@ -121,6 +122,7 @@ mod tests {
     }
 
     #[test]
+    #[expect(clippy::disallowed_methods, reason = "ECDSA takes no other source")]
     fn a_token_that_wants_more_understood_is_nobodys() {
         let key = EcdsaKeyPair::generate(&ECDSA_P521_SHA512_FIXED_SIGNING).unwrap();
         let known = Es512 { private: None, public: read_point(key.public_key().as_ref()).unwrap() };
