@@ -43,7 +43,7 @@ types::bank! {
     "B5" ForgetsAccepted,
     /// A replica sends COMMIT without a prepared certificate, the proof that a quorum accepted the same batch.
     "B1" CommitsUnprepared,
-    /// Signatures are not checked: one liar speaks for all.
+    /// Signatures are not checked: a Byzantine replica can pose as any other.
     "B4" BelievesEverybody,
     /// A proposal leaves before it is durable.
     "GATE" ProposesEarly,
