@@ -1,10 +1,11 @@
 //! What a proxy removes from and adds to the headers (RFC 9110 §7.6, RFC 7239).
 
 use std::net::{IpAddr, SocketAddr};
+use std::sync::OnceLock;
 
 use bytes::Bytes;
 use http::header::{self, AsHeaderName};
-use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, request, response};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, Version, request};
 use service_kit::AllowList;
 
 use super::path::decode_path;
@@ -26,24 +27,39 @@ pub(crate) struct Peer {
     is_trusted: bool,
     /// Formatted once for all of the connection's requests.
     ip_text: HeaderValue,
-    forwarded_prefix: String,
+    /// The `Forwarded` element of its first request, with the offset of the authority in it.
+    first_forwarded: OnceLock<(HeaderValue, usize)>,
 }
 
 impl Peer {
     pub(crate) fn new(ip: IpAddr, is_secure: bool, trusted: &AllowList) -> Peer {
-        let (ip, scheme) = (ip.to_canonical(), scheme(is_secure));
-        let node = if ip.is_ipv4() { ip.to_string() } else { format!("\"[{ip}]\"") };
+        let ip = ip.to_canonical();
         Peer {
             ip,
             is_secure,
             is_trusted: trusted.allows("", ip),
             ip_text: value(ip.to_string().into()),
-            forwarded_prefix: format!("for={node};proto={scheme};host="),
+            first_forwarded: OnceLock::new(),
         }
     }
 
     pub(crate) fn scheme(&self) -> &'static str {
         scheme(self.is_secure)
+    }
+
+    fn forwarded(&self, authority: &[u8]) -> HeaderValue {
+        let (first, offset) = self.first_forwarded.get_or_init(|| {
+            let (ip, scheme) = (self.ip, self.scheme());
+            let node = if ip.is_ipv4() { ip.to_string() } else { format!("\"[{ip}]\"") };
+            let prefix = format!("for={node};proto={scheme};host=\"");
+            (value([prefix.as_bytes(), authority, b"\""].concat()), prefix.len())
+        });
+        let (prefix, rest) = first.as_bytes().split_at(*offset);
+        if rest.strip_suffix(b"\"") == Some(authority) {
+            first.clone()
+        } else {
+            value([prefix, authority, b"\""].concat())
+        }
     }
 
     /// The client's address: behind trusted proxies, the last one in `X-Forwarded-For` that is not theirs.
@@ -71,52 +87,76 @@ pub(crate) fn prepare_request(
     peer: &Peer,
 ) -> Result<(), Refusal> {
     let headers = &mut head.headers;
+    if headers.keys().any(|name| is_hop_by_hop(name) || is_dropped(name, peer) || name == header::VIA) {
+        end_hop(headers, peer)?;
+    }
+    if head.version == Version::HTTP_2 {
+        join(headers, header::COOKIE, b"; ", None);
+    }
+    headers.reserve(8);
+    if headers.get(header::HOST) != Some(&target.authority) {
+        headers.insert(header::HOST, target.authority.clone());
+    }
+    headers.append(header::VIA, via(head.version));
+    let forwarded = peer.forwarded(target.authority.as_bytes());
+    for (name, own) in [(header::FORWARDED, forwarded), (X_FORWARDED_FOR, peer.ip_text.clone())] {
+        if peer.is_trusted {
+            join(headers, name, b", ", Some(own));
+        } else {
+            headers.append(name, own);
+        }
+    }
+    let scheme = HeaderValue::from_static(peer.scheme());
+    for (name, own) in [(X_FORWARDED_PROTO, scheme), (X_FORWARDED_HOST, target.authority.clone())] {
+        if !(peer.is_trusted && headers.contains_key(&name)) {
+            headers.append(name, own);
+        }
+    }
+    Ok(())
+}
+
+/// Checks and removes the headers of a request that are addressed to the gateway.
+fn end_hop(headers: &mut HeaderMap, peer: &Peer) -> Result<(), Refusal> {
     check_codings(headers).map_err(|()| Refusal::NotImplemented("the only transfer coding is chunked"))?;
     if elements(headers, header::VIA).filter(|hop| hop.ends_with(" althing")).count() >= HOPS_MAX {
         return Err(Refusal::Loop);
     }
     let takes_trailers = elements(headers, header::TE).any(|coding| coding.eq_ignore_ascii_case("trailers"));
-    // The gateway answers `Expect: 100-continue` itself, when it begins to read the body.
-    remove_where(headers, |name| name == header::EXPECT || (!peer.is_trusted && is_forwarding(name)));
-    if head.version == Version::HTTP_2 {
-        join(headers, header::COOKIE, b"; ", None);
-    }
+    remove_where(headers, |name| is_dropped(name, peer));
     if takes_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
     }
-    headers.reserve(8);
-    headers.insert(header::HOST, target.authority.clone());
-    headers.append(header::VIA, via(head.version));
-    let forwarded =
-        value([peer.forwarded_prefix.as_bytes(), b"\"", target.authority.as_bytes(), b"\""].concat());
-    join(headers, header::FORWARDED, b", ", Some(forwarded));
-    join(headers, X_FORWARDED_FOR, b", ", Some(peer.ip_text.clone()));
-    headers.entry(X_FORWARDED_PROTO).or_insert(HeaderValue::from_static(peer.scheme()));
-    headers.entry(X_FORWARDED_HOST).or_insert_with(|| target.authority.clone());
     Ok(())
+}
+
+/// The gateway answers `Expect: 100-continue` itself, when it begins to read the body.
+fn is_dropped(name: &HeaderName, peer: &Peer) -> bool {
+    name == header::EXPECT || (!peer.is_trusted && is_forwarding(name))
 }
 
 /// Makes a backend's headers those for the client.
 ///
 /// # Errors
 /// The body has a transfer coding that would be lost with its header.
-pub(crate) fn prepare_response(head: &mut response::Parts) -> Result<(), ()> {
-    check_codings(&head.headers)?;
-    if head.headers.contains_key(header::TRANSFER_ENCODING) {
-        head.headers.remove(header::CONTENT_LENGTH);
+pub(crate) fn prepare_response<B>(response: &mut Response<B>) -> Result<(), ()> {
+    let version = std::mem::replace(response.version_mut(), Version::HTTP_11);
+    let headers = response.headers_mut();
+    if headers.contains_key(header::TRANSFER_ENCODING) {
+        check_codings(headers)?;
+        headers.remove(header::CONTENT_LENGTH);
     }
-    remove_where(&mut head.headers, |_| false);
-    head.headers.append(header::VIA, via(head.version));
-    head.version = Version::HTTP_11;
+    remove_where(headers, |_| false);
+    headers.append(header::VIA, via(version));
     Ok(())
 }
 
 pub(crate) fn is_grpc(head: &request::Parts) -> bool {
-    let subtype = head
-        .headers
-        .get(header::CONTENT_TYPE)
-        .and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"));
-    head.version == Version::HTTP_2 && matches!(subtype, Some([] | [b'+' | b';', ..]))
+    let subtype = || {
+        head.headers
+            .get(header::CONTENT_TYPE)
+            .and_then(|kind| kind.as_bytes().strip_prefix(b"application/grpc"))
+    };
+    head.version == Version::HTTP_2 && matches!(subtype(), Some([] | [b'+' | b';', ..]))
 }
 
 /// The `Content-Type` in lower case, without parameters.
@@ -137,6 +177,7 @@ pub(crate) fn is_websocket(head: &request::Parts) -> bool {
         |name, token| elements(&head.headers, name).any(|element| element.eq_ignore_ascii_case(token));
     head.version == Version::HTTP_11
         && head.method == Method::GET
+        && head.headers.contains_key(header::UPGRADE)
         && lists(header::UPGRADE, "websocket")
         && lists(header::CONNECTION, "upgrade")
 }
@@ -187,13 +228,19 @@ fn check_codings(headers: &HeaderMap) -> Result<(), ()> {
 
 /// Removes the hop-by-hop headers, those that `Connection` names, and those for which `also` holds.
 fn remove_where(headers: &mut HeaderMap, also: impl Fn(&HeaderName) -> bool) {
-    let mut doomed: Vec<HeaderName> =
-        headers.keys().filter(|name| is_hop_by_hop(name) || also(name)).cloned().collect();
-    if !doomed.is_empty() {
-        let named =
-            elements(headers, header::CONNECTION).filter(|option| !option.eq_ignore_ascii_case("keep-alive"));
-        doomed.extend(named.filter_map(|name| HeaderName::try_from(name).ok()));
+    let (mut doomed, mut names_others) = (Vec::new(), false);
+    for (name, line) in headers.iter() {
+        if name == header::CONNECTION {
+            names_others |= !line.as_bytes().eq_ignore_ascii_case(b"keep-alive");
+        } else if is_hop_by_hop(name) || also(name) {
+            doomed.push(name.clone());
+        }
     }
+    if names_others {
+        doomed
+            .extend(elements(headers, header::CONNECTION).filter_map(|name| HeaderName::try_from(name).ok()));
+    }
+    headers.remove(header::CONNECTION);
     for name in doomed {
         headers.remove(name);
     }

@@ -35,8 +35,10 @@ impl Ids {
 
     /// A backend gets a `traceparent` only if somebody has decided whether to sample the trace.
     pub(crate) fn write_request(&self, headers: &mut HeaderMap) {
-        self.write(headers);
-        if !self.is_propagated {
+        if self.is_propagated {
+            self.write(headers);
+        } else {
+            headers.insert(REQUEST_ID, self.request_id.clone());
             headers.remove(TRACEPARENT);
         }
     }

@@ -45,7 +45,7 @@ pub(crate) struct Upload {
     bytes_left: u64,
     /// The frames that were sent, while they are few.
     kept: Option<Vec<Bytes>>,
-    has_ended: bool,
+    pub(crate) has_ended: bool,
     step_bytes: usize,
     bytes_since_progress: usize,
 }
@@ -98,6 +98,7 @@ impl RequestBody {
                 .await
                 .map_err(|_| Refusal::RequestTimeout)?;
             let frame = frame.transpose().map_err(|_| MALFORMED)?;
+            lock(upload).has_ended = frame.as_ref().is_none_or(Frame::is_trailers);
             match frame.map(Frame::into_data) {
                 Some(Ok(data)) => {
                     let mut upload = lock(upload);

@@ -11,11 +11,13 @@ use super::refusal::Refusal;
 #[derive(Clone)]
 pub(crate) struct Target {
     pub(crate) authority: HeaderValue,
+    /// The length of the host at its beginning.
+    host_len: usize,
 }
 
 impl Default for Target {
     fn default() -> Target {
-        Target { authority: HeaderValue::from_static("") }
+        Target { authority: HeaderValue::from_static(""), host_len: 0 }
     }
 }
 
@@ -32,17 +34,18 @@ impl Target {
             (None, Some(host), _) => Some(host.clone()),
             (None, None, _) => (head.version == Version::HTTP_10).then(|| HeaderValue::from_static("")),
         };
-        let authority = authority.filter(|authority| host_of(authority.as_bytes()).is_some());
-        let authority = authority.ok_or(Refusal::BadRequest("the Host is missing or malformed"))?;
+        let target = authority
+            .and_then(|authority| Some(Target { host_len: host_of(authority.as_bytes())?.len(), authority }));
+        let target = target.ok_or(Refusal::BadRequest("the Host is missing or malformed"))?;
         if head.uri.authority().is_some() {
             head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
         }
-        Ok(Target { authority })
+        Ok(target)
     }
 
     /// In lower case, without the port and a final dot.
     pub(crate) fn host(&self) -> Cow<'_, str> {
-        let host = host_of(self.authority.as_bytes()).unwrap_or_default();
+        let host = str::from_utf8(&self.authority.as_bytes()[..self.host_len]).unwrap_or_default();
         match host.bytes().any(|byte| byte.is_ascii_uppercase()) {
             true => host.to_ascii_lowercase().into(),
             false => host.into(),

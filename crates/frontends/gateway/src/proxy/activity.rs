@@ -26,6 +26,10 @@ struct State {
     head: Option<HeadScan>,
     /// Since the last progress.
     ticks: u32,
+    /// Whether nothing has happened since [`Activity::begin_probe`].
+    is_quiet: bool,
+    /// Whether a request was ever answered before its body had ended. Only hyper then knows where the next one begins.
+    has_answered_early: bool,
 }
 
 /// Looks for `Content-Length` in the bytes of a head, because hyper hides it when `Transfer-Encoding` is there too. A pipelined
@@ -53,6 +57,7 @@ impl Activity {
     /// Notes bytes from an HTTP/1 client.
     pub(crate) fn received(&self, bytes: &[u8]) {
         let mut state = lock(&self.0);
+        state.is_quiet = false;
         if state.requests == 0 && !bytes.is_empty() {
             if state.head.is_none() {
                 state.ticks = 0;
@@ -63,7 +68,30 @@ impl Activity {
 
     /// Notes that an HTTP/1 client has taken bytes.
     pub(crate) fn sent(&self) {
-        lock(&self.0).ticks = 0;
+        let mut state = lock(&self.0);
+        (state.ticks, state.is_quiet) = (0, false);
+    }
+
+    /// Notes that a write, flush or shutdown has to wait.
+    pub(crate) fn output_pending(&self) {
+        lock(&self.0).is_quiet = false;
+    }
+
+    /// Whether the connection is between requests, and with `needs_tick` has been since the last tick.
+    pub(crate) fn begin_probe(&self, needs_tick: bool) -> bool {
+        let mut state = lock(&self.0);
+        state.is_quiet = matches!(*state, State { requests: 0, head: None, has_answered_early: false, .. })
+            && (state.ticks > 0 || !needs_tick);
+        state.is_quiet
+    }
+
+    /// Whether there has been no input, output or request since [`begin_probe`](Activity::begin_probe).
+    pub(crate) fn was_quiet(&self) -> bool {
+        lock(&self.0).is_quiet
+    }
+
+    pub(super) fn answered_early(&self) {
+        lock(&self.0).has_answered_early = true;
     }
 
     pub(crate) fn tick(&self) -> Verdict {
@@ -82,6 +110,7 @@ impl Activity {
     pub(super) fn begin_request(&self) -> bool {
         let mut state = lock(&self.0);
         state.requests += 1;
+        state.is_quiet = false;
         state.head.take().is_some_and(|head| head.saw_content_length)
     }
 

@@ -1,13 +1,15 @@
 //! One attempt: a connection to one backend, the request, and the head of its response.
 
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Mutex;
+use std::task::Poll;
 use std::time::Duration;
 
 use balancing::Outcome;
 use bytes::{Bytes, BytesMut};
 use http::uri::{PathAndQuery, Uri};
-use http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use http::{HeaderName, HeaderValue, Request, Response, StatusCode, Version, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 use types::Time;
@@ -21,12 +23,14 @@ use crate::util::{instant, lock, now};
 /// The response to an idempotent request is held back until its body is there, if that is this small and comes this soon.
 const READ_AHEAD_BYTES_MAX: u64 = 64 << 10;
 const READ_AHEAD_WAIT: Duration = Duration::from_millis(250);
+static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
 pub(super) struct Attempt<'a> {
     client: &'a Client,
     route: &'a Route,
     lease: Lease,
-    request: Request<RequestBody>,
+    /// Boxed like the reply, because each future on the way would otherwise hold and copy it.
+    request: Box<Request<RequestBody>>,
     is_websocket: bool,
     deadline: Option<Time>,
     /// What the deadline is renewed by.
@@ -36,7 +40,7 @@ pub(super) struct Attempt<'a> {
 /// An attempt that has been reported to its pool.
 pub(super) struct Finished {
     pub(super) lease: Lease,
-    pub(super) result: Result<Reply, Failure>,
+    pub(super) result: Result<Box<Reply>, Failure>,
     /// What it says about the backend.
     pub(super) outcome: Outcome,
 }
@@ -73,15 +77,17 @@ impl<'a> Attempt<'a> {
     pub(super) fn new(
         client: &'a Client,
         route: &'a Route,
-        outgoing: &Outgoing,
+        outgoing: &mut Outgoing,
         (lease, body): (Lease, RequestBody),
         deadline: Option<Time>,
     ) -> Attempt<'a> {
         let is_http2 = !outgoing.is_websocket && (outgoing.is_grpc || route.protocol == Protocol::Http2);
-        let mut request = Request::new(body);
+        let mut request = Box::new(Request::new(body));
         *request.method_mut() = outgoing.head.method.clone();
         *request.uri_mut() = outgoing.head.uri.clone();
-        *request.headers_mut() = outgoing.head.headers.clone();
+        // hyper gets the original, whose spare capacity it reuses for the response.
+        let copy = outgoing.head.headers.clone();
+        *request.headers_mut() = std::mem::replace(&mut outgoing.head.headers, copy);
         if request.headers().get(header::HOST).is_none_or(HeaderValue::is_empty) {
             let host = HeaderValue::from_str(&lease.backend.authority).ok();
             request.headers_mut().extend(host.map(|host| (header::HOST, host)));
@@ -101,20 +107,22 @@ impl<'a> Attempt<'a> {
         let is_idempotent = request.method().is_idempotent();
         let result = async {
             let sending = pin!(send(client, route, &lease.backend, request));
-            let (response, connection) = within(deadline, timeout, upload.as_deref(), sending).await?;
-            let mut response = check_response(response, is_websocket)?;
-            let buffered = if is_idempotent { read_ahead(response.body_mut()).await? } else { Bytes::new() };
-            Ok(Reply { response, buffered, connection })
+            let mut reply = within(client, deadline, timeout, upload.as_deref(), sending).await?;
+            check_response(&mut reply.response, is_websocket)?;
+            if is_idempotent {
+                reply.buffered = read_ahead(reply.response.body_mut()).await?;
+            }
+            Ok(reply)
         }
         .await;
-        let outcome = match &result {
+        let outcome = match result.as_deref() {
             Ok(Reply { response, .. }) if is_server_failure(response) => Outcome::Failure,
             Ok(_) => Outcome::Success,
             Err(Failure::Connect(error, _)) => error.outcome(),
             Err(Failure::Unprocessed(..) | Failure::Stale(_) | Failure::Client(_)) => Outcome::Abandoned,
             Err(Failure::Broken(_) | Failure::Unsupported | Failure::TimedOut) => Outcome::Failure,
         };
-        match &result {
+        match result.as_deref() {
             Ok(Reply { response, .. }) => lease.report(outcome, &response.status()),
             Err(failure) => lease.report(outcome, failure),
         }
@@ -128,7 +136,7 @@ impl<'a> Attempt<'a> {
 impl Finished {
     /// Whether another backend might do better.
     pub(super) fn is_worth_repeating(&self) -> bool {
-        match &self.result {
+        match self.result.as_deref() {
             Ok(Reply { response, .. }) => matches!(response.status().as_u16(), 502..=504),
             Err(failure) => !matches!(failure, Failure::Client(_)),
         }
@@ -152,8 +160,8 @@ async fn send(
     client: &Client,
     route: &Route,
     backend: &Backend,
-    mut request: Request<RequestBody>,
-) -> Result<(Response<Incoming>, Connection), Failure> {
+    mut request: Box<Request<RequestBody>>,
+) -> Result<Box<Reply>, Failure> {
     let demand = Demand {
         lane: client.lane,
         is_http2: request.version() == Version::HTTP_2,
@@ -172,16 +180,16 @@ async fn send(
                     .await
                 {
                     Ok(connection) => connection,
-                    Err(error) => return Err(unsent(error, request)),
+                    Err(error) => return Err(unsent(error, *request)),
                 }
             }
         };
         let failed = match connection.send(request).await {
-            Ok(response) => return Ok((response, connection)),
+            Ok(response) => return Ok(Box::new(Reply { response, buffered: Bytes::new(), connection })),
             Err(failed) => failed,
         };
         request = match failed.unsent {
-            Some(request) if connection.is_reused => *request,
+            Some(request) if connection.is_reused => request,
             Some(request) => return Err(unsent(failed.error.into(), *request)),
             None if failed.is_unprocessed() => return Err(Failure::Unprocessed(failed.error, None)),
             None if connection.was_stale(&failed.error) => return Err(Failure::Stale(failed.error)),
@@ -193,6 +201,7 @@ async fn send(
 /// Waits for `work` until the deadline, which moves on while a streamed body makes progress. A failure while the body is the
 /// client's to send is the client's.
 async fn within<T>(
+    client: &Client,
     mut deadline: Option<Time>,
     timeout: Option<Duration>,
     upload: Option<&Mutex<Upload>>,
@@ -200,7 +209,7 @@ async fn within<T>(
 ) -> Result<T, Failure> {
     let result = loop {
         let Some(at) = deadline else { break work.await };
-        if let Ok(result) = tokio::time::timeout_at(instant(at), &mut work).await {
+        if let Some(result) = until(client, at, work.as_mut()).await {
             break result;
         }
         deadline = upload.zip(timeout).map(|(upload, timeout)| lock(upload).progressed_at + timeout);
@@ -218,24 +227,44 @@ async fn within<T>(
     })
 }
 
+/// Like [`tokio::time::timeout_at`], with the client's spare timer.
+async fn until<F: Future>(client: &Client, deadline: Time, mut work: Pin<&mut F>) -> Option<F::Output> {
+    let (spare, deadline) = (lock(&client.spare_timer).take(), instant(deadline));
+    let mut timer = spare.unwrap_or_else(|| Box::pin(tokio::time::sleep_until(deadline)));
+    timer.as_mut().reset(deadline);
+    let output = poll_fn(|cx| match work.as_mut().poll(cx) {
+        Poll::Ready(output) => Poll::Ready(Some(output)),
+        Poll::Pending => timer.as_mut().poll(cx).map(|()| None),
+    })
+    .await;
+    *lock(&client.spare_timer) = Some(timer);
+    output
+}
+
 /// Many servers write a response's head and body separately. If one dies in between, the request can still be retried.
 async fn read_ahead(body: &mut Incoming) -> Result<Bytes, Failure> {
     let length =
         body.size_hint().exact().filter(|length| *length <= READ_AHEAD_BYTES_MAX).unwrap_or(0) as usize;
     let mut buffer = BytesMut::new();
-    let whole = async {
-        while buffer.len() < length {
-            let Some(Ok(data)) = body.frame().await.transpose()?.map(|frame| frame.into_data()) else {
-                break;
-            };
-            if data.len() == length {
-                return Ok(Some(data));
+    let in_one_piece = {
+        let mut whole = pin!(async {
+            while buffer.len() < length {
+                let Some(Ok(data)) = body.frame().await.transpose()?.map(|frame| frame.into_data()) else {
+                    break;
+                };
+                if data.len() == length {
+                    return Ok(Some(data));
+                }
+                buffer.extend_from_slice(&data);
             }
-            buffer.extend_from_slice(&data);
+            Ok(None)
+        });
+        // The body has usually come with the head, and needs no timer.
+        match poll_fn(|cx| Poll::Ready(whole.as_mut().poll(cx))).await {
+            Poll::Ready(whole) => whole,
+            Poll::Pending => tokio::time::timeout(READ_AHEAD_WAIT, whole).await.unwrap_or(Ok(None)),
         }
-        Ok(None)
     };
-    let in_one_piece = tokio::time::timeout(READ_AHEAD_WAIT, whole).await.unwrap_or(Ok(None));
     Ok(in_one_piece.map_err(Failure::Broken)?.unwrap_or_else(|| buffer.freeze()))
 }
 
@@ -267,26 +296,26 @@ fn as_http2(request: &mut Request<RequestBody>, uses_tls: bool) {
     }
 }
 
-fn check_response(response: Response<Incoming>, is_websocket: bool) -> Result<Response<Incoming>, Failure> {
-    let (mut head, body) = response.into_parts();
-    let switches = head.status == StatusCode::SWITCHING_PROTOCOLS;
+fn check_response(response: &mut Response<Incoming>, is_websocket: bool) -> Result<(), Failure> {
+    let switches = response.status() == StatusCode::SWITCHING_PROTOCOLS;
     let names_websocket = || {
-        message::elements(&head.headers, header::UPGRADE).any(|name| name.eq_ignore_ascii_case("websocket"))
+        message::elements(response.headers(), header::UPGRADE)
+            .any(|name| name.eq_ignore_ascii_case("websocket"))
     };
     if switches && !(is_websocket && names_websocket()) {
         return Err(Failure::Unsupported);
     }
-    message::prepare_response(&mut head).map_err(|()| Failure::Unsupported)?;
+    message::prepare_response(response).map_err(|()| Failure::Unsupported)?;
     if switches {
-        head.headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
-        head.headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
+        response.headers_mut().insert(header::UPGRADE, HeaderValue::from_static("websocket"));
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     }
-    Ok(Response::from_parts(head, body))
+    Ok(())
 }
 
 /// 500, 502, 503 and 504, and gRPC's INTERNAL, UNAVAILABLE and DATA_LOSS if the call ends with its headers.
 fn is_server_failure(response: &Response<Incoming>) -> bool {
-    let grpc_status = || response.headers().get("grpc-status").map(HeaderValue::as_bytes);
+    let grpc_status = || response.headers().get(&GRPC_STATUS).map(HeaderValue::as_bytes);
     matches!(response.status().as_u16(), 500 | 502..=504)
         || (response.body().is_end_stream() && matches!(grpc_status(), Some(b"13" | b"14" | b"15")))
 }

@@ -30,6 +30,8 @@ impl AttemptSpans {
         if let Some(context) = &context {
             headers.insert(TRACEPARENT, context.traceparent());
         }
+        // Most requests have one attempt, and `push` would make room for four.
+        self.attempts.reserve_exact(1);
         self.attempts.push(AttemptSpan { context, backend: backend.clone(), start: Tick::now(), end: None });
     }
 

@@ -58,14 +58,14 @@ pub(super) async fn check(
         let value = HeaderValue::from_str(value).map_err(|_| Refusal::BadRequest("the URL is malformed"))?;
         question.headers_mut().insert(name, value);
     }
-    let answer = client.shared.outbound.http(question, TIMEOUT).await.map_err(|error| {
+    let mut answer = client.shared.outbound.http(question, TIMEOUT).await.map_err(|error| {
         trail.cause = Some(error.to_string());
         Refusal::AuthUnavailable
     })?;
-    let (mut head, body) = answer.into_parts();
-    if head.status.is_informational() || message::prepare_response(&mut head).is_err() {
+    if answer.status().is_informational() || message::prepare_response(&mut answer).is_err() {
         return Err(Refusal::AuthUnavailable);
     }
+    let (head, body) = answer.into_parts();
     if !head.status.is_success() {
         return Ok(Some(Response::from_parts(head, body.into())));
     }

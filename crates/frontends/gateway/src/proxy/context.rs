@@ -1,10 +1,12 @@
 //! What the stages of a request share.
 
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex};
 
 use http::request::Parts;
 use service_kit::{AllowList, Outbound};
+use tokio::time::Sleep;
 
 use super::activity::Activity;
 use super::attempt_spans::AttemptSpans;
@@ -40,6 +42,8 @@ pub(crate) struct Client {
     pub(crate) lane: usize,
     pub(crate) peer: Peer,
     pub(crate) activity: Arc<Activity>,
+    /// The timer of its last attempt. Postponing a timer costs much less than starting and cancelling one.
+    pub(crate) spare_timer: Mutex<Option<Pin<Box<Sleep>>>>,
 }
 
 /// A request on its way to a backend.

@@ -27,7 +27,7 @@ use crate::util::now;
 const CLIENT_CLOSED: u16 = 499;
 
 pub(super) struct Exchange {
-    client: Arc<Client>,
+    pub(super) client: Arc<Client>,
     began: Time,
     pub(super) span: Span,
     pub(super) progress: Progress,
@@ -121,7 +121,7 @@ impl Exchange {
     fn end_span(&mut self) {
         let Progress { ids, route, trail, .. } = &self.progress;
         if let Some(route) = route {
-            self.span.rename(format_args!("{} {}", self.method, route.settings.name));
+            self.span.rename([self.method.as_str(), " ", &route.settings.name].concat());
         }
         match self.refusal {
             Some(refusal) if refusal.status().is_server_error() => self.span.fail(refusal.code()),

@@ -36,6 +36,8 @@ struct Call<'a> {
     /// Whether a backend may get the request although another has (RepeatOnlyIfSafe).
     is_repeatable: bool,
     permit: Option<Permit>,
+    /// The backend of the latest attempt, until it joins `tried`. Most requests never need that list.
+    latest: Option<BackendId>,
     tried: Vec<BackendId>,
 }
 
@@ -111,7 +113,7 @@ fn respond(
     slot: RouteSlot,
 ) -> Result<Response<Content>, Refusal> {
     let Reply { mut response, buffered, connection } =
-        finished.result.map_err(|failure| failure.refusal())?;
+        *finished.result.map_err(|failure| failure.refusal())?;
     let idle_timeout = route.settings.timeouts.idle;
     if response.status() == StatusCode::SWITCHING_PROTOCOLS {
         let near: OnUpgrade = request.head.extensions.remove().ok_or(Refusal::BackendFailed)?;
@@ -139,6 +141,7 @@ impl<'a> Call<'a> {
             deadline: None,
             is_repeatable: is_in_memory && request.head.method.is_idempotent(),
             permit: None,
+            latest: None,
             tried: Vec::new(),
             client,
             route,
@@ -148,7 +151,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    async fn run(mut self) -> Result<Finished, Refusal> {
+    async fn run(&mut self) -> Result<Finished, Refusal> {
         let (began, settings) = (now(), &self.route.settings);
         self.deadline = settings.timeouts.response(self.request.is_grpc).map(|timeout| began + timeout);
         let mut lease = self.upstream.begin(began, self.hash)?;
@@ -199,7 +202,7 @@ impl<'a> Call<'a> {
     }
 
     fn attempt(&mut self, lease: Lease) -> Attempt<'a> {
-        self.tried.push(lease.ticket.backend);
+        self.latest = Some(lease.ticket.backend);
         self.trail.attempts += 1;
         self.trail.backend = Some(lease.backend.clone());
         self.trail.spans.begin(&lease.backend, &mut self.request.head.headers);
@@ -212,7 +215,7 @@ impl<'a> Call<'a> {
 
     /// Adds an attempt to the trail, and returns whether another is safe and of use.
     fn note(&mut self, finished: &mut Finished) -> bool {
-        if self.tried.len() > 1 {
+        if !self.tried.is_empty() {
             self.trail.backend = Some(finished.lease.backend.clone());
         }
         let result =
@@ -235,10 +238,11 @@ impl<'a> Call<'a> {
         self.is_repeatable && finished.is_worth_repeating()
     }
 
-    fn next_backend(&self, may_be_the_same: bool) -> Option<Lease> {
+    fn next_backend(&mut self, may_be_the_same: bool) -> Option<Lease> {
         if self.deadline.is_some_and(|deadline| deadline <= now()) {
             return None;
         }
+        self.tried.extend(self.latest.take());
         self.upstream.again(Query { hash: self.hash, excluded: &self.tried }, self.permit, may_be_the_same)
     }
 }

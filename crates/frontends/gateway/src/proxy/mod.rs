@@ -22,12 +22,13 @@ mod tunnel;
 
 use std::convert::Infallible;
 use std::ops::ControlFlow;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, Version, header};
 use hyper::body::Incoming;
+use hyper::service::Service;
 
 pub(crate) use self::activity::{Activity, TICK, Verdict};
 use self::content::Content;
@@ -37,16 +38,30 @@ use self::exchange::{Exchange, Progress, ResponseBody};
 pub(crate) use self::tcp::serve_tcp;
 use crate::message::{self, Refusal, RequestBody, Target};
 use crate::routing::ActiveRoute;
+use crate::util::lock;
 
-/// Answers one request. The future is boxed because hyper keeps room for it in every idle connection.
-pub(crate) fn handle(
-    client: Arc<Client>,
-    request: Request<Incoming>,
-) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> + Send {
+/// Answers the requests of one connection.
+pub(crate) struct Handler(pub(crate) Arc<Client>);
+
+/// Boxed, because hyper keeps room for it in every connection.
+type Answer = Pin<Box<dyn Future<Output = Result<Response<ResponseBody>, Infallible>> + Send>>;
+
+impl Service<Request<Incoming>> for Handler {
+    type Response = Response<ResponseBody>;
+    type Error = Infallible;
+    type Future = Answer;
+
+    fn call(&self, request: Request<Incoming>) -> Answer {
+        handle(self.0.clone(), request)
+    }
+}
+
+fn handle(client: Arc<Client>, request: Request<Incoming>) -> Answer {
     let (mut head, body) = request.into_parts();
-    let mut exchange = Exchange::begin(client.clone(), &mut head);
+    let mut exchange = Exchange::begin(client, &mut head);
     let (is_grpc, is_websocket) = (message::is_grpc(&head), message::is_websocket(&head));
     let (version, body) = (head.version, RequestBody::new(body, is_grpc));
+    let upload = body.upload();
     let mut request = Outgoing {
         head,
         body: Some(body),
@@ -58,8 +73,8 @@ pub(crate) fn handle(
         is_personal: false,
     };
     Box::pin(async move {
-        let Exchange { span, progress, .. } = &mut *exchange;
-        let result = span.scope(pin!(process(&client, &mut request, progress))).await;
+        let Exchange { client, span, progress, .. } = &mut *exchange;
+        let result = span.scope(pin!(process(client, &mut request, progress))).await;
         let mut response = result.unwrap_or_else(|refusal| {
             exchange.refusal = Some(refusal);
             let mut response = refusal.response(is_grpc).map(Content::from);
@@ -71,6 +86,9 @@ pub(crate) fn handle(
         // hyper leaves this to us on HTTP/2.
         if request.head.method == Method::HEAD {
             response.body_mut().buffered.clear();
+        }
+        if upload.is_some_and(|upload| !lock(&upload).has_ended) {
+            exchange.client.activity.answered_early();
         }
         if let Some(unread) = &mut request.body {
             unread.discard();
@@ -100,7 +118,10 @@ async fn process(
 
     let (trail, mut edits) = (&mut progress.trail, None);
     match &route.settings.site {
-        None => route.check_rate(&client.shared.link, Some(&request.head), request.client_ip).await?,
+        None if route.settings.rate_limit.is_none() => {}
+        None => {
+            Box::pin(route.check_rate(&client.shared.link, Some(&request.head), request.client_ip)).await?
+        }
         Some(site) => {
             match Box::pin(site::admit(client, (route, site), request, &mut progress.edits, trail)).await? {
                 ControlFlow::Break(response) => return Ok(response),

@@ -1,28 +1,29 @@
 //! Serves HTTP/1.1 or HTTP/2 on one connection, within the limits for clients.
 
+use std::fmt::Display;
+use std::future::poll_fn;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::server::conn::{http1, http2};
-use hyper::service::service_fn;
+use hyper::server::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use tokio::io::AsyncReadExt;
 use tokio::sync::watch;
+use tokio::task::unconstrained;
 use tokio::time::Instant;
 
+use super::http1::{HEAD_BYTES_MAX, Http1};
 use super::io::ClientIo;
-use crate::proxy::{Activity, Client, TICK, Verdict, handle};
+use crate::proxy::{Activity, Client, Handler, TICK, Verdict};
 use crate::util::Stream;
 
 /// Tells HTTP/2's connection preface from any HTTP/1 request.
 const HTTP2_PREFIX: &[u8; 4] = b"PRI ";
 const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(10);
-const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The most that hyper buffers of a connection in each direction.
-const BUFFER_BYTES_MAX: usize = 128 << 10;
 const STREAMS_MAX: u32 = 256;
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
@@ -40,7 +41,6 @@ pub(super) async fn serve_http(
         prefix: Bytes::copy_from_slice(&prefix),
         activity: (!is_http2).then(|| activity.clone()),
     };
-    let service = service_fn(move |request| handle(client.clone(), request));
     if is_http2 {
         let connection = Box::pin(
             http2::Builder::new(TokioExecutor::new())
@@ -48,50 +48,53 @@ pub(super) async fn serve_http(
                 .max_header_list_size(HEAD_BYTES_MAX as u32)
                 .initial_stream_window_size(STREAM_WINDOW_BYTES)
                 .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-                .serve_connection(TokioIo::new(io), service),
+                .serve_connection(TokioIo::new(io), Handler(client)),
         );
-        supervise(connection, |connection| connection.graceful_shutdown(), &activity, draining).await;
+        supervise(connection, |connection| connection.as_mut().graceful_shutdown(), &activity, draining)
+            .await;
     } else {
-        let connection = Box::pin(
-            http1::Builder::new()
-                .header_read_timeout(None)
-                .max_header_size(HEAD_BYTES_MAX)
-                .max_buf_size(BUFFER_BYTES_MAX)
-                .serve_connection(TokioIo::new(io), service)
-                .with_upgrades(),
-        );
-        supervise(connection, |connection| connection.graceful_shutdown(), &activity, draining).await;
+        supervise(Http1::new(client, io), Http1::shut_down, &activity, draining).await;
     }
     Ok(())
 }
 
 /// Drives a connection until it ends or stalls. `shut_down` lets its requests finish, and admits no further one.
-async fn supervise<C: Future<Output = hyper::Result<()>>>(
-    mut connection: Pin<Box<C>>,
-    shut_down: fn(Pin<&mut C>),
+async fn supervise<E: Display, C: Future<Output = Result<(), E>> + Unpin>(
+    mut connection: C,
+    shut_down: fn(&mut C),
     activity: &Activity,
-    mut draining: watch::Receiver<bool>,
+    draining: watch::Receiver<bool>,
 ) {
-    let (mut tick, mut is_draining) = (pin!(tokio::time::sleep(TICK)), false);
-    let mut drain = pin!(async { draining.wait_for(|draining| *draining).await.is_ok() });
-    loop {
-        tokio::select! {
-            biased;
-            result = connection.as_mut() => {
-                return result.unwrap_or_else(|error| tracing::debug!(%error, "a gateway connection ended with an error"));
+    let (mut tick, mut signal) = (pin!(tokio::time::sleep(TICK)), draining.clone());
+    let mut drain = pin!(async { signal.wait_for(|draining| *draining).await.is_ok() });
+    let (mut is_registered, mut is_draining) = (false, false);
+    let supervised = poll_fn(|cx| {
+        loop {
+            let polled = Pin::new(&mut connection).poll(cx);
+            let must_drain = !is_draining && draining.has_changed().unwrap_or(true);
+            // Once the timer and the signal have this task's waker, a look at them is enough, and cheaper than a poll.
+            if polled.is_ready() || (is_registered && !must_drain && !tick.is_elapsed()) {
+                return polled;
             }
-            () = &mut tick => {
+            is_registered = false;
+            // A future that is out of tokio's budget would not take the waker.
+            if pin!(unconstrained(&mut tick)).poll(cx).is_ready() {
                 match activity.tick() {
                     Verdict::Alive => {}
-                    Verdict::Idle => shut_down(connection.as_mut()),
-                    Verdict::Stalled => return,
+                    Verdict::Idle => shut_down(&mut connection),
+                    Verdict::Stalled => return Poll::Ready(Ok(())),
                 }
                 tick.as_mut().reset(Instant::now() + TICK);
-            }
-            _ = &mut drain, if !is_draining => {
+            } else if !is_draining && pin!(unconstrained(&mut drain)).poll(cx).is_ready() {
                 is_draining = true;
-                shut_down(connection.as_mut());
+                shut_down(&mut connection);
+            } else {
+                is_registered = true;
+                return Poll::Pending;
             }
         }
+    });
+    if let Err(error) = supervised.await {
+        tracing::debug!(%error, "a gateway connection ended with an error");
     }
 }

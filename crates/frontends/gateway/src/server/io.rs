@@ -1,6 +1,7 @@
 //! A client's stream as hyper sees it.
 
 use std::io::{self, IoSlice};
+use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -11,20 +12,41 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use crate::proxy::Activity;
 use crate::util::Stream;
 
+/// Enough for most request heads.
+const PREFIX_BYTES_MAX: usize = 2048;
+
 pub(super) struct ClientIo {
     pub(super) stream: Stream,
-    /// The bytes that were read to tell the HTTP version. They are delivered first.
+    /// The bytes that were read to tell the HTTP version, or while the connection was parked. They are delivered first.
     pub(super) prefix: Bytes,
     /// Told of all traffic on HTTP/1. On HTTP/2 bytes say nothing, because pings alone would keep a connection open.
     pub(super) activity: Option<Arc<Activity>>,
 }
 
 impl ClientIo {
+    /// Waits until the stream has bytes or has ended, without holding a buffer.
+    pub(super) fn poll_prefix(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.prefix.is_empty() {
+            let mut space = [MaybeUninit::uninit(); PREFIX_BYTES_MAX];
+            let mut buffer = ReadBuf::uninit(&mut space);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut buffer))?;
+            self.prefix = Bytes::copy_from_slice(buffer.filled());
+        }
+        Poll::Ready(Ok(()))
+    }
+
     fn note_sent(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let (Poll::Ready(Ok(_)), Some(activity)) = (&written, &self.activity) {
             activity.sent();
         }
-        written
+        self.note_pending(written)
+    }
+
+    fn note_pending<T>(&self, output: Poll<T>) -> Poll<T> {
+        if let (Poll::Pending, Some(activity)) = (&output, &self.activity) {
+            activity.output_pending();
+        }
+        output
     }
 }
 
@@ -68,10 +90,12 @@ impl AsyncWrite for ClientIo {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.note_pending(flushed)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.note_pending(closed)
     }
 }

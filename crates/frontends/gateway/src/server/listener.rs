@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use budget::descriptors;
@@ -151,7 +151,13 @@ impl Port {
             return Ok(());
         }
         let peer = Peer::new(ip, self.tls.is_some(), &self.shared.trusted_proxies);
-        let client = Arc::new(Client { shared: self.shared.clone(), lane, peer, activity: Arc::default() });
+        let client = Arc::new(Client {
+            shared: self.shared.clone(),
+            lane,
+            peer,
+            activity: Arc::default(),
+            spare_timer: Mutex::default(),
+        });
         serve_http(client, stream, draining).await
     }
 

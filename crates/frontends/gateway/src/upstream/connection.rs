@@ -82,14 +82,14 @@ impl Connection {
 
     pub(crate) async fn send(
         &mut self,
-        request: Request<RequestBody>,
+        request: Box<Request<RequestBody>>,
     ) -> Result<Response<Incoming>, SendError> {
         let sent = match &mut self.sender {
             Sender::Http1 { sender, announced_idle, .. } => sender
-                .try_send_request(request)
+                .try_send_request(*request)
                 .await
                 .inspect(|response| *announced_idle = keep_alive(response.headers())),
-            Sender::Http2(sender, _) => sender.try_send_request(request).await,
+            Sender::Http2(sender, _) => sender.try_send_request(*request).await,
         };
         sent.map_err(|mut error| SendError {
             unsent: error.take_message().map(Box::new),
@@ -195,6 +195,7 @@ async fn open_http2(io: TokioIo<Stream>) -> Result<Sender, ConnectError> {
 
 /// How long a connection can safely be idle, by `Keep-Alive: timeout=N`.
 fn keep_alive(headers: &HeaderMap) -> Option<Duration> {
+    headers.get(&KEEP_ALIVE)?;
     let seconds =
         elements(headers, &KEEP_ALIVE).find_map(|element| element.strip_prefix("timeout=")?.parse().ok())?;
     let timeout = Duration::from_secs(seconds);

@@ -9,6 +9,7 @@ mod connections;
 mod failures;
 mod harness;
 mod limits;
+mod parking;
 mod protocols;
 mod routing;
 mod sites;
