@@ -62,14 +62,19 @@ pub enum Load {
 /// # Errors
 /// A program is missing, or a request fails.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
-    let limit = getrlimit(Resource::Nofile);
-    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
+    raise_descriptor_limit()?;
     let deployment = Deployment::start(&flags.althing.find()?)?;
     let rivals = Rivals::start(deployment.cluster.dir(), flags.idle)
         .context("Debian's nginx-light and haproxy are needed")?;
     let gateway = route_to(&deployment, rivals.origin_port)?;
     compare(flags, &[&gateway, &rivals.nginx, &rivals.haproxy])?;
     propagation::run(&deployment, &gateway, rivals.origin_port, flags.instances, flags.registrations)
+}
+
+/// For idle connections. Processes that start later inherit it.
+pub fn raise_descriptor_limit() -> anyhow::Result<()> {
+    let limit = getrlimit(Resource::Nofile);
+    Ok(setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?)
 }
 
 /// Has the stand-alone gateway forward everything to one backend.
@@ -149,7 +154,7 @@ pub fn measure(proxy: &Proxy, load: Load, seconds: u32) -> anyhow::Result<Sample
 }
 
 /// The growth of resident memory for each connection that has made one request and stays open.
-fn idle_connection_bytes(proxy: &Proxy, count: u32) -> anyhow::Result<f64> {
+pub fn idle_connection_bytes(proxy: &Proxy, count: u32) -> anyhow::Result<f64> {
     let open = || {
         let mut connection = Connection::open(proxy.port)?;
         ensure!(connection.send("GET /", "", "")?.status == 200, "{} does not forward", proxy.name);

@@ -20,20 +20,20 @@ use serde_json::json;
 
 use super::{Run, Unit, valkey};
 
-/// A write that went to the dead leader is given up after this long.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(100);
-const ATTEMPT_PAUSE: Duration = Duration::from_millis(5);
+/// Attempts overlap, because a server may hold a write until it has a leader, or lose it to the dead one.
+const ATTEMPT_EVERY: Duration = Duration::from_millis(20);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between the first writes and the kill.
-const SETTLE: Duration = Duration::from_secs(2);
+const SETTLE: Duration = Duration::from_secs(1);
 /// The election timeout of etcd and Althing. Sentinel's default is 30 s.
 const DOWN_AFTER_MS: u32 = 1000;
 
 type WriteOnce = fn(TcpStream) -> anyhow::Result<()>;
 
-pub fn measure(run: &mut Run) -> anyhow::Result<()> {
-    compare(run, "etcd", of_etcd, "default", put)?;
-    compare(run, "ZooKeeper", of_zookeeper, "zookeeper", open_session)?;
-    compare(run, "Sentinel", of_sentinel, "redis", set)
+pub fn measure(run: &mut Run) {
+    compare(run, "etcd", of_etcd, "default", put);
+    compare(run, "ZooKeeper", of_zookeeper, "zookeeper", open_session);
+    compare(run, "Sentinel", of_sentinel, "redis", set);
 }
 
 fn compare(
@@ -42,15 +42,17 @@ fn compare(
     theirs: fn() -> anyhow::Result<f64>,
     keyspace: &str,
     write: WriteOnce,
-) -> anyhow::Result<()> {
+) {
     let builds = run.builds.clone();
     run.compare((peer, "failover", Unit::Milliseconds), None, builds.iter().map(Some), |build| {
         build.map_or_else(theirs, |build| of_althing(build, keyspace, write))
-    })
+    });
 }
 
 fn of_althing(build: &Althing, keyspace: &str, write: WriteOnce) -> anyhow::Result<f64> {
-    let cluster = Cluster::plan(build, 3)?.with_ports(&["redis", "zookeeper"])?.started()?;
+    let cluster = Cluster::plan(build, 3)?
+        .with_ports(&Vec::from_iter((keyspace != "default").then_some(keyspace)))?
+        .started()?;
     outage_ms(&cluster.ports(keyspace), write, || {
         cluster.pid(cluster.leader_of(keyspace)?).context("the leader has ended")
     })
@@ -110,17 +112,22 @@ fn outage_ms(
 }
 
 fn until_written(ports: &[u16], write: WriteOnce) -> anyhow::Result<Duration> {
-    let attempt = |port: &u16| {
-        sleep(ATTEMPT_PAUSE);
-        let stream = http::connect(("127.0.0.1", *port))?;
-        stream.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
-        write(stream)
-    };
-    let started = Instant::now();
-    while ports.iter().all(|port| attempt(port).is_err()) {
+    let (started, (written, first)) = (Instant::now(), std::sync::mpsc::channel());
+    loop {
+        if let Ok(elapsed) = first.recv_timeout(ATTEMPT_EVERY) {
+            return Ok(elapsed);
+        }
         ensure!(started.elapsed() < PATIENCE, "no server takes a write");
+        for &port in ports {
+            let written = written.clone();
+            std::thread::spawn(move || {
+                let stream = http::connect(("127.0.0.1", port))?;
+                stream.set_read_timeout(Some(ATTEMPT_TIMEOUT))?;
+                write(stream)?;
+                anyhow::Ok(written.send(started.elapsed())?)
+            });
+        }
     }
-    Ok(started.elapsed())
 }
 
 fn put(stream: TcpStream) -> anyhow::Result<()> {

@@ -22,12 +22,12 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
         eventually(|| requests_per_second(cluster.port("memcached", 0), "set", 1))?;
         Ok(cluster)
     })?;
-    let requests = 2_000 * run.extent.seconds;
+    let requests = 500 * run.extent.seconds;
     for test in ["set", "get"] {
         let ours = clusters.iter().map(|it| it.port("memcached", 0));
         run.compare(("memcached", test, Unit::PerSecond), port, ours, |port| {
             requests_per_second(*port, test, requests)
-        })?;
+        });
     }
     Ok(())
 }

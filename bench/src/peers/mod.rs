@@ -5,18 +5,20 @@ mod failover;
 mod gateway;
 mod memcached;
 mod results;
+mod threads;
 mod valkey;
 mod zookeeper;
 
 use std::path::PathBuf;
+use std::time::Instant;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use cluster::tools::{Althing, AlthingArgs};
 
-use self::results::{Results, Row, Unit};
+use self::results::{Label, Results, Row, Unit};
+use crate::machine;
 use crate::turns::{Extent, median};
-use crate::{machine, results_dir};
 
 /// `cargo xtask bench peers`.
 #[derive(Debug, clap::Args)]
@@ -34,7 +36,7 @@ pub struct Flags {
     /// Print JSON instead of a table
     #[arg(long)]
     json: bool,
-    /// Also write peers.json and peers.svg to bench/results
+    /// Update bench/results/peers.json and the manual's table and picture. Named parts replace only their own rows
     #[arg(long)]
     save: bool,
 }
@@ -45,7 +47,7 @@ enum Part {
     Valkey,
     /// Throughput of one member
     Memcached,
-    /// CPU time of the gateway
+    /// CPU time and memory of the gateway
     Nginx,
     /// CPU time of three members
     Etcd,
@@ -53,6 +55,8 @@ enum Part {
     Zookeeper,
     /// The time from a leader's SIGKILL to the next acknowledged write
     Failover,
+    /// The threads of a member under `althing dev`
+    Threads,
 }
 
 /// What the parts share.
@@ -61,10 +65,11 @@ struct Run {
     builds: Vec<Althing>,
     extent: Extent,
     rows: Vec<Row>,
+    failures: Vec<String>,
 }
 
 /// # Errors
-/// A program is missing, or a request fails.
+/// A program is missing, or a request fails. The other rows are still measured, printed and saved.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
     let mut builds = vec![flags.althing.find()?];
     if let Some(path) = &flags.baseline {
@@ -72,24 +77,34 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         builds.push(Althing { binary, consensus: builds[0].consensus });
     }
     let machine = machine::measure()?.to_string();
-    let mut run = Run { builds, extent: flags.extent.settled(), rows: Vec::new() };
+    let mut run = Run { builds, extent: flags.extent.settled(), rows: Vec::new(), failures: Vec::new() };
     for part in if flags.parts.is_empty() { Part::value_variants() } else { &flags.parts } {
-        match part {
+        let started = Instant::now();
+        let measured = match part {
             Part::Valkey => valkey::measure(&mut run),
             Part::Memcached => memcached::measure(&mut run),
             Part::Nginx => gateway::measure(&mut run),
             Part::Etcd => etcd::measure(&mut run),
             Part::Zookeeper => zookeeper::measure(&mut run),
-            Part::Failover => failover::measure(&mut run),
-        }?;
+            Part::Failover => {
+                failover::measure(&mut run);
+                Ok(())
+            }
+            Part::Threads => threads::measure(&mut run),
+        };
+        if let Err(error) = measured {
+            run.add(Err(error.context(format!("the part {part:?} failed"))));
+        }
+        eprintln!("{part:?} took {} s", started.elapsed().as_secs());
     }
-    let results = Results { machine, extent: run.extent, rows: run.rows };
-    let json = serde_json::to_string_pretty(&results)? + "\n";
-    print!("{}", if flags.json { json.clone() } else { results.text() });
+    let Run { extent: Extent { rounds, seconds, .. }, rows, failures, .. } = run;
+    let results = Results { machine, rounds, seconds, rows };
+    print!("{}", if flags.json { results.json()? } else { results.text() });
     if flags.save {
-        std::fs::write(results_dir()?.join("peers.json"), json)?;
-        std::fs::write(results_dir()?.join("peers.svg"), results.svg())?;
+        let results = if flags.parts.is_empty() { results } else { results.over_saved()? };
+        results.save()?;
     }
+    ensure!(failures.is_empty(), "rows are missing: {}", failures.join("; "));
     Ok(())
 }
 
@@ -99,35 +114,45 @@ impl Run {
         self.builds.iter().map(start).collect()
     }
 
+    /// For etcd and ZooKeeper, which would take longer to fill than to measure.
+    fn with_fewer_keys(&self) -> Extent {
+        Extent { keys: self.extent.keys.div_ceil(5), ..self.extent.clone() }
+    }
+
+    fn add(&mut self, row: anyhow::Result<Row>) {
+        match row {
+            Ok(row) => self.rows.push(row),
+            Err(error) => {
+                eprintln!("{error:#}");
+                self.failures.push(error.to_string());
+            }
+        }
+    }
+
     /// Adds a row. `theirs` is the peer, and `ours` has one subject for each build. Each round starts with another of them.
     fn compare<S>(
         &mut self,
-        (peer, workload, unit): (&'static str, &'static str, Unit),
+        label @ (peer, workload, unit): Label,
         theirs: S,
         ours: impl IntoIterator<Item = S>,
         mut measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
-    ) -> anyhow::Result<()> {
+    ) {
         let mut subjects: Vec<S> = std::iter::once(theirs).chain(ours).collect();
         let count = subjects.len();
         let mut samples = vec![Vec::new(); count];
         for round in 0..self.extent.rounds as usize {
             for index in (round..round + count).map(|turn| turn % count) {
                 let name = [peer, "Althing", "the baseline"][index];
-                samples[index].push(
-                    measure(&mut subjects[index]).with_context(|| format!("{workload} failed on {name}"))?,
-                );
+                match measure(&mut subjects[index]) {
+                    Ok(sample) => samples[index].push(sample),
+                    Err(error) => {
+                        return self.add(Err(error.context(format!("{workload} failed on {name}"))));
+                    }
+                }
             }
         }
         eprintln!("{peer}, {workload}: {samples:.1?} {}", unit.symbol());
         let medians: Vec<f64> = samples.into_iter().map(|rounds| median(rounds.into_iter())).collect();
-        self.rows.push(Row {
-            peer,
-            workload,
-            unit,
-            theirs: medians[0],
-            ours: medians[1],
-            baseline: medians.get(2).copied(),
-        });
-        Ok(())
+        self.rows.push(Row::new(label, Some(medians[0]), &medians[1..]));
     }
 }

@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Instant;
 
 use anyhow::Context;
-use cluster::tools;
+use cluster::{Cluster, tools};
 use e2e::redis::programs::{self, Redis};
 use e2e::redis::{bullmq, members};
 
@@ -17,36 +16,39 @@ const SET: &str = "set key:__rand_int__ xxx";
 const GET: &str = "get key:__rand_int__";
 const EVAL: &str = "eval return(redis.call('incr',KEYS[1])) 1 counter:__rand_int__";
 
-/// A load's name, its command, the pipeline's depth, and about how many requests take a second.
-type Load = (&'static str, &'static str, u32, u32);
+/// A load's name, its command, and the pipeline's depth.
+type Load = (&'static str, &'static str, u32);
 
 const ONE_MEMBER: [Load; 4] = [
-    ("SET", SET, 1, 50_000),
-    ("SET, pipeline of 16", SET, 16, 400_000),
-    ("GET, pipeline of 16", GET, 16, 1_000_000),
-    ("EVAL, pipeline of 16", EVAL, 16, 100_000),
+    ("SET", SET, 1),
+    ("SET, pipeline of 16", SET, 16),
+    ("GET, pipeline of 16", GET, 16),
+    ("EVAL, pipeline of 16", EVAL, 16),
 ];
-const IN_MEMORY: Load = ("SET, pipeline of 16, no log", SET, 16, 500_000);
-const THREE_MEMBERS: [Load; 2] = [("SET, 3 members", SET, 1, 30_000), ("GET, 3 members", GET, 1, 80_000)];
+const IN_MEMORY: Load = ("SET, pipeline of 16, no log", SET, 16);
+const THREE_MEMBERS: [Load; 2] = [("SET, 3 members", SET, 1), ("GET, 3 members", GET, 1)];
 
 pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     let valkey = start(&DURABLE)?;
     let single = run.start(|build| members::start(build, 1))?;
+    fill(run, valkey.port, &single, "redis")?;
     for load in ONE_MEMBER {
-        compare(run, load, vec![valkey.port], single.iter().map(|it| it.ports("redis")))?;
+        compare(run, load, vec![valkey.port], single.iter().map(|it| it.ports("redis")));
     }
     let (jobs, ours) = (2_500 * run.extent.seconds, single.iter().map(|it| it.port("redis", 0)));
     run.compare(("Valkey", "BullMQ job", Unit::PerSecond), valkey.port, ours, |port| {
         bullmq::jobs_per_second(*port, jobs)
-    })?;
+    });
     single.iter().try_for_each(|it| members::create_second(it, "--durability memory"))?;
     let without_log = start(&[])?;
-    compare(run, IN_MEMORY, vec![without_log.port], single.iter().map(|it| it.ports(members::SECOND)))?;
+    fill(run, without_log.port, &single, members::SECOND)?;
+    compare(run, IN_MEMORY, vec![without_log.port], single.iter().map(|it| it.ports(members::SECOND)));
     drop((single, without_log));
 
     let clusters = run.start(|build| members::start(build, 3))?;
+    fill(run, valkey.port, &clusters, "redis")?;
     for load in THREE_MEMBERS {
-        compare(run, load, vec![valkey.port; 3], clusters.iter().map(|it| it.ports("redis")))?;
+        compare(run, load, vec![valkey.port; 3], clusters.iter().map(|it| it.ports("redis")));
     }
     Ok(())
 }
@@ -59,28 +61,35 @@ pub fn start(flags: &[&str]) -> anyhow::Result<Redis> {
     Redis::start_program(&program("valkey-server")?, flags)
 }
 
-/// Runs one client process for each port of a subject. They share 50 connections and the requests.
+/// Writes every key, so that no server gains from misses.
+fn fill(run: &Run, theirs: u16, ours: &[Cluster], keyspace: &str) -> anyhow::Result<()> {
+    let arguments = format!("-n {0} -r {0} -P 16 --sequential {SET}", run.extent.keys);
+    let mut ports = ours.iter().map(|it| it.port(keyspace, 0)).chain([theirs]);
+    ports.try_for_each(|port| requests_per_second(port, &arguments).map(drop))
+}
+
+/// Runs one client process for each port of a subject, all for the same time. They share 50 connections.
 fn compare(
     run: &mut Run,
-    (name, command, depth, requests): Load,
+    (name, command, depth): Load,
     theirs: Vec<u16>,
     ours: impl Iterator<Item = Vec<u16>>,
-) -> anyhow::Result<()> {
-    let (benchmark, requests, processes) =
-        (program("valkey-benchmark")?, requests * run.extent.seconds, theirs.len() as u32);
-    let flags =
-        format!("--csv -c {} -n {} -P {depth} -r {}", 50 / processes, requests / processes, run.extent.keys);
-    let send = &|port: u16| {
-        tools::run(Command::new(&benchmark).args(format!("-p {port} {flags} {command}").split(' ')))
-    };
+) {
+    let (clients, seconds, keys) = (50 / theirs.len(), run.extent.seconds, run.extent.keys);
+    let arguments = &format!("-c {clients} --duration {seconds} -P {depth} -r {keys} {command}");
     run.compare(("Valkey", name, Unit::PerSecond), theirs, ours, |ports| {
-        let started = Instant::now();
         std::thread::scope(|scope| {
-            let clients: Vec<_> = ports.iter().map(|port| scope.spawn(move || send(*port))).collect();
-            clients
-                .into_iter()
-                .try_for_each(|client| client.join().ok().context("a client has panicked")?.map(drop))
-        })?;
-        Ok(f64::from(requests) / started.elapsed().as_secs_f64())
-    })
+            let clients: Vec<_> =
+                ports.iter().map(|port| scope.spawn(move || requests_per_second(*port, arguments))).collect();
+            clients.into_iter().map(|client| client.join().ok().context("a client has panicked")?).sum()
+        })
+    });
+}
+
+/// The client's own figure, which leaves out its start and end. It fails at the first error reply.
+fn requests_per_second(port: u16, arguments: &str) -> anyhow::Result<f64> {
+    let arguments = format!("-h 127.0.0.1 -p {port} --csv {arguments}");
+    let output = tools::run(Command::new(program("valkey-benchmark")?).args(arguments.split(' ')))?;
+    let rate = output.lines().find_map(|line| line.split("\",\"").nth(1)?.parse().ok());
+    rate.with_context(|| format!("valkey-benchmark printed no rate: {output}"))
 }

@@ -13,11 +13,13 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     let mut ours = clusters.iter().map(Subject::of_cluster).collect::<anyhow::Result<Vec<_>>>()?;
     let millis = 1000 * run.extent.seconds;
     for subject in ours.iter_mut().chain([&mut theirs]) {
-        subject.ask(format!("nodes {}", run.extent.keys))?;
+        subject.ask(format!("nodes {}", run.with_fewer_keys().keys))?;
     }
-    // For the JVM's compiler.
+    // For the compilers of the JVMs, the clients' included.
     theirs.write(WRITES_IN_FLIGHT, WARM_UP_TURNS * millis)?;
+    ours.iter_mut().try_for_each(|subject| subject.write(WRITES_IN_FLIGHT, millis / 2).map(drop))?;
     run.compare(("ZooKeeper", "setData", Unit::CpuMicroseconds), theirs, ours, |subject| {
         subject.write(WRITES_IN_FLIGHT, millis)
-    })
+    });
+    Ok(())
 }
