@@ -15,13 +15,14 @@ use crate::{assert_caught, check};
 const HEAVY: u32 = 90;
 /// Sets a deadline that is due at once, and is reported by the batch after its own.
 const TIMER: u32 = 91;
+const POSTS_TIMER: u32 = 92;
 const ENDED: u32 = 99;
 
 #[test]
 fn every_item_is_worked_on_once_and_in_order() {
     check(all_kinds_of_senders);
-    assert_caught("leftovers-wake-nobody", all_kinds_of_senders, "deadlock");
-    assert_caught("owner-does-not-wait-for-the-lock", all_kinds_of_senders, "deadlock");
+    assert_caught("leftovers-wake-nobody", all_kinds_of_senders, &["deadlock", "spin loop"]);
+    assert_caught("owner-does-not-wait-for-the-lock", all_kinds_of_senders, &["deadlock", "spin loop"]);
 }
 
 #[test]
@@ -30,7 +31,7 @@ fn the_owner_meets_a_deadline_that_any_batch_sets() {
     for bug in
         ["earlier-deadline-wakes-nobody", "awake-owner-keeps-its-deadline", "owner-forgets-its-deadline"]
     {
-        assert_caught(bug, timer, "deadlock");
+        assert_caught(bug, timer, &["deadlock"]);
     }
 }
 
@@ -55,11 +56,12 @@ fn all_kinds_of_senders() {
 }
 
 fn timer() {
-    let set_timer: Sender = |inbox| {
-        inbox.bring(20, Medium);
-        inbox.bring(TIMER, Medium);
+    // The first item wakes the owner while the second makes the sender a combiner.
+    let sender: Sender = |inbox| {
+        inbox.post(10);
+        inbox.bring(POSTS_TIMER, Medium);
     };
-    run(&[|inbox| inbox.post(10), set_timer], &[10, 20, TIMER]);
+    run(&[sender], &[10, TIMER]);
 }
 
 type Sender = fn(&Mailbox<u32>);
@@ -104,6 +106,7 @@ impl Worker for Reporter {
         }
         for item in items {
             match item {
+                POSTS_TIMER => self.inbox.post(TIMER),
                 TIMER => self.deadline = Some(Instant::now()),
                 _ => self.done.send(item).unwrap(),
             }

@@ -13,7 +13,7 @@ use crate::{assert_caught, check};
 fn a_local_read_sees_every_acknowledged_write() {
     check(two_terms);
     for bug in ["lease-is-stored-before-its-slot", "reader-ignores-the-applied-slot"] {
-        assert_caught(bug, two_terms, "stale read");
+        assert_caught(bug, two_terms, &["stale read"]);
     }
 }
 

@@ -15,9 +15,11 @@ include!(concat!(env!("OUT_DIR"), "/shipped.rs"));
 use std::cell::Cell;
 
 use shuttle::scheduler::{PctScheduler, RandomScheduler};
-use shuttle::{Config, FailurePersistence, Runner};
+use shuttle::{Config, FailurePersistence, MaxSteps, Runner};
 
 const SCHEDULES: usize = 1_000;
+/// Only a thread that spins takes more.
+const STEPS_MAX: usize = 5_000;
 const PREEMPTIONS_MAX: usize = 4;
 
 mod sync {
@@ -50,6 +52,7 @@ fn is_planted(bug: &str) -> bool {
 /// Runs a scenario under seeded schedules: uniformly random ones, and ones with few preemptions.
 fn check(scenario: fn()) {
     let mut config = Config::new();
+    config.max_steps = MaxSteps::FailAfter(STEPS_MAX);
     config.silence_warnings = true;
     if !PLANTED.get().is_empty() {
         config.failure_persistence = FailurePersistence::None;
@@ -58,12 +61,12 @@ fn check(scenario: fn()) {
     Runner::new(PctScheduler::new_from_seed(0, PREEMPTIONS_MAX, SCHEDULES), config).run(scenario);
 }
 
-fn assert_caught(bug: &'static str, scenario: fn(), symptom: &str) {
+fn assert_caught(bug: &'static str, scenario: fn(), symptoms: &[&str]) {
     let run = std::thread::spawn(move || {
         PLANTED.set(bug);
         check(scenario);
     });
     let Err(panic) = run.join() else { panic!("{bug} was not caught; does build.rs still find its text?") };
     let message = panic.downcast_ref::<String>().unwrap();
-    assert!(message.contains(symptom), "{bug}: {message}");
+    assert!(symptoms.iter().any(|symptom| message.contains(symptom)), "{bug}: {message}");
 }

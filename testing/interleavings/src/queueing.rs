@@ -11,7 +11,7 @@ use crate::{assert_caught, check};
 #[test]
 fn a_full_or_paused_mailbox_delivers_everything_in_order() {
     check(back_pressure);
-    assert_caught("room-is-not-announced", back_pressure, "deadlock");
+    assert_caught("room-is-not-announced", back_pressure, &["deadlock"]);
 }
 
 #[test]
