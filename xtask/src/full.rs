@@ -88,6 +88,8 @@ pub enum Part {
     Portable,
     /// The seed budget of every protocol, the attacks on proof of work against their formulas, and the cost of anti-entropy
     Seeds,
+    /// Whole servers under simulation: 100 seeds twice with all services, and fifteen minutes of fresh seeds
+    Cluster,
     /// A fresh search for every planted bug
     Bugbank,
     /// The manual builds with mdBook; its tutorial and each service's first example run as written
@@ -233,6 +235,11 @@ impl Part {
                 )
             }
             Part::Seeds => seeds(),
+            Part::Cluster => {
+                let program = tasks::sim_cluster()?;
+                command::run(Command::new(&program).args(["--seeds", "100", "--all-services", "--twice"]))?;
+                command::run(Command::new(&program).args(["--minutes", "15"]))
+            }
             Part::Bugbank => command::run(Command::new(Simulator::build()?.bugbank).args(BUGBANK_SEARCH)),
             Part::Manual => {
                 debian::install(&["python3-venv"])?;

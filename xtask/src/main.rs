@@ -51,7 +51,7 @@ enum Task {
     Deny,
     /// Build target/dist/althing with profile-guided optimisation
     Dist,
-    /// Search for broken promises: `althing sim` with these arguments
+    /// Search for broken promises: `althing sim` with these arguments; `sim cluster` simulates whole servers
     Sim {
         /// Arguments of `althing sim`
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]

@@ -56,12 +56,24 @@ impl Simulator {
     }
 }
 
-/// `althing sim`.
+/// `althing sim`, or after `cluster` the simulation of the whole server.
 ///
 /// # Errors
 /// A promise was broken, or the build fails.
 pub fn sim(arguments: &[String]) -> anyhow::Result<()> {
-    run(Command::new(Simulator::build()?.sim).args(arguments))
+    match arguments.split_first() {
+        Some((first, rest)) if first == "cluster" => run(Command::new(sim_cluster()?).args(rest)),
+        _ => run(Command::new(Simulator::build()?.sim).args(arguments)),
+    }
+}
+
+/// Builds `sim-cluster`, and returns where it is.
+///
+/// # Errors
+/// The build fails.
+pub fn sim_cluster() -> anyhow::Result<PathBuf> {
+    Profile::Server.build(&["--bin", "sim-cluster"])?;
+    Ok(Profile::Server.dir().join("sim-cluster"))
 }
 
 /// `althing sim --seed N --trace FILE`, from the line that a failure printed.
