@@ -46,7 +46,7 @@ pub fn campaign(begun: &Begun, report: &Report, arguments: &[String]) -> Campaig
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::judge::Judgement;
+    use workloads::etcd::judge::Judgement;
 
     #[test]
     fn a_finding_is_an_open_failure_of_its_seed() {

@@ -7,14 +7,12 @@
 //! ```
 //!
 //! `plan` decides what happens and can be read before anything does; `faults` knows how each kind is brought
-//! about and healed; `arena` owns everything that has to be cleaned up; `clients` see what the load does not;
-//! `judge` is where checkers are plugged in. `services` adds the workloads of all other services.
+//! about and healed; `arena` owns everything that has to be cleaned up. The clients and checkers of etcd's API are in
+//! `workloads::etcd`. `services` adds the workloads of all other services.
 
 pub mod arena;
-pub mod clients;
 pub mod disk;
 pub mod faults;
-pub mod judge;
 pub mod ledger;
 pub mod plan;
 pub mod relay;

@@ -13,8 +13,9 @@ use cluster::tools::AlthingArgs;
 use nemesis::faults::{Kind, Lane, Need};
 use nemesis::plan::{Count, Plan};
 use nemesis::report::{Operations, Report};
-use nemesis::{arena, faults, judge, ledger, run};
+use nemesis::{arena, faults, ledger, run};
 use workloads::etcd::LoadOptions;
+use workloads::etcd::judge;
 
 /// Real clusters under faults, and a verdict on what clients saw. Needs root: everything happens in network
 /// namespaces of its own.

@@ -5,9 +5,9 @@ use std::time::Duration;
 use checker::{History, Outcome};
 use comfy_table::{CellAlignment, Table, presets};
 use serde::Serialize;
+use workloads::etcd::judge::Judgement;
 
 use crate::arena::Tally;
-use crate::judge::Judgement;
 use crate::plan::Plan;
 
 /// Everything that is known after a run, or after a history was judged again.

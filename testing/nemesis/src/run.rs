@@ -17,12 +17,12 @@ use cluster::http;
 use cluster::tools::Althing;
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::runtime::Runtime;
+use workloads::etcd::clients::{Clients, clock_bound};
+use workloads::etcd::judge::{self, Evidence};
 use workloads::etcd::{Load, LoadOptions};
 
 use crate::arena::{Arena, Building, CLIENT_PORT, Change, Needs, address};
-use crate::clients::{Clients, clock_bound};
 use crate::faults::Usual;
-use crate::judge::{self, Evidence};
 use crate::plan::{Fault, Plan};
 use crate::report::{Operations, Report};
 use crate::services::{self, Services};
@@ -312,7 +312,7 @@ impl<'a> Run<'a> {
             if let Err(error) = self.arena.tend() {
                 self.find(format!("cannot change members: {error:#}"));
             }
-            self.services.iter_mut().for_each(|services| services.start_scripts(&self.arena));
+            self.services.iter_mut().for_each(|services| services.start_newest(&self.arena));
             let elapsed = self.started.elapsed();
             let operations = self.load.operations();
             self.progress.set_position(elapsed.as_secs());

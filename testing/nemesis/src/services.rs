@@ -1,34 +1,38 @@
 //! The workloads of all services beside etcd's clients: their progress, and their checkers' verdicts.
 
 use std::process::Command;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster::tools::run;
 use operator::doctor;
 use rustix::process::Signal;
+use workloads::etcd::judge::Judgement;
 use workloads::{Running, Violation, digests, services};
 
 use crate::arena::Arena;
-use crate::judge::Judgement;
+
+/// How long a member may take to notice that it is cut off or stalled, on a busy machine and with a slow clock.
+const DETECTION_LIMIT: Duration = Duration::from_secs(25);
 
 pub(crate) struct Services {
     loads: Vec<Running>,
-    has_scripts: bool,
+    has_newest: bool,
 }
 
 impl Services {
     pub(crate) fn start(arena: &Arena) -> anyhow::Result<Services> {
         services::create_keyspaces(&arena.cluster)?;
-        let mut started = Services { loads: services::start(&arena.cluster)?, has_scripts: false };
+        let mut started = Services { loads: services::start(&arena.cluster)?, has_newest: false };
         started.await_progress(arena, None).context("before any fault")?;
         Ok(started)
     }
 
-    /// Starts the scripts, unless the upgrade that they need is still under way.
-    pub(crate) fn start_scripts(&mut self, arena: &Arena) {
-        if !arena.is_changing(None) && !std::mem::replace(&mut self.has_scripts, true) {
+    /// Starts the scripts and the probes, unless the upgrade that they need is still under way.
+    pub(crate) fn start_newest(&mut self, arena: &Arena) {
+        if !arena.is_changing(None) && !std::mem::replace(&mut self.has_newest, true) {
             self.loads.push(services::start_scripts(&arena.cluster));
+            self.loads.extend(services::start_probes(&arena.cluster, DETECTION_LIMIT));
         }
     }
 
@@ -46,7 +50,7 @@ impl Services {
 
     /// Makes the whole cluster forget writes of every workload that it has acknowledged.
     pub(crate) fn lose_writes(&mut self, arena: &mut Arena) -> anyhow::Result<()> {
-        self.start_scripts(arena);
+        self.loads.push(services::start_scripts(&arena.cluster));
         for script in [r#"cp -a "$0" "$0.old""#, r#"rm -r "$0" && mv "$0.old" "$0""#] {
             self.await_progress(arena, None)?;
             let nodes = 0..arena.founders;

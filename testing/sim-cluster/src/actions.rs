@@ -27,6 +27,7 @@ pub const ACTIONS: &[Action] = &[
     Action { name: "grow", weight: 2, fits: can_add, begin: grow },
     Action { name: "replace", weight: 2, fits: can_remove, begin: replace },
     Action { name: "replace-dead", weight: 2, fits: can_remove, begin: replace_dead },
+    Action { name: "replace-all", weight: 2, fits: can_remove, begin: replace_all },
     Action { name: "learner", weight: 1, fits: can_remove, begin: learner },
     Action { name: "drain", weight: 2, fits: can_remove, begin: drain },
     Action { name: "reshard", weight: 5, fits: |setup| setup.has_port(SHARDED), begin: reshard },
@@ -56,7 +57,12 @@ fn can_add(setup: &Setup) -> bool {
 
 /// A placed keyspace needs three members to be left.
 pub fn can_remove(setup: &Setup) -> bool {
-    can_add(setup) && (setup.members > 3 || setup.services.iter().all(|service| service.create.is_none()))
+    can_add(setup)
+        && (setup.members > 3
+            || setup
+                .services
+                .iter()
+                .all(|service| service.create.is_none_or(|it| !it.contains("--replicas"))))
 }
 
 /// Unlike a crash, this keeps what was written and not synced.
@@ -80,6 +86,12 @@ fn replace(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> 
 
 fn replace_dead(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     site.change(Lane::Members, node, lasts, &[&[Step::CanStop, Step::Empty, Step::Hold, Step::Remove], &JOIN])
+}
+
+/// Each member in turn, as soon as the cluster allows it.
+fn replace_all(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    let one: [&[Step]; 3] = [&[Step::CanStop, Step::Empty, Step::Remove], &JOIN, &[Step::Next]];
+    site.change(Lane::Members, node, lasts, &one.repeat(site.setup.members))
 }
 
 fn learner(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {

@@ -33,6 +33,9 @@ pub struct Args {
     /// Run each seed in two processes, and compare their trace hashes
     #[arg(long)]
     pub twice: bool,
+    /// For each planted bug, find the first seed that fails only with it; --seeds defaults to 500
+    #[arg(long, conflicts_with_all = ["seed", "minutes", "twice", "keep_going", "jobs"])]
+    pub bugbank: bool,
     /// Seeds at a time [default: one per core]
     #[arg(long, value_name = "N")]
     pub jobs: Option<NonZeroUsize>,

@@ -10,17 +10,20 @@
 
 mod actions;
 mod args;
+mod bugbank;
 mod child;
 mod faults;
 mod journal;
 mod planted;
 mod processes;
+mod restore;
 mod scenario;
 mod schedule;
 mod search;
 mod services;
 mod setup;
 mod site;
+mod sql;
 
 use std::process::ExitCode;
 

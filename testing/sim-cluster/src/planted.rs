@@ -1,21 +1,76 @@
-//! The bugs that `--plant` knows.
+//! Faults of released versions, which the server's crates keep behind `env::is_planted`.
 
 pub struct Bug {
     pub name: &'static str,
+    /// Where it is planted.
+    pub crates: &'static str,
+    pub effect: &'static str,
 }
 
 pub const BUGS: &[Bug] = &[
-    Bug { name: "abandoned-command-runs" },
-    Bug { name: "backup-needs-every-member" },
-    Bug { name: "callers-share-responses" },
-    Bug { name: "clock-freezes-expiry" },
-    Bug { name: "cut-off-member-is-master" },
-    Bug { name: "cut-off-member-keeps-subscribers" },
-    Bug { name: "delete-moves-every-index" },
-    Bug { name: "empty-replica-counts" },
-    Bug { name: "old-state-after-restart" },
-    Bug { name: "restore-keeps-zxid" },
-    Bug { name: "restore-presumes-abort" },
-    Bug { name: "scan-misses-moved-shard" },
-    Bug { name: "stalled-zookeeper-follower" },
+    Bug {
+        name: "old-state-after-restart",
+        crates: "node",
+        effect: "A restarted member serves its old state before it has caught up",
+    },
+    Bug {
+        name: "empty-replica-counts",
+        crates: "eventual-store",
+        effect: "A new, empty replica of an eventual keyspace counts towards quorums",
+    },
+    Bug {
+        name: "stalled-zookeeper-follower",
+        crates: "member",
+        effect: "A follower whose disk hangs keeps its ZooKeeper clients, and serves them old data",
+    },
+    Bug {
+        name: "abandoned-command-runs",
+        crates: "resp, member",
+        effect: "A Redis command whose client has left a cut-off member runs when that rejoins",
+    },
+    Bug {
+        name: "restore-presumes-abort",
+        crates: "coordinator",
+        effect: "A restored cluster rolls back a prepared branch that was decided after the backup",
+    },
+    Bug {
+        name: "restore-keeps-zxid",
+        crates: "migrate",
+        effect: "A restore does not raise zxids, so ZooKeeper clients that kept running cannot connect",
+    },
+    Bug {
+        name: "backup-needs-every-member",
+        crates: "eventual-store",
+        effect: "With an eventual keyspace, no backup can be taken while a member is down",
+    },
+    Bug {
+        name: "clock-freezes-expiry",
+        crates: "node, member",
+        effect: "After a leader's clock was ahead, nothing expires until real time catches up",
+    },
+    Bug {
+        name: "cut-off-member-is-master",
+        crates: "resp",
+        effect: "A cut-off member names itself as Sentinel's master",
+    },
+    Bug {
+        name: "cut-off-member-keeps-subscribers",
+        crates: "resp",
+        effect: "A cut-off member keeps its subscribers, who get no more messages",
+    },
+    Bug {
+        name: "scan-misses-moved-shard",
+        crates: "resp",
+        effect: "After a leader move, a Redis Cluster client's listings miss that shard",
+    },
+    Bug {
+        name: "delete-moves-every-index",
+        crates: "registry",
+        effect: "Any deletion in Consul's KV moves the index of every prefix",
+    },
+    Bug {
+        name: "callers-share-responses",
+        crates: "gateway",
+        effect: "Callers with different API keys get each other's idempotent responses",
+    },
 ];

@@ -9,7 +9,7 @@ use operator::{Machines, doctor};
 use sim_kernel::schedule::Schedule;
 use trace::Kind;
 use types::Time;
-use workloads::services::await_progress;
+use workloads::services::{await_progress, start_probes};
 use workloads::{Running, digests};
 
 use crate::child::Failure;
@@ -17,8 +17,12 @@ use crate::processes::{self, Launcher};
 use crate::schedule::{FAULT_PHASE, LENGTH_MAX};
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
-use crate::{faults, journal};
+use crate::{faults, journal, restore};
 
+/// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
+const DETECTION_LIMIT: Duration = Duration::from_secs(9);
+/// One in so many seeds ends with a restore.
+const RESTORE_EVERY: u64 = 3;
 const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
 const ROOT: &str = "root:simulated";
@@ -62,7 +66,11 @@ fn phases(site: &mut Site, schedule: Schedule) -> Result<(), Failure> {
         processes::set_login(None);
     }
     check("doctor", doctor::finds_nothing(site))?;
-    check("replicas are equal", digests::compare(&site.cluster))
+    check("replicas are equal", digests::compare(&site.cluster))?;
+    if site.setup.seed.is_multiple_of(RESTORE_EVERY) {
+        check("restore", restore::check(site))?;
+    }
+    Ok(())
 }
 
 fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
@@ -77,10 +85,12 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     if site.setup.has_authentication {
         enable_authentication(site)?;
     }
-    let loads = site.setup.services.iter().map(|service| (service.start)(&site.cluster)).collect();
+    let loads = site.setup.services.iter().map(|service| (service.start)(&site.cluster));
+    let mut loads = loads.collect::<anyhow::Result<Vec<_>>>()?;
+    loads.extend(start_probes(&site.cluster, DETECTION_LIMIT));
     // Workloads that begin by reading or writing an initial state do so without faults.
     std::thread::sleep(Duration::from_secs(1));
-    loads
+    Ok(loads)
 }
 
 fn create_keyspaces(site: &Site) -> anyhow::Result<()> {

@@ -15,7 +15,7 @@ use sim_kernel::shrink::{self, Case};
 
 use crate::args::Args;
 use crate::child::{Failure, Job, Report};
-use crate::schedule;
+use crate::{bugbank, schedule};
 
 const DEFAULT_SEEDS: u64 = 10;
 const SHRINK_RUNS_MAX: u64 = 60;
@@ -29,6 +29,9 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         options: args.options.clone(),
         schedule: args.schedule.as_deref().map(schedule::read).transpose()?.map(|it| it.to_string()),
     };
+    if args.bugbank {
+        return bugbank::run(args, &first);
+    }
     if let Some(file) = &args.shrink {
         let minimal = first.schedule.insert(minimize(args, &first)?);
         std::fs::write(file, minimal).with_context(|| format!("cannot write {}", file.display()))?;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster::Cluster;
 use workloads::Running;
+use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
 use workloads::inserts::Inserts;
 use workloads::locks::Locks;
@@ -11,9 +12,11 @@ use workloads::memcached::Items;
 use workloads::redis::{RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
-use workloads::services::{SHARDED, start_etcd};
+use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
 use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
+
+use crate::sql::Application;
 
 /// A workload, and what it needs of a cluster.
 pub struct Service {
@@ -104,6 +107,23 @@ pub const SERVICES: &[Service] = &[
         create: Some("--replicas 3"),
         needs_login: true,
         start: |cluster| Ok(Running::start("transactions", Transactions(["default", "placed"]), cluster)),
+    },
+    Service {
+        name: "sql",
+        port: "",
+        create: None,
+        needs_login: true,
+        start: |cluster| Ok(Running::start("sql", Application::new("bank", cluster)?, cluster)),
+    },
+    Service {
+        name: "etcd-clients",
+        port: "compacted",
+        create: Some(""),
+        needs_login: true,
+        start: |cluster| {
+            let load = Etcd { keyspace: "compacted", options: ETCD_LOAD };
+            Ok(Running::start("etcd-clients", WithClients(load), cluster))
+        },
     },
     Service {
         name: "sagas",

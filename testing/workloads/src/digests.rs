@@ -14,7 +14,11 @@ use crate::net;
 /// # Errors
 /// Replicas of a keyspace of [`services`](crate::services) differ, or cannot be read.
 pub fn compare(cluster: &Cluster) -> anyhow::Result<()> {
-    for keyspace in ["default", "placed"] {
+    // The gateway's port shows that there is a keyspace `system`.
+    let exists = |name: &&str| {
+        cluster.port_names().any(|port| port == *name || (port, *name) == ("gateway", "system"))
+    };
+    for keyspace in ["default", "placed"].into_iter().filter(exists) {
         agree(cluster, keyspace, |member| {
             let hash =
                 net::json(cluster.addresses(keyspace)[member], "POST /v3/maintenance/hashkv", &json!({}))?;
@@ -22,7 +26,9 @@ pub fn compare(cluster: &Cluster) -> anyhow::Result<()> {
             Ok(format!("{} at {}", hash["hash"], hash["header"]["revision"]).into_bytes())
         })?;
     }
-    for keyspace in ["system", "redis", "cache", "scripts", "memcached", "zookeeper"] {
+    for keyspace in
+        ["system", "redis", "cache", "scripts", "memcached", "zookeeper"].into_iter().filter(exists)
+    {
         agree(cluster, keyspace, |member| {
             let dir = tempfile::tempdir()?;
             let file = dir.path().join("backup");

@@ -14,11 +14,15 @@
 pub mod digests;
 pub mod etcd;
 pub mod eventual;
+pub mod freshness;
+pub mod idempotency;
+pub mod indexes;
 pub mod inserts;
 mod kv;
+pub mod local_reads;
 pub mod locks;
 pub mod memcached;
-mod net;
+pub mod net;
 pub mod redis;
 pub mod registry;
 mod running;

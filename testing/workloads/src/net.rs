@@ -8,7 +8,8 @@ use serde_json::Value;
 
 const TIMEOUT: Duration = Duration::from_secs(8);
 
-pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
+/// Connects, with a time-out for that and for reads.
+pub fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
     let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
@@ -19,6 +20,7 @@ pub(crate) fn redis(address: SocketAddr) -> anyhow::Result<redis::Connection> {
     connect(address).map(redis::Connection::over)
 }
 
-pub(crate) fn json(address: SocketAddr, target: &str, body: &Value) -> anyhow::Result<Value> {
+/// One request, which must be answered with 200.
+pub fn json(address: SocketAddr, target: &str, body: &Value) -> anyhow::Result<Value> {
     http::json_over(connect(address)?, target, body)
 }

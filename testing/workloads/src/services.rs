@@ -8,10 +8,14 @@ use cluster::wait::eventually;
 
 use crate::etcd::{Etcd, LoadOptions};
 use crate::eventual::Eventual;
+use crate::freshness::Freshness;
+use crate::idempotency::Idempotency;
+use crate::indexes::Indexes;
 use crate::inserts::Inserts;
+use crate::local_reads::LocalReads;
 use crate::locks::Locks;
 use crate::memcached::Items;
-use crate::redis::{RedisKeys, Scripts, Structures};
+use crate::redis::{Abandoned, Channel, Expiry, Listings, RedisKeys, Scripts, Sentinels, Structures};
 use crate::registry::{Instances, Routes};
 use crate::sagas::Sagas;
 use crate::transactions::Transactions;
@@ -32,7 +36,8 @@ const CREATED: [(&str, &str); 5] = [
     ("cart", "--model eventual --quorum strict"),
 ];
 
-const ETCD_LOAD: LoadOptions = LoadOptions {
+/// A light load.
+pub const ETCD_LOAD: LoadOptions = LoadOptions {
     writers: 2,
     readers: 2,
     keys: 16,
@@ -92,6 +97,32 @@ pub fn start_etcd(name: &'static str, keyspace: &'static str, cluster: &Cluster)
 /// Starts the scripts, which need a cluster at the newest version.
 pub fn start_scripts(cluster: &Cluster) -> Running {
     Running::start("Redis scripts", Scripts("scripts"), cluster)
+}
+
+/// Starts the workloads for guarantees other than durability, on the ports that the cluster has. They need the newest version.
+/// Within `limit`, a member must notice that it is cut off or stalled.
+pub fn start_probes(cluster: &Cluster, limit: Duration) -> Vec<Running> {
+    // Under PBFT, members compare neither their clocks nor their progress.
+    let trusts_peers = !cluster.flags(0).iter().any(|flag| flag == "pbft");
+    let on_port = |port| match port {
+        "default" => vec![Running::start("local reads", LocalReads, cluster)],
+        "redis" if trusts_peers => vec![
+            Running::start("abandoned commands", Abandoned("redis"), cluster),
+            Running::start("expiry", Expiry("redis"), cluster),
+            Running::start("Sentinel", Sentinels { keyspace: "redis", limit }, cluster),
+            Running::start("subscribers", Freshness { feed: Channel("redis"), limit }, cluster),
+        ],
+        SHARDED => vec![Running::start("listings", Listings(SHARDED), cluster)],
+        "zookeeper" if trusts_peers => {
+            vec![Running::start("ZooKeeper reads", Freshness { feed: Znodes("zookeeper"), limit }, cluster)]
+        }
+        "gateway" => vec![
+            Running::start("idempotency keys", Idempotency, cluster),
+            Running::start("Consul indexes", Indexes, cluster),
+        ],
+        _ => Vec::new(),
+    };
+    cluster.port_names().flat_map(on_port).collect()
 }
 
 /// [`Running::await_progress`] for all workloads at the same time.

@@ -75,6 +75,28 @@ impl Target {
         }
     }
 
+    /// Runs one client at each member until the end, and returns their states. They stay with their members whatever happens.
+    pub(crate) fn pinned_clients<S: Default + Send>(
+        &self,
+        port: &str,
+        pause: Duration,
+        operate: impl Fn(SocketAddr, &mut S) -> anyhow::Result<()> + Sync,
+    ) -> Vec<S> {
+        let (client, operate, addresses) = (self.new_client(), &operate, self.addresses(port));
+        let mut states: Vec<S> = addresses.iter().map(|_| S::default()).collect();
+        std::thread::scope(|scope| {
+            for (member, state) in states.iter_mut().enumerate() {
+                scope.spawn(move || {
+                    while !self.is_finishing() {
+                        self.record(client, member, &operate(addresses[member], state));
+                        std::thread::sleep(pause);
+                    }
+                });
+            }
+        });
+        states
+    }
+
     /// Reads through each member, and repeats what fails.
     ///
     /// # Errors

@@ -6,14 +6,18 @@ use std::net::{SocketAddr, TcpStream};
 
 use anyhow::{Context, ensure};
 
+use crate::freshness::Feed;
 use crate::inserts::Set;
 use crate::net;
 
 const CREATE: i32 = 1;
+const EXISTS: i32 = 3;
+const SET_DATA: i32 = 5;
 const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
 const CLOSE_SESSION: i32 = -11;
 
+const ANY_VERSION: i32 = -1;
 const ALL_PERMISSIONS: i32 = 31;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
 
@@ -37,13 +41,7 @@ impl Set for Znodes {
     }
 
     fn connect(&self, address: SocketAddr) -> anyhow::Result<Session> {
-        let mut session = Session { stream: net::connect(address)?, xid: 0 };
-        let (version, last_zxid, id, password, is_read_only) =
-            ([0; 4], [0; 8], [0; 8], buffer(&[0; 16]), [0]);
-        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
-        session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
-        ensure!(int(session.receive()?.get(4..).unwrap_or_default())? > 0, "the session was refused");
-        Ok(session)
+        Session::open(address, 0)
     }
 
     fn insert(&self, session: &mut Session, number: u64) -> anyhow::Result<()> {
@@ -67,7 +65,43 @@ impl Set for Znodes {
     }
 }
 
+/// The root's data is set, and the position is the zxid of its last change.
+impl Feed for Znodes {
+    type Listener = Session;
+
+    fn port(&self) -> &str {
+        self.0
+    }
+
+    fn write(&self, member: SocketAddr, number: u64) -> anyhow::Result<u64> {
+        let request = [buffer(b"/"), buffer(&number.to_be_bytes()), ANY_VERSION.to_be_bytes().into()];
+        modified_at(&Session::open(member, 0)?.call(SET_DATA, &request.concat())?)
+    }
+
+    fn listen(&self, member: SocketAddr) -> anyhow::Result<Session> {
+        Session::open(member, 0)
+    }
+
+    fn latest(&self, session: &mut Session) -> anyhow::Result<u64> {
+        modified_at(&session.call(EXISTS, &[buffer(b"/"), vec![0]].concat())?)
+    }
+}
+
 impl Session {
+    /// Opens a session for a client that has seen `last_zxid`.
+    ///
+    /// # Errors
+    /// The member does not serve, or is behind that zxid.
+    pub fn open(address: SocketAddr, last_zxid: u64) -> anyhow::Result<Session> {
+        let mut session = Session { stream: net::connect(address)?, xid: 0 };
+        let (version, last_zxid, id, password, is_read_only) =
+            ([0; 4], last_zxid.to_be_bytes(), [0; 8], buffer(&[0; 16]), [0]);
+        let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
+        session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
+        ensure!(int(session.receive()?.get(4..).unwrap_or_default())? > 0, "the session was refused");
+        Ok(session)
+    }
+
     fn call(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<Vec<u8>> {
         self.request(opcode, body)?;
         let reply = self.receive()?;
@@ -107,6 +141,10 @@ impl Drop for Session {
 
 fn buffer(bytes: &[u8]) -> Vec<u8> {
     [&(bytes.len() as u32).to_be_bytes()[..], bytes].concat()
+}
+
+fn modified_at(stat: &[u8]) -> anyhow::Result<u64> {
+    Ok(u64::from_be_bytes(stat.get(8..16).context("a short reply")?.try_into()?))
 }
 
 fn int(bytes: &[u8]) -> anyhow::Result<i32> {

@@ -4,11 +4,13 @@
 //! searches each group on its own has a chance; the revisions tie all groups together for one that does not.
 
 mod calls;
+pub mod clients;
+pub mod judge;
 mod watchers;
 mod workload;
 
 pub use calls::send;
-pub use workload::Etcd;
+pub use workload::{Etcd, WithClients};
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

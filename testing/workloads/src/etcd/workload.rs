@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use checker::Outcome;
+use tokio::runtime::Builder;
 
+use super::clients::{Clients, clock_bound};
+use super::judge::{Evidence, judge};
 use super::{Load, LoadOptions, Recorded};
 use crate::{Target, Workload};
 
@@ -24,20 +27,9 @@ impl Workload for Etcd {
     type History = Recorded;
 
     fn run(&self, cluster: &Target) -> anyhow::Result<Recorded> {
-        let endpoints: Vec<_> =
-            cluster.addresses(self.keyspace).iter().map(|it| format!("http://{it}")).collect();
-        let (members, client) = (0..endpoints.len(), cluster.new_client());
-        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-            let load = Load::start(endpoints, self.options.clone()).await?;
-            while !cluster.is_finishing() {
-                let silent = load.silent_nodes(PROBE_LIMIT).await;
-                for member in members.clone() {
-                    let outcome =
-                        if silent.contains(&member) { Err(anyhow!("a put failed")) } else { Ok(()) };
-                    cluster.record(client, member, &outcome);
-                }
-                tokio::time::sleep(PROBE_PAUSE).await;
-            }
+        Builder::new_current_thread().enable_all().build()?.block_on(async {
+            let load = Load::start(self.endpoints(cluster), self.options.clone()).await?;
+            probe(&load, cluster).await;
             load.finish().await
         })
     }
@@ -65,6 +57,55 @@ impl Workload for Etcd {
             count(|outcome| matches!(outcome, Outcome::Unknown)),
             history.changes.len(),
         ))
+    }
+}
+
+impl Etcd {
+    fn endpoints(&self, cluster: &Target) -> Vec<String> {
+        cluster.addresses(self.keyspace).iter().map(|it| format!("http://{it}")).collect()
+    }
+}
+
+/// The load with the [`Clients`] of lists, leases, locks and watches, and every checker. It compacts its keyspace.
+pub struct WithClients(pub Etcd);
+
+impl Workload for WithClients {
+    /// With the findings of the load's watchers.
+    type History = (Evidence, Vec<String>);
+
+    fn run(&self, cluster: &Target) -> anyhow::Result<Self::History> {
+        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+        let (endpoints, options) = (self.0.endpoints(cluster), &self.0.options);
+        let load = runtime.block_on(Load::start(endpoints.clone(), options.clone()))?;
+        let mut clients = Clients::start(runtime.handle(), &load, endpoints, options);
+        runtime.block_on(probe(&load, cluster));
+        let stopped = clients.stop()?;
+        let heard = clients.listen(Some(runtime.block_on(load.end_clients())?), stopped)?;
+        let recorded = runtime.block_on(load.end_watchers())?;
+        let findings = recorded.watch_findings.clone();
+        Ok((heard.with(recorded, clock_bound(false)), findings))
+    }
+
+    fn check((evidence, findings): &Self::History) -> anyhow::Result<String> {
+        ensure!(findings.is_empty(), "{}", findings.join("\n"));
+        let judgements = judge(evidence);
+        if let Some(bad) = judgements.iter().find(|it| it.is_violated() || it.is_open()) {
+            bail!("{} is {}: {}", bad.check, bad.verdict, bad.why);
+        }
+        Ok(format!("{} checkers found nothing", judgements.len()))
+    }
+}
+
+/// Writes through every member until the end, to show progress.
+async fn probe(load: &Load, cluster: &Target) {
+    let client = cluster.new_client();
+    while !cluster.is_finishing() {
+        let silent = load.silent_nodes(PROBE_LIMIT).await;
+        for member in 0..cluster.addresses("default").len() {
+            let outcome = if silent.contains(&member) { Err(anyhow!("a put failed")) } else { Ok(()) };
+            cluster.record(client, member, &outcome);
+        }
+        tokio::time::sleep(PROBE_PAUSE).await;
     }
 }
 

@@ -40,7 +40,7 @@ impl Set for RedisKeys {
 }
 
 impl Redirected {
-    fn call(&mut self, line: &str) -> anyhow::Result<String> {
+    pub(super) fn call(&mut self, line: &str) -> anyhow::Result<String> {
         self.first.send_lines(&[line])?;
         let address: SocketAddr = match self.first.read()? {
             Reply::Error(error) if error.starts_with("MOVED") => {

@@ -1,10 +1,20 @@
 //! Keyspaces that speak Redis' protocol.
 
+mod abandoned;
+mod channel;
 mod counter;
+mod expiry;
 mod keys;
+mod listings;
 mod scripts;
+mod sentinels;
 mod structures;
 
+pub use abandoned::Abandoned;
+pub use channel::Channel;
+pub use expiry::Expiry;
 pub use keys::RedisKeys;
+pub use listings::Listings;
 pub use scripts::Scripts;
+pub use sentinels::Sentinels;
 pub use structures::Structures;

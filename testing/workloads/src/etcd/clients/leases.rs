@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::etcd::Seen;
 use bytes::Bytes;
 use checker::leases::{Effect, LeaseCall, LeaseId, LeaseOutcome, LeaseRequest, LeasedChange};
 use etcd::proto::etcdserverpb as pb;
@@ -12,7 +13,6 @@ use pb::lease_client::LeaseClient;
 use tonic::transport::Channel;
 use trace::OpId;
 use types::Time;
-use workloads::etcd::Seen;
 
 use super::{Shared, Wanderer};
 

@@ -6,13 +6,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::etcd::send;
 use bytes::Bytes;
 use checker::cycles::{Action, Ended, Key, Transaction, Value};
 use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
 use etcd::proto::etcdserverpb::kv_client::KvClient;
 use trace::OpId;
 use types::{Rng, Time};
-use workloads::etcd::send;
 
 use super::{Shared, Wanderer, client_id};
 

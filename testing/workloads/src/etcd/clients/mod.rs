@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use crate::etcd::{Load, LoadOptions, Recorded};
 use bytes::Bytes;
 use checker::leases::ClockBound;
 use checker::watch::{Compaction, Timeline, Watch};
@@ -24,9 +25,8 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use types::{Rng, Time};
-use workloads::etcd::{Load, LoadOptions, Recorded};
 
-use crate::judge::Evidence;
+use crate::etcd::judge::Evidence;
 
 mod compactor;
 mod leases;

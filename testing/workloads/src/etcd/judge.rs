@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use crate::etcd::FINAL_READER;
 use checker::cycles::Transactions;
 use checker::leases::{FenceHistory, LeaseHistory};
 use checker::watch::{Timeline, Watch};
 use checker::{Answer, FinalState, Found, History, Outcome, Replicas, Verdict};
 use serde::Serialize;
-use workloads::etcd::FINAL_READER;
 
 /// Everything that clients have seen.
 #[derive(Debug, Default)]

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::etcd::{Seen as SeenChange, send};
 use bytes::Bytes;
 use checker::leases::{FenceHistory, GuardedWrite, Hold, LeaseId, WriteOutcome};
 use checker::{Answer, Call, Compare, Found, Outcome, Revision, Step};
@@ -17,7 +18,6 @@ use pb::lease_client::LeaseClient;
 use trace::OpId;
 use types::Rng;
 use v3lockpb::lock_client::LockClient;
-use workloads::etcd::{Seen as SeenChange, send};
 
 use super::leases::{LEFT_MAX, end};
 use super::{Shared, Wanderer, client_id};

@@ -1,0 +1,106 @@
+//! A model of a database with prepared transactions. Each branch inserts one row, which is the id of its transaction.
+//!
+//! It runs on the controller's machine, and takes one line of JSON for each connection. It has outages, in which it loses requests
+//! or answers, and it keeps all that it has prepared or committed.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use coordinator::simulated::Xid;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::processes::locked;
+
+/// One in so many requests begins an outage, and one in as many is slow.
+const TROUBLE_EVERY: u32 = 30;
+const TROUBLE_MS_MAX: u64 = 1_500;
+const WORK_MS_MAX: u64 = 100;
+
+#[derive(Serialize, Deserialize)]
+pub enum Request {
+    Prepare(Xid),
+    /// Answered with whether the branch has committed, now or earlier.
+    Finish {
+        xid: Xid,
+        commit: bool,
+    },
+    /// Answered with the prepared branches.
+    List,
+}
+
+pub struct Database {
+    pub address: SocketAddr,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Clone, Default)]
+pub struct State {
+    pub prepared: BTreeSet<Xid>,
+    pub committed: BTreeSet<Xid>,
+    down_until: Duration,
+}
+
+impl Database {
+    pub fn start() -> anyhow::Result<Database> {
+        let (listener, state) =
+            (TcpListener::bind((sim_env::CONTROLLER_IP, 0))?, Arc::<Mutex<State>>::default());
+        let database = Database { address: listener.local_addr()?, state: state.clone() };
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                let state = state.clone();
+                std::thread::spawn(move || serve(stream, &state));
+            }
+        });
+        Ok(database)
+    }
+
+    pub fn state(&self) -> State {
+        locked(&self.state).clone()
+    }
+}
+
+fn serve(mut stream: TcpStream, state: &Mutex<State>) -> std::io::Result<()> {
+    let mut line = String::new();
+    BufReader::new(&stream).read_line(&mut line)?;
+    // A slow prepare can be overtaken by its rollback, which leaves an orphan.
+    std::thread::sleep(
+        trouble().unwrap_or_else(|| Duration::from_millis(rand::random_range(0..WORK_MS_MAX))),
+    );
+    let answer = locked(state).handle(serde_json::from_str(&line)?);
+    answer.map_or(Ok(()), |answer| stream.write_all(answer.to_string().as_bytes()))
+}
+
+fn trouble() -> Option<Duration> {
+    rand::random_ratio(1, TROUBLE_EVERY).then(|| Duration::from_millis(rand::random_range(0..TROUBLE_MS_MAX)))
+}
+
+impl State {
+    /// The committed rows, in order.
+    pub fn rows(&self) -> Vec<String> {
+        self.committed.iter().map(|xid| xid.transaction.to_string()).collect()
+    }
+
+    fn handle(&mut self, request: Request) -> Option<Value> {
+        if sim_env::now() < self.down_until {
+            return None;
+        }
+        let answer = match request {
+            Request::Prepare(xid) => {
+                self.prepared.insert(xid);
+                Value::Null
+            }
+            Request::Finish { xid, commit } => {
+                self.committed.extend(self.prepared.take(&xid).filter(|_| commit));
+                json!(self.committed.contains(&xid))
+            }
+            Request::List => json!(self.prepared),
+        };
+        let Some(outage) = trouble() else { return Some(answer) };
+        self.down_until = sim_env::now() + outage;
+        None
+    }
+}
