@@ -41,6 +41,9 @@ impl Parser {
     /// The bytes are no command, or exceed `limits`. The connection must be closed.
     pub fn parse(&mut self, input: &mut [u8], limits: Limits) -> Result<Option<usize>> {
         if self.offset == 0 {
+            if let Some(len) = self.parse_short(input, limits) {
+                return Ok(Some(len));
+            }
             self.spans.clear();
             match input.first() {
                 None => return Ok(None),
@@ -60,6 +63,24 @@ impl Parser {
     /// The arguments of the command that was just read from `input`. An empty line or array has none.
     pub fn arguments<'a>(&self, input: &'a [u8]) -> impl ExactSizeIterator<Item = &'a [u8]> {
         self.spans.iter().map(|span| &input[span.clone()])
+    }
+
+    /// Reads the usual command in one pass: it is complete, and too short to exceed a limit.
+    fn parse_short(&mut self, input: &[u8], limits: Limits) -> Option<usize> {
+        let bytes_max = match limits {
+            Limits::Normal => COMMAND_BYTES_MAX,
+            Limits::UpTo(bytes) => bytes,
+            Limits::Unauthenticated => return None,
+        };
+        self.spans.clear();
+        let (count, mut end) = short_header(b'*', input)?;
+        for _ in 0..count {
+            let (len, header_len) = short_header(b'$', input.get(end..)?)?;
+            let start = end + header_len;
+            self.spans.push(start..start + len);
+            end = start + len + 2;
+        }
+        (end <= input.len().min(bytes_max)).then_some(end)
     }
 
     fn read_count(&mut self, input: &[u8], limits: Limits) -> Result<bool> {
@@ -117,6 +138,21 @@ impl Parser {
     }
 }
 
+/// The number of up to three digits in a header, and the header's length.
+#[inline]
+fn short_header(kind: u8, input: &[u8]) -> Option<(usize, usize)> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    match *input.first_chunk()? {
+        [first, ..] if first != kind => None,
+        [_, a @ b'0'..=b'9', b'\r', _, _] => Some((digit(a), 4)),
+        [_, a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _] => Some((10 * digit(a) + digit(b), 5)),
+        [_, a @ b'1'..=b'9', b @ b'0'..=b'9', c @ b'0'..=b'9', b'\r'] => {
+            Some((100 * digit(a) + 10 * digit(b) + digit(c), 6))
+        }
+        _ => None,
+    }
+}
+
 /// The line at the start of `input`, once its CR and the byte after that have arrived.
 fn header<'a>(input: &'a [u8], too_long: &str) -> Result<Option<&'a [u8]>> {
     match input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\r') {
@@ -151,6 +187,27 @@ mod tests {
             commands(b"*2\r\n$4\r\necho\r\n$3\r\na\r\n\r\nset 'a b' \"\\x41\\n\"\r\n*-1\r\n", Limits::Normal)
                 .unwrap();
         assert_eq!(parsed, [vec!["echo", "a\r\n"], vec!["set", "a b", "A\n"], vec![]]);
+    }
+
+    #[test]
+    fn a_whole_command_is_read_as_its_pieces_are() {
+        for len in ["0", "9", "10", "99", "100", "999", "1000", "07", "-1", "1x"] {
+            for limits in [Limits::Normal, Limits::UpTo(99)] {
+                let value = "v".repeat(len.parse().unwrap_or(1));
+                let mut input = format!("*2\r\n$4\r\necho\r\n${len}\r\n{value}\r\n").into_bytes();
+                let mut parser = Parser::default();
+                let whole = parser.parse(&mut input, limits).map(|read| {
+                    assert_eq!(read, Some(input.len()));
+                    vec![
+                        parser
+                            .arguments(&input)
+                            .map(|arg| String::from_utf8_lossy(arg).into_owned())
+                            .collect(),
+                    ]
+                });
+                assert_eq!(whole, commands(&input, limits), "{len}");
+            }
+        }
     }
 
     #[test]

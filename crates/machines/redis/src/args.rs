@@ -69,6 +69,7 @@ impl Keyword {
 }
 
 /// Whether `word` is `keyword`, in any case.
+#[inline]
 pub fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
 }

@@ -14,14 +14,19 @@ use crate::long_script::{answer_while_held, begin_hold, is_script_call, run_or_u
 use crate::output::Output;
 use crate::request::{Batch, Cursor, Outcome, Refusal};
 use crate::spec::{Route, Spec, flag};
+use crate::store::PREFETCH_MAX;
 
 const TRANSACTION_TOO_LARGE: Error = Error::fixed("OOM the transaction has added more data than one may");
 
 pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: usize) -> Outcome {
-    let (mut outcome, mut out) = (Outcome::default(), Output::within(batch.is_resp3, reply_bytes_max));
+    let (mut outcome, mut out) =
+        (Outcome::with_room_for(&batch.commands), Output::within(batch.is_resp3, reply_bytes_max));
     let (mut cursor, mut args, mut watches) = (batch.commands.cursor(), Vec::new(), batch.watches);
-    cx.database().prefetch(cursor.likely_keys());
+    out.bytes.reserve(8 * outcome.ends.capacity());
     while outcome.blocked_ms.is_none() {
+        if outcome.ends.len().is_multiple_of(PREFETCH_MAX) {
+            cx.database().prefetch(cursor.likely_keys());
+        }
         let step = cursor.take_step();
         let mut queued = step;
         if !queued.read(&mut args) {
@@ -44,7 +49,7 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
         let (reply_start, gap_count) = (out.bytes.len(), outcome.gaps.len());
         let mut run =
             |cx: &mut Context<'_>| run_step(cx, &args, queued, expected_watches, &mut out, &mut outcome.gaps);
-        if !has_script(args[0], queued) || !cx.at.has(Feature::LongScripts) {
+        if !(is_script_call(args[0]) || queued.has_script()) || !cx.at.has(Feature::LongScripts) {
             run(cx);
         } else if !run_or_undo(cx, run) {
             out.bytes.truncate(reply_start);
@@ -69,10 +74,6 @@ pub(crate) fn run_batch(cx: &mut Context<'_>, batch: &Batch, reply_bytes_max: us
         misses: cx.caller.misses.get(),
         ..outcome
     }
-}
-
-fn has_script(first: &[u8], mut queued: Cursor<'_>) -> bool {
-    is_script_call(first) || std::iter::from_fn(|| queued.skip()).any(is_script_call)
 }
 
 /// Runs the command `first`, or the transaction that it begins and `queued` continues.

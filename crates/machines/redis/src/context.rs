@@ -15,7 +15,7 @@ use crate::request::{ClientId, DbKey, EventKind};
 use crate::settings::Policy;
 use crate::spec::Table;
 use crate::state::State;
-use crate::store::{Database, Entry, Kind, Measure, Name, Value};
+use crate::store::{Blob, Database, Entry, Kind, Measure, Name, Value};
 use crate::view::{Caller, View};
 use crate::{legacy, usage};
 
@@ -106,6 +106,28 @@ impl Context<'_> {
             self.put(key, T::default().into_value(), None);
         }
         self.edit(key)?.ok_or(Error::NO_SUCH_KEY)
+    }
+
+    /// Computes a key's string from its old one. It does what [`get`](Self::get) and [`edit_or_create`](Self::edit_or_create) would, in one lookup.
+    pub(crate) fn update_string(
+        &mut self,
+        key: &[u8],
+        update: impl FnOnce(Option<&Blob>) -> Result<Blob>,
+    ) -> Result {
+        self.settle();
+        let State { databases, settings, now_ms, .. } = &mut *self.state;
+        let (database, rng) = (&mut databases[usize::from(self.caller.db)], self.caller.rng.get_mut());
+        let Some(entry) = database.get_mut(key).filter(|entry| !entry.is_expired(*now_ms)) else {
+            self.put(key, Value::String(update(None)?), None);
+            self.touch(key);
+            return Ok(());
+        };
+        let before = entry.measure(key);
+        entry.value = Value::String(update(Some(Blob::of(&entry.value).ok_or(Error::WRONG_TYPE)?))?);
+        entry.usage = usage::after_use(entry.usage, settings, *now_ms, rng);
+        let after = entry.measure(key);
+        database.resized(key, before, after);
+        Ok(())
     }
 
     /// Accounts for the values that were edited, and removes the collections that became empty.

@@ -62,13 +62,13 @@ fn choose_victim(cx: &Context<'_>) -> Option<(u8, Name)> {
     let candidates = (0..).zip(&cx.state.databases).flat_map(|(db, database): (u8, _)| {
         (0..samples).map_while(move |_| sample(cx, database)).map(move |(score, key)| (score, db, key))
     });
-    candidates.max_by_key(|(score, ..)| *score).map(|(_, db, key)| (db, key.clone()))
+    candidates.max_by_key(|(score, ..)| *score).map(|(_, db, key)| (db, Name::new(key)))
 }
 
 /// A candidate, and how expendable it is.
-fn sample<'a>(cx: &Context<'_>, database: &'a Database) -> Option<(i64, &'a Name)> {
+fn sample<'a>(cx: &Context<'_>, database: &'a Database) -> Option<(i64, &'a [u8])> {
     let (settings, deadlines, entries) = (&cx.state.settings, database.deadlines(), database.entries());
-    let key = match settings.policy {
+    let key: &[u8] = match settings.policy {
         Policy::Ttl => &deadlines.at(0)?.0.1,
         _ if settings.evicts_only_volatile => &deadlines.at(cx.caller.random(deadlines.len()))?.0.1,
         _ => &entries.at(cx.caller.random(entries.len()))?.0,

@@ -16,6 +16,8 @@ use crate::lua::{Engine, Mode};
 use crate::reader::Reader;
 use crate::request::{ClientId, Event, Outcome, Refusal, Request};
 use crate::snapshot::{Loader, Snapshot};
+use crate::state::State;
+use crate::store::PREFETCH_MAX;
 use crate::view::Caller;
 use crate::{memcached, rdb, reshard};
 
@@ -51,6 +53,9 @@ impl StateMachine for Machine {
         state.set_version(at.version);
         self.engine.set_mode(if at.has(Feature::LongScripts) { Mode::Inline } else { Mode::Legacy });
         for (position, request) in (0..).zip(&requests) {
+            if (position as usize).is_multiple_of(PREFETCH_MAX) {
+                prefetch(&state, &requests[position as usize..]);
+            }
             let rng = Rng::keyed(at.seed, &[position]);
             let caller = match request {
                 Some(Request::Batch(batch)) => Caller::of_batch(batch, rng),
@@ -116,6 +121,15 @@ impl StateMachine for Machine {
     fn is_readable(record: &Record) -> bool {
         Loader::is_readable(record)
     }
+}
+
+/// Prefetches the first keys of the next requests: clients that do not pipeline have only one each.
+fn prefetch(state: &State, requests: &[Option<Request>]) {
+    state.databases[0].prefetch(requests.iter().take(PREFETCH_MAX).filter_map(|request| match request {
+        Some(Request::Batch(batch)) if batch.db == 0 => batch.commands.cursor().likely_keys().next(),
+        Some(Request::Memcached(batch)) => batch.operations.first().map(|operation| &operation.key[..]),
+        _ => None,
+    }));
 }
 
 fn run(cx: &mut Context<'_>, request: &Request, reply_bytes_max: usize) -> Outcome {

@@ -217,7 +217,9 @@ impl Output {
         self.has_overflowed |= self.bytes.len() + bytes.len() > self.bytes_max;
         if !self.has_overflowed {
             self.header(kind, prefix.len() + bytes.len());
-            self.bytes.extend_from_slice(prefix);
+            if !prefix.is_empty() {
+                self.bytes.extend_from_slice(prefix);
+            }
             self.bytes.extend_from_slice(bytes);
             self.bytes.extend_from_slice(b"\r\n");
         }
@@ -231,6 +233,9 @@ impl Output {
     }
 
     fn digits(&mut self, mut number: u64) {
+        if number < 10 {
+            return self.bytes.extend_from_slice(&[b'0' + number as u8, b'\r', b'\n']);
+        }
         let mut line = *b"00000000000000000000\r\n";
         let mut start = 20;
         loop {

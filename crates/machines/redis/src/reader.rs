@@ -2,8 +2,10 @@
 
 pub(crate) mod cost;
 
+use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::task::{Context, Poll, Waker};
 
 use types::Rng;
 
@@ -19,6 +21,7 @@ use crate::reshard::{SourceKeys, Step, seed_steps};
 use crate::settings::{Policy, Settings};
 use crate::spec::{Handler, Spec, flag};
 use crate::state::{Counters, State};
+use crate::store::PREFETCH_MAX;
 use crate::view::{Caller, View};
 use crate::{memcached, usage};
 
@@ -29,6 +32,8 @@ pub struct Reader(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     state: RwLock<State>,
+    /// The tasks that found `state` locked.
+    waiting: Mutex<Vec<Waker>>,
     reports_changes: AtomicBool,
     used_memory: AtomicU64,
 }
@@ -37,6 +42,16 @@ impl Reader {
     /// The state, unless an entry is being applied. A script can take long, so an event loop must not wait for that.
     pub fn try_lock(&self) -> Option<StateGuard<'_>> {
         self.0.state.try_read().ok().map(StateGuard)
+    }
+
+    /// As [`try_lock`](Self::try_lock), and wakes the task once that entry has been applied.
+    pub fn poll_lock(&self, cx: &Context<'_>) -> Poll<StateGuard<'_>> {
+        let state = self.try_lock().or_else(|| {
+            self.0.waiting().push(cx.waker().clone());
+            // The writer may have left before it could see the waker.
+            self.try_lock()
+        });
+        state.map_or(Poll::Pending, Poll::Ready)
     }
 
     /// The state, once no entry is being applied.
@@ -67,8 +82,46 @@ impl Reader {
         self.0.reports_changes.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, State> {
-        self.0.state.write().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn write(&self) -> WriteGuard<'_> {
+        WriteGuard {
+            state: self.0.state.write().unwrap_or_else(PoisonError::into_inner),
+            _wake: WakeOnDrop(&self.0),
+        }
+    }
+}
+
+impl Shared {
+    fn waiting(&self) -> MutexGuard<'_, Vec<Waker>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Its fields are dropped in order, so readers are woken after the lock is released.
+pub(crate) struct WriteGuard<'a> {
+    state: RwLockWriteGuard<'a, State>,
+    _wake: WakeOnDrop<'a>,
+}
+
+struct WakeOnDrop<'a>(&'a Shared);
+
+impl Drop for WakeOnDrop<'_> {
+    fn drop(&mut self) {
+        let waiting = std::mem::take(&mut *self.0.waiting());
+        waiting.into_iter().for_each(Waker::wake);
+    }
+}
+
+impl Deref for WriteGuard<'_> {
+    type Target = State;
+
+    fn deref(&self) -> &State {
+        &self.state
+    }
+}
+
+impl DerefMut for WriteGuard<'_> {
+    fn deref_mut(&mut self) -> &mut State {
+        &mut self.state
     }
 }
 
@@ -137,7 +190,8 @@ impl StateGuard<'_> {
         }
         let caller = Caller::of_batch(batch, Rng::new(seed));
         let view = View { state, caller: &caller, now_ms: now_ms.max(state.now_ms) };
-        let (mut outcome, mut out) = (Outcome::default(), Output::within(batch.is_resp3, limit.reply_bytes));
+        let (mut outcome, mut out) =
+            (Outcome::with_room_for(&batch.commands), Output::within(batch.is_resp3, limit.reply_bytes));
         out.bytes.reserve(batch.commands.size());
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
         view.database().prefetch(cursor.likely_keys());
@@ -168,6 +222,9 @@ impl StateGuard<'_> {
             }
             outcome.ends.push(out.bytes.len());
             note_used_keys(view, spec, &args, &mut outcome.used);
+            if outcome.ends.len().is_multiple_of(PREFETCH_MAX) {
+                view.database().prefetch(cursor.likely_keys());
+            }
         }
         let (hits, misses) = (caller.hits.get(), caller.misses.get());
         let must_publish_miss = misses > 0 && state.settings.event_classes.contains('m');
@@ -275,5 +332,30 @@ fn note_used_keys(view: View<'_>, spec: &Spec, args: &[&[u8]], used: &mut Vec<Db
         {
             used.push(DbKey::new(view.caller.db, key));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::Wake;
+
+    use super::*;
+
+    /// Notes whether the state could be read when it was woken.
+    struct Task(Reader, AtomicBool);
+
+    impl Wake for Task {
+        fn wake(self: Arc<Self>) {
+            self.1.store(self.0.try_lock().is_some(), Ordering::SeqCst);
+        }
+    }
+
+    #[test]
+    fn a_waiting_reader_is_woken_once_the_state_is_free() {
+        let task = Arc::new(Task(Reader::default(), AtomicBool::new(false)));
+        let writer = task.0.write();
+        assert!(task.0.poll_lock(&Context::from_waker(&task.clone().into())).is_pending());
+        drop(writer);
+        assert!(task.1.load(Ordering::SeqCst));
     }
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use types::{Reader, Wire, WireError};
 
 use crate::args::is;
-use crate::long_script::ScriptStep;
+use crate::long_script::{ScriptStep, is_script_call};
 use crate::memcached;
 use crate::rdb::Import;
 use crate::reshard::Step;
@@ -161,11 +161,13 @@ impl Commands {
     }
 
     /// The encoded size.
+    #[inline]
     pub fn size(&self) -> usize {
         self.0.len()
     }
 
     /// A cursor at the first command.
+    #[inline]
     pub fn cursor(&self) -> Cursor<'_> {
         Cursor(&self.0)
     }
@@ -180,28 +182,39 @@ impl<'a> Cursor<'a> {
     pub fn read(&mut self, args: &mut Vec<&'a [u8]>) -> bool {
         args.clear();
         let Some(count) = self.length() else { return false };
-        args.extend((0..count).map_while(|_| self.length().and_then(|len| self.0.split_off(..len))));
-        count > 0 && args.len() == count
+        for _ in 0..count {
+            let Some(arg) = self.argument() else { return false };
+            args.push(arg);
+        }
+        count > 0
     }
 
     /// Skips a command, and returns its name.
     pub(crate) fn skip(&mut self) -> Option<&'a [u8]> {
         let count = self.length()?;
-        let mut argument = || self.length().and_then(|len| self.0.split_off(..len));
-        let name = argument()?;
-        (1..count).try_for_each(|_| argument().map(drop))?;
+        let name = self.argument()?;
+        (1..count).try_for_each(|_| self.argument().map(drop))?;
         Some(name)
     }
 
-    /// The first argument of each command, which is nearly always its key. It ends at a command without one.
+    /// The argument of each command that is nearly always its first key. It ends at a command without one.
     pub(crate) fn likely_keys(mut self) -> impl Iterator<Item = &'a [u8]> + Clone {
         std::iter::from_fn(move || {
-            let count = self.length()?;
-            let mut args = (0..count).map_while(|_| self.length().and_then(|len| self.0.split_off(..len)));
-            let key = args.nth(1);
-            args.for_each(drop);
+            let (count, mut key) = (self.length()?, None);
+            let position = if is_script_call(self.argument()?) { 3 } else { 1 };
+            for at in 1..count {
+                let arg = self.argument()?;
+                if at == position {
+                    key = Some(arg);
+                }
+            }
             key
         })
+    }
+
+    /// Whether any of the commands runs a script or a function.
+    pub fn has_script(mut self) -> bool {
+        std::iter::from_fn(|| self.skip()).any(is_script_call)
     }
 
     pub(crate) fn peek_name(mut self) -> Option<&'a [u8]> {
@@ -221,6 +234,15 @@ impl<'a> Cursor<'a> {
         Commands(self.0.to_vec())
     }
 
+    #[inline]
+    fn argument(&mut self) -> Option<&'a [u8]> {
+        let len = self.length()?;
+        let (argument, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(argument)
+    }
+
+    #[inline]
     fn length(&mut self) -> Option<usize> {
         let (length, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
@@ -260,6 +282,15 @@ pub struct Outcome {
 }
 
 impl Outcome {
+    /// An empty one, with room for the steps of a usual pipeline.
+    pub(crate) fn with_room_for(commands: &Commands) -> Outcome {
+        const SHORT_COMMAND_BYTES: usize = 24;
+        Outcome {
+            ends: Vec::with_capacity((commands.size() / SHORT_COMMAND_BYTES).min(32)),
+            ..Outcome::default()
+        }
+    }
+
     /// Adds the outcome of the steps that follow.
     pub fn append(&mut self, mut next: Outcome) {
         let offset = self.replies.len();

@@ -6,7 +6,6 @@ use crate::error::{Error, Result, excerpt};
 use crate::number::parse_i64;
 use crate::output::Output;
 use crate::rights::{Access, Rights};
-use crate::store::murmur64;
 use crate::view::View;
 
 /// The bits of [`Spec::has`].
@@ -153,11 +152,13 @@ impl Spec {
     }
 
     /// Whether any of these [`flag`]s is set.
+    #[inline]
     pub fn has(&self, flags: u16) -> bool {
         self.flags & flags != 0
     }
 
     /// Where it runs.
+    #[inline]
     pub fn route(&self) -> Route {
         match self.handler {
             Handler::Read(_) => Route::Read,
@@ -290,6 +291,7 @@ impl Spec {
     }
 
     /// Whether it takes `count` arguments, with the name.
+    #[inline]
     pub fn accepts(&self, count: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         count == arity || (self.arity < 0 && count > arity)
@@ -314,15 +316,16 @@ fn stream_keys<'s, 'a>(args: &'s [&'a [u8]]) -> &'s [&'a [u8]] {
 #[derive(Debug)]
 pub struct Table {
     specs: Vec<Spec>,
-    /// A hash table of positions in `specs`.
-    buckets: Vec<Vec<usize>>,
+    /// A hash table of positions in `specs`, with linear probing.
+    buckets: [u16; Table::BUCKETS],
 }
 
 impl Table {
-    const BUCKETS: usize = 1024;
+    const BUCKETS: usize = 4096;
+    const EMPTY: u16 = u16::MAX;
 
     pub(crate) fn new(groups: &[(&'static str, &[Spec])]) -> Table {
-        let mut table = Table { specs: Vec::new(), buckets: vec![Vec::new(); Self::BUCKETS] };
+        let mut table = Table { specs: Vec::new(), buckets: [Self::EMPTY; Self::BUCKETS] };
         for (group, specs) in groups {
             for spec in *specs {
                 table.add(Spec { group, ..*spec });
@@ -338,12 +341,25 @@ impl Table {
             return;
         }
         let index = self.specs.len();
-        self.buckets[Self::bucket(spec.name.as_bytes())].push(index);
+        self.buckets[self.bucket(spec.name.as_bytes())] = index as u16;
         self.specs.push(Spec { index, ..spec });
     }
 
-    fn bucket(name: &[u8]) -> usize {
-        murmur64(name, 0) as usize % Self::BUCKETS
+    /// The bucket that has this name, or would get it.
+    #[inline]
+    fn bucket(&self, name: &[u8]) -> usize {
+        let mut hash = name
+            .iter()
+            .take(16)
+            .fold(0_usize, |hash, byte| hash.wrapping_mul(33).wrapping_add(usize::from(byte | 0x20)));
+        while self
+            .specs
+            .get(usize::from(self.buckets[hash % Self::BUCKETS]))
+            .is_some_and(|spec| !is(name, spec.name))
+        {
+            hash = hash.wrapping_add(1);
+        }
+        hash % Self::BUCKETS
     }
 
     /// Every command and subcommand.
@@ -352,11 +368,9 @@ impl Table {
     }
 
     /// The command or subcommand with this name, in any case.
+    #[inline]
     pub fn named(&self, name: &[u8]) -> Option<&Spec> {
-        let name = Keyword::new(name);
-        let mut candidates =
-            self.buckets[Self::bucket(name.as_bytes())].iter().map(|index| &self.specs[*index]);
-        candidates.find(|spec| spec.name.as_bytes() == name.as_bytes())
+        self.specs.get(usize::from(self.buckets[self.bucket(name)]))
     }
 
     /// The command that `args` call, without checking their number.
@@ -378,6 +392,7 @@ impl Table {
     }
 
     /// The command that `args` call, if they have the right number.
+    #[inline]
     pub fn resolve(&self, args: &[&[u8]]) -> Result<&Spec> {
         let spec = self.identify(args)?;
         if spec.accepts(args.len()) { Ok(spec) } else { Err(Error::arity(spec.name)) }

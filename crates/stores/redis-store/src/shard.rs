@@ -21,11 +21,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 /// The timeout of a request whose caller decides by other means when to give up.
 pub(crate) const NO_TIMEOUT: Duration = Duration::from_secs(30 * 24 * 3600);
 
-/// Before a refused proposal is tried again, or a state that has been locked for long.
+/// Before a refused proposal is tried again.
 const PAUSE: Duration = Duration::from_millis(1);
-
-/// How often a reader yields to other tasks before it starts to sleep.
-const YIELDS_MAX: u32 = 64;
 
 /// The cluster's time, in the unit of the machine.
 pub fn unix_ms() -> i64 {
@@ -148,18 +145,7 @@ impl Shard {
 
     /// Looks at the state as this member has applied it. While an entry is being applied, it lets other tasks run.
     pub async fn inspect<T>(&self, look: impl FnOnce(&StateGuard<'_>) -> T) -> T {
-        let mut attempts = 0;
-        loop {
-            if let Some(state) = self.reader().try_lock() {
-                return look(&state);
-            }
-            attempts += 1;
-            if attempts < YIELDS_MAX {
-                tokio::task::yield_now().await
-            } else {
-                tokio::time::sleep(PAUSE).await
-            }
-        }
+        look(&std::future::poll_fn(|cx| self.reader().poll_lock(cx)).await)
     }
 
     /// Waits until the state holds every write that was acknowledged before this call.

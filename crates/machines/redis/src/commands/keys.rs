@@ -8,7 +8,7 @@ use crate::glob::Glob;
 use crate::output::Output;
 use crate::spec::flag::{ALL_KEYS, BLIND, FAST, GROWS, MAY_GROW, NO_TOUCH, READ};
 use crate::spec::{Keys, Spec};
-use crate::store::{self, Entry};
+use crate::store::Entry;
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -157,7 +157,7 @@ fn keys(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 
 fn scan(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let options = ScanOptions::parse(&args[1..], Some("type"))?;
-    let (next, found) = store::scan(view.database().entries(), options.cursor, options.count);
+    let (next, found) = view.database().entries().scan(options.cursor, options.count);
     let found = found.filter(|(key, entry)| {
         options.matches(key)
             && is_listed(view, key)

@@ -89,6 +89,7 @@ pub(crate) fn table_of(version: Version) -> &'static Table {
 }
 
 /// All commands.
+#[inline]
 pub fn table() -> &'static Table {
     &TABLE
 }

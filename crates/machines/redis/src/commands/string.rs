@@ -288,9 +288,11 @@ pub(super) fn grow<'a>(cx: &'a mut Context<'_>, key: &[u8], len: usize) -> Resul
 }
 
 fn add(cx: &mut Context<'_>, key: &[u8], amount: i64, out: &mut Output) -> Result {
-    let old = cx.get::<Blob>(key)?.map_or(Ok(0), |value| integer(value))?;
-    let sum = old.checked_add(amount).ok_or(Error::OVERFLOW)?;
-    *cx.edit_or_create(key)? = Blob::new(sum.to_string().as_bytes());
+    let mut sum = 0;
+    cx.update_string(key, |old| {
+        sum = old.map_or(Ok(0), |old| integer(old))?.checked_add(amount).ok_or(Error::OVERFLOW)?;
+        Ok(Blob::new(itoa::Buffer::new().format(sum).as_bytes()))
+    })?;
     cx.changed(key, Class::String, "incrby");
     out.integer(sum);
     Ok(())

@@ -12,11 +12,14 @@ use crate::spec::{Route, Spec, flag};
 use crate::state::State;
 use crate::store::{Database, Entry, Name, Value};
 
+/// This many records are searched one by one, which spares most scripts an index.
+const UNINDEXED_RECORDS: usize = 8;
+
 #[derive(Debug, Default)]
 pub(crate) struct Journal {
     /// Each with its database and key, oldest first.
     records: Vec<(u8, Name, Before)>,
-    /// The keys that have a [`Before::Entry`], and so need no later record.
+    /// The keys that have a [`Before::Entry`] after the first [`UNINDEXED_RECORDS`].
     saved: BTreeSet<(u8, Name)>,
     /// The state before the first command that reaches beyond its keys. Nothing is recorded after it.
     whole: Option<Box<State>>,
@@ -49,7 +52,7 @@ impl Journal {
         }
         for key in spec.keys_of(args) {
             let place = (db, Name::new(key));
-            if self.saved.contains(&place) {
+            if self.has_entry_of(&place) {
                 continue;
             }
             let entry = database.get(key);
@@ -61,9 +64,18 @@ impl Journal {
                 self.records.extend(bytes.map(|bytes| (db, place.1, bytes)));
             } else {
                 self.records.push((db, place.1.clone(), Before::Entry(entry.cloned())));
-                self.saved.insert(place);
+                if self.records.len() > UNINDEXED_RECORDS {
+                    self.saved.insert(place);
+                }
             }
         }
+    }
+
+    /// Whether a key has a [`Before::Entry`], and so needs no later record.
+    fn has_entry_of(&self, place: &(u8, Name)) -> bool {
+        let mut first = self.records.iter().take(UNINDEXED_RECORDS);
+        first.any(|(db, key, before)| *db == place.0 && *key == place.1 && matches!(before, Before::Entry(_)))
+            || self.saved.contains(place)
     }
 
     pub(super) fn undo(self, state: &mut State) {

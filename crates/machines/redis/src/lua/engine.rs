@@ -26,7 +26,7 @@ const COMPILED_BYTES_MAX: usize = 4 << 20;
 #[derive(Default)]
 pub(crate) struct Engine {
     mode: Mode,
-    warm: Option<Vm>,
+    warm: Option<Box<Vm>>,
     /// The used interpreter's memory after its last collection.
     live_bytes: usize,
 }
@@ -122,9 +122,8 @@ impl Engine {
     ) -> Attempt<T> {
         // Outside the log a script need not do the same twice, so it gets one attempt.
         if !matches!(self.mode, Mode::Detached(_)) {
-            let mut vm = self.warm.take().unwrap_or_else(|| new_vm(&self.mode));
+            let mut vm = self.warm.take().unwrap_or_else(|| new_warm_vm(&self.mode));
             limit_memory(&vm, vm.lua.used_memory() + WARM_ALLOWANCE);
-            vm.lua.set_app_data(FirstAttempt);
             let result = work(&mut vm, true);
             self.keep(vm);
             if !matches!(result, Err(Failure::Aborted(Abort::Memory))) {
@@ -136,10 +135,10 @@ impl Engine {
         work(&mut vm, false)
     }
 
-    fn keep(&mut self, vm: Vm) {
-        limit_memory(&vm, 0);
+    fn keep(&mut self, vm: Box<Vm>) {
         // Garbage is much cheaper to sweep while it still fits the processor's cache.
-        if vm.lua.used_memory() > self.live_bytes + self.live_bytes.min(WARM_ALLOWANCE / 8) {
+        if vm.lua.used_memory() > self.live_bytes + (2 * self.live_bytes).min(WARM_ALLOWANCE / 8) {
+            limit_memory(&vm, 0);
             vm.lua.gc_collect().ok();
             vm.lua.gc_stop();
             self.live_bytes = vm.lua.used_memory();
@@ -157,6 +156,15 @@ fn new_vm(mode: &Mode) -> Vm {
     // `mlua` panics if its stack of references cannot grow. It never shrinks, so it is grown before there is a limit.
     let references: Vec<_> = (0..REFERENCES_MAX).map(|_| vm.lua.create_string("")).collect();
     drop(references);
+    vm
+}
+
+fn new_warm_vm(mode: &Mode) -> Box<Vm> {
+    let mut vm = Box::new(new_vm(mode));
+    vm.lua.set_app_data(FirstAttempt);
+    if matches!(mode, Mode::Inline) {
+        vm.prepare().expect("the sandbox has its entry points and no memory limit yet");
+    }
     vm
 }
 

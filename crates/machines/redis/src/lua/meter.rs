@@ -175,6 +175,11 @@ pub(super) fn converting<T>(
     if len > SMALL_CONVERSION_BYTES || is_legacy(lua)? {
         return convert();
     }
+    overshooting(lua, convert)
+}
+
+/// Checks the memory limit only after `convert`.
+pub(super) fn overshooting<T>(lua: &Lua, convert: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
     let limit = lua.set_memory_limit(0)?;
     let result = convert();
     lua.set_memory_limit(limit)?;

@@ -13,11 +13,10 @@ use crate::limits::VERSION;
 pub(super) const CHUNK_NAMES: [&str; 3] = ["@user_script", "@user_function", "=loadstring"];
 
 pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
-    Sha1::digest(bytes)
-        .iter()
-        .flat_map(|byte| [byte >> 4, byte & 15])
-        .map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)]))
-        .collect()
+    let digest: [u8; 20] = Sha1::digest(bytes).into();
+    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+    let digits = digest.map(|byte| [digit(byte >> 4), digit(byte & 15)]);
+    str::from_utf8(digits.as_flattened()).expect("hex digits are ASCII").to_owned()
 }
 
 /// Compiles source text. Bytecode is refused: it could break the interpreter.

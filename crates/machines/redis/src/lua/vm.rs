@@ -3,11 +3,13 @@
 use bytes::Bytes;
 use mlua::state::{GcIncParams, GcMode};
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use scoped_tls_hkt::scoped_thread_local;
+use smallvec::SmallVec;
 
-use super::convert::{ReplyWriter, from_reply, gathered, to_argument, wrapped};
+use super::convert::{ELEMENT_FUEL, ReplyWriter, from_reply, to_argument, wrapped};
 use super::meter::{
     Abort, BYTES_PER_FUEL, HOOK_INTERVAL, LOAD_FUEL, Mode, Run, abort, charge, converting, failure,
-    note_reply, on_hook,
+    fuel_left, note_reply, on_hook, overshooting,
 };
 use super::natives::{self, CHUNK_NAMES, OUT_OF_MEMORY, compile, message_of};
 use crate::error::{Error, Result};
@@ -69,10 +71,24 @@ pub(super) enum Failure {
     Aborted(Abort),
 }
 
+scoped_thread_local!(static mut HOST: for<'a> &'a mut (dyn Host + 'a));
+
+/// What the used interpreter sets up once instead of for each run. A new interpreter goes without, because its allocations decide where
+/// memory runs out. Both run the same Lua instructions, and charge the same.
+struct Prepared {
+    evaluate: Function,
+    call: Function,
+    /// Calls the current `HOST`.
+    host: Function,
+    /// The chunk that ran last, and its SHA-1.
+    last_chunk: Option<(String, Function)>,
+}
+
 pub(super) struct Vm {
     pub(super) lua: Lua,
     mode: Mode,
     sandbox: Table,
+    prepared: Option<Prepared>,
     /// Compiled chunks, by SHA-1.
     chunks: Table,
     /// The size of their source texts.
@@ -95,7 +111,26 @@ impl Vm {
         let additions = if matches!(mode, Mode::Legacy) { "" } else { include_str!("long_scripts.lua") };
         let text = [include_str!("sandbox.lua"), additions, include_str!("entry_points.lua")].concat();
         let sandbox = lua.load(text).set_name("=sandbox").call(native)?;
-        Ok(Vm { mode, chunks: lua.create_table()?, lua, sandbox, compiled_bytes: 0, is_reusable: true })
+        Ok(Vm {
+            mode,
+            chunks: lua.create_table()?,
+            lua,
+            sandbox,
+            prepared: None,
+            compiled_bytes: 0,
+            is_reusable: true,
+        })
+    }
+
+    /// Makes it faster for many runs.
+    pub(super) fn prepare(&mut self) -> mlua::Result<()> {
+        let count_field = self.lua.create_string("n")?;
+        let host = self.lua.create_function(move |lua, (args, protocol): (Table, _)| {
+            HOST.with(|host| call_host(lua, host, &args, args.raw_get(&count_field)?, protocol))
+        })?;
+        let (evaluate, call) = (self.sandbox.raw_get("evaluate")?, self.sandbox.raw_get("call")?);
+        self.prepared = Some(Prepared { evaluate, call, host, last_chunk: None });
+        Ok(())
     }
 
     pub(super) fn check_syntax(&mut self, source: Source<'_>) -> std::result::Result<(), Failure> {
@@ -122,30 +157,52 @@ impl Vm {
     ) -> std::result::Result<Output, Failure> {
         self.metered(call.source, self.mode.fuel(), call.seed, |vm, chunk| {
             let lua = &vm.lua;
-            let (entry_point, name) = match call.entry {
-                Entry::Script => ("evaluate", None),
-                Entry::Function(name) => ("call", Some(name)),
+            let (is_ok, value) = match &vm.prepared {
+                Some(prepared) => prepared.enter(lua, chunk, call, host)?,
+                None => vm.enter(chunk, call, host)?,
             };
-            let (keys, arguments) = (list(lua, call.keys)?, list(lua, call.arguments)?);
-            let (is_ok, value): (bool, Value) = lua.scope(|scope| {
-                let (host, entry_point) = converting(lua, 0, || {
-                    let host = scope.create_function_mut(move |lua, (args, protocol)| {
-                        call_host(lua, host, &args, protocol)
-                    })?;
-                    Ok((host, vm.sandbox.raw_get::<Function>(entry_point)?))
-                })?;
-                entry_point.call((chunk, host, keys, arguments, name))
-            })?;
             if !is_ok {
                 return Ok(Err(raised(&value)?));
             }
-            // Reading the result allocates only the names of a few fields.
-            converting(lua, 0, || {
-                let has_booleans = vm.sandbox.raw_get::<Function>("protocol")?.call::<u8>(())? == 3;
+            let write = |has_booleans| {
                 let mut out = Output::new(call.is_resp3);
                 ReplyWriter { lua, out: &mut out, has_booleans }.write(&value, 0)?;
                 Ok(Ok(out))
-            })
+            };
+            // Asking for the protocol may run the hook once, so it is skipped only where that charge could not end the script.
+            if vm.prepared.is_some()
+                && !value.is_table()
+                && !value.is_boolean()
+                && fuel_left(lua)? > u64::from(HOOK_INTERVAL) + ELEMENT_FUEL as u64
+            {
+                return write(false);
+            }
+            // Reading the result allocates only the names of a few fields.
+            converting(lua, 0, || write(vm.sandbox.raw_get::<Function>("protocol")?.call::<u8>(())? == 3))
+        })
+    }
+
+    /// Calls a script or function. Returns whether it succeeded, and its result or error.
+    fn enter(
+        &self,
+        chunk: Function,
+        call: Invocation<'_>,
+        host: &mut dyn Host,
+    ) -> mlua::Result<(bool, Value)> {
+        let lua = &self.lua;
+        let (entry_point, name) = match call.entry {
+            Entry::Script => ("evaluate", None),
+            Entry::Function(name) => ("call", Some(name)),
+        };
+        let (keys, arguments) = (list(lua, call.keys)?, list(lua, call.arguments)?);
+        lua.scope(|scope| {
+            let (host, entry_point) = converting(lua, 0, || {
+                let host = scope.create_function_mut(move |lua, (args, protocol): (Table, _)| {
+                    call_host(lua, host, &args, converting(lua, 0, || args.raw_get("n"))?, protocol)
+                })?;
+                Ok((host, self.sandbox.raw_get::<Function>(entry_point)?))
+            })?;
+            entry_point.call((chunk, host, keys, arguments, name))
         })
     }
 
@@ -177,7 +234,15 @@ impl Vm {
     }
 
     fn chunk(&mut self, source: Source<'_>) -> mlua::Result<Function> {
-        if let Some(chunk) = self.chunks.raw_get(source.sha)? {
+        if let Some(Prepared { last_chunk, .. }) = &mut self.prepared {
+            if last_chunk.as_ref().is_none_or(|(sha, _)| sha != source.sha) {
+                let chunk: Option<Function> = overshooting(&self.lua, || self.chunks.raw_get(source.sha))?;
+                *last_chunk = chunk.map(|chunk| (source.sha.to_owned(), chunk));
+            }
+            if let Some((_, chunk)) = last_chunk {
+                return Ok(chunk.clone());
+            }
+        } else if let Some(chunk) = self.chunks.raw_get(source.sha)? {
             return Ok(chunk);
         }
         let name = CHUNK_NAMES[usize::from(source.is_library)];
@@ -185,6 +250,26 @@ impl Vm {
         self.chunks.raw_set(source.sha, &chunk)?;
         self.compiled_bytes += source.text.len() + 256;
         Ok(chunk)
+    }
+}
+
+impl Prepared {
+    /// As [`Vm::enter`].
+    fn enter(
+        &self,
+        lua: &Lua,
+        chunk: Function,
+        call: Invocation<'_>,
+        host: &mut dyn Host,
+    ) -> mlua::Result<(bool, Value)> {
+        let (entry_point, name) = match call.entry {
+            Entry::Script => (&self.evaluate, None),
+            Entry::Function(name) => (&self.call, Some(name)),
+        };
+        let list = |items: &[&[u8]]| lua.create_sequence_from(items.iter().map(LuaString::wrap));
+        let len = call.keys.iter().chain(call.arguments).map(|item| 1 + item.len()).sum();
+        let (keys, arguments) = converting(lua, len, || Ok((list(call.keys)?, list(call.arguments)?)))?;
+        HOST.set(host, || entry_point.call((chunk, &self.host, keys, arguments, name)))
     }
 }
 
@@ -240,22 +325,27 @@ fn call_host(
     lua: &Lua,
     host: &mut dyn Host,
     args: &Table,
+    count: usize,
     protocol: Option<u8>,
 ) -> mlua::Result<(Value, bool)> {
     let refuse = |message: &str| Ok((wrapped(lua, "err", message)?, true));
-    let (mut owned, mut size) = (Vec::new(), 0);
-    for value in converting(lua, 0, || gathered(args))? {
-        let Some(arg) = to_argument(&value?) else {
-            return refuse("ERR Lua redis lib command arguments must be strings or integers");
-        };
-        size += arg.len();
-        charge(lua, 1 + arg.len() / BYTES_PER_FUEL)?;
-        if size > COMMAND_BYTES_MAX {
+    let (mut buffer, mut spans) = (SmallVec::<[u8; 256]>::new(), SmallVec::<[_; 16]>::new());
+    for index in 1..=count {
+        let start = buffer.len();
+        match args.raw_get(index)? {
+            Value::String(text) => buffer.extend_from_slice(&text.as_bytes()),
+            other => match to_argument(&other) {
+                Some(number) => buffer.extend_from_slice(&number),
+                None => return refuse("ERR Lua redis lib command arguments must be strings or integers"),
+            },
+        }
+        charge(lua, 1 + (buffer.len() - start) / BYTES_PER_FUEL)?;
+        if buffer.len() > COMMAND_BYTES_MAX {
             return refuse("ERR the command exceeds proto-max-bulk-len");
         }
-        owned.push(arg);
+        spans.push(start..buffer.len());
     }
-    let args: Vec<&[u8]> = owned.iter().map(Vec::as_slice).collect();
+    let args: SmallVec<[&[u8]; 16]> = spans.iter().map(|span| &buffer[span.clone()]).collect();
     if args.is_empty() {
         return refuse("ERR Please specify at least one argument for this redis lib call");
     }

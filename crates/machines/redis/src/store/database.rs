@@ -1,75 +1,20 @@
 //! One numbered database: keys, their values and their expiry times.
 
-use std::num::NonZeroI64;
 use std::ops::Range;
 
-use super::blob::{Name, SLOT_SHIFT, hash_of_key, heap_size};
+use super::blob::{Name, SLOT_SHIFT, hash_of_key};
+use super::entry::{Entry, Measure};
+use super::key_tree::{KeyTree, PREFETCH_MAX};
 use super::size::Size;
 use super::tree::Tree;
-use super::value::Value;
 use crate::reshard::SlotRange;
 
-const KEY_SIZE: u64 = 80;
-const DEADLINE_SIZE: u64 = 44;
-
 /// Fewer keys mostly stay in the processor's cache, and prefetching them costs more than it saves.
-const PREFETCH_KEYS_MIN: usize = 1 << 16;
-
-#[derive(Clone, Debug)]
-pub(crate) struct Entry {
-    pub(crate) value: Value,
-    expires_ms: Option<NonZeroI64>,
-    /// How recently or how often the key was used, depending on the eviction policy.
-    pub(crate) usage: u32,
-}
-
-/// What a database sums up or indexes of an entry whose value can be edited.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Measure {
-    pub(crate) size: Size,
-    field_deadline_ms: Option<i64>,
-}
-
-impl Entry {
-    pub(crate) fn new(value: Value, expires_ms: Option<i64>, usage: u32) -> Entry {
-        Entry { value, expires_ms: expires_ms.and_then(|ms| NonZeroI64::new(ms.max(1))), usage }
-    }
-
-    /// The last millisecond in which the key exists.
-    pub(crate) fn expires_ms(&self) -> Option<i64> {
-        self.expires_ms.map(NonZeroI64::get)
-    }
-
-    pub(crate) fn is_expired(&self, now_ms: i64) -> bool {
-        self.expires_ms().is_some_and(|ms| ms < now_ms)
-    }
-
-    pub(crate) fn has_expired_field(&self, now_ms: i64) -> bool {
-        self.field_deadline_ms().is_some_and(|ms| ms < now_ms)
-    }
-
-    /// Its [unpacked](Size::unpacked) size.
-    pub(crate) fn size(&self, key: &[u8]) -> u64 {
-        self.measure(key).size.unpacked
-    }
-
-    pub(crate) fn measure(&self, key: &[u8]) -> Measure {
-        let (own, value) =
-            (KEY_SIZE + heap_size(key) + self.expires_ms.map_or(0, |_| DEADLINE_SIZE), self.value.size());
-        Measure {
-            size: Size { unpacked: own + value.unpacked, resident: own + value.resident },
-            field_deadline_ms: self.field_deadline_ms(),
-        }
-    }
-
-    fn field_deadline_ms(&self) -> Option<i64> {
-        if let Value::Hash(hash) = &self.value { hash.first_deadline().map(|(ms, _)| *ms) } else { None }
-    }
-}
+const PREFETCH_KEYS_MIN: usize = 1 << 14;
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Database {
-    entries: Tree<Name, Entry>,
+    entries: KeyTree,
     deadlines: Tree<(i64, Name), ()>,
     /// The hashes with fields that expire, each by its first.
     field_deadlines: Tree<(i64, Name), ()>,
@@ -78,7 +23,7 @@ pub(crate) struct Database {
 
 impl Database {
     /// All keys, including those that have expired but were not yet removed.
-    pub(crate) fn entries(&self) -> &Tree<Name, Entry> {
+    pub(crate) fn entries(&self) -> &KeyTree {
         &self.entries
     }
 
@@ -97,20 +42,23 @@ impl Database {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
-        self.entries.find_hashed(key, hash_of_key(key))
+        self.entries.get(hash_of_key(key), key)
     }
 
-    /// Makes the next lookups of the first few of `keys` faster.
+    /// Makes the next lookups of the first [`PREFETCH_MAX`] of `keys` faster.
     pub(crate) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a [u8]> + Clone) {
         if self.entries.len() >= PREFETCH_KEYS_MIN && keys.clone().nth(2).is_some() {
-            self.entries.prefetch(keys.map(hash_of_key));
+            let (mut hashes, mut count) = ([0; PREFETCH_MAX], 0);
+            for (hash, key) in hashes.iter_mut().zip(keys) {
+                (*hash, count) = (hash_of_key(key), count + 1);
+            }
+            self.entries.prefetch(&hashes[..count]);
         }
     }
 
     /// Changing the value through this must be followed by [`resized`](Self::resized).
     pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<&mut Entry> {
-        let rank = self.entries.search_hashed(key, hash_of_key(key)).ok()?;
-        Some(self.entries.value_mut(rank))
+        self.entries.get_mut(hash_of_key(key), key)
     }
 
     pub(crate) fn resized(&mut self, key: &[u8], old: Measure, new: Measure) {
@@ -128,43 +76,35 @@ impl Database {
 
     /// Stores `entry`, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, key: &[u8], entry: Entry) -> Option<Entry> {
-        let (name, expires_ms) = (Name::with_hash(key, hash_of_key(key)), entry.expires_ms());
-        let measure = entry.measure(key);
-        let old = match self.entries.search_hashed(key, name.hash()) {
-            Ok(rank) => Some(std::mem::replace(self.entries.value_mut(rank), entry)),
-            Err(rank) => {
-                self.entries.insert_at(rank, name.clone(), entry);
-                None
-            }
-        };
+        let (hash, expires_ms, measure) = (hash_of_key(key), entry.expires_ms(), entry.measure(key));
+        let old = self.entries.insert(hash, key, entry);
         if let Some(old) = &old {
-            self.forget(&name, old);
+            self.forget(key, old);
         }
         self.resized(key, Measure::default(), measure);
         if let Some(ms) = expires_ms {
-            self.deadlines.insert((ms, name), ());
+            self.deadlines.insert((ms, Name::with_hash(key, hash)), ());
         }
         old
     }
 
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Entry> {
-        let rank = self.entries.search_hashed(key, hash_of_key(key)).ok()?;
-        let (name, entry) = self.entries.remove_at(rank);
-        self.forget(&name, &entry);
+        let entry = self.entries.remove(hash_of_key(key), key)?;
+        self.forget(key, &entry);
         Some(entry)
     }
 
     /// The ranks of the keys in `slots`.
     pub(crate) fn ranks_of(&self, slots: SlotRange) -> Range<usize> {
-        let first_of =
-            |slot: u16| self.entries.partition_point(|name| name.hash() >> SLOT_SHIFT < slot.into());
+        let first_of = |slot: u16| self.entries.count_below(u64::from(slot) << SLOT_SHIFT);
         first_of(slots.start)..first_of(slots.end)
     }
 
     pub(crate) fn remove_slots(&mut self, slots: SlotRange) {
         for rank in self.ranks_of(slots).rev() {
-            let (name, entry) = self.entries.remove_at(rank);
-            self.forget(&name, &entry);
+            if let Some(key) = self.entries.at(rank).map(|(key, _)| key.clone()) {
+                self.remove(&key);
+            }
         }
     }
 
@@ -185,7 +125,11 @@ impl Database {
     }
 
     /// The key that has been expired, or has had an expired field, for longest.
+    #[inline]
     pub(crate) fn first_expired(&self, now_ms: i64) -> Option<&Name> {
+        if self.deadlines.is_empty() && self.field_deadlines.is_empty() {
+            return None;
+        }
         self.first_deadline().filter(|(ms, _)| *ms < now_ms).map(|(_, key)| key)
     }
 
@@ -193,10 +137,10 @@ impl Database {
         self.deadlines.partition_point(|(ms, _)| *ms < now_ms)
     }
 
-    fn forget(&mut self, name: &Name, entry: &Entry) {
-        self.resized(name, entry.measure(name), Measure::default());
+    fn forget(&mut self, key: &[u8], entry: &Entry) {
+        self.resized(key, entry.measure(key), Measure::default());
         if let Some(ms) = entry.expires_ms() {
-            self.deadlines.remove(&(ms, name.clone()));
+            self.deadlines.remove(&(ms, Name::with_hash(key, entry.key_hash)));
         }
     }
 }

@@ -34,14 +34,7 @@ impl Drop for StopFlag {
 /// Whether a request runs a script, or belongs to a long one.
 pub(super) fn has_script(request: &Request) -> bool {
     let Request::Batch(batch) = request else { return matches!(request, Request::Script(_)) };
-    let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
-    while cursor.read(&mut args) {
-        let start = args.first().and_then(|name| name.get(..4)).unwrap_or_default();
-        if start.eq_ignore_ascii_case(b"eval") || start.eq_ignore_ascii_case(b"fcal") {
-            return true;
-        }
-    }
-    false
+    batch.commands.cursor().has_script()
 }
 
 /// Proposes a request that may be slow to apply. The time in which this replica applies entries does not count towards its timeout.

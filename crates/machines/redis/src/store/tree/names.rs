@@ -1,15 +1,10 @@
 //! Looks up names by interpolation search.
 //!
 //! Names sort by a uniform hash, so the hash says about where in a node a name is. A binary search would wait for five cache misses in a
-//! row in each node, which is most of the time of a `GET`.
-
-use std::hint::black_box;
+//! row in each node.
 
 use super::{Child, Iter, Node, Tree};
 use crate::store::blob::{Name, hash_of};
-
-/// How many names [`Tree::prefetch`] takes. A processor waits for about as many cache misses at once.
-const PREFETCH_MAX: usize = 16;
 
 /// One step of a scan: at least `count` pairs from `cursor` on, and the next cursor, which is 0 at the end.
 pub(crate) fn scan<V: Clone>(tree: &Tree<Name, V>, cursor: u64, count: usize) -> (u64, Iter<'_, Name, V>) {
@@ -23,59 +18,25 @@ pub(crate) fn scan<V: Clone>(tree: &Tree<Name, V>, cursor: u64, count: usize) ->
 
 impl<V: Clone> Tree<Name, V> {
     pub(crate) fn find_name(&self, bytes: &[u8]) -> Option<&V> {
-        self.find_hashed(bytes, hash_of(bytes))
-    }
-
-    pub(crate) fn find_hashed(&self, bytes: &[u8], hash: u32) -> Option<&V> {
-        let (leaf, found) = self.descend(bytes, hash, |_| {});
+        let (leaf, found) = self.descend(bytes, |_| {});
         found.ok().map(|at| &leaf[at].1)
     }
 
     /// The rank of a name, or the rank at which it would be inserted.
     pub(crate) fn search_name(&self, bytes: &[u8]) -> Result<usize, usize> {
-        self.search_hashed(bytes, hash_of(bytes))
-    }
-
-    pub(crate) fn search_hashed(&self, bytes: &[u8], hash: u32) -> Result<usize, usize> {
         let mut before = 0;
-        let (_, found) = self
-            .descend(bytes, hash, |skipped| before += skipped.iter().map(|child| child.len).sum::<usize>());
+        let (_, found) =
+            self.descend(bytes, |skipped| before += skipped.iter().map(|child| child.len).sum::<usize>());
         found.map(|at| before + at).map_err(|at| before + at)
-    }
-
-    /// Brings the places of these hashes into the processor's cache. It goes down one level at a time for all of them, so that their
-    /// cache misses overlap. It has no effect but on time.
-    pub(crate) fn prefetch(&self, hashes: impl Iterator<Item = u32>) {
-        let mut paths = [(&*self.root, Probe::new(b"", 0)); PREFETCH_MAX];
-        let mut count = 0;
-        for ((_, probe), hash) in paths.iter_mut().zip(hashes) {
-            probe.hash = hash;
-            count += 1;
-        }
-        let paths = &mut paths[..count];
-        while let Some((Node::Branch(_), _)) = paths.first() {
-            for (node, probe) in paths.iter_mut() {
-                if let Node::Branch(children) = node {
-                    *node = &children[probe.enter(children)].node;
-                }
-            }
-            for (node, probe) in paths.iter() {
-                match node {
-                    Node::Branch(children) => probe.touch(children, |child| &child.first),
-                    Node::Leaf(items) => probe.touch(items, |(name, _)| name),
-                }
-            }
-        }
     }
 
     /// The leaf for a name, and its place there. `skip` gets the children to the left of the path.
     fn descend(
         &self,
         bytes: &[u8],
-        hash: u32,
         mut skip: impl FnMut(&[Child<Name, V>]),
     ) -> (&[(Name, V)], Result<usize, usize>) {
-        let mut probe = Probe::new(bytes, hash);
+        let mut probe = Probe { bytes, hash: hash_of(bytes), low: 0, high: u32::MAX };
         let mut node = &*self.root;
         loop {
             match node {
@@ -104,10 +65,6 @@ struct Probe<'a> {
 }
 
 impl Probe<'_> {
-    fn new(bytes: &[u8], hash: u32) -> Probe<'_> {
-        Probe { bytes, hash, low: 0, high: u32::MAX }
-    }
-
     /// Chooses the child that would hold the name, and narrows the range to that child's.
     fn enter<V>(&mut self, children: &[Child<Name, V>]) -> usize {
         let at = self.count_up_to(children, |child| &child.first).saturating_sub(1);
@@ -121,14 +78,6 @@ impl Probe<'_> {
         let (offset, span) =
             (u64::from(self.hash.saturating_sub(self.low)), u64::from(self.high - self.low) + 1);
         (offset * len as u64 / span) as usize
-    }
-
-    /// Reads the items around the guess.
-    fn touch<T>(&self, items: &[T], name_of: impl Fn(&T) -> &Name) {
-        let guess = self.guess(items.len());
-        for place in [guess.saturating_sub(2), guess.saturating_sub(1), guess, guess + 1, guess + 2] {
-            black_box(matches!(name_of(&items[place.min(items.len() - 1)]), Name::Inline { .. }));
-        }
     }
 
     /// How many of `items` sort before the name or equal it.
@@ -158,7 +107,6 @@ mod tests {
             }
             for number in 0..len + 200 {
                 let bytes = name(number);
-                tree.prefetch([0, hash_of(&bytes), u32::MAX].into_iter());
                 assert_eq!(tree.search_name(&bytes), tree.search(|other| other.cmp(&Name::new(&bytes))));
                 assert_eq!(tree.find_name(&bytes), (number < len).then_some(&number));
             }

@@ -1,0 +1,64 @@
+//! What a database holds for one key.
+
+use std::num::NonZeroI64;
+
+use super::blob::heap_size;
+use super::size::Size;
+use super::value::Value;
+
+const KEY_SIZE: u64 = 80;
+const DEADLINE_SIZE: u64 = 44;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Entry {
+    pub(crate) value: Value,
+    expires_ms: Option<NonZeroI64>,
+    /// How recently or how often the key was used, depending on the eviction policy.
+    pub(crate) usage: u32,
+    /// Set by the key tree. It is here because it fits into the padding.
+    pub(super) key_hash: u32,
+}
+
+/// What a database sums up or indexes of an entry whose value can be edited.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Measure {
+    pub(crate) size: Size,
+    pub(super) field_deadline_ms: Option<i64>,
+}
+
+impl Entry {
+    pub(crate) fn new(value: Value, expires_ms: Option<i64>, usage: u32) -> Entry {
+        Entry { value, expires_ms: expires_ms.and_then(|ms| NonZeroI64::new(ms.max(1))), usage, key_hash: 0 }
+    }
+
+    /// The last millisecond in which the key exists.
+    pub(crate) fn expires_ms(&self) -> Option<i64> {
+        self.expires_ms.map(NonZeroI64::get)
+    }
+
+    pub(crate) fn is_expired(&self, now_ms: i64) -> bool {
+        self.expires_ms().is_some_and(|ms| ms < now_ms)
+    }
+
+    pub(crate) fn has_expired_field(&self, now_ms: i64) -> bool {
+        self.field_deadline_ms().is_some_and(|ms| ms < now_ms)
+    }
+
+    /// Its [unpacked](Size::unpacked) size.
+    pub(crate) fn size(&self, key: &[u8]) -> u64 {
+        self.measure(key).size.unpacked
+    }
+
+    pub(crate) fn measure(&self, key: &[u8]) -> Measure {
+        let (own, value) =
+            (KEY_SIZE + heap_size(key) + self.expires_ms.map_or(0, |_| DEADLINE_SIZE), self.value.size());
+        Measure {
+            size: Size { unpacked: own + value.unpacked, resident: own + value.resident },
+            field_deadline_ms: self.field_deadline_ms(),
+        }
+    }
+
+    fn field_deadline_ms(&self) -> Option<i64> {
+        if let Value::Hash(hash) = &self.value { hash.first_deadline().map(|(ms, _)| *ms) } else { None }
+    }
+}

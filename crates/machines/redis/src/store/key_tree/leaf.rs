@@ -1,0 +1,158 @@
+//! A leaf of the key tree: unsorted slots, and a sorted index of two bytes for each.
+//!
+//! The slots come in chunks of one size. An array that grows would leave a hole in each of the allocator's size classes.
+
+use crate::store::blob::Blob;
+use crate::store::entry::Entry;
+
+/// A leaf is split when it has this many keys.
+pub(super) const LEAF_MAX: usize = 56;
+
+const CHUNK_LEN: usize = 4;
+const SLOT_BITS: u32 = 6;
+const SLOT_MASK: u16 = (1 << SLOT_BITS) - 1;
+
+/// An unused place of the index. It sorts after every tag.
+const UNUSED: u16 = u16::MAX;
+const TAG_MAX: u32 = (UNUSED >> SLOT_BITS) as u32 - 1;
+
+pub(super) type Pair = (Blob, Entry);
+
+// A slot is one cache line, and a leaf with its reference counts is four.
+const _: () = assert!(size_of::<Option<Pair>>() <= 64 && size_of::<Leaf>() <= 240);
+
+#[derive(Clone, Debug)]
+pub(super) struct Leaf {
+    /// For each key, in order: its [tag](Self::tag_of), and in the low bits its slot.
+    index: [u16; LEAF_MAX],
+    /// The first `len` slots are in use.
+    chunks: [Option<Box<[Option<Pair>; CHUNK_LEN]>>; LEAF_MAX / CHUNK_LEN],
+    len: usize,
+    /// The hash whose tag is 0.
+    base: u32,
+    /// Tags for each 2³² hashes.
+    scale: u32,
+}
+
+impl Leaf {
+    /// `pairs` must be sorted.
+    pub(super) fn of(pairs: Vec<Pair>) -> Leaf {
+        let low = pairs.first().map_or(0, |(_, entry)| entry.key_hash);
+        let high = pairs.last().map_or(u32::MAX, |(_, entry)| entry.key_hash);
+        let margin = (high - low) / 16;
+        let base = low.saturating_sub(margin);
+        let span = u64::from(high.saturating_add(margin) - base) + 1;
+        let scale = u32::try_from((u64::from(TAG_MAX) << 32) / span).unwrap_or(u32::MAX);
+        let mut leaf = Leaf { index: [UNUSED; LEAF_MAX], chunks: Default::default(), len: 0, base, scale };
+        pairs.into_iter().for_each(|pair| leaf.insert(leaf.len, pair));
+        leaf
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// The rank of a key, or the rank at which it would be inserted.
+    #[inline]
+    pub(super) fn search(&self, hash: u32, key: &[u8]) -> Result<usize, usize> {
+        let tag = self.tag_of(hash);
+        let mut rank = self.count_below(tag);
+        while self.has_tag(rank, tag) {
+            let (other, entry) = self.at(rank);
+            match entry.key_hash.cmp(&hash).then_with(|| (**other).cmp(key)) {
+                std::cmp::Ordering::Less => rank += 1,
+                std::cmp::Ordering::Equal => return Ok(rank),
+                std::cmp::Ordering::Greater => break,
+            }
+        }
+        Err(rank)
+    }
+
+    #[inline]
+    pub(super) fn at(&self, rank: usize) -> &Pair {
+        self.slot(self.slot_of(rank)).as_ref().expect("the index names used slots")
+    }
+
+    #[inline]
+    pub(super) fn entry_mut(&mut self, rank: usize) -> &mut Entry {
+        &mut self.slot_mut(self.slot_of(rank)).as_mut().expect("the index names used slots").1
+    }
+
+    pub(super) fn insert(&mut self, rank: usize, pair: Pair) {
+        self.index.copy_within(rank..self.len, rank + 1);
+        self.index[rank] = self.tag_of(pair.1.key_hash) | self.len as u16;
+        *self.slot_mut(self.len) = Some(pair);
+        self.len += 1;
+    }
+
+    /// The last slot moves into the gap.
+    pub(super) fn remove(&mut self, rank: usize) -> Entry {
+        let (gap, last) = (self.slot_of(rank), self.len - 1);
+        self.index.copy_within(rank + 1..self.len, rank);
+        (self.index[last], self.len) = (UNUSED, last);
+        let mut pair = self.slot_mut(last).take();
+        if let Some(moved) = (0..last).find(|rank| self.slot_of(*rank) == last) {
+            self.index[moved] = (self.index[moved] & !SLOT_MASK) | gap as u16;
+            std::mem::swap(self.slot_mut(gap), &mut pair);
+        }
+        if last.is_multiple_of(CHUNK_LEN) {
+            self.chunks[last / CHUNK_LEN] = None;
+        }
+        pair.expect("the index names used slots").1
+    }
+
+    /// Empties it, and returns the keys in order.
+    pub(super) fn take_all(&mut self) -> Vec<Pair> {
+        let mut pairs = Vec::with_capacity(self.len);
+        pairs.extend((0..self.len).filter_map(|rank| self.slot_mut(self.slot_of(rank)).take()));
+        *self = Leaf::of(Vec::new());
+        pairs
+    }
+
+    /// Reads from each of its cache lines. The result means nothing.
+    #[inline]
+    pub(super) fn touch(&self) -> usize {
+        usize::from(self.index[8] ^ self.index[40])
+            ^ usize::from(self.chunks[0].is_some() ^ self.chunks[8].is_some())
+    }
+
+    /// The slot that a key with this hash probably has, or would get. It is not read.
+    #[inline]
+    pub(super) fn likely_slot(&self, hash: u32) -> &Option<Pair> {
+        let tag = self.tag_of(hash);
+        let rank = self.count_below(tag);
+        self.slot(if self.has_tag(rank, tag) { self.slot_of(rank) } else { self.len })
+    }
+
+    /// A hash's place in the range that the leaf had when it was made. A higher hash never has a lower tag.
+    #[inline]
+    fn tag_of(&self, hash: u32) -> u16 {
+        let tag = (u64::from(hash.saturating_sub(self.base)) * u64::from(self.scale)) >> 32;
+        (tag.min(TAG_MAX.into()) as u16) << SLOT_BITS
+    }
+
+    #[inline]
+    fn has_tag(&self, rank: usize, tag: u16) -> bool {
+        self.index[rank] & !SLOT_MASK == tag
+    }
+
+    #[inline]
+    fn count_below(&self, tag: u16) -> usize {
+        self.index.iter().map(|other| u16::from(*other < tag)).fold(0, u16::wrapping_add).into()
+    }
+
+    #[inline]
+    fn slot_of(&self, rank: usize) -> usize {
+        (self.index[rank] & SLOT_MASK).into()
+    }
+
+    #[inline]
+    fn slot(&self, slot: usize) -> &Option<Pair> {
+        self.chunks[slot / CHUNK_LEN].as_ref().map_or(&None, |chunk| &chunk[slot % CHUNK_LEN])
+    }
+
+    #[inline]
+    fn slot_mut(&mut self, slot: usize) -> &mut Option<Pair> {
+        &mut self.chunks[slot / CHUNK_LEN].get_or_insert_default()[slot % CHUNK_LEN]
+    }
+}
