@@ -44,6 +44,9 @@ pub struct Config {
     /// Lease reads, and how far from true the rate of each replica's clock may be, in parts per million; `None` turns
     /// them off. The same at every replica: who does not keep promises must not be counted on.
     pub lease_drift_ppm: Option<u64>,
+    /// The leader's lease also serves reads at followers. A follower does not say which level it wants, so this is only for groups
+    /// whose linearizable reads are all lease reads.
+    pub lease_serves_followers: bool,
     /// A group that had nothing to do for this long falls silent; `None` for never. The same at every replica.
     pub quiesce_after: Option<Duration>,
     /// A leader that trusts its peers stamps entries with its clock even if that is behind earlier entries. State machines keep their
@@ -88,6 +91,7 @@ impl Config {
             retained_bytes: 64 * MIB,
             chunks_inflight_max: 4,
             lease_drift_ppm: None,
+            lease_serves_followers: false,
             quiesce_after: None,
             stamps_may_go_back: false,
             priority: 1,

@@ -64,6 +64,8 @@ types::bank! {
     "R13" KeepsLeaseOnTransfer,
     /// Leases are counted in clocks that nobody compares.
     "R13" TrustsClocks,
+    /// A leader gives followers a read index without a round after its lease has ended.
+    "R13" AnswersFollowersWithoutLease,
     /// The configuration in force is the latest committed one instead of the latest in the log (etcd #7280 and
     /// #11284, where it is the latest applied one).
     "R3" ChangesLate,

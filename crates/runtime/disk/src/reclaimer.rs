@@ -6,35 +6,30 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::sync::OnceLock;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Duration;
+
+use crate::OnDemandThread;
 
 /// What is freed at a time, and the pause after it, in which the disk can do something else.
 const STEP_BYTES: u64 = 4 << 20;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Takes files without names. Its thread begins with the first of them.
-#[derive(Debug, Default)]
-pub(crate) struct Reclaimer(OnceLock<Sender<File>>);
+/// Takes files without names.
+#[derive(Debug)]
+pub(crate) struct Reclaimer(OnDemandThread<File>);
 
-impl Reclaimer {
-    /// `file` must be open for writing. If there is no thread for it, its space is free when this returns.
-    pub(crate) fn take(&self, file: File) {
-        let thread = self.0.get_or_init(|| {
-            let (sender, files) = channel();
-            thread::Builder::new().name("disk-space".into()).spawn(move || free(files)).ok();
-            sender
-        });
-        thread.send(file).ok();
+impl Default for Reclaimer {
+    fn default() -> Reclaimer {
+        // What cannot be done in steps is done by the system, when the file is closed.
+        Reclaimer(OnDemandThread::new("disk-space", |file, _| drop(shrink(&file))))
     }
 }
 
-fn free(files: Receiver<File>) {
-    for file in files {
-        // What cannot be done in steps is done by the system, when the file is closed.
-        shrink(&file).ok();
+impl Reclaimer {
+    /// `file` must be open for writing.
+    pub(crate) fn take(&self, file: File) {
+        self.0.post(file);
     }
 }
 

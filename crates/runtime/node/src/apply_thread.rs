@@ -15,11 +15,10 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::mpsc::SyncSender;
 use std::time::{Duration, Instant};
 
 use consensus::{CommittedEntry, Entry, EntryKind, FaultModel};
-use disk::StateEngine;
+use disk::{OnDemandThread, StateEngine};
 use spans::WriteTiming;
 use state_machine::{
     Applier, Content, Executed, Fatal, LeaderTimers, Outcome, StateMachine, is_unknown_entry,
@@ -79,7 +78,7 @@ pub(crate) struct ApplyStart {
 pub(crate) struct Audits {
     /// At the slots that are multiples of this.
     pub(crate) every: u64,
-    pub(crate) to: SyncSender<Checkpoint>,
+    pub(crate) to: OnDemandThread<Checkpoint>,
 }
 
 /// Consecutive entries that wait to be applied together.
@@ -177,7 +176,7 @@ impl<B: Binding> ApplyThread<B> {
         self.apply_group()?;
         let state = self.applier.checkpoint().map_err(|error| self.failed(&error))?.boxed();
         if let Some(audits) = &self.node.audits {
-            audits.to.try_send(state).ok(); // or it is busy with an earlier one
+            audits.to.post(state);
         }
         Ok(())
     }

@@ -29,7 +29,7 @@ use types::{NodeId, Slot};
 use crate::digests::found_by;
 use crate::errors::NodeError;
 use crate::inputs::{StatePort, WriteReply};
-use crate::shared::Shared;
+use crate::shared::{PanicGuard, Shared};
 use crate::state_store::Checkpoint;
 
 /// The question for [`Digests`](crate::digests::Digests); no question to a machine's timers begins with this.
@@ -54,7 +54,6 @@ const TABLES_PER_DOUBLING: usize = 256;
 
 /// The audit thread.
 pub(crate) struct Auditor {
-    pub(crate) inbox: Receiver<Checkpoint>,
     pub(crate) bytes_per_second: u64,
     pub(crate) shared: Arc<Shared>,
     pub(crate) peers: Arc<Peers>,
@@ -84,29 +83,30 @@ enum Verdict {
 }
 
 impl Auditor {
-    /// Works until nobody is left who could hand it anything.
-    pub(crate) fn run(self) {
-        let mut open: Option<(Slot, u128, u32)> = None;
-        loop {
-            match self.inbox.recv_timeout(COMPARE_EVERY) {
-                Ok(state) => match self.digest(&state) {
-                    Some((slot, digest)) => open = Some((slot, digest, COMPARISONS)),
-                    None => return,
-                },
-                Err(RecvTimeoutError::Timeout) => {}
-                Err(RecvTimeoutError::Disconnected) => return,
-            }
-            open = open.and_then(|(slot, digest, left)| self.compare(slot, digest, left));
+    /// Audits `first`, and the states that arrive meanwhile, until nothing is left to compare.
+    pub(crate) fn run(&self, first: Checkpoint, inbox: &Receiver<Checkpoint>) {
+        let _guard = PanicGuard::new("audit", self.shared.clone());
+        let begin = |state| {
+            let newest = inbox.try_iter().last().unwrap_or(state);
+            self.digest(&newest, inbox).map(|(slot, digest)| (slot, digest, COMPARISONS))
+        };
+        let mut open = begin(first);
+        while let Some(undecided) = open.and_then(|(slot, digest, left)| self.compare(slot, digest, left)) {
+            open = match inbox.recv_timeout(COMPARE_EVERY) {
+                Ok(state) => begin(state),
+                Err(RecvTimeoutError::Timeout) => Some(undecided),
+                Err(RecvTimeoutError::Disconnected) => None,
+            };
         }
     }
 
     /// `None` if the node ends, or has to.
-    fn digest(&self, state: &Checkpoint) -> Option<(Slot, u128)> {
+    fn digest(&self, state: &Checkpoint, inbox: &Receiver<Checkpoint>) -> Option<(Slot, u128)> {
         let (mut piece, mut goes_on) = (0, true);
         let digest = state.digest(|bytes| {
             piece += bytes;
             if piece >= PIECE_BYTES {
-                goes_on = self.rest(std::mem::take(&mut piece));
+                goes_on = self.rest(std::mem::take(&mut piece), inbox);
             }
             goes_on
         });
@@ -128,11 +128,11 @@ impl Auditor {
     }
 
     /// Waits as long as reading `bytes` should take. Returns whether to go on.
-    fn rest(&self, bytes: u64) -> bool {
+    fn rest(&self, bytes: u64, inbox: &Receiver<Checkpoint>) -> bool {
         let replaced = self.shared.store.engine().map_or(0, StateEngine::replaced_tables);
         let until = Instant::now() + pause(bytes, self.bytes_per_second, replaced);
         while Instant::now() < until {
-            if matches!(self.inbox.try_recv(), Err(TryRecvError::Disconnected)) {
+            if matches!(inbox.try_recv(), Err(TryRecvError::Disconnected)) {
                 return false;
             }
             std::thread::sleep(

@@ -13,21 +13,18 @@
 //! at a clean stop. The log is not cut for them, so one that cannot be written is only a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use consensus::{Event, Request, TransferId};
-use disk::is_damage;
+use disk::{OnDemandThread, is_damage};
 use state_machine::{Applier, Fatal, InstallError, StagedChunks, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
 use crate::checkpoint_file::CheckpointFile;
 use crate::errors::NodeError;
 use crate::inputs::StatePort;
-use crate::mailbox::Mailbox;
 use crate::shared::Shared;
 use crate::staging::{StageError, Staged};
 use crate::state_store::{Checkpoint, StateStore};
@@ -37,8 +34,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The apply thread's side.
 pub(crate) struct Checkpoints {
-    helper: Arc<Mailbox<Job>>,
-    thread: Option<JoinHandle<()>>,
+    helper: OnDemandThread<Job>,
     /// A checkpoint that is due once this slot is applied.
     due: Option<Slot>,
     /// Transfers that have their view.
@@ -82,28 +78,21 @@ pub(crate) enum CheckpointFailure {
 }
 
 impl Checkpoints {
-    /// Starts the helper thread.
-    ///
-    /// # Errors
-    /// If the system gives no thread.
-    pub(crate) fn start(
+    pub(crate) fn new(
         staged: Staged,
         core: Arc<dyn StatePort>,
         shared: Arc<Shared>,
         path: String,
-    ) -> io::Result<Checkpoints> {
-        let helper = Arc::new(Mailbox::new(0, 0));
-        let worker = Helper {
-            inbox: helper.clone(),
+    ) -> Checkpoints {
+        let mut helper = Helper {
+            has_failed: false,
             writers: BTreeMap::new(),
             core: core.clone(),
             shared: shared.clone(),
             path,
         };
-        let thread = std::thread::Builder::new().name("checkpoints".into()).spawn(move || worker.run())?;
-        Ok(Checkpoints {
-            helper,
-            thread: Some(thread),
+        Checkpoints {
+            helper: OnDemandThread::new("checkpoints", move |job, _| helper.run(job)),
             due: None,
             open: BTreeSet::new(),
             staged,
@@ -111,16 +100,12 @@ impl Checkpoints {
             log_bytes: 0,
             shared,
             core,
-        })
+        }
     }
 
     /// Ends the helper thread.
     pub(crate) fn stop(&mut self) {
-        self.helper.close();
-        if let Some(thread) = self.thread.take() {
-            // A panic there has been printed, and nothing is left that needed the thread.
-            thread.join().ok();
-        }
+        self.helper.stop();
         self.shared.member_version.set_replica(self.shared.cluster_id(), None);
     }
 
@@ -259,7 +244,7 @@ impl Checkpoints {
 
 /// The helper thread's state.
 struct Helper {
-    inbox: Arc<Mailbox<Job>>,
+    has_failed: bool,
     writers: BTreeMap<TransferId, Checkpoint>,
     core: Arc<dyn StatePort>,
     shared: Arc<Shared>,
@@ -267,15 +252,12 @@ struct Helper {
 }
 
 impl Helper {
-    fn run(mut self) {
-        let mut jobs = Vec::new();
-        while self.inbox.take(&mut jobs, None) {
-            for job in jobs.drain(..) {
-                if let Err(error) = self.job(job) {
-                    self.shared.fail(NodeError::State { path: self.path.clone(), reason: error.to_string() });
-                    return;
-                }
-            }
+    fn run(&mut self, job: Job) {
+        if !self.has_failed
+            && let Err(error) = self.job(job)
+        {
+            self.has_failed = true;
+            self.shared.fail(NodeError::State { path: self.path.clone(), reason: error.to_string() });
         }
     }
 

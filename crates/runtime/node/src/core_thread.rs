@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A sender that finds the thread asleep runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
-//! batch ([`crate::write_batcher`]).
+//! batch ([`crate::write_batcher`], [`crate::group_commit`]).
 //!
 //! - T1  The core sees nothing but `Input`s, the clocks and its seed.
 //! - T2  A batch's ungated outputs leave first: to the apply thread, because clients wait for that, and to peers. Then the disk
@@ -46,6 +46,7 @@ use self::requests::Write;
 use self::waiting_log::WaitingLog;
 use crate::combining_lock::{CombiningLock, Worker};
 use crate::driven::Driven;
+use crate::group_commit::GroupCommit;
 use crate::inline_apply::InlineCheck;
 use crate::inputs::{
     AppliedReport, ApplyInput, CommandOutcome, CoreInput, DiskInput, Mailboxes, OwnOutcome, WriteReply,
@@ -64,6 +65,10 @@ pub(crate) struct CoreThread<P: Driven> {
     submitter: Submitter,
     /// Clients' writes that the submitter does not have yet.
     write_batcher: WriteBatcher<Write>,
+    group_commit: GroupCommit,
+    /// Followers' writes that the core does not have yet.
+    forwarded: Vec<Input<P>>,
+    held_reads: Vec<(Time, Duration, ReadReply)>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
     /// Events that wait for a write.
@@ -146,6 +151,9 @@ impl<P: Driven> CoreThread<P> {
             heartbeat_interval: start.heartbeat_interval,
             submitter: start.submitter,
             write_batcher: WriteBatcher::default(),
+            group_commit: GroupCommit::default(),
+            forwarded: Vec::new(),
+            held_reads: Vec::new(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
             gated: GateQueue::default(),
@@ -211,6 +219,10 @@ impl<P: Driven> CoreThread<P> {
     fn input(&mut self, now: Now, input: CoreInput<P>) {
         match input {
             CoreInput::Recv { from, message } => self.step(now, Input::Recv { from, message }),
+            CoreInput::Forwarded { from, message, bytes } => {
+                self.group_commit.add(bytes);
+                self.forwarded.push(Input::Recv { from, message });
+            }
             CoreInput::Client(input) => self.client(now, input),
             CoreInput::Asked(ask) => self.question(now, ask),
             CoreInput::Durable { upto } => self.on_durable(now, upto),
@@ -297,9 +309,8 @@ impl<P: Driven> CoreThread<P> {
     fn settle(&mut self, now: Now) {
         loop {
             self.abandon_timer_writes();
-            for write in self.write_batcher.due(now.mono, self.waiters.writes()) {
-                write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);
-            }
+            self.release_writes(now);
+            self.release_reads(now);
             if !self.restart_gate.is_open() {
                 self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
             }
@@ -307,12 +318,14 @@ impl<P: Driven> CoreThread<P> {
                 self.step(now, Input::Request(request));
             }
             self.core.flush(now, &mut self.out);
+            self.note_appended(now);
             if self.lease_reads {
                 // Before anything leaves: see `ReadLease`.
                 self.shared.read_lease.publish(self.core.lease_until(now), self.core.status().committed);
             }
             self.dispatch(now);
             self.finish_outcomes(now);
+            self.release_reads(now);
             if !self.submitter.has_due() {
                 break;
             }
@@ -468,7 +481,8 @@ impl<P: Driven> Worker for CoreThread<P> {
         let all = [
             self.core.deadline(),
             self.submitter.deadline(),
-            self.write_batcher.deadline(),
+            self.writes_deadline(),
+            self.held_reads.first().map(|it| it.0),
             self.publish_at,
             self.restart_gate.deadline(),
             placed,

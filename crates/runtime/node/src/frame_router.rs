@@ -62,12 +62,17 @@ impl<P: Driven> Deliver for FrameRouter<P> {
         bytes: u64,
     ) -> Result<(), FrameError> {
         let mut inputs = Vec::with_capacity(frames.len());
+        let is_leading = self.shared.is_leading();
         for frame in frames.drain(..) {
             match frame {
                 Frame::Protocol(message) => {
+                    let bytes = message.len();
                     // Signatures are checked here, beside the core's thread. A Byzantine member is no reason to hang up on its link.
                     let message = P::verify(&self.config, from, P::Message::from_bytes(message)?);
-                    inputs.extend(message.map(|message| CoreInput::Recv { from, message }));
+                    inputs.extend(message.map(|message| match (lane, is_leading) {
+                        (Lane::Bulk, true) => CoreInput::Forwarded { from, message, bytes },
+                        _ => CoreInput::Recv { from, message },
+                    }));
                 }
                 Frame::Question { id, body } if body == audit::QUESTION || body == audit::LAST_QUESTION => {
                     if body == audit::LAST_QUESTION {
@@ -101,7 +106,7 @@ impl<P: Driven> Deliver for FrameRouter<P> {
             }
         }
         if !inputs.is_empty() {
-            let budget = match (lane, self.shared.is_leading()) {
+            let budget = match (lane, is_leading) {
                 // Mostly for its disk.
                 (Lane::Bulk, false) => BlockingBudget::Long,
                 // Acknowledgements, which clients wait for.

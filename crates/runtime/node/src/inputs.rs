@@ -29,6 +29,8 @@ use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 pub(crate) enum CoreInput<P: Consensus> {
     /// A peer's message.
     Recv { from: NodeId, message: P::Message },
+    /// A message of so many bytes on the bulk lane to a leader: as a rule, a follower's writes.
+    Forwarded { from: NodeId, message: P::Message, bytes: usize },
     /// A client's request.
     Client(ClientInput),
     /// A peer has a question for the leader's timers.
@@ -219,7 +221,10 @@ impl<P: Consensus> Mailboxes<P> {
         match budget {
             BlockingBudget::Short => {}
             BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
-            // Not `||`: both have their turn.
+            // Not `||`: both have their turn. Applying comes first, or this member's clients would wait for the sync of later entries.
+            BlockingBudget::Long if crate::group_commit::tuning(2, 1) == 1 => {
+                while self.apply.dispatch(budget) | self.disk.dispatch(budget) {}
+            }
             BlockingBudget::Long => while self.disk.dispatch(budget) | self.apply.dispatch(budget) {},
         }
     }

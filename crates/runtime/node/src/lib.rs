@@ -29,6 +29,7 @@ mod disk_thread;
 mod driven;
 mod errors;
 mod frame_router;
+mod group_commit;
 mod handle;
 mod identify;
 mod inline_apply;

@@ -189,6 +189,7 @@ impl<T> Mailbox<T> {
 
     /// Waits until there is something or `deadline` has passed, then moves everything into `items`, which must
     /// be empty. Returns `false` once the inbox is closed and empty.
+    #[cfg(test)]
     pub(crate) fn take(&self, items: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let inner = self.sleep(deadline);
         self.hand_out(inner, items)

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use consensus::{FaultModel, Keys, Lane, Membership, Out, ReadLevel, Role, Submitter, SubmitterConfig};
 use consensus_dispatch::dispatch;
-use disk::KeyedLog;
+use disk::{KeyedLog, OnDemandThread};
 use state_machine::{LEASE_DRIFT_PPM, Version};
 use storage::Disk;
 use tokio::sync::oneshot;
@@ -230,7 +230,10 @@ fn launch<P: Driven>(
     }
 
     let session = SessionId::of(id, rand::random());
-    let submitter = Submitter::new(session, SubmitterConfig::default());
+    let submitter = Submitter::new(
+        session,
+        SubmitterConfig { proposals_max: crate::group_commit::tuning(3, 4), ..SubmitterConfig::default() },
+    );
     let core_thread = CoreThread::new(CoreStart {
         core,
         out,
@@ -251,11 +254,8 @@ fn launch<P: Driven>(
 
     let core_lock = CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared);
     let mut threads = Threads { shared: shared.clone(), stages: Vec::new() };
-    let checkpoints = Checkpoints::start(staged, mailboxes.core.clone(), shared.clone(), state_path.clone())
-        .map_err(|source| StartError::System { what: "a thread", source })?;
-    let (to_audit, inbox) = std::sync::mpsc::sync_channel(1);
+    let checkpoints = Checkpoints::new(staged, mailboxes.core.clone(), shared.clone(), state_path.clone());
     let auditor = Auditor {
-        inbox,
         bytes_per_second: config.scrub_bytes_per_second,
         shared: shared.clone(),
         peers: peers.clone(),
@@ -264,7 +264,8 @@ fn launch<P: Driven>(
         core: mailboxes.core.clone(),
         path: state_path.clone(),
     };
-    let audits = Audits { every: config.audit_entries, to: to_audit };
+    let auditor = OnDemandThread::new("audit", move |state, inbox| auditor.run(state, inbox));
+    let audits = Audits { every: config.audit_entries, to: auditor.clone() };
     let apply_body = (state.apply_thread)(ApplyStart {
         checkpoints,
         session,
@@ -275,9 +276,8 @@ fn launch<P: Driven>(
         audits: (config.scrub_bytes_per_second > 0).then_some(audits),
         path: state_path,
     });
-    // It ends when the apply thread has.
-    threads.stage(Box::new(|| ()), [("audit", Box::new(|| auditor.run()) as Body)])?;
     // The last stage to end is started first.
+    threads.stage(Box::new(move || auditor.stop()), [])?;
     threads.stage(closer(&mailboxes.apply), [("apply", apply_body)])?;
     let outbox = Outbox::new(peers.clone());
     let disk_body = match log {
@@ -325,7 +325,10 @@ fn launch<P: Driven>(
     });
 
     let port: Arc<dyn ClientPort> = mailboxes.core.clone();
-    if let Some(rebuilder) = &rebuilder {
+    // A machine in memory has no tables to watch.
+    let needs_monitor =
+        shared.store.engine().is_some() || shared.metrics.state_rebuilding.load(Ordering::Relaxed);
+    if needs_monitor && let Some(rebuilder) = &rebuilder {
         let (monitor, stop) = Monitor::new(config, rebuilder.clone(), shared.clone(), port.clone());
         threads.stage(Box::new(stop), [("state-monitor", Box::new(|| monitor.run()) as Body)])?;
     }
@@ -345,6 +348,7 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.election_timeout = config.election_timeout;
     core.priority = config.leader_priority;
     core.lease_drift_ppm = config.lease_reads.then_some(LEASE_DRIFT_PPM);
+    core.lease_serves_followers = config.lease_reads;
     core.stamps_may_go_back = true;
     core.quiesce_after = config.quiesce_after;
     core.checkpoint_entries = config.checkpoint_entries;

@@ -12,6 +12,7 @@ mod frame;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod link;
+mod link_threads;
 mod listen;
 mod member_context;
 mod outbox;

@@ -20,7 +20,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use consensus_dispatch::ProtocolNumber;
 use os::Wakeup;
-use rustix::event::{PollFd, PollFlags, poll};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use tls::rustls::Connection;
 use types::NodeId;
 
@@ -113,6 +113,9 @@ pub(crate) const VERDICT_TIMEOUT: Duration = Duration::from_secs(2);
 /// `PAUSE_MAX`, where TCP's own retransmission timer would have backed off to minutes.
 const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// A connected link gives its thread up after this long without a backlog.
+const IDLE_AFTER: Timespec = Timespec { tv_sec: 0, tv_nsec: 500_000_000 };
+
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
@@ -181,18 +184,35 @@ impl Link {
         self.wake.wake();
     }
 
-    /// Dials, keeps the connection, and dials again, until [`stop`](Link::stop).
-    pub(crate) fn run(&self, events: &dyn LinkEvents) {
+    /// Serves `stream`, and dials whenever there is no connection. Returns the connection once it is idle, to be passed in again when
+    /// its [`poll_fds`](Link::poll_fds) are ready; `None` after [`stop`](Link::stop).
+    pub(crate) fn run(
+        &self,
+        mut stream: Option<Arc<TcpStream>>,
+        events: &dyn LinkEvents,
+    ) -> Option<Arc<TcpStream>> {
+        loop {
+            let stream = stream.take().or_else(|| self.connect(events))?;
+            if self.serve_until_idle(&stream) {
+                return Some(stream);
+            }
+            self.disconnected();
+            events.lost(self.hello.to);
+        }
+    }
+
+    /// The socket, and the descriptor by which senders ask for the link's thread.
+    pub(crate) fn poll_fds<'a>(&'a self, stream: &'a TcpStream, interest: PollFlags) -> [PollFd<'a>; 2] {
+        [PollFd::new(stream, interest), PollFd::new(&self.wake, PollFlags::IN)]
+    }
+
+    /// Dials until it succeeds, or until [`stop`](Link::stop).
+    fn connect(&self, events: &dyn LinkEvents) -> Option<Arc<TcpStream>> {
         let mut pause = PAUSE_MIN;
         let mut logged = String::new();
         while !self.lock().stopping {
             match self.dial() {
-                Ok((stream, seal)) => {
-                    logged.clear();
-                    pause = PAUSE_MIN;
-                    self.keep(Arc::new(stream), seal);
-                    events.lost(self.hello.to);
-                }
+                Ok(dialed) => return self.connected(dialed),
                 Err(error) => {
                     self.log_once(&error, &mut logged);
                     if matches!(error, DialError::Removed { .. }) {
@@ -203,6 +223,7 @@ impl Link {
                 }
             }
         }
+        None
     }
 
     /// One line for every new reason, not one for every attempt. A peer that is merely down is no news here.
@@ -280,18 +301,17 @@ impl Link {
         Ok((stream, seal))
     }
 
-    /// Serves a connection until it ends.
-    fn keep(&self, stream: Arc<TcpStream>, seal: Option<Box<Connection>>) {
-        {
-            let mut state = self.lock();
-            if state.stopping {
-                return;
-            }
-            state.stream = Some(stream.clone());
-            state.seal = seal;
+    fn connected(&self, (stream, seal): Dialed) -> Option<Arc<TcpStream>> {
+        let mut state = self.lock();
+        if state.stopping {
+            return None;
         }
+        (state.stream, state.seal) = (Some(Arc::new(stream)), seal);
         self.counters.lanes_connected.add(1);
-        while self.serve(&stream) {}
+        state.stream.clone()
+    }
+
+    fn disconnected(&self) {
         self.counters.lanes_connected.subtract(1);
         self.counters.lanes_lost.add(1);
         let mut state = self.lock();
@@ -304,22 +324,27 @@ impl Link {
         self.count_lost(lost);
     }
 
-    /// Waits until there is something to do for the connection, and does it. Returns whether it goes on.
-    fn serve(&self, stream: &Arc<TcpStream>) -> bool {
-        let mut interest = PollFlags::IN;
-        {
-            let state = self.lock();
-            // A failed write by a sender, or `stop`, has taken the stream away.
-            if state.stream.is_none() {
-                return false;
+    /// Returns `false` if the connection ends first.
+    fn serve_until_idle(&self, stream: &TcpStream) -> bool {
+        loop {
+            let (interest, timeout) = match &*self.lock() {
+                // A failed write by a sender, or `stop`, has taken the stream away.
+                State { stream: None, .. } => return false,
+                state if state.is_idle() => (PollFlags::IN, Some(&IDLE_AFTER)),
+                _ => (PollFlags::IN | PollFlags::OUT, None),
+            };
+            let mut fds = self.poll_fds(stream, interest);
+            match poll(&mut fds, timeout) {
+                Ok(0) => return true,
+                Ok(_) if self.serve(stream, fds[0].revents(), fds[1].revents()) => {}
+                Err(rustix::io::Errno::INTR) => {}
+                Ok(_) | Err(_) => return false,
             }
-            interest.set(PollFlags::OUT, !state.is_idle());
         }
-        let mut fds = [PollFd::new(stream.as_ref(), interest), PollFd::new(&self.wake, PollFlags::IN)];
-        if let Err(error) = poll(&mut fds, None) {
-            return error == rustix::io::Errno::INTR;
-        }
-        let (socket, wake) = (fds[0].revents(), fds[1].revents());
+    }
+
+    /// Acts on what `poll` has reported. Returns whether the connection goes on.
+    fn serve(&self, stream: &TcpStream, socket: PollFlags, wake: PollFlags) -> bool {
         if !wake.is_empty() {
             self.wake.clear();
         }
@@ -363,7 +388,7 @@ impl Link {
     }
 
     fn sleep(&self, pause: Duration) {
-        let timeout = rustix::event::Timespec { tv_sec: 0, tv_nsec: pause.subsec_nanos().into() };
+        let timeout = Timespec { tv_sec: 0, tv_nsec: pause.subsec_nanos().into() };
         let mut fds = [PollFd::new(&self.wake, PollFlags::IN)];
         // Woken early or interrupted: dialing early is harmless.
         if poll(&mut fds, Some(&timeout)).is_ok_and(|ready| ready > 0) {

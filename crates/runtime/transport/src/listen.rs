@@ -14,7 +14,7 @@ use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::BytesMut;
 use consensus::Lane;
@@ -113,6 +113,9 @@ const READ_BYTES: usize = 256 << 10;
 
 /// Bytes that are delivered at a time.
 const DELIVERY_BYTES_MAX: u64 = 4 << 20;
+
+/// Well below the pause after which Linux stops delaying ACKs, which is 40 ms.
+const DELAY_ACKS_EVERY: Duration = Duration::from_millis(10);
 
 /// A peer that vanished without a word is noticed after about this long.
 const KEEPALIVE: Duration = Duration::from_secs(5);
@@ -340,10 +343,15 @@ impl<D: Deliver> Acceptor<D> {
         let mut buffer = BytesMut::new();
         let mut chunk = vec![0; READ_BYTES];
         let mut frames = Vec::new();
+        let mut delay_acks_at = Instant::now();
         loop {
             // Nothing ever goes the other way, so the system would confirm each frame with a packet of its own before it lets us
             // read it. It forgets this setting after every pause, and nothing but time is lost if it refuses.
-            os::delay_acks(stream.socket());
+            let now = Instant::now();
+            if now >= delay_acks_at {
+                os::delay_acks(stream.socket());
+                delay_acks_at = now + DELAY_ACKS_EVERY;
+            }
             let mut count = match stream.read(&mut chunk) {
                 Ok(0) => return Ok(()),
                 Ok(count) => count,

@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
-use std::thread::JoinHandle;
 
 use bytes::Bytes;
 use consensus::{Keys, Lane, Membership};
@@ -13,6 +12,7 @@ use types::{NodeId, Time};
 use crate::address::Address;
 use crate::frame::{Hello, JoinResponse, Purpose};
 use crate::link::{Link, LinkEvents};
+use crate::link_threads::LinkThreads;
 use crate::peer_metrics::PeerRegistry;
 use crate::roster::Roster;
 use crate::rpc_port::Greeted;
@@ -40,10 +40,9 @@ pub struct PeersConfig {
 /// The outgoing side: a link a lane and peer.
 pub struct Peers {
     config: PeersConfig,
-    events: Arc<dyn LinkEvents>,
     roster: Mutex<Roster>,
     links: RwLock<Arc<Vec<PeerLinks>>>,
-    threads: Mutex<Threads>,
+    threads: LinkThreads,
     rpc_listener: Mutex<Option<mpsc::Sender<Greeted>>>,
 }
 
@@ -55,17 +54,11 @@ pub(crate) struct PeerLinks {
     pub(crate) bulk: Arc<Link>,
 }
 
-#[derive(Default)]
-struct Threads {
-    running: Vec<JoinHandle<()>>,
-    stopping: bool,
-}
-
 impl Peers {
     /// Dials the peers that `roster` names.
     pub fn new(config: PeersConfig, roster: Roster, events: Arc<dyn LinkEvents>) -> Peers {
-        let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), Mutex::default());
-        let peers = Peers { config, events, roster, links, threads, rpc_listener: Mutex::default() };
+        let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), LinkThreads::new(events));
+        let peers = Peers { config, roster, links, threads, rpc_listener: Mutex::default() };
         peers.follow(&peers.roster());
         peers
     }
@@ -184,11 +177,7 @@ impl Peers {
 
     /// Ends every link, and waits for their threads.
     pub fn stop(&self) {
-        self.threads().stopping = true;
-        self.current().iter().for_each(PeerLinks::stop);
-        let running = std::mem::take(&mut self.threads().running);
-        // A panic has been reported by the thread's guard.
-        running.into_iter().for_each(|thread| drop(thread.join()));
+        self.threads.stop(|| self.current().iter().for_each(PeerLinks::stop));
     }
 
     /// Makes the links those that the roster asks for.
@@ -231,26 +220,12 @@ impl Peers {
                 counters,
             )?;
             let link = Arc::new(link);
-            self.run(link.clone())?;
+            self.threads.start(link.clone(), None)?;
             Ok(link)
         };
         let control = start(Lane::Control)?;
         let bulk = start(Lane::Bulk).inspect_err(|_| control.stop())?;
         Ok(PeerLinks { peer, addresses, control, bulk })
-    }
-
-    fn run(&self, link: Arc<Link>) -> io::Result<()> {
-        let mut threads = self.threads();
-        if threads.stopping {
-            return Ok(()); // nobody will send anything any more
-        }
-        threads.running.retain(|thread| !thread.is_finished());
-        let events = self.events.clone();
-        threads.running.push(std::thread::Builder::new().name("peer-link".into()).spawn(move || {
-            let _guard = PanicGuard(events.clone());
-            link.run(&*events);
-        })?);
-        Ok(())
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -268,10 +243,6 @@ impl Peers {
     fn roster(&self) -> MutexGuard<'_, Roster> {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
-
-    fn threads(&self) -> MutexGuard<'_, Threads> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Drop for Peers {
@@ -284,16 +255,5 @@ impl PeerLinks {
     fn stop(&self) {
         self.control.stop();
         self.bulk.stop();
-    }
-}
-
-/// Reports a panic of a link's thread.
-struct PanicGuard(Arc<dyn LinkEvents>);
-
-impl Drop for PanicGuard {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.panicked();
-        }
     }
 }

@@ -168,6 +168,8 @@ pub fn runtime() -> Result<Runtime, Failure> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads((cores / 2).clamp(1, CLIENT_THREADS_MAX))
         .thread_name("clients")
+        // The blocking pool uses its threads in turn. With the default, periodic jobs would keep all those of a burst alive.
+        .thread_keep_alive(std::time::Duration::from_millis(400))
         .enable_all()
         .build()
         .map_err(|error| Failure::new(format_args!("cannot start the runtime: {error}")))

@@ -26,7 +26,7 @@ use crate::{Common, Core};
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Rounds {
     /// Asked for since the last flush, and content with a lease.
-    leased: Vec<Token>,
+    leased: Vec<Reader>,
     /// Asked for since the current round began.
     waiting: Vec<Reader>,
     current: Option<Round>,
@@ -73,7 +73,7 @@ impl Rounds {
 
     fn take_readers(&mut self) -> impl Iterator<Item = Reader> {
         let current = self.current.take().map(|round| round.readers).unwrap_or_default();
-        let leased = std::mem::take(&mut self.leased).into_iter().map(Reader::Local);
+        let leased = std::mem::take(&mut self.leased);
         current.into_iter().chain(std::mem::take(&mut self.waiting)).chain(leased)
     }
 }
@@ -107,7 +107,7 @@ impl Replica {
             (ReadLevel::Lease, _) if self.config.lease_drift_ppm.is_none() => {
                 self.refuse(token, Refusal::Unsupported, out);
             }
-            (ReadLevel::Lease, Some(leading)) => leading.rounds.leased.push(token),
+            (ReadLevel::Lease, Some(leading)) => leading.rounds.leased.push(Reader::Local(token)),
             (ReadLevel::ReadIndex, Some(leading)) => {
                 leading.rounds.waiting.push(Reader::Local(token));
             }
@@ -118,7 +118,9 @@ impl Replica {
 
     pub(crate) fn on_read_ask(&mut self, from: NodeId, ask: u64) {
         if let Some(leading) = self.leading.as_deref_mut() {
-            leading.rounds.waiting.push(Reader::Peer(from, ask));
+            let Rounds { leased, waiting, .. } = &mut leading.rounds;
+            let readers = if self.config.lease_serves_followers { leased } else { waiting };
+            readers.push(Reader::Peer(from, ask));
         }
     }
 
@@ -164,11 +166,13 @@ impl Replica {
         }
         let is_trusted = !buggify!(self.config.buggify, "replica.read.lease_not_trusted");
         let (holds_lease, at) = (is_trusted && self.lease_until(now).is_some(), self.commit);
-        for token in leased {
-            if holds_lease {
-                self.emit(Event::ReadReady { token, at }, WriteSeq::NONE, out);
+        for reader in leased {
+            if holds_lease
+                || (matches!(reader, Reader::Peer(..)) && planted!(self, AnswersFollowersWithoutLease))
+            {
+                self.answer_reader(reader, at, out);
             } else if let Some(leading) = self.leading.as_deref_mut() {
-                leading.rounds.waiting.push(Reader::Local(token));
+                leading.rounds.waiting.push(reader);
             }
         }
     }

@@ -9,17 +9,18 @@
 //! The log is the durable truth, so that a write needs no journal of its own here: a crash loses the layers, and the
 //! log replays them. A load is there whole or not at all, and durable; with every load comes the slot that it reflects.
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
 
 use storage::{Engine, EngineError, KEY_LEN_MAX, WriteBatch};
 
+use super::BACKGROUND_NICE;
 use super::buffered_view::BufferedView;
 use super::layer::Layer;
 use super::pace::{LOADS_FREE, LOADS_MAX, hold_up};
 use super::row_cache::RowCache;
-use super::thread::spawn;
 use super::tree::Tree;
+use crate::OnDemandThread;
 
 /// Memory that the fresh layer takes before it is sealed. There are two layers at most.
 const LAYER_BYTES: u64 = 12 << 20;
@@ -37,6 +38,10 @@ struct Shared {
     state: Mutex<State>,
     /// Something in `state` has changed that somebody waits for.
     changed: Condvar,
+    /// Loads the sealed layer into the LSM tree.
+    loader: OnDemandThread<()>,
+    /// Makes the merges that are due there.
+    merger: OnDemandThread<()>,
 }
 
 struct State {
@@ -48,8 +53,6 @@ struct State {
     failed: Option<EngineError>,
     /// Bytes of the fresh layer, as of the last write.
     fresh_bytes: u64,
-    /// The tree has changed since a merge was last looked for.
-    may_merge: bool,
     /// A merge of all tables is waiting or running.
     wants_full_merge: bool,
     /// The tree may be empty already, which views must not see yet.
@@ -57,26 +60,17 @@ struct State {
     is_stopping: bool,
 }
 
-/// One loads sealed layers into the LSM tree, and one merges them there.
-struct Threads {
-    shared: Arc<Shared>,
-    running: Vec<JoinHandle<()>>,
-}
-
-/// What one of them does until the engine stops or fails.
-type Job = fn(&Shared) -> Result<(), EngineError>;
+/// Stops the loader and the merger when it is dropped.
+struct Threads(Arc<Shared>);
 
 impl Buffered {
-    /// # Errors
-    /// [`EngineError`] if the system gives no thread.
-    pub(super) fn start(lsm: impl Into<Tree>) -> Result<Buffered, EngineError> {
-        Buffered::with_threads(
-            lsm,
-            &[("state-loader", Shared::load_all), ("state-merger", Shared::merge_all)],
-        )
+    pub(super) fn start(lsm: impl Into<Tree>) -> Buffered {
+        let engine = Buffered::new(lsm);
+        engine.shared.merger.post(());
+        engine
     }
 
-    fn with_threads(lsm: impl Into<Tree>, jobs: &[(&str, Job)]) -> Result<Buffered, EngineError> {
+    fn new(lsm: impl Into<Tree>) -> Buffered {
         let lsm = lsm.into();
         let (fresh, cache) = <(Arc<Layer>, Arc<RowCache>)>::default();
         let view = BufferedView { version: 0, fresh, sealed: None, base: lsm.view(), cache };
@@ -85,23 +79,20 @@ impl Buffered {
             empty: None,
             failed: None,
             fresh_bytes: 0,
-            may_merge: true,
             wants_full_merge: false,
             is_clearing: false,
             is_stopping: false,
         });
-        let shared = Arc::new(Shared { lsm, writer: Mutex::new(()), state, changed: Condvar::new() });
-        let mut threads = Threads { shared: shared.clone(), running: Vec::new() };
-        for &(name, job) in jobs {
-            let shared = shared.clone();
-            threads.running.push(spawn(name, move || {
-                let _ended = Ended(&shared);
-                if let Err(error) = job(&shared) {
-                    shared.lock().failed.get_or_insert(error);
-                }
-            })?);
-        }
-        Ok(Buffered { shared, _threads: Arc::new(threads) })
+        let mut retired = None;
+        let shared = Arc::new_cyclic(|shared| Shared {
+            lsm,
+            writer: Mutex::new(()),
+            state,
+            changed: Condvar::new(),
+            loader: background("state-loader", shared.clone(), move |shared| shared.load(&mut retired)),
+            merger: background("state-merger", shared.clone(), Shared::merge),
+        });
+        Buffered { shared: shared.clone(), _threads: Arc::new(Threads(shared)) }
     }
 
     pub(super) fn set_urgent(&self, is_urgent: bool) {
@@ -119,9 +110,8 @@ impl Buffered {
     }
 
     pub(super) fn request_full_merge(&self) {
-        let mut state = self.shared.lock();
-        (state.wants_full_merge, state.may_merge) = (true, true);
-        self.shared.changed.notify_all();
+        self.shared.lock().wants_full_merge = true;
+        self.shared.merger.post(());
     }
 
     pub(super) fn is_full_merge_done(&self) -> Result<bool, EngineError> {
@@ -193,8 +183,8 @@ impl Engine for Buffered {
             true;
         let cleared = self.shared.lsm.clear();
         let mut state = self.shared.lock();
-        (state.is_clearing, state.may_merge) = (false, true);
-        self.shared.changed.notify_all();
+        state.is_clearing = false;
+        self.shared.merger.post(());
         cleared?;
         let view = &mut state.view;
         view.renew(Layer::default());
@@ -211,6 +201,10 @@ impl Engine for Buffered {
 }
 
 impl State {
+    fn is_running(&self) -> bool {
+        !self.is_stopping && self.failed.is_none()
+    }
+
     /// Whether the tree can take another load.
     fn has_room(&self) -> bool {
         self.view.base.waiting() < LOADS_MAX
@@ -269,57 +263,39 @@ impl Shared {
             let empty = state.empty.take().unwrap_or_default();
             state.view.sealed = Some(state.view.renew(empty));
             state.fresh_bytes = 0;
-            self.changed.notify_all();
+            self.loader.post(());
         }
         Ok(state)
     }
 
-    /// The loader thread's work.
-    fn load_all(&self) -> Result<(), EngineError> {
-        let mut retired = None;
+    /// Loads the sealed layer, once the tree has room. `retired` is an earlier layer that a view still had.
+    fn load(&self, retired: &mut Option<Arc<Layer>>) -> Result<(), EngineError> {
+        let state = self.wait_until(self.lock(), |state| state.is_stopping || state.has_room())?;
+        let Some(sealed) = state.view.sealed.clone().filter(|_| !state.is_stopping) else {
+            return Ok(());
+        };
+        drop(state);
+        self.lsm.load(&sealed)?;
         let mut state = self.lock();
-        loop {
-            state = self.wait_until(state, |state| {
-                state.is_stopping || (state.view.sealed.is_some() && state.has_room())
-            })?;
-            let Some(sealed) = state.view.sealed.clone().filter(|_| !state.is_stopping) else {
-                return Ok(());
-            };
-            drop(state);
-            self.lsm.load(&sealed)?;
-            state = self.lock();
-            (state.view.base, state.view.sealed, state.may_merge) = (self.lsm.view(), None, true);
-            self.changed.notify_all();
-            drop(state);
-            // New views do not see the layer any more. To empty it takes milliseconds, which nobody should have to wait for: it happens
-            // here, now, or after the next load if some view still has it.
-            let mut empty = None;
-            for layer in retired.take().into_iter().chain([sealed]) {
-                match Arc::try_unwrap(layer) {
-                    Ok(layer) if layer.memory_bytes() > 2 * LAYER_BYTES => drop(layer), // one huge batch: it would keep as much memory
-                    Ok(layer) => empty = Some(layer.emptied()),
-                    Err(layer) => retired = Some(layer),
-                }
+        (state.view.base, state.view.sealed) = (self.lsm.view(), None);
+        self.changed.notify_all();
+        drop(state);
+        self.merger.post(());
+        // New views do not see the layer any more. To empty it takes milliseconds, which nobody should have to wait for: it happens
+        // here, now, or after the next load if some view still has it.
+        let mut empty = None;
+        for layer in retired.take().into_iter().chain([sealed]) {
+            match Arc::try_unwrap(layer) {
+                Ok(layer) if layer.memory_bytes() > 2 * LAYER_BYTES => drop(layer), // one huge batch: it would keep as much memory
+                Ok(layer) => empty = Some(layer.emptied()),
+                Err(layer) => *retired = Some(layer),
             }
-            state = self.lock();
-            state.empty = empty;
         }
+        self.lock().empty = empty;
+        Ok(())
     }
 
-    /// The merger thread's work: it goes on until no merge is due, whether or not anybody writes.
-    fn merge_all(&self) -> Result<(), EngineError> {
-        loop {
-            let mut state = self.wait_until(self.lock(), |state| state.is_stopping || state.may_merge)?;
-            if state.is_stopping {
-                return Ok(());
-            }
-            state.may_merge = false;
-            drop(state);
-            self.merge()?;
-        }
-    }
-
-    /// Makes one merge, if any is due.
+    /// Makes one merge, if any is due, and asks for the next.
     fn merge(&self) -> Result<(), EngineError> {
         let is_full = self.lock().wants_full_merge;
         if is_full {
@@ -328,7 +304,7 @@ impl Shared {
         if is_full || self.lsm.merge()? {
             let mut state = self.lock();
             state.wants_full_merge &= !is_full;
-            state.may_merge = true;
+            self.merger.post(());
             if !state.is_clearing {
                 // It may have the sealed layer already, which lies over it and says the same.
                 state.view.base = self.lsm.view();
@@ -339,29 +315,32 @@ impl Shared {
     }
 }
 
-/// However a thread ends, nobody waits for it any more.
-struct Ended<'a>(&'a Shared);
-
-impl Drop for Ended<'_> {
-    fn drop(&mut self) {
-        let ended = || EngineError {
-            operation: "write",
-            reason: "a thread that loads or merges rows has ended".into(),
-        };
-        self.0.lock().failed.get_or_insert_with(ended);
-        self.0.changed.notify_all();
-    }
+/// Runs `job` on request, until the engine stops or fails. An error or a panic fails the engine, so that nobody waits for the job.
+fn background(
+    name: &'static str,
+    shared: Weak<Shared>,
+    mut job: impl FnMut(&Shared) -> Result<(), EngineError> + Send + 'static,
+) -> OnDemandThread<()> {
+    OnDemandThread::new(name, move |(), requests| {
+        requests.try_iter().for_each(drop); // one run serves them all
+        let Some(shared) = shared.upgrade().filter(|shared| shared.lock().is_running()) else { return };
+        os::set_thread_nice(BACKGROUND_NICE);
+        let panicked =
+            |_| Err(EngineError { operation: "write", reason: format!("the thread {name} panicked") });
+        if let Err(error) = catch_unwind(AssertUnwindSafe(|| job(&shared))).unwrap_or_else(panicked) {
+            shared.lock().failed.get_or_insert(error);
+            shared.changed.notify_all();
+        }
+    })
 }
 
 impl Drop for Threads {
     fn drop(&mut self) {
-        self.shared.lock().is_stopping = true;
-        self.shared.changed.notify_all();
-        self.shared.lsm.pace().stop();
-        for thread in self.running.drain(..) {
-            // A panic there has been printed, and nothing is left that needed the thread.
-            thread.join().ok();
-        }
+        self.0.lock().is_stopping = true;
+        self.0.changed.notify_all();
+        self.0.lsm.pace().stop();
+        self.0.loader.stop();
+        self.0.merger.stop();
     }
 }
 

@@ -82,7 +82,7 @@ impl Lsm {
         let rows = database.keyspace(KEYSPACE, options).map_err(failed("open"))?;
         pace.set_tables(rows.path().join("tables"));
         let lsm = Lsm {
-            old_tables: OldTables::start()?,
+            old_tables: OldTables::start(),
             latest: Mutex::default(),
             renewing: Mutex::default(),
             _database: database,

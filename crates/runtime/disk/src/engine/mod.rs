@@ -15,7 +15,6 @@ mod prefetch;
 mod row_cache;
 mod row_key;
 mod row_memory;
-mod thread;
 mod tree;
 mod verify;
 mod write_back;
@@ -71,16 +70,9 @@ impl StateEngine {
     /// As there. If the engine's key is not among `keys`, nothing is changed, and the error is no [damage](is_damage).
     pub fn open_with_keys(path: &Path, keys: Option<&Keyring>) -> Result<StateEngine, EngineError> {
         let key = tree::bring_under_key(path, keys)?;
-        // The engine's threads have the priority of the one that opens it.
-        let open = || {
-            os::set_thread_nice(BACKGROUND_NICE);
-            let engine = Buffered::start(Tree::open(path, key.as_ref())?)?;
-            in_use::record(path, &engine.view());
-            Ok(StateEngine::Disk(engine))
-        };
-        std::thread::scope(|scope| {
-            scope.spawn(open).join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-        })
+        let engine = Buffered::start(Tree::open(path, key.as_ref())?);
+        in_use::record(path, &engine.view());
+        Ok(StateEngine::Disk(engine))
     }
 
     /// Starts an empty engine in memory.

@@ -10,15 +10,15 @@
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread::{self, JoinHandle};
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::thread;
 use std::time::Instant;
 
 use lsm_tree::Table;
-use storage::EngineError;
 
+use super::BACKGROUND_NICE;
 use super::pace::hurried;
-use super::thread::spawn;
+use crate::OnDemandThread;
 
 /// The pause after a table has been removed, in which the disk can do something else: so many times as long as that took.
 const PAUSE_TIMES: u32 = 4;
@@ -28,26 +28,23 @@ const TABLES_PER_DOUBLING: usize = 256;
 
 /// The thread that removes tables. Dropping this ends it.
 pub(super) struct OldTables {
-    /// `None` tells it to end.
-    unwanted: Sender<Option<Table>>,
+    unwanted: OnDemandThread<Table>,
     held: Arc<AtomicUsize>,
-    thread: Option<JoinHandle<()>>,
 }
 
 /// A table whose file stays as long as this lives. Dropping it takes no time.
 pub(super) struct Held {
     /// Until it is dropped.
     table: Option<Table>,
-    unwanted: Sender<Option<Table>>,
+    unwanted: OnDemandThread<Table>,
 }
 
 impl OldTables {
-    pub(super) fn start() -> Result<OldTables, EngineError> {
-        let (unwanted, tables) = mpsc::channel();
+    pub(super) fn start() -> OldTables {
         let held = Arc::<AtomicUsize>::default();
         let count = held.clone();
-        let thread = spawn("old-tables", move || remove_all(&tables, &count))?;
-        Ok(OldTables { unwanted, held, thread: Some(thread) })
+        let unwanted = OnDemandThread::new("old-tables", move |first, more| remove_all(first, more, &count));
+        OldTables { unwanted, held }
     }
 
     pub(super) fn hold(&self, table: Table) -> Held {
@@ -63,11 +60,7 @@ impl OldTables {
 
 impl Drop for OldTables {
     fn drop(&mut self) {
-        self.unwanted.send(None).ok(); // it may have ended
-        if let Some(thread) = self.thread.take() {
-            // A panic there has been printed, and the tree removes what is left when it is opened again.
-            thread.join().ok();
-        }
+        self.unwanted.stop();
     }
 }
 
@@ -81,18 +74,23 @@ impl Deref for Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.unwanted.send(self.table.take()).ok(); // once the engine has ended, it is dropped here
+        if let Some(table) = self.table.take() {
+            self.unwanted.post(table); // once the engine has ended, it is dropped here
+        }
     }
 }
 
 /// The thread's work. What still waits when it is told to end goes without a pause.
-fn remove_all(unwanted: &Receiver<Option<Table>>, held: &AtomicUsize) {
-    let mut waiting = Vec::new();
-    loop {
-        let awaited = waiting.is_empty().then(|| unwanted.recv().ok().flatten());
-        for table in awaited.into_iter().chain(unwanted.try_iter()) {
-            let Some(table) = table else { return };
-            waiting.push(table);
+fn remove_all(first: Table, more: &Receiver<Table>, held: &AtomicUsize) {
+    os::set_thread_nice(BACKGROUND_NICE);
+    let mut waiting = vec![first];
+    while !waiting.is_empty() {
+        loop {
+            match more.try_recv() {
+                Ok(table) => waiting.push(table),
+                Err(TryRecvError::Empty) => break,
+                Err(TryRecvError::Disconnected) => return,
+            }
         }
         let began = Instant::now();
         drop(waiting.pop());

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use consensus::{AdminRequest, ReadLevel, SubmitRequest, Submitter};
+use consensus::{AdminRequest, FaultModel, ReadLevel, Role, Status, SubmitRequest, Submitter};
 use types::{Now, Time};
 
 use super::CoreThread;
@@ -34,7 +34,9 @@ impl<P: Driven> CoreThread<P> {
     pub(super) fn client(&mut self, now: Now, input: ClientInput) {
         match input {
             ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),
-            ClientInput::Read { timeout, reply } => self.read(now, timeout, ReadReply::Client(reply)),
+            ClientInput::Read { timeout, reply } => {
+                self.held_reads.push((now.mono + Duration::from_millis(5), timeout, ReadReply::Client(reply)))
+            }
             ClientInput::Question(ask) => self.question(now, ask),
             ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
             ClientInput::ExpireAll => {
@@ -56,7 +58,10 @@ impl<P: Driven> CoreThread<P> {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
                 drop(reply.send(Err(error))); // a client that went away misses nothing
             }
-            WriteReply::Client(_) => self.write_batcher.add(now.mono, Write { body, deadline, reply }),
+            WriteReply::Client(_) => {
+                self.group_commit.add(body.len());
+                self.write_batcher.add(now.mono, Write { body, deadline, reply });
+            }
             // The node's own do not wait: a timer's command must be where it can be abandoned (T5).
             _ => Write { body, deadline, reply }.submit(
                 now,
@@ -64,6 +69,50 @@ impl<P: Driven> CoreThread<P> {
                 &mut self.submitter,
                 &mut self.waiters,
             ),
+        }
+    }
+
+    pub(super) fn release_reads(&mut self, now: Now) {
+        let may_go = self.waiters.reads() <= self.held_reads.len() * crate::group_commit::tuning(6, 100_000);
+        if self.held_reads.first().is_some_and(|it| may_go || it.0 <= now.mono) {
+            for (_, timeout, reply) in std::mem::take(&mut self.held_reads) {
+                self.read(now, timeout, reply);
+            }
+        }
+    }
+
+    /// Passes on the writes that have waited long enough.
+    pub(super) fn release_writes(&mut self, now: Now) {
+        if self.group_commit.deadline().is_some() {
+            let Status { durable, committed, .. } = self.core.status();
+            if self.group_commit.holds(now.mono, durable, committed) {
+                return;
+            }
+        }
+        // If there is a new entry anyway, waiting saves nothing.
+        let under_way = if self.forwarded.is_empty() { self.waiters.writes() } else { 0 };
+        for input in self.forwarded.drain(..) {
+            self.core.step(now, input, &mut self.out);
+        }
+        for write in self.write_batcher.due(now.mono, under_way) {
+            write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);
+        }
+    }
+
+    /// When [`release_writes`](CoreThread::release_writes) must run again, if any wait.
+    pub(super) fn writes_deadline(&self) -> Option<Time> {
+        let has_writes = self.write_batcher.len() > 0 || !self.forwarded.is_empty();
+        self.group_commit.deadline().filter(|_| has_writes).or(self.write_batcher.deadline())
+    }
+
+    /// A sole member has no messages to save, and under BFT the bulk lane to the leader carries more than writes.
+    pub(super) fn note_appended(&mut self, now: Now) {
+        let Status { role, last, membership, .. } = self.core.status();
+        if role == Role::Leader
+            && membership.members.len() > crate::group_commit::tuning(7, 1)
+            && P::CAPABILITIES.fault == FaultModel::Crash
+        {
+            self.group_commit.appended(now.mono, last);
         }
     }
 

@@ -66,6 +66,7 @@ impl<S: Service> Replica<S> {
         (config.heartbeat_interval, config.election_timeout) = (HEARTBEAT_INTERVAL, ELECTION_TIMEOUT);
         (config.checkpoint_entries, config.retained_entries) = (30, 10);
         config.lease_drift_ppm = S::LEASE_DRIFT_PPM;
+        config.lease_serves_followers = S::LEASE_DRIFT_PPM.is_some();
         let (state, mut out) = (State::restore(S::machine(cx.options), &cx.disk.checkpoint), Out::default());
         let recovered = cx.disk.recovered(state.applied(), state.membership());
         Replica {

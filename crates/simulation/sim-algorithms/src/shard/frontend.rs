@@ -57,7 +57,7 @@ impl Service for Frontend {
         if cx.oracle.is_closed {
             return;
         }
-        // The leader asks more often, because it alone reads by lease.
+        // The leader asks more often, because it alone reads without a message.
         let pause = millis_between(&mut replica.rng, 1, if replica.is_leading { 30 } else { 120 });
         cx.env.set_timer(cx.id, cx.env.now() + pause, Timer::Client);
         if replica.is_leading && replica.rng.below(REQUESTS_PER_TRANSFER) == 0 {

@@ -8,6 +8,7 @@ const REGRESSION_TESTS: &[(&str, &[&str])] = &[
     ),
     ("raft::tests::bank::a_vote_survives_a_crash", &["Raft(ForgetsVote)"]),
     ("raft::tests::bank::a_late_answer_confirms_no_later_read", &["Replica(ReusesReadRounds)"]),
+    ("raft::tests::bank::an_expired_lease_serves_no_follower", &["Replica(AnswersFollowersWithoutLease)"]),
     ("raft::tests::bank::a_vote_waits_for_the_disk", &["Replica(AnswersBeforeMeta)"]),
     ("raft::tests::bank::two_single_steps_from_one_configuration", &["Replica(SkipsJoint)"]),
     (

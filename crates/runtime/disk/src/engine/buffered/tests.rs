@@ -29,7 +29,8 @@ fn load(engine: &Buffered, number: usize) -> Result<(), EngineError> {
 
 /// An engine that only merges when the test does, with so many loads.
 fn behind(path: &Path, loads: usize) -> Buffered {
-    let engine = Buffered::with_threads(Lsm::tiny(path), &[("loader", Shared::load_all)]).unwrap();
+    let engine = Buffered::new(Lsm::tiny(path));
+    engine.shared.merger.stop();
     (0..loads).for_each(|number| load(&engine, number).unwrap());
     engine
 }
@@ -57,7 +58,7 @@ fn until(what: &str, is_so: impl Fn() -> bool) {
 #[test]
 fn merges_go_on_after_the_last_load_until_no_level_is_too_full() {
     let directory = tempfile::tempdir().unwrap();
-    let engine = Buffered::start(Lsm::tiny(directory.path())).unwrap();
+    let engine = Buffered::start(Lsm::tiny(directory.path()));
     let mut rng = Rng::new(1);
     for _ in 0..100 {
         engine.write(scattered(&mut rng)).unwrap();
@@ -119,7 +120,7 @@ fn a_view_keeps_the_tables_that_it_reads_and_no_others() {
 #[test]
 fn a_full_merge_beside_loads_loses_no_row_and_leaves_nothing_of_removed_ones() {
     let directory = tempfile::tempdir().unwrap();
-    let (disk, memory) = (Buffered::start(Lsm::tiny(directory.path())).unwrap(), MemEngine::default());
+    let (disk, memory) = (Buffered::start(Lsm::tiny(directory.path())), MemEngine::default());
     disk.set_urgent(true);
     let write = |batch: WriteBatch| {
         memory.write(batch.clone()).unwrap();
@@ -192,7 +193,7 @@ fn a_merge_that_is_stopped_loses_nothing_and_is_made_after_the_next_start() {
     engine.shared.lsm.pace().stop();
     assert_eq!(engine.shared.merge().unwrap_err().reason, "the engine stops");
     drop(engine);
-    let engine = Buffered::start(Lsm::tiny(directory.path())).unwrap();
+    let engine = Buffered::start(Lsm::tiny(directory.path()));
     until("the loads are merged", || engine.view().base.waiting() == 0);
     assert!(all(&engine) == before);
 }
@@ -204,6 +205,6 @@ fn a_merge_that_fails_ends_writing() {
     let lsm = Lsm::open(directory.path()).unwrap();
     let table = std::fs::read_dir(directory.path().join("keyspaces/1/tables")).unwrap().next().unwrap();
     std::fs::remove_file(table.unwrap().path()).unwrap();
-    let engine = Buffered::start(lsm).unwrap();
+    let engine = Buffered::start(lsm);
     until("a write is refused", || load(&engine, 0).is_err_and(|error| crate::engine::is_damage(&error)));
 }
