@@ -1,10 +1,10 @@
 //! The registry of one process: its copy of the rows, and how to read and change them.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use kv::Revision;
-use service_catalog::{Catalog, Key, Status};
+use service_catalog::{Catalog, Key, Node, Status};
 use service_kit::{ApiError, Outbound};
 use serving::Shutdown;
 use tokio::sync::watch;
@@ -25,6 +25,8 @@ const CONFLICT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest pause after a conflict.
 const BACKOFF_MS_MAX: u64 = 50;
 
+type GossipPorts = Box<dyn Fn(&Node) -> Option<u16> + Send + Sync>;
+
 /// The service registry in a member or an agent. It serves HTTP by [`Registry::routes`] or [`Registry::agent_routes`], and DNS by [`crate::dns`].
 pub struct Registry {
     pub(crate) backend: Backend,
@@ -35,6 +37,7 @@ pub struct Registry {
     /// `None` until the rows have been loaded.
     state: watch::Sender<Option<Arc<State>>>,
     watchers: Watchers,
+    gossip_ports: OnceLock<GossipPorts>,
     pub(crate) names: watch::Sender<Arc<Names>>,
     /// In an agent, since when its requests for changes have failed.
     pub(crate) disconnected_since: watch::Sender<Option<Instant>>,
@@ -44,6 +47,11 @@ impl Registry {
     /// This process's copy of the catalog, which may be stale; `None` until it has been loaded.
     pub fn catalog(&self) -> Option<Catalog> {
         self.state.borrow().as_ref().map(|state| state.catalog.clone())
+    }
+
+    /// Says how to find a node's gossip port. Only the first call counts.
+    pub fn set_gossip_ports(&self, find: impl Fn(&Node) -> Option<u16> + Send + Sync + 'static) {
+        self.gossip_ports.get_or_init(|| Box::new(find));
     }
 
     /// Makes an agent read its configuration files again. A member has none.
@@ -98,6 +106,7 @@ impl Registry {
             long_reads: budget::LongReads::default(),
             state: watch::Sender::new(None),
             watchers: Watchers::default(),
+            gossip_ports: OnceLock::new(),
             names: watch::Sender::new(names.into()),
             disconnected_since: watch::Sender::new(None),
         }
@@ -105,6 +114,10 @@ impl Registry {
 
     pub(crate) fn node_name(&self) -> &str {
         self.backend.node_name()
+    }
+
+    pub(crate) fn gossip_port(&self, node: &Node) -> Option<u16> {
+        self.gossip_ports.get()?(node)
     }
 
     pub(crate) fn is_agent(&self) -> bool {

@@ -27,6 +27,7 @@ mod local_callers;
 mod monitor;
 mod names;
 mod openapi;
+mod rejection;
 mod rights;
 mod routes;
 mod start;

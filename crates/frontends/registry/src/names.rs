@@ -1,9 +1,9 @@
-//! The names under which clients know the registry.
+//! The names under which clients know the registry, and how closely it follows Consul.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The datacenter's name and the DNS domain. Members take them from flags, and agents from a member.
+/// What all members and agents share. Members take it from flags, and agents from a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(inline)]
 pub struct Names {
@@ -11,10 +11,13 @@ pub struct Names {
     pub datacenter: String,
     /// In lower case, without a final dot.
     pub domain: String,
+    /// `--strict-consul`: where release 0.2.0 and Consul differ, follow Consul.
+    #[serde(default)]
+    pub is_strict: bool,
 }
 
 impl Default for Names {
     fn default() -> Names {
-        Names { datacenter: "dc1".to_owned(), domain: "consul".to_owned() }
+        Names { datacenter: "dc1".to_owned(), domain: "consul".to_owned(), is_strict: false }
     }
 }

@@ -100,6 +100,7 @@ pub async fn run(
     let work = async {
         tokio::time::timeout(JOIN_WAIT, joined.notified()).await.ok();
         let registry = start_registry(config, &members, data_dir, &tasks).await?;
+        membership::share_ports(gossip.clone(), &registry);
         tasks.spawn(http_port::serve(
             ports.http,
             GossipRoutes::new(gossip.clone()),
@@ -148,6 +149,7 @@ fn open_data_dir(config: &Config) -> Result<Option<DataDir>, Failure> {
     Ok(None)
 }
 
+#[expect(clippy::disallowed_methods, reason = "a simulated agent never gets this signal")]
 async fn reload_on_hangup(registry: &Registry) -> Result<(), Failure> {
     let mut hangups = signal(SignalKind::hangup())
         .map_err(|error| Failure::new(format_args!("cannot listen for SIGHUP: {error}")))?;

@@ -53,6 +53,7 @@ pub fn start(
         host.spawn(gossip.clone().serve_tcp(listener));
     }
     host.spawn(follow_members(gossip.clone(), host.clone(), keyspaces.clone()));
+    membership::share_ports(gossip.clone(), registry);
     let reconciler = Reconciler {
         gossip: gossip.clone(),
         host: host.clone(),

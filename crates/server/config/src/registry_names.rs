@@ -1,4 +1,4 @@
-//! `--datacenter` and `--dns-domain`.
+//! `--datacenter`, `--dns-domain` and `--strict-consul`.
 
 use registry::Names;
 use report::failure::Failure;
@@ -25,7 +25,7 @@ pub fn from_settings(settings: &Settings) -> Result<Names, Failure> {
             "example.internal",
         ));
     }
-    Ok(Names { datacenter, domain })
+    Ok(Names { datacenter, domain, is_strict: settings.is_on("strict-consul")? })
 }
 
 fn is_label(text: &str) -> bool {

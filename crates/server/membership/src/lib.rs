@@ -11,7 +11,9 @@ use std::time::Duration;
 use gossip::Gossip;
 pub use key_file::{KEY_FLAG, keyring};
 pub use metadata::{Metadata, member_name};
+use registry::Registry;
 pub use routes::GossipRoutes;
+use service_catalog::NodeKind;
 
 /// The name of the gossip port in `--listen`.
 pub const LISTENER: &str = "gossip";
@@ -35,4 +37,18 @@ pub async fn set_seeds(gossip: &Gossip, authorities: &[String]) {
     if !seeds.is_empty() {
         gossip.set_seeds(seeds);
     }
+}
+
+/// Lets the registry show each node's gossip port. The members' shared node gets that of a member at its address, or else of any.
+pub fn share_ports(gossip: Gossip, registry: &Registry) {
+    registry.set_gossip_ports(move |node| {
+        let found = if node.kind == NodeKind::Cluster {
+            let all = gossip.others().into_iter().chain([gossip.me()]);
+            all.filter(|it| matches!(Metadata::of(it), Some(Metadata::Member { .. })))
+                .min_by_key(|it| (it.address.ip().to_string() != node.address, it.address))
+        } else {
+            Some(gossip.me()).filter(|me| *me.name == *node.name).or_else(|| gossip.other(&node.name))
+        };
+        Some(found?.address.port())
+    });
 }

@@ -21,7 +21,8 @@ pub struct Server {
 }
 
 pub fn member(althing: &Althing) -> anyhow::Result<Cluster> {
-    let flags = ["--allow-outbound=127.0.0.1", "--datacenter=east", "--dns-domain=example.test"];
+    let flags =
+        ["--allow-outbound=127.0.0.1", "--datacenter=east", "--dns-domain=example.test", "--strict-consul"];
     let cluster = Cluster::plan(althing, 1)?.with_flags(&flags).with_ports(&["gossip"])?.started()?;
     until_ok("the registry answers", || get(cluster.port("default", 0), "/v1/catalog/nodes"))?;
     Ok(cluster)
@@ -54,7 +55,12 @@ impl Server {
             .args(flags);
         command.arg(format!("--join=127.0.0.1:{}", cluster.port("gossip", 0)));
         command.arg(format!("--listen=http=127.0.0.1:{http},dns=127.0.0.1:{dns},gossip=127.0.0.1:{gossip}"));
-        Server::start(cluster.dir(), &mut command, http, dns)
+        let agent = Server::start(cluster.dir(), &mut command, http, dns)?;
+        ensure!(
+            get(http, "/v1/agent/self")?["Member"]["Port"] == gossip,
+            "the agent shows another gossip port"
+        );
+        Ok(agent)
     }
 
     fn start(dir: &Path, command: &mut Command, http: u16, dns: u16) -> anyhow::Result<Server> {

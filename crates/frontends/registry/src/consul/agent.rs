@@ -8,6 +8,7 @@ use super::definitions::{self, Scripts};
 use super::fields::Fields;
 use crate::local::sync;
 use crate::monitor;
+use crate::rejection::rejected;
 use crate::state::Transaction;
 use crate::state::catalog::{
     self, LIVENESS_CHECK, NODE_MAINTENANCE, SERVICE_MAINTENANCE, unknown_check, unknown_instance,
@@ -149,7 +150,7 @@ async fn heartbeat(call: &Call<'_>, id: &str, status: Status, output: &str) -> R
             verdict => verdict?,
         }
         if !matches!(check.kind, CheckKind::Ttl { .. }) {
-            return Err(ApiError::internal(format_args!("CheckID {id:?} does not have associated TTL")));
+            return Err(rejected(format_args!("CheckID {id:?} does not have associated TTL")));
         }
         catalog::set_status(txn, check, status, output);
         Ok(empty())

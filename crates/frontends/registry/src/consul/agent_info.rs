@@ -138,7 +138,7 @@ fn member(call: &Call<'_>, catalog: &Catalog, node: &Node, name_suffix: &str) ->
     json!({
         "Name": format!("{}{name_suffix}", node.name),
         "Addr": node.address,
-        "Port": 0,
+        "Port": call.registry.gossip_port(node).unwrap_or(0),
         "Status": if has_failed { SERF_FAILED } else { SERF_ALIVE },
         "Tags": { "dc": call.names.datacenter, "role": if node.kind == NodeKind::Cluster { "consul" } else { "node" } },
     })

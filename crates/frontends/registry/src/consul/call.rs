@@ -24,6 +24,7 @@ use crate::handle::Registry;
 use crate::local::sync;
 use crate::local_callers;
 use crate::names::Names;
+use crate::rejection::{rejected, with_consuls_status};
 use crate::rights::{Caller, Rights};
 use crate::state::State;
 use crate::stats::InFlight;
@@ -63,7 +64,8 @@ pub(crate) fn call_route<C: Caller>(
 ) -> Route<C> {
     let serve = move |registry: Arc<Registry>, caller: C, request| async move {
         let reply = async { answer(&Call::read(&registry, caller.identity(), request).await?).await };
-        Ok(reply.await.unwrap_or_else(render))
+        let adjust = |error| if registry.names().is_strict { with_consuls_status(error) } else { error };
+        Ok(reply.await.map_err(adjust).unwrap_or_else(render))
     };
     let scope = match path.split('/').nth(2) {
         Some("kv" | "txn") => "consul-kv",
@@ -203,7 +205,7 @@ impl<'r> Call<'r> {
         if name.is_empty() || name.eq_ignore_ascii_case(own) {
             return Ok(());
         }
-        Err(ApiError::internal(format_args!("No path to datacenter {name:?}: the only one is {own:?}")))
+        Err(rejected(format_args!("No path to datacenter {name:?}: the only one is {own:?}")))
     }
 
     /// Registers the members' node at its first use. An agent that has just started gets a moment to reach the catalog.

@@ -11,6 +11,7 @@ use super::call::{Call, Reply};
 use super::fields::Fields;
 use super::filter::Filter;
 use super::{definitions, health, records};
+use crate::rejection::rejected_with;
 use crate::state::{Transaction, catalog};
 use crate::watchers::Topic;
 
@@ -160,10 +161,10 @@ impl Registration {
         for check in &others {
             call.rights.write_check(known, check)?;
             if !check.instance.is_empty() && txn.instance(&Key::new(&check.node, &check.instance)).is_none() {
-                return Err(ApiError::internal(format_args!(
-                    "failed inserting check: Missing service registration {:?}",
-                    check.instance
-                )));
+                return Err(rejected_with(
+                    http::StatusCode::NOT_FOUND,
+                    format_args!("failed inserting check: Missing service registration {:?}", check.instance),
+                ));
             }
             catalog::register_check(txn, check)?;
         }

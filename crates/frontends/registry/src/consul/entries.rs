@@ -11,6 +11,7 @@ use service_kit::ApiError;
 
 use super::call::{Call, Reply, text, with_body};
 use super::records;
+use crate::rejection::rejected;
 use crate::rights::Scope;
 use crate::state::entries::{self, Content};
 use crate::state::{State, Transaction};
@@ -86,6 +87,9 @@ pub(super) async fn delete(call: &Call<'_>, key: &str) -> Reply {
 /// Consul removes empty segments, `.` and `..` from a path. A transaction or an earlier release may have stored keys with them, so a
 /// folder that exists under its literal name is left alone.
 pub(super) async fn key_of_path(call: &Call<'_>, path: String) -> Result<String, ApiError> {
+    if !call.names.is_strict {
+        return Ok(path);
+    }
     let is_plain = |segment: &&str| !matches!(segment.trim_end_matches('/'), "" | "." | "..");
     let Some(position) = path.split_inclusive('/').position(|segment| !is_plain(&segment)) else {
         return Ok(path);
@@ -110,7 +114,7 @@ pub(super) async fn key_of_path(call: &Call<'_>, path: String) -> Result<String,
 }
 
 fn unsigned(call: &Call<'_>, name: &'static str) -> Result<Option<u64>, ApiError> {
-    call.number(name).map_err(|error| ApiError::internal(format_args!("strconv.ParseUint: {error}")))
+    call.number(name).map_err(|error| rejected(format_args!("strconv.ParseUint: {error}")))
 }
 
 fn cas_index(call: &Call<'_>) -> Result<Option<Revision>, ApiError> {

@@ -5,6 +5,8 @@
 use http::StatusCode;
 use service_kit::ApiError;
 
+use crate::rejection::rejected;
+
 pub(super) const DECODE_FAILED: &str = "Request decode failed";
 
 const BAD_REQUEST: StatusCode = StatusCode::BAD_REQUEST;
@@ -43,6 +45,7 @@ pub(super) fn in_consuls_words(endpoint: &str, error: ApiError) -> ApiError {
         .iter()
         .find(|(start, part, ..)| endpoint.starts_with(start) && error.message.contains(part))
     {
+        Some((.., SERVER_ERROR, words)) if !is_worded => rejected(format_args!("{words}: {error}")),
         Some((.., status, words)) if !is_worded => {
             ApiError::new(*status, error.code, format_args!("{words}: {error}"))
         }

@@ -11,6 +11,7 @@ use super::call::{Call, Reply};
 use super::definitions::{self, millis};
 use super::fields::{Fields, parse_json};
 use super::records;
+use crate::rejection::rejected;
 use crate::state::catalog::LIVENESS_CHECK;
 use crate::state::{Behavior, Session, Transaction, sessions};
 use crate::watchers::Topic;
@@ -69,16 +70,14 @@ fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
         Value::Number(nanos) if nanos.is_u64() => nanos.as_u64().map(Duration::from_nanos),
         Value::String(text) if text.is_empty() => None,
         Value::String(text) => Some(go_duration(&text).ok_or_else(|| {
-            ApiError::internal(format_args!("Session TTL '{text}' invalid: expected a duration such as 30s"))
+            rejected(format_args!("Session TTL '{text}' invalid: expected a duration such as 30s"))
         })?),
         other => return Err(fields.invalid("TTL", format_args!("{other} is not a duration"))),
     };
     let ttl = ttl.filter(|ttl| !ttl.is_zero());
     // Patroni reads the minimum from this text.
     if let Some(nanos) = ttl.filter(|ttl| !TTLS.contains(ttl)).map(|ttl| ttl.as_nanos()) {
-        return Err(ApiError::internal(format_args!(
-            "Invalid Session TTL '{nanos}', must be between [10s=24h0m0s]"
-        )));
+        return Err(rejected(format_args!("Invalid Session TTL '{nanos}', must be between [10s=24h0m0s]")));
     }
     let lock_delay = match fields.duration("LockDelay")? {
         None => LOCK_DELAY_DEFAULT,
@@ -90,7 +89,7 @@ fn parse(call: &Call<'_>) -> Result<Session, ApiError> {
     let behavior = match fields.get::<String>("Behavior")?.as_str() {
         "" | "release" => Behavior::Release,
         "delete" => Behavior::Delete,
-        other => return Err(ApiError::internal(format_args!("Invalid Behavior setting '{other}'"))),
+        other => return Err(rejected(format_args!("Invalid Behavior setting '{other}'"))),
     };
     Ok(Session {
         id: random_uuid(),

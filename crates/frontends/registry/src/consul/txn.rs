@@ -86,8 +86,11 @@ pub(super) async fn run(call: &Call<'_>) -> Reply {
     };
     let (revision, (results, errors)) = call.registry.update_with_revision(plan).await?;
     if !errors.is_empty() {
+        let is_malformed =
+            |operation: &Operation| matches!(operation.verb, Verb::Unknown(_)) || !operation.has_key();
+        let is_conflict = call.names.is_strict || !operations.iter().any(is_malformed);
         let mut response = call.json(&json!({ "Results": null, "Errors": errors }));
-        *response.status_mut() = StatusCode::CONFLICT;
+        *response.status_mut() = if is_conflict { StatusCode::CONFLICT } else { StatusCode::BAD_REQUEST };
         return Ok(response);
     }
     let results: Vec<Value> = results.iter().map(|found| found.record(revision)).collect();
@@ -114,6 +117,10 @@ fn parse(body: &[u8]) -> Result<Vec<Operation>, ApiError> {
 }
 
 impl Operation {
+    fn has_key(&self) -> bool {
+        !self.key.is_empty() || self.scope() == Scope::Prefix
+    }
+
     fn parse(mut fields: Fields) -> Result<Operation, ApiError> {
         fields.refuse_tenancy()?;
         let value = STANDARD
@@ -150,7 +157,7 @@ impl Operation {
         let require = |holds: bool, reason: &str| {
             if holds { Ok(()) } else { Err(reason.replace("KEY", &format!("key {key:?}"))) }
         };
-        require(!key.is_empty() || self.scope() == Scope::Prefix, "Must provide key")?;
+        require(self.has_key(), "Must provide key")?;
         match verb {
             Verb::Unknown(verb) => return Err(format!("unknown KV verb {verb:?}")),
             Verb::Set => entries::set(txn, key, content),

@@ -29,6 +29,8 @@ pub(super) struct Saved {
     pub from_files: FromFiles,
     pub has_adopted: bool,
     pub names: Names,
+    #[serde(default)]
+    pub uncopied: BTreeSet<String>,
 }
 
 /// The ids that configuration files define, and that go when their files do.

@@ -1,4 +1,4 @@
-//! An agent's own instances and checks. They are the truth about its node, and the catalog is a copy.
+//! An agent's own instances and checks. They need no member, and the catalog is kept in step with them.
 //!
 //! ```text
 //!   /v1/agent/, files, probes, timers ──▶ Local ──sync──▶ the catalog

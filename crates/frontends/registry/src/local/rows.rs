@@ -1,8 +1,9 @@
 //! An agent's rows in memory, and how its data directory, its files and the catalog fill them. Nothing here does I/O.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use service_catalog::{Catalog, Check, CheckKind, Instance, Key, Node, Row, Status};
+use service_catalog::{Catalog, Check, CheckKind, Instance, Key, Node, Row, RowKey, Status};
 use service_kit::ApiError;
 
 use super::data_dir::{FromFiles, Saved};
@@ -23,7 +24,7 @@ pub(crate) struct Rows {
 
 impl Rows {
     pub(super) fn restore(node: &Node, saved: Saved) -> Rows {
-        let Saved { instances, checks, from_files, has_adopted, names } = saved;
+        let Saved { instances, checks, from_files, has_adopted, names, uncopied } = saved;
         let mut rows = Rows {
             state: State::default(),
             names,
@@ -40,6 +41,7 @@ impl Rows {
                 txn.put(&Row::Check(Check { node: node.name.clone(), ..check }));
             }
         });
+        rows.state.uncopied = uncopied.into_iter().map(|id| (id, rows.state.revision())).collect();
         rows
     }
 
@@ -51,12 +53,14 @@ impl Rows {
             from_files: FromFiles::clone(&self.from_files),
             has_adopted: self.has_adopted,
             names: self.names.clone(),
+            uncopied: self.state.uncopied.keys().cloned().collect(),
         }
     }
 
     /// False after a heartbeat that changed nothing.
     pub(super) fn differs_from(&self, earlier: &Rows) -> bool {
         self.state.catalog.indexes() != earlier.state.catalog.indexes()
+            || self.state.uncopied != earlier.state.uncopied
             || (&self.from_files, &self.names, self.has_adopted)
                 != (&earlier.from_files, &earlier.names, earlier.has_adopted)
     }
@@ -65,10 +69,50 @@ impl Rows {
         let mut txn = Transaction::new(&self.state);
         let result = plan(&mut txn);
         if let Some(writes) = txn.finish() {
-            let update = Update::Events(self.state.revision() + 1, writes.into_events(&self.state));
-            self.state.apply(&update);
+            let (before, revision) = (self.state.catalog.clone(), self.state.revision() + 1);
+            let events = writes.into_events(&self.state);
+            let written: Vec<_> = events.iter().filter_map(|event| RowKey::decode(&event.kv.key)).collect();
+            self.state.apply(&Update::Events(revision, events));
+            for row in written {
+                if let Some(id) = self.redefined_by(row, &before) {
+                    self.state.uncopied.insert(id, revision);
+                }
+            }
         }
         result
+    }
+
+    /// The instance whose definition a written row is part of; `None` for a mere result.
+    fn redefined_by(&self, row: RowKey, before: &Catalog) -> Option<String> {
+        match row {
+            RowKey::Node(_) => None,
+            RowKey::Instance(key) => Some(key.id),
+            RowKey::Check(key) if self.state.scripts.contains_key(&key.id) => None,
+            RowKey::Check(key) => match (before.check(&key), self.state.catalog.check(&key)) {
+                (Some(old), Some(new)) if definition(old) == definition(new) => None,
+                (old, new) => Some(new.or(old)?.instance.clone()),
+            },
+        }
+    }
+
+    /// The instances whose local definitions win over the catalog's: those from files, and those not yet copied.
+    pub(super) fn pinned(&self) -> BTreeSet<String> {
+        let checks = self.state.catalog.checks().filter(|check| self.from_files.checks.contains(&check.id));
+        let ids = checks.map(|check| &check.instance).chain(&self.from_files.instances);
+        ids.chain(self.state.uncopied.keys()).cloned().collect()
+    }
+
+    /// Takes the catalog's definitions of those `differing` instances that are not pinned. A node that was removed is restored whole.
+    pub(super) fn take_edits(&mut self, remote: &Catalog, differing: BTreeSet<Key>) {
+        if remote.node(&self.node.name).is_none() {
+            let revision = self.state.revision();
+            return self.state.uncopied.extend(differing.into_iter().map(|key| (key.id, revision)));
+        }
+        let (pinned, uncopied) = (self.pinned(), self.state.uncopied.clone());
+        for key in differing.iter().filter(|key| !pinned.contains(&key.id)) {
+            self.apply(|txn| take_instance(txn, remote, key, &pinned));
+        }
+        self.state.uncopied = uncopied;
     }
 
     /// Once for each data directory, takes over what an earlier release, a lost disk or an import has left in the catalog.
@@ -77,6 +121,7 @@ impl Rows {
             return;
         }
         let node = self.node.name.clone();
+        self.state.uncopied.insert(String::new(), self.state.revision());
         self.apply(|txn| {
             let own = &txn.state().catalog;
             for instance in
@@ -85,13 +130,13 @@ impl Rows {
                 txn.put(&Row::Instance(Instance::clone(instance)));
             }
             for check in remote.checks_on(&node).filter(|check| own.check(&check.key()).is_none()) {
-                // A manual check of the node would keep all its instances critical for ever.
+                // A failing manual check of the node would keep all its instances critical for ever.
                 let is_wanted = match check.instance.as_str() {
-                    "" => check.kind != CheckKind::Manual,
+                    "" => check.kind != CheckKind::Manual || check.status != Status::Critical,
                     id => own.instance(&Key::new(&node, id)).is_none(),
                 };
                 if is_wanted || catalog::is_maintenance(check) {
-                    txn.put(&Row::Check(unchecked(check)));
+                    txn.put(&Row::Check(definition(check)));
                 }
             }
         });
@@ -143,4 +188,39 @@ impl Rows {
 
 fn unchecked(check: &Check) -> Check {
     Check { status: Status::Critical, output: String::new(), ..check.clone() }
+}
+
+/// A check without the result that the agent finds. The status of a manual check is given with it.
+fn definition(check: &Check) -> Check {
+    if check.kind == CheckKind::Manual { check.clone() } else { unchecked(check) }
+}
+
+fn check_definitions(rows: &Catalog, instance: &Key) -> Vec<Check> {
+    let checks = rows.checks_of(instance).filter(|check| check.id != catalog::LIVENESS_CHECK);
+    checks.map(|check| definition(check)).collect()
+}
+
+/// Whether an instance and its checks differ at most in their results.
+pub(super) fn is_defined_alike(a: &Catalog, b: &Catalog, key: &Key) -> bool {
+    a.instance(key).map(|it| &it.value) == b.instance(key).map(|it| &it.value)
+        && check_definitions(a, key) == check_definitions(b, key)
+}
+
+fn take_instance(txn: &mut Transaction<'_>, remote: &Catalog, key: &Key, pinned: &BTreeSet<String>) {
+    let own = &txn.state().catalog;
+    match (own.instance(key), remote.instance(key)) {
+        (None, None) => {}
+        (Some(_), None) => txn.delete(&RowKey::Instance(key.clone())),
+        (Some(ours), Some(theirs)) if ours.value == theirs.value => {}
+        (_, Some(theirs)) => txn.put(&Row::Instance(Instance::clone(theirs))),
+    }
+    let (ours, theirs) = (check_definitions(own, key), check_definitions(remote, key));
+    for check in ours.iter().filter(|check| theirs.iter().all(|kept| kept.id != check.id)) {
+        txn.delete(&RowKey::Check(check.key()));
+    }
+    for check in theirs.into_iter().filter(|check| !ours.contains(check)) {
+        if own.check(&check.key()).is_none_or(|same_id| !pinned.contains(&same_id.instance)) {
+            txn.put(&Row::Check(check));
+        }
+    }
 }

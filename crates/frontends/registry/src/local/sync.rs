@@ -1,5 +1,8 @@
 //! Makes the catalog's rows of an agent's node equal to the agent's own, whichever side has changed.
 //!
+//! Results always come from the agent. A definition that was edited in the catalog replaces the agent's, unless that is pinned
+//! (`Rows::pinned`) or `--strict-consul` is on.
+//!
 //! An instance is written together with its checks, so it is never listed without them. One that the members refuse holds up no other.
 
 use std::collections::{BTreeSet, HashMap};
@@ -12,6 +15,7 @@ use service_catalog::{Catalog, Check, Instance, Key, Row, RowKey};
 use service_kit::ApiError;
 
 use super::Local;
+use super::rows::is_defined_alike;
 use crate::handle::{Registry, wait_for};
 use crate::state::catalog::{self, LIVENESS_CHECK};
 use crate::state::{State, Transaction};
@@ -54,7 +58,7 @@ pub(crate) async fn run(registry: &Registry, local: &Local) {
             progress.has_replaced_old_results |= is_clean || !has_failed;
             (progress.revision, progress.error) = (own.revision(), error);
         });
-        let own_changed = wait_for(&local.states, |now| now.catalog.indexes() != own.catalog.indexes());
+        let own_changed = wait_for(&local.states, |now| last_change(now) > own.revision());
         let remote_changed = async {
             tokio::time::sleep(REPAIR_PAUSE).await;
             registry
@@ -83,11 +87,11 @@ pub(crate) async fn wait(local: &Local, revision: Revision) -> Option<ApiError> 
 /// Lets a client find its change in the catalog, or tells it why the members refuse it.
 pub(crate) async fn confirm(registry: &Registry, local: &Local, before: &State) -> Result<(), ApiError> {
     let (after, node) = (local.state(), registry.node_name());
-    let tables = after.catalog.indexes();
-    if tables == before.catalog.indexes() {
+    let revision = last_change(&after);
+    if revision <= before.revision() {
         return Ok(());
     }
-    let Some(refusal) = wait(local, tables.nodes.max(tables.instances).max(tables.checks)).await else {
+    let Some(refusal) = wait(local, revision).await else {
         return Ok(());
     };
     let pending = differing(&after.catalog, &registry.catalog().unwrap_or_default(), node);
@@ -98,6 +102,12 @@ pub(crate) async fn confirm(registry: &Registry, local: &Local, before: &State) 
         message: format!("{refusal}; the agent has kept the change, and will try again"),
         ..refusal
     })
+}
+
+/// The latest local revision that needs a round. Registering the same again does, because the catalog may have lost the instance.
+fn last_change(own: &State) -> Revision {
+    let tables = own.catalog.indexes();
+    own.uncopied.values().copied().fold(tables.nodes.max(tables.instances).max(tables.checks), Revision::max)
 }
 
 fn is_outage(error: &ApiError) -> bool {
@@ -116,16 +126,25 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
     let name = registry.node_name();
     // After a failure the copy may lack a commit whose answer was lost.
     let has_failed = local.progress.borrow().error.is_some();
+    let before = local.state();
+    // A stale copy must not be mistaken for an edit, or for proof that a definition was copied.
+    let is_idle = |remote: &State| {
+        before.uncopied.is_empty() && differing(&before.catalog, &remote.catalog, name).is_empty()
+    };
     let remote = match registry.loaded() {
-        Some(remote) if !has_failed => remote,
+        Some(remote) if !has_failed && is_idle(&remote) => remote,
         _ => registry.latest().await?,
     };
-    let own = local
+    let is_strict = registry.names().is_strict;
+    let (own, pinned) = local
         .change(|rows| {
             rows.names = (*registry.names()).clone();
             rows.adopt(&remote.catalog);
+            if !is_strict {
+                rows.take_edits(&remote.catalog, differing(&rows.state.catalog, &remote.catalog, name));
+            }
             rows.apply(|txn| take_overridden_tags(txn, &remote.catalog, copied_tags));
-            Ok(rows.state.catalog.clone())
+            Ok((rows.state.catalog.clone(), rows.pinned()))
         })
         .await?;
     let node = own.node(name).expect("the agent's node is never deleted locally");
@@ -140,24 +159,41 @@ async fn round(registry: &Registry, local: &Local, copied_tags: &mut Tags) -> Re
             .await?;
     }
     let pending = Vec::from_iter(differing(&own, &remote.catalog, name));
+    let mut refused = BTreeSet::new();
     // A failing check of the node comes first, because it applies to the instances.
     let (of_node, of_instances) = pending.split_at(pending.partition_point(|key| key.id.is_empty()));
     for batch in std::iter::once(of_node).chain(of_instances.chunks(COMMITS_IN_FLIGHT)) {
         let mut commits = Vec::new();
         for key in batch {
-            commits.push(copy(registry, &own, key));
+            commits.push(copy(registry, &own, key, is_strict || pinned.contains(&key.id)));
         }
-        for result in join_all(commits).await {
+        for (key, result) in batch.iter().zip(join_all(commits).await) {
             match result {
                 Err(error) if is_outage(&error) => return Err(error),
-                result => outcome = outcome.and(result),
+                Err(error) => {
+                    refused.insert(&key.id);
+                    outcome = outcome.and(Err(error));
+                }
+                Ok(()) => {}
             }
         }
     }
+    mark_copied(local, before.revision(), &refused).await?;
     if outcome.is_ok() {
         *copied_tags = tags(&own, name);
     }
     outcome
+}
+
+async fn mark_copied(local: &Local, until: Revision, refused: &BTreeSet<&String>) -> Result<(), ApiError> {
+    let remains = |(id, revision): &(String, Revision)| *revision > until || refused.contains(id);
+    local
+        .change(|rows| {
+            rows.state.uncopied =
+                std::mem::take(&mut rows.state.uncopied).into_iter().filter(remains).collect();
+            Ok(())
+        })
+        .await
 }
 
 /// `EnableTagOverride`: the catalog's tags win, unless the agent's have changed since it last copied them.
@@ -197,9 +233,13 @@ fn has_false_health(own: &Catalog, remote: &Catalog, node: &str) -> bool {
     checks.any(|check| own.check(&check.key()).is_none_or(|known| check.status < known.status))
 }
 
-async fn copy(registry: &Registry, own: &Catalog, key: &Key) -> Result<(), ApiError> {
+/// Unless it `overwrites`, an edit that has just been made is left for the next round.
+async fn copy(registry: &Registry, own: &Catalog, key: &Key, overwrites: bool) -> Result<(), ApiError> {
     let plan = |txn: &mut Transaction<'_>| {
         txn.node(&key.node).ok_or_else(|| ApiError::unavailable("this node was just deregistered"))?;
+        if !overwrites && !is_defined_alike(own, &txn.state().catalog, key) {
+            return Ok(());
+        }
         match (own.instance(key), txn.instance(key)) {
             (None, None) => {}
             (None, Some(_)) => txn.delete(&RowKey::Instance(key.clone())),

@@ -5,6 +5,7 @@ use service_kit::ApiError;
 
 use super::rows::Entry;
 use super::transaction::Transaction;
+use crate::rejection::rejected;
 
 /// What a client writes to a key.
 #[derive(Clone, Debug, Default)]
@@ -51,10 +52,9 @@ pub(crate) fn acquire(
     id: &str,
 ) -> Result<bool, ApiError> {
     if id.is_empty() {
-        return Err(ApiError::internal("missing session"));
+        return Err(rejected("missing session"));
     }
-    let session =
-        txn.session(id).ok_or_else(|| ApiError::internal(format_args!("invalid session {id:?}")))?;
+    let session = txn.session(id).ok_or_else(|| rejected(format_args!("invalid session {id:?}")))?;
     if is_held_by(txn, key, id) {
         set(txn, key, content);
         return Ok(true);

@@ -5,6 +5,7 @@ use service_kit::ApiError;
 
 use super::rows::{Behavior, Entry, Session};
 use super::transaction::Transaction;
+use crate::rejection::rejected;
 
 /// Keep the end of a session with many locks below the store's limits on one transaction.
 const BATCH_KEYS_MAX: usize = 256;
@@ -12,16 +13,13 @@ const BATCH_BYTES_MAX: usize = 256 << 10;
 
 pub(crate) fn create(txn: &mut Transaction<'_>, session: &Session) -> Result<(), ApiError> {
     if txn.node(&session.node).is_none() {
-        return Err(ApiError::internal(format_args!(
-            "Missing node registration: there is no node {:?}",
-            session.node
-        )));
+        return Err(rejected(format_args!("Missing node registration: there is no node {:?}", session.node)));
     }
     for id in &session.checks {
         match txn.check(&Key::new(&session.node, id)).map(|check| check.status) {
-            None => return Err(ApiError::internal(format_args!("Missing check '{id}' registration"))),
+            None => return Err(rejected(format_args!("Missing check '{id}' registration"))),
             Some(Status::Critical) => {
-                return Err(ApiError::internal(format_args!("Check '{id}' is in critical state")));
+                return Err(rejected(format_args!("Check '{id}' is in critical state")));
             }
             Some(_) => {}
         }

@@ -25,6 +25,9 @@ pub(crate) struct State {
     pub(super) kv_version: Revision,
     /// By check id, in an agent's local state only. They are not rows, so nothing that is stored in the cluster can run a command.
     pub scripts: OrdMap<String, Script>,
+    /// In an agent's local state only: the instances whose definitions were written here and may not be in the catalog yet, with
+    /// the revision of the write. The empty id stands for the node's own checks.
+    pub uncopied: OrdMap<String, Revision>,
     tombstones: Tombstones,
     /// Pairs of a session and a key that it has locked.
     locks: OrdSet<(String, String)>,

@@ -293,6 +293,12 @@ const AGENTS: &[Flag] = &[
         "Althing only: the domain that the registry serves by DNS; the same on all members",
     ),
     flag(
+        "strict-consul",
+        "false",
+        "Althing only: use Consul's error statuses and KV paths, and let agents undo catalog edits; the same on all members",
+    )
+    .switch(),
+    flag(
         "gossip-key-file",
         "",
         "Althing only: file with the key that encrypts --listen gossip=; needed unless that is on loopback",
