@@ -40,6 +40,7 @@ impl Monitor {
             ready(Some(monitor.state().observer.intrusions.profiles(now_ms(), &users)))
         });
         self.host.spawn(self.clone().fetch_after_start());
+        self.host.spawn(self.clone().keep_silences_saved());
         self.host.spawn(self.clone().follow_news());
         self.host.spawn(self.clone().follow_doubts());
     }
@@ -58,7 +59,7 @@ impl Monitor {
                 continue;
             };
             self.state().log.merge(events);
-            self.state().silences.merge(now_ms(), &silences);
+            self.learn_silences(&silences);
             round.reports.push(report);
             round.has_more |= has_more;
         }
@@ -74,7 +75,7 @@ impl Monitor {
         round
     }
 
-    /// Copies the peers' silences, so that they survive a rolling restart.
+    /// Fetches the events and silences that this member missed while it was down.
     async fn fetch_after_start(self: Arc<Self>) {
         for _ in 0..START_ROUNDS_MAX {
             let round = self.refresh().await;
@@ -145,7 +146,7 @@ impl Monitor {
         if *has_news {
             self.news.notify_one();
         }
-        self.state().silences.merge(now_ms(), silences);
+        self.learn_silences(silences);
         let (name, state) = (self.own_name(), self.state());
         let is_new = |event: &&Event| known.get(&event.id).is_none_or(|revision| *revision < event.revision);
         let mut events: Vec<_> = state.log.events().iter().rev().filter(is_new).collect();

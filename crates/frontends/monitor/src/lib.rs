@@ -8,7 +8,7 @@
 //!
 //! Invariants:
 //! - SilentWhenQuiet  After its start, a member sends nothing until it has seen something unusual, or an administrator asks.
-//! - NoConsensus      Nothing is proposed or stored, so it works without a quorum and beside members of any version.
+//! - NoConsensus      Nothing is proposed, so it works without a quorum and beside members of any version.
 //!
 //! Not here: the detector, the rules, and what makes an incident (`anomaly`).
 
@@ -17,6 +17,7 @@ mod messages;
 mod openapi;
 mod routes;
 mod sampler;
+mod silence_file;
 mod silence_routes;
 mod silences;
 mod source;

@@ -114,7 +114,8 @@ mod tests {
     #[tokio::test]
     async fn a_silenced_event_is_listed_but_counted_only_when_its_silence_ends() {
         let cluster = TestCluster::start().await;
-        let monitor = Monitor::new(cluster.host.clone());
+        let dir = tempfile::tempdir().unwrap();
+        let monitor = Monitor::new(cluster.host.clone(), dir.path(), None);
         monitor.start_exchange();
         let table = cluster.table(monitor.routes());
         let add = async |cause: &str| {
@@ -141,6 +142,9 @@ mod tests {
         let (_, list) = call(table.clone(), Method::GET, PATH, &Value::Null).await;
         assert_eq!((list["silenced"].as_array().unwrap().len(), &list["silences"][0]), (1, &silence));
         assert_eq!(counts(), ["1", "1"], "only the other address");
+        let active_after_restart =
+            || Monitor::new(cluster.host.clone(), dir.path(), None).state().silences.active(now_ms()).count();
+        assert_eq!(active_after_restart(), 1);
 
         let path = format!("{}/{}", crate::SILENCES_PATH, silence["id"].as_str().unwrap());
         for status in [StatusCode::OK, StatusCode::NOT_FOUND] {
@@ -148,12 +152,14 @@ mod tests {
         }
         monitor.state().count_opened(now_ms());
         assert_eq!(counts(), ["2", "2"]);
+        assert_eq!(active_after_restart(), 0);
     }
 
     #[tokio::test]
     async fn a_burst_is_listed_and_counted_once_and_only_root_may_list() {
         let cluster = TestCluster::start().await;
-        let monitor = Monitor::new(cluster.host.clone());
+        let dir = tempfile::tempdir().unwrap();
+        let monitor = Monitor::new(cluster.host.clone(), dir.path(), None);
         monitor.start_exchange();
         let table = cluster.table(monitor.routes());
         let get = async |path: &str| call(table.clone(), Method::GET, path, &Value::Null).await;

@@ -71,9 +71,10 @@ impl Monitor {
         self.publish(Silence { is_removed: true, ..silence }).await
     }
 
-    async fn publish(&self, silence: Silence) -> Outcome {
+    async fn publish(self: Arc<Self>, silence: Silence) -> Outcome {
         self.state().silences.merge(now_ms(), std::slice::from_ref(&silence));
         self.refresh().await;
+        self.save_silences().await;
         Ok(json::ok(&silence))
     }
 }

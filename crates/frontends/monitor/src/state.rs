@@ -2,13 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anomaly::{Cause, EventLog, Observer};
+use encryption::Keyring;
 use service_kit::Host;
 use tokio::sync::Notify;
 
+use crate::silence_file::SilenceFile;
 use crate::silences::Silences;
 
 /// One member's anomaly and intrusion detection. Serve its [`routes`](Monitor::routes), and [`start`](Monitor::start) it.
@@ -19,6 +22,9 @@ pub struct Monitor {
     pub(crate) news: Notify,
     /// Tells it that a user has done something new here.
     pub(crate) doubts: Notify,
+    pub(crate) file: Mutex<SilenceFile>,
+    /// Tells that the silences differ from their file.
+    pub(crate) unsaved: Notify,
 }
 
 pub(crate) struct State {
@@ -46,17 +52,27 @@ impl State {
 }
 
 impl Monitor {
-    /// A monitor that has seen nothing yet.
-    pub fn new(host: Host) -> Arc<Monitor> {
+    /// A monitor that has seen nothing yet. It keeps its silences in `data_dir`, encrypted if there are `keys`.
+    pub fn new(host: Host, data_dir: &Path, keys: Option<Keyring>) -> Arc<Monitor> {
+        let (file, saved) = SilenceFile::open(data_dir, keys);
+        let mut silences = Silences::default();
+        silences.merge(now_ms(), &saved);
         let log = EventLog::new(RandomState::new().hash_one(host.member_id()));
         let state = Mutex::new(State {
             observer: Observer::default(),
             log,
             opened: BTreeMap::new(),
-            silences: Silences::default(),
+            silences,
             uncounted: BTreeSet::new(),
         });
-        Arc::new(Monitor { host, state, news: Notify::new(), doubts: Notify::new() })
+        Arc::new(Monitor {
+            host,
+            state,
+            news: Notify::new(),
+            doubts: Notify::new(),
+            file: Mutex::new(file),
+            unsaved: Notify::new(),
+        })
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {

@@ -97,7 +97,11 @@ const SERVICES: [(&str, Start); 13] = [
     (
         "anomalies",
         Start::Always(|shared, context, setup| {
-            let monitor = monitor::Monitor::new(context.host.clone());
+            let monitor = monitor::Monitor::new(
+                context.host.clone(),
+                &context.config.data_dir,
+                context.config.encryption.clone(),
+            );
             monitor.start(Counters { context: context.clone(), gateway: shared.gateway.clone() });
             setup.add(monitor.routes(), monitor);
         }),
