@@ -23,6 +23,8 @@ const MONTHS: [&str; 12] =
 const WEEKDAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 /// A number in this range is a spreadsheet's count of days (1954 to 2119).
 const SERIAL_DAYS: std::ops::Range<f64> = 20_000.0..80_000.0;
+/// A column with only whole numbers in this range has years.
+const YEARS: std::ops::Range<i32> = 1500..2200;
 /// 1970-01-01 in that count.
 const SERIAL_EPOCH: f64 = 25_569.0;
 /// A Unix time above this (the year 5138) is in a finer unit than seconds.
@@ -35,6 +37,11 @@ pub fn is_column_name(text: &str) -> bool {
 /// Whether it can be read as a time, which any number can.
 pub fn is_time(text: &str) -> bool {
     DATE_ORDERS.iter().any(|order| parse(text, *order).is_some())
+}
+
+/// Whether it is a date without a day, such as `March 2024`, which may also be a sheet's title.
+pub fn is_month(text: &str) -> bool {
+    is_date(text) && text.split([' ', '-', '/', '.']).count() == 2 && !text.contains(':')
 }
 
 /// Whether it is a time, and cannot be a number.
@@ -54,7 +61,7 @@ pub fn parse(text: &str, order: DateOrder) -> Option<i64> {
         text.find(':').map(|colon| text[..colon].trim_end_matches(|c: char| c.is_ascii_digit()).len());
     let (date, time) = text.split_at(time_starts.unwrap_or(text.len()));
     let (time, offset_seconds) = if time.is_empty() { (Time::MIDNIGHT, 0) } else { parse_time(time)? };
-    let date = parse_date(date.strip_suffix('t').unwrap_or(date), order)?;
+    let date = parse_date(date.strip_suffix('t').filter(|_| time_starts.is_some()).unwrap_or(date), order)?;
     let seconds = PrimitiveDateTime::new(date, time).assume_utc().unix_timestamp() - offset_seconds;
     seconds.checked_mul(MICROS_PER_SECOND)?.checked_add(time.microsecond().into())
 }
@@ -63,6 +70,15 @@ pub fn parse(text: &str, order: DateOrder) -> Option<i64> {
 pub fn serial_day(text: &str) -> Option<i64> {
     let days = number(text).filter(|days| SERIAL_DAYS.contains(days))?;
     Some(((days - SERIAL_EPOCH) * 86_400.0).round() as i64 * MICROS_PER_SECOND)
+}
+
+/// Microseconds since 1970, if it can be a year, or a month such as `202401`.
+pub fn year_or_month(text: &str) -> Option<i64> {
+    let number: i32 = text.parse().ok()?;
+    let (year, month) =
+        if YEARS.contains(&(number / 100)) { (number / 100, number % 100) } else { (number, 1) };
+    let date = Date::from_calendar_date(year, Month::try_from(month as u8).ok()?, 1).ok()?;
+    YEARS.contains(&year).then(|| date.midnight().assume_utc().unix_timestamp() * MICROS_PER_SECOND)
 }
 
 /// A time that is written as one number.
@@ -95,6 +111,12 @@ fn parse_date(text: &str, order: DateOrder) -> Option<Date> {
             (year, month, day)
         }
         (&[month, day, year], None) => (year, month, day),
+        (&[year @ 1000..=9999], Some(month))
+        | (&[year @ 1000..=9999, month] | &[month, year @ 1000..=9999], None)
+            if !text.contains(',') =>
+        {
+            (year, month, 1)
+        }
         (&[compact], None) => (compact / 10_000, compact / 100 % 100, compact % 100),
         _ => return None,
     };
@@ -153,6 +175,9 @@ mod tests {
         ] {
             let seconds = parse(text, DateOrder::MonthFirst).map(|micros| micros / MICROS_PER_SECOND);
             assert_eq!(seconds, Some(1_709_305_200), "{text}");
+        }
+        for month in ["2024-10", "2024/10", "10/2024", "Oct 2024", "2024-Oct"] {
+            assert_eq!(parse(month, DateOrder::DayFirst), Some(1_727_740_800 * MICROS_PER_SECOND), "{month}");
         }
         assert_eq!(serial_day("45352,625"), Some(1_709_305_200 * MICROS_PER_SECOND));
     }

@@ -75,6 +75,20 @@ fn counters_fractions_of_seconds_and_ties_keep_their_order() {
 }
 
 #[test]
+fn years_and_months_are_dates_and_a_counter_is_not() {
+    for (text, expected) in [
+        ("t,v\n1970,5\n1971,6", [0, 365 * 86_400]),
+        ("sales,Year\n5,1970\n6,1971", [0, 365 * 86_400]),
+        ("Report,Jan 1970\nt,v\n1970-01,5\n1970-02,6", [0, 31 * 86_400]),
+        ("t,v\n197001,5\n197002,6", [0, 31 * 86_400]),
+        ("Jan 1970,,\nt,v\n1,5\n1971,6", [1, 1971]),
+    ] {
+        let export = read(text, &Options::default()).unwrap();
+        assert_eq!(Vec::from_iter(export.samples().iter().map(|it| it.unix_seconds())), expected, "{text}");
+    }
+}
+
+#[test]
 fn options_choose_the_columns() {
     let text = "start,end,core,load\n1,9,0,10\n1,9,1,30\n2,8,0,20";
     let options = |column: &str| Options {

@@ -10,11 +10,13 @@ use crate::numbers::{self, DECIMAL_MARKS, DecimalMark, Quantity};
 use crate::options::Options;
 use crate::timestamps::{self, DATE_ORDERS, DateOrder};
 
+type NumericDate = fn(&str) -> Option<i64>;
+
 pub struct CellReader<'a> {
     table: &'a Table<'a>,
     columns: &'a Columns,
-    /// Whether the times are a spreadsheet's counts of days. A counter that passes through their range is not.
-    has_serial_days: bool,
+    /// Set if the times are years, months or a spreadsheet's counts of days. A counter that passes through their range is not.
+    numeric_date: Option<NumericDate>,
     /// `None` until a cell needs it.
     order: Option<DateOrder>,
     /// `None` until a cell needs it.
@@ -23,10 +25,12 @@ pub struct CellReader<'a> {
 
 impl<'a> CellReader<'a> {
     pub fn new(table: &'a Table<'a>, columns: &'a Columns, options: &Options) -> CellReader<'a> {
-        let is_counter =
-            |cell: &str| timestamps::number(cell).is_some() && timestamps::serial_day(cell).is_none();
-        let has_serial_days = !table.rows().any(|row| is_counter(row.cell(columns.time)));
-        CellReader { table, columns, has_serial_days, order: options.date_order, mark: options.decimal }
+        let numeric_date =
+            [timestamps::serial_day as NumericDate, timestamps::year_or_month].into_iter().find(|read| {
+                let is_counter = |cell: &str| timestamps::number(cell).is_some() && read(cell).is_none();
+                !table.rows().any(|row| is_counter(row.cell(columns.time)))
+            });
+        CellReader { table, columns, numeric_date, order: options.date_order, mark: options.decimal }
     }
 
     pub fn time(&mut self, row: &Row) -> Result<Timestamp, ReadError> {
@@ -35,7 +39,7 @@ impl<'a> CellReader<'a> {
         let settle = || {
             table.rows().find_map(|row| only_fit(&time_text(&row, columns), DATE_ORDERS, timestamps::parse))
         };
-        let unix_micros = match timestamps::serial_day(&text).filter(|_| self.has_serial_days) {
+        let unix_micros = match self.numeric_date.and_then(|read| read(&text)) {
             Some(micros) => Ok(micros),
             None => read(&text, &mut self.order, DATE_ORDERS, timestamps::parse, settle),
         };

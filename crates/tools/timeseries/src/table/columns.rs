@@ -126,6 +126,8 @@ fn time_column(table: &Table<'_>) -> usize {
             is_unix_time && *column == 0 && !heading.eq_ignore_ascii_case("value"),
             is_named,
             is_unix_time && width > 2,
+            ["year", "month"].iter().any(|name| heading.eq_ignore_ascii_case(name))
+                && timestamps::year_or_month(cell).is_some(),
         ];
         (ranks, Reverse(*column))
     };

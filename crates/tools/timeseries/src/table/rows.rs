@@ -41,8 +41,9 @@ impl Row {
                 .enumerate()
                 .any(|(column, cell)| column != time && !cell.is_empty() && numbers::is_quantity(cell))
         };
+        let is_title = timestamps::is_month(self.cell(0));
         let mut columns = 0..self.record.len().min(TIME_COLUMN_MAX);
-        (self.record.len() > 1 && timestamps::is_time(self.cell(0)))
+        (self.record.len() > 1 && !is_title && timestamps::is_time(self.cell(0)))
             || columns.any(|column| timestamps::is_time(self.cell(column)) && has_number_beside(column))
     }
 
