@@ -17,12 +17,12 @@ pub struct DoctorArgs {
     /// Measure the disk of this directory: a member's current or planned data directory
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The members' heartbeat interval; a bare number is milliseconds
-    #[arg(long, value_name = "DURATION", default_value = "100", value_parser = crate::duration::parse_millis)]
-    heartbeat_interval: Duration,
-    /// The members' election timeout; a bare number is milliseconds
-    #[arg(long, value_name = "DURATION", default_value = "1000", value_parser = crate::duration::parse_millis)]
-    election_timeout: Duration,
+    /// Judge by this heartbeat interval; a bare number is milliseconds [default: the members', or 100]
+    #[arg(long, value_name = "DURATION", value_parser = crate::duration::parse_millis)]
+    heartbeat_interval: Option<Duration>,
+    /// Judge by this election timeout; a bare number is milliseconds [default: the members', or 1000]
+    #[arg(long, value_name = "DURATION", value_parser = crate::duration::parse_millis)]
+    election_timeout: Option<Duration>,
 }
 
 /// Prints a row for each finding. Succeeds only if nothing is wrong.

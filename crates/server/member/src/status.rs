@@ -33,6 +33,8 @@ impl Context {
             conditions: report.conditions,
             requests: report.requests,
             is_encrypted: self.config.encryption.is_some(),
+            heartbeat_interval_ms: Some(self.config.heartbeat.as_millis() as u64),
+            election_timeout_ms: Some(self.config.election_timeout.as_millis() as u64),
             clock_seconds: Some(unix_seconds(SystemTime::now())),
             log_sync_p99_seconds: p99(&metrics.log_sync.snapshot()),
             round_trip_p99_seconds: round_trips.reduce(f64::max),

@@ -102,7 +102,11 @@ impl Keyspaces {
             let needs_signature = query.to != query.from && self.check_not_byzantine().is_err();
             tokio::task::spawn_blocking(move || match needs_signature {
                 true => Err(io::Error::other("not asked under pbft")),
-                false => query.ask(&config),
+                false => query.ask(&config).map_err(|error| match error.kind() {
+                    // This is how a socket reports its read timeout.
+                    io::ErrorKind::WouldBlock => io::Error::new(io::ErrorKind::TimedOut, "no answer in time"),
+                    _ => error,
+                }),
             })
         };
         let answers = join_all(members.iter().map(ask)).await;

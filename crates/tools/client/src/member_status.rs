@@ -35,6 +35,10 @@ pub struct MemberStatus {
     pub requests: Vec<Requests>,
     /// Whether it encrypts its data.
     pub is_encrypted: bool,
+    /// Its `--heartbeat-interval`.
+    pub heartbeat_interval_ms: Option<u64>,
+    /// Its `--election-timeout`.
+    pub election_timeout_ms: Option<u64>,
     /// Its system clock.
     pub clock_seconds: Option<f64>,
     /// The 99th percentile of the syncs of the log of `default`.

@@ -27,6 +27,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::Client;
+use client::member_status::MemberStatus;
 use client::placement::Placement;
 use report::failure::Failure;
 use serde_json::json;
@@ -36,13 +37,34 @@ use facts::Facts;
 pub use facts::{Finding, Verdict};
 pub use routes::DoctorRoutes;
 
-/// The members' timing, which disks and the network are judged by.
-#[derive(Clone, Copy, Debug)]
+/// Assumed of etcd and of earlier releases, which do not tell their timing.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The timing that disks and the network are judged by, if not the members' own.
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Timing {
     /// `--heartbeat-interval`.
-    pub heartbeat_interval: Duration,
+    pub heartbeat_interval: Option<Duration>,
     /// `--election-timeout`.
-    pub election_timeout: Duration,
+    pub election_timeout: Option<Duration>,
+}
+
+impl Timing {
+    /// Fills the gaps with the shortest values that members tell.
+    fn or_told_by(self, members: &[facts::Member]) -> Timing {
+        let shortest = |field: fn(&MemberStatus) -> Option<u64>| {
+            members
+                .iter()
+                .filter_map(|member| field(&member.state.as_ref().ok()?.told))
+                .min()
+                .map(Duration::from_millis)
+        };
+        Timing {
+            heartbeat_interval: self.heartbeat_interval.or(shortest(|told| told.heartbeat_interval_ms)),
+            election_timeout: self.election_timeout.or(shortest(|told| told.election_timeout_ms)),
+        }
+    }
 }
 
 /// Examines this machine, the disk of `data_dir`, and the client's cluster.
@@ -57,9 +79,10 @@ pub async fn examine(
     let machine = machine::examine(data_dir)?;
     let members = members::examine(client).await;
     let has_quorum = members.is_ok() && members::has_quorum(client).await;
+    let timing = timing.or_told_by(members.as_deref().unwrap_or_default());
     Ok(findings(&Facts {
-        heartbeat_interval: timing.heartbeat_interval,
-        election_timeout: timing.election_timeout,
+        heartbeat_interval: timing.heartbeat_interval.unwrap_or(HEARTBEAT_INTERVAL),
+        election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
         machine,
         has_quorum,
         upgrade: if has_quorum { client.api_get(client::upgrade::PATH).await.ok() } else { None },
@@ -104,5 +127,22 @@ impl Finding {
     pub fn to_json(&self) -> serde_json::Value {
         let Finding { about, verdict, what, remedy } = self;
         json!({ "about": about, "verdict": verdict.word(), "finding": what, "remedy": remedy })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_shortest_timing_of_the_members_applies_unless_one_is_given() {
+        let members = [Some(5000), None, Some(3000)].map(|election_timeout_ms| {
+            let told = MemberStatus { election_timeout_ms, ..MemberStatus::default() };
+            let state = Ok(facts::State { told, ..facts::State::default() });
+            facts::Member { id: 1, name: String::new(), is_learner: false, has_started: true, state }
+        });
+        assert_eq!(Timing::default().or_told_by(&members).election_timeout, Some(Duration::from_secs(3)));
+        let given = Timing { election_timeout: Some(Duration::from_secs(9)), heartbeat_interval: None };
+        assert_eq!(given.or_told_by(&members).election_timeout, given.election_timeout);
     }
 }
