@@ -26,6 +26,7 @@ mod proxy_protocol;
 pub mod route;
 mod routing;
 mod server;
+mod socket;
 mod stats;
 mod store;
 mod upstream;

@@ -19,6 +19,7 @@ use crate::certificates::ByName;
 use crate::message::Peer;
 use crate::proxy::{Client, Shared, serve_tcp};
 use crate::proxy_protocol::{self, Ends};
+use crate::socket::Socket;
 use crate::util::Stream;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -144,7 +145,7 @@ impl Port {
         // Rare and large futures are boxed, so that they take no room in every connection's task.
         let stream: Stream = match &self.tls {
             Some(tls) => Box::pin(self.handshake(tls, stream)).await?,
-            None => Box::new(stream),
+            None => Box::new(Socket::new(stream)),
         };
         if let Some((route, ends)) = self.tcp_route.as_ref().zip(ends) {
             Box::pin(serve_tcp(&self.shared, route, stream, ends, lane)).await;
@@ -173,7 +174,7 @@ impl Port {
         };
         config.alpn_protocols =
             if self.tcp_route.is_some() { Vec::new() } else { vec![b"h2".to_vec(), b"http/1.1".to_vec()] };
-        let accepting = TlsAcceptor::from(Arc::new(config)).accept(stream);
+        let accepting = TlsAcceptor::from(Arc::new(config)).accept(Socket::new(stream));
         Ok(Box::new(tokio::time::timeout(HANDSHAKE_TIMEOUT, accepting).await??))
     }
 }

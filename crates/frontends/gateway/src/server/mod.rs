@@ -26,6 +26,7 @@ use crate::cache::Cache;
 use crate::certificates::{Acme, Certificates, Directory, Issuer};
 use crate::proxy::Shared;
 use crate::routing::{Follower, SharedTable, SnapshotFile};
+use crate::socket::send_batches;
 use crate::stats::Stats;
 use crate::store::Link;
 use crate::upstream::Dialer;
@@ -150,6 +151,7 @@ impl Gateway {
                 if low_priority {
                     os::set_thread_nice(NICE);
                 }
+                tokio::spawn(send_batches());
                 stop.await;
             })
         };

@@ -13,6 +13,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::message::Refusal;
+use crate::socket::Socket;
 use crate::util::Stream;
 
 /// Where a backend is.
@@ -95,6 +96,7 @@ impl Dialer {
         let mut stream = TcpStream::connect(peer).await.map_err(broken)?;
         stream.set_nodelay(true).map_err(broken)?;
         stream.write_all(preamble).await.map_err(broken)?;
+        let stream = Socket::new(stream);
         let Some(name) = &address.tls_name else { return Ok(Box::new(stream)) };
         let failed = |error: &dyn std::fmt::Display| ConnectError::Tls(error.to_string());
         let tls = self
