@@ -11,9 +11,9 @@ use redis::Rights;
 use redis::memcached::{Action, Operation, Reply, Status};
 use redis_store::rights_from;
 use service_kit::{DEFAULT, LoginError, Users};
-use serving::Peer;
 use serving::access_log::Client;
 use serving::login::PortAuth;
+use serving::{HangupCheck, Peer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::backend::{Backend, Unavailable};
@@ -37,6 +37,7 @@ pub(crate) struct Connection<'c, P, S> {
     caller: Caller,
     input: BytesMut,
     output: Vec<u8>,
+    hangup: HangupCheck,
 }
 
 /// Whether a connection goes on.
@@ -57,6 +58,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             caller: Caller::Nobody,
             input,
             output: Vec::new(),
+            hangup: HangupCheck::default(),
         }
     }
 
@@ -80,15 +82,16 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             if rights.is_err() && commands.iter().any(|command| matches!(command, Command::Say(_))) {
                 users.access_log().denied(self.as_logged(), "memcached", "a command before the login");
             }
-            if commands.is_empty() {
+            let is_incomplete = commands.is_empty();
+            if self.execute(commands.into(), rights.unwrap_or(Some(Rights::default()))).await? == Flow::Close
+            {
+                return self.flush().await;
+            }
+            if is_incomplete || self.input.is_empty() {
                 self.flush().await?;
                 if self.read().await? == Flow::Close {
                     return Ok(());
                 }
-            } else if self.execute(commands.into(), rights.unwrap_or(Some(Rights::default()))).await?
-                == Flow::Close
-            {
-                return self.flush().await;
             }
         }
     }
@@ -164,7 +167,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         let replies = tokio::select! {
             biased;
             replies = backend.run(rights, operations) => replies,
-            () = serving::abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless()) => {
+            () = self.hangup.abandoned(&mut self.stream, &mut self.input, || backend.is_leaderless()) => {
                 Err(Unavailable::of("no leader"))
             }
         };

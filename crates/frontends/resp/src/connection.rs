@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use budget::memory::{Buffer, refuse_buffer};
 use redis::Request;
 use redis_store::Mode;
+use serving::HangupCheck;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout, timeout_at};
 
@@ -47,6 +48,7 @@ pub(crate) struct Connection {
     input: Vec<u8>,
     /// What arrived while a write waited for a leader.
     read_ahead: Vec<u8>,
+    hangup: HangupCheck,
     /// Counts the input, an open transaction and the output.
     held: Buffer,
     /// How much of the session's output has been written.
@@ -65,6 +67,7 @@ impl Connection {
             parser: Parser::default(),
             input: Vec::new(),
             read_ahead: Vec::new(),
+            hangup: HangupCheck::default(),
             held: Buffer::default(),
             sent: 0,
             needs_flush: false,
@@ -154,7 +157,9 @@ impl Connection {
                 Box::pin(self.drain(REPLY_BACKLOG_MAX)).await?;
             }
         }
-        self.flush().await?;
+        if !self.session.pipeline.steps.is_empty() {
+            self.flush().await?;
+        }
         if start > 0 {
             self.input.drain(..start);
             self.session.publish_profile(Instant::now());
@@ -176,7 +181,7 @@ impl Connection {
         tokio::select! {
             biased;
             () = flush(&mut self.session) => return Ok(()),
-            () = serving::abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
+            () = self.hangup.abandoned(&mut self.stream, &mut self.read_ahead, is_leaderless) => {}
         }
         self.session.is_in_doubt = true;
         Err(Gone)

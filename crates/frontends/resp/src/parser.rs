@@ -142,7 +142,7 @@ impl Parser {
 #[inline]
 fn short_header(kind: u8, input: &[u8]) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');
-    match *input.first_chunk()? {
+    match *input.first_chunk::<5>()? {
         [first, ..] if first != kind => None,
         [_, a @ b'0'..=b'9', b'\r', _, _] => Some((digit(a), 4)),
         [_, a @ b'1'..=b'9', b @ b'0'..=b'9', b'\r', _] => Some((10 * digit(a) + digit(b), 5)),

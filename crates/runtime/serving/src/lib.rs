@@ -28,6 +28,6 @@ mod shutdown;
 
 pub use connection::{Acceptor, Handler, Peer};
 pub use counted_io::Traffic;
-pub use hangup::abandoned;
+pub use hangup::HangupCheck;
 pub use listener::Listener;
 pub use shutdown::{Shutdown, Tasks};
