@@ -36,6 +36,8 @@ pub enum Planted {
     ProofOfWork(proof_of_work::Planted),
     /// In the core of eventually consistent keyspaces.
     Eventual(anti_entropy::Planted),
+    /// In the replication of a Redis or ZooKeeper group.
+    Replica(leader_log::Planted),
     /// In the ZooKeeper machine, its connections or its timers.
     Znodes(znodes::Planted),
     /// A participant's vote leaves before its record is durable.

@@ -191,6 +191,26 @@ story! {
     }
 }
 
+story! {
+    /// A leader that was suspended beyond its lease, and the follower that was cut off with it.
+    an_expired_lease_serves_no_follower, AnswersFollowersWithoutLease, |plant| {
+        let mut world = World::with(5, |config| {
+            (config.lease_drift_ppm, config.lease_serves_followers) = (Some(10_000), true);
+            plant(config);
+        });
+        world.elect(1);
+        world.run_for(Duration::from_secs(2));
+        world.isolate(5);
+        world.now = world.now + Duration::from_secs(5);
+        depose(&mut world);
+        world.heal();
+        (2..=4).for_each(|id| world.isolate(id));
+        world.read_with(5, consensus::ReadLevel::Lease);
+        world.deliver_all();
+        world
+    }
+}
+
 /// Node 1 sleeps while node 2 is elected and commits.
 fn deposed_leader(plant: &dyn Fn(&mut Config)) -> World {
     let mut world = World::with(3, plant);

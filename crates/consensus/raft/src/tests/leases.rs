@@ -45,6 +45,21 @@ fn a_lease_read_without_a_lease_is_a_round() {
 }
 
 #[test]
+fn a_lease_saves_a_follower_the_round_only_where_that_is_configured() {
+    for is_configured in [true, false] {
+        let mut world = leased(3, |config| config.lease_serves_followers = is_configured);
+        world.run_for(ms(2_000));
+        let token = world.read_with(2, ReadLevel::Lease);
+        for _ask_then_answer in 0..2 {
+            let message = world.bag.pop_front().expect("a message");
+            world.deliver(message);
+        }
+        assert_eq!(matches!(world.answer(2, token), Some(Event::ReadReady { .. })), is_configured);
+        world.assert_sound();
+    }
+}
+
+#[test]
 fn a_lease_ends_when_another_was_told_to_stand() {
     let mut world = leased(3, |_| {});
     world.run_for(ms(2_000));

@@ -67,6 +67,10 @@ impl<S: Service> Replica<S> {
         (config.checkpoint_entries, config.retained_entries) = (30, 10);
         config.lease_drift_ppm = S::LEASE_DRIFT_PPM;
         config.lease_serves_followers = S::LEASE_DRIFT_PPM.is_some();
+        #[cfg(feature = "planted")]
+        if let Some(crate::Planted::Replica(bug)) = cx.options.planted {
+            config.planted = Some(bug.id());
+        }
         let (state, mut out) = (State::restore(S::machine(cx.options), &cx.disk.checkpoint), Out::default());
         let recovered = cx.disk.recovered(state.applied(), state.membership());
         Replica {
