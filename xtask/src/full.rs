@@ -92,6 +92,8 @@ pub enum Part {
     Cluster,
     /// A fresh search for every planted bug
     Bugbank,
+    /// The simulation of whole servers finds each planted fault of the releases
+    ClusterBugbank,
     /// The manual builds with mdBook; its tutorial and each service's first example run as written
     Manual,
     /// The tarball, unpacked outside the checkout: its own copy of the tutorial, and Patroni on it
@@ -241,6 +243,7 @@ impl Part {
                 command::run(Command::new(&program).args(["--minutes", "15"]))
             }
             Part::Bugbank => command::run(Command::new(Simulator::build()?.bugbank).args(BUGBANK_SEARCH)),
+            Part::ClusterBugbank => command::run(Command::new(tasks::sim_cluster()?).arg("--bugbank")),
             Part::Manual => {
                 debian::install(&["python3-venv"])?;
                 book::build().and_then(|()| suite(&["manual"]))
