@@ -358,6 +358,7 @@ mod tests {
             ("token delete a b", "token revoke a b"),
             ("resource delete a", "resource remove a"),
             ("lease timetolive 1f", "lease show 1f"),
+            ("put a --ignore-value --command-timeout=3s --dial-timeout 1s", "put --ignore-value a"),
             ("put a b --prev-kv", "put a b --prev"),
             ("get a --sort-by=MODIFY", "get a --sort modify"),
             ("endpoint --cluster health", "endpoint status --cluster -w table"),

@@ -26,6 +26,7 @@ pub mod watch;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
@@ -53,6 +54,12 @@ pub struct ClientArgs {
     /// etcdctl's spelling of --json
     #[arg(short, long, global = true, hide = true, value_name = "FORMAT", value_parser = ["simple", "table", "json"])]
     write_out: Option<String>,
+    /// As in etcdctl: how long each answer may take
+    #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = crate::duration::parse)]
+    command_timeout: Option<Duration>,
+    /// Accepted as in etcdctl, with a warning
+    #[arg(long, global = true, hide = true, value_name = "DURATION", value_parser = crate::duration::parse)]
+    dial_timeout: Option<Duration>,
     /// The etcd or eventual keyspace to use [default: that of the endpoint's port]
     #[arg(long, global = true, value_name = "NAME", env = "ALTHING_KEYSPACE", value_parser = parse_keyspace)]
     pub keyspace: Option<String>,
@@ -163,7 +170,13 @@ impl ClientArgs {
             keyspace: non_empty(&self.keyspace),
             ..self.credentials.read(is_secure)?
         });
-        let client = Client::new(&authorities(&given)?, credentials, self.json);
+        let mut client = Client::new(&authorities(&given)?, credentials, self.json);
+        if let Some(timeout) = self.command_timeout {
+            client = client.with_timeout(timeout);
+        }
+        if self.dial_timeout.is_some() {
+            output::warning("--dial-timeout has no effect");
+        }
         tokio::task::LocalSet::new().block_on(&runtime()?, command(&client))
     }
 

@@ -28,6 +28,12 @@ pub struct PutArgs {
     /// Attach the key to this lease
     #[arg(long, value_name = "ID", value_parser = show::parse_lease_id)]
     lease: Option<i64>,
+    /// Keep the key's lease; the key must exist
+    #[arg(long, conflicts_with = "lease")]
+    ignore_lease: bool,
+    /// Keep the key's value; the key must exist
+    #[arg(long, conflicts_with = "value")]
+    ignore_value: bool,
     /// Print the previous value
     #[arg(long)]
     prev: bool,
@@ -46,11 +52,17 @@ pub struct PutArgs {
 pub async fn run(client: &Client, args: &PutArgs) -> Outcome {
     let value = match &args.value {
         Some(value) => Bytes::copy_from_slice(value.as_bytes()),
+        None if args.ignore_value => Bytes::new(),
         None => standard_input()?,
     };
     if let Some(target) = Target::for_write(client, args.context.is_some()).await? {
-        let flags =
-            [("--lease", args.lease.is_some()), ("--prev", args.prev), ("--guard", !args.guard.is_empty())];
+        let flags = [
+            ("--lease", args.lease.is_some()),
+            ("--ignore-lease", args.ignore_lease),
+            ("--ignore-value", args.ignore_value),
+            ("--prev", args.prev),
+            ("--guard", !args.guard.is_empty()),
+        ];
         target.refuse_flags(&flags)?;
         return keys::put(&target, &args.key, value, args.context.as_deref()).await;
     }
@@ -59,7 +71,8 @@ pub async fn run(client: &Client, args: &PutArgs) -> Outcome {
         value,
         lease: args.lease.unwrap_or_default(),
         prev_kv: args.prev,
-        ..Default::default()
+        ignore_lease: args.ignore_lease,
+        ignore_value: args.ignore_value,
     };
     let response = match &args.guard[..] {
         [] => client.write(async |channel| Client::kv(channel).put(request).await).await?,

@@ -4,6 +4,7 @@
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use http::{Method, StatusCode};
 
 use super::nodes::{Death, Nodes, RESTART_DELAY};
@@ -12,7 +13,7 @@ use crate::output::{bad, faint, good};
 use crate::table::{Cell, Table};
 use client::api::ApiFailure;
 use client::keyspace::{CreateRequest, PATH};
-use client::{Client, ServerStatus};
+use client::{Cause, Client, ServerStatus};
 
 /// How long a node may take to tell how it is doing.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -23,6 +24,8 @@ const RATE_INTERVAL: Duration = Duration::from_secs(1);
 pub struct Board {
     probes: Vec<Client>,
     last: Vec<Option<ServerStatus>>,
+    /// Which nodes are healthy, once one has asked for a login. Asking for their status again would look like an intrusion.
+    health: Option<Vec<bool>>,
     has_formed: bool,
     table_shown: bool,
     terminal: bool,
@@ -37,6 +40,7 @@ impl Board {
         let board = Board {
             last: vec![None; probes.len()],
             probes,
+            health: None,
             has_formed: false,
             table_shown: false,
             terminal: io::stdout().is_terminal(),
@@ -60,44 +64,60 @@ impl Board {
 
     /// Asks every node how it is doing, and shows what changed.
     pub async fn look(&mut self, nodes: &Nodes) {
+        if self.health.is_none() {
+            self.ask_for_status(nodes).await;
+        }
+        if self.health.is_some() {
+            self.health = Some(self.passes("/health?exclude=NOSPACE").await);
+        }
+        if self.table_shown {
+            return self.draw(nodes);
+        }
+        let has_formed = match &self.health {
+            Some(health) => !health.contains(&false),
+            None => {
+                self.last.iter().all(|status| status.as_ref().is_some_and(|status| status.leader != 0))
+                    && self.create_system(nodes.plan()).await
+            }
+        };
+        self.has_formed |= has_formed;
+        if has_formed && !self.passes("/readyz/keyspaces").await.contains(&false) {
+            self.show_table(nodes);
+        }
+    }
+
+    async fn ask_for_status(&mut self, nodes: &Nodes) {
         let mut asked = tokio::task::JoinSet::new();
         for (index, probe) in self.probes.iter().enumerate().filter(|(index, _)| nodes.pid(*index).is_some())
         {
             let probe = probe.clone();
-            asked.spawn_local(
-                async move { (index, tokio::time::timeout(STATUS_TIMEOUT, probe.status()).await) },
-            );
+            asked.spawn_local(async move {
+                (index, tokio::time::timeout(STATUS_TIMEOUT, probe.try_status()).await)
+            });
         }
         let mut found = vec![None; self.probes.len()];
         while let Some(answer) = asked.join_next().await {
-            if let Ok((index, Ok(Ok(status)))) = answer {
-                found[index] = Some(status);
+            match answer {
+                Ok((index, Ok(Ok(status)))) => found[index] = Some(status),
+                Ok((_, Ok(Err(error)))) if error.cause == Cause::Credentials => {
+                    self.health = Some(Vec::new())
+                }
+                _ => {}
             }
         }
         self.last = found;
         if let Some(revision) = self.last.iter().flatten().map(|status| status.revision).max() {
             self.rate.count(Instant::now(), revision);
         }
-        if self.table_shown {
-            self.draw(nodes);
-        } else if self.last.iter().all(|status| status.as_ref().is_some_and(|status| status.leader != 0))
-            && self.create_system(nodes.plan()).await
-        {
-            self.has_formed = true;
-            if self.are_keyspaces_ready().await {
-                self.show_table(nodes);
-            }
-        }
     }
 
-    async fn are_keyspaces_ready(&self) -> bool {
-        for probe in &self.probes {
-            let asked = probe.api_stream(Method::GET, "/readyz/keyspaces", Default::default());
-            if !matches!(tokio::time::timeout(STATUS_TIMEOUT, asked).await, Ok(Ok(_))) {
-                return false;
-            }
-        }
-        true
+    /// Whether each node passes a check that needs no login.
+    async fn passes(&self, path: &str) -> Vec<bool> {
+        let ask = async |probe: &Client| {
+            let asked = probe.api_stream(Method::GET, path, Default::default());
+            matches!(tokio::time::timeout(STATUS_TIMEOUT, asked).await, Ok(Ok(_)))
+        };
+        join_all(self.probes.iter().map(ask)).await
     }
 
     /// Creates the keyspace that the services need. Returns `false` if that is worth another attempt.
@@ -192,6 +212,7 @@ impl Board {
         let best = self.last.iter().flatten().max_by_key(|status| status.term);
         let leader = best.and_then(|best| self.last.iter().flatten().position(|s| s.member == best.leader));
         let leads = match (best, leader) {
+            _ if self.health.is_some() => "authentication was turned on".to_owned(),
             (Some(best), Some(_)) => {
                 let index =
                     self.last.iter().position(|s| s.as_ref().is_some_and(|s| s.member == best.leader));
@@ -201,15 +222,20 @@ impl Board {
             (Some(best), None) => format!("{} since term {}", bad("no leader"), best.term),
             (None, _) => bad("no node answers"),
         };
-        let states = names.enumerate().map(|(index, name)| match (nodes.pid(index), &self.last[index]) {
+        let is_up =
+            |index: usize| self.health.as_ref().map_or(self.last[index].is_some(), |health| health[index]);
+        let states = names.enumerate().map(|(index, name)| match (nodes.pid(index), is_up(index)) {
             (None, _) => bad(format_args!("{name} dead")),
-            (Some(_), None) => bad(format_args!("{name} starting")),
-            (Some(_), Some(_)) => good(format_args!("{name} up")),
+            (Some(_), false) => bad(format_args!("{name} starting")),
+            (Some(_), true) => good(format_args!("{name} up")),
         });
         format!("{} · {leads} · {}", nodes.plan().consensus, states.collect::<Vec<_>>().join(" "))
     }
 
     fn counters(&self) -> String {
+        if self.health.is_some() {
+            return "see althing status --user NAME".to_owned();
+        }
         format!("revision {} · {} writes/s", self.rate.revision, self.rate.per_second)
     }
 

@@ -57,6 +57,10 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
         output.status.success().then_some(())
     });
 
+    stdout_of(&["--endpoints", &endpoints, "user", "add", "root:secret"]);
+    stdout_of(&["--endpoints", &endpoints, "auth", "enable"]);
+    dev.wait_for_line("authentication was turned on · n1 up n2 up n3 up");
+
     dev.signal(Signal::INT);
     assert!(dev.wait().success(), "{:#?}", dev.said());
     wait_until_gone(&nodes);
@@ -73,7 +77,7 @@ fn a_node_that_is_killed_comes_back_and_nothing_is_lost() {
     ]);
     assert!(other.contains("holds a cluster of 3 nodes"), "{other}");
     let dev = start(dir.path(), port);
-    assert_eq!(stdout_of(&["--endpoints", &endpoints, "get", "greeting"]), "hello\n");
+    assert_eq!(stdout_of(&["--endpoints", &endpoints, "--user=root:secret", "get", "greeting"]), "hello\n");
 
     // Whatever happens to us, no node outlives us.
     let nodes = pids(&dev);
