@@ -3,6 +3,7 @@
 mod book;
 mod ci;
 mod command;
+mod coverage;
 mod debian;
 mod deny;
 mod dev_cluster;
@@ -57,6 +58,12 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Measure which lines of the server's crates run under `sim cluster`
+    Coverage {
+        /// Arguments of `sim cluster`, such as `--seeds 50`
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Run a failed seed again and leave its trace: the line that a failure printed, or only its seed
     Replay {
         /// `althing sim --protocol raft --seed 7`, or `7`
@@ -108,6 +115,7 @@ fn main() -> anyhow::Result<()> {
         Task::Deny => deny::run(),
         Task::Dist => dist::dist(),
         Task::Sim { arguments } => tasks::sim(&arguments),
+        Task::Coverage { arguments } => coverage::measure(&arguments),
         Task::Replay { line } => tasks::replay(&line),
         Task::E2e { arguments } => tasks::e2e(&arguments),
         Task::Nemesis { arguments } => tasks::nemesis(&arguments),
