@@ -8,6 +8,7 @@ use clap::{Parser, value_parser};
 use consensus_dispatch::ProtocolName;
 use serde::{Deserialize, Serialize};
 
+use crate::dialogues::DIALOGUES;
 use crate::planted::BUGS;
 use crate::services::SERVICES;
 
@@ -71,7 +72,7 @@ pub struct Options {
     #[arg(long, conflicts_with = "service")]
     pub all_services: bool,
     /// Run only this service; repeatable
-    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().map(|it| it.name)))]
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(DIALOGUES).map(|it| it.name)))]
     pub service: Vec<String>,
     /// The consensus protocol [default: the seed chooses]
     #[arg(long, value_parser = PossibleValuesParser::new(ProtocolName::ALL.iter().map(|it| it.name())))]

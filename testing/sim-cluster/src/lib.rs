@@ -12,6 +12,7 @@ mod actions;
 mod args;
 mod bugbank;
 mod child;
+mod dialogues;
 mod faults;
 mod journal;
 mod planted;

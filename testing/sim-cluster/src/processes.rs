@@ -92,7 +92,8 @@ impl Simulator for Launcher {
     }
 }
 
-fn spawn(machine: Machine, arguments: Vec<String>, must_stop: Arc<AtomicBool>) -> Process {
+/// Starts `althing`.
+pub fn spawn(machine: Machine, arguments: Vec<String>, must_stop: Arc<AtomicBool>) -> Process {
     machine.spawn(move || {
         let shutdown = async {
             while !must_stop.load(Ordering::Relaxed) {

@@ -9,6 +9,7 @@ use sim_kernel::random::{self, Purpose};
 use types::Rng;
 
 use crate::args::Options;
+use crate::dialogues::DIALOGUES;
 use crate::services::{SERVICES, Service};
 
 /// Holds the key of clusters that encrypt their data.
@@ -69,6 +70,9 @@ impl Setup {
         let (wants_authentication, has_zones) = (rng.below(6) == 0, rng.below(3) == 0);
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
         let services = choose_services(&mut rng, options, wants_authentication);
+        if services.iter().any(|service| service.port == "gossip") {
+            flags.push(format!("--gossip-key-file={KEY_FILE}"));
+        }
         let has_authentication = wants_authentication && services.iter().all(|it| !it.needs_login);
         Ok(Setup { seed, members, protocol, services, flags, has_authentication, has_zones, sync_time })
     }
@@ -93,7 +97,11 @@ impl fmt::Display for Setup {
 fn choose_services(rng: &mut Rng, options: &Options, without_login: bool) -> Vec<&'static Service> {
     if options.all_services || !options.service.is_empty() {
         let is_named = |service: &&Service| options.service.iter().any(|name| name == service.name);
-        return SERVICES.iter().filter(|service| options.all_services || is_named(service)).collect();
+        return SERVICES
+            .iter()
+            .filter(|service| options.all_services || is_named(service))
+            .chain(DIALOGUES.iter().filter(is_named))
+            .collect();
     }
     let mut services: Vec<_> = SERVICES.iter().filter(|it| !(without_login && it.needs_login)).collect();
     let count = rng.between(2, 6) as usize;

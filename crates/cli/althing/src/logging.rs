@@ -28,6 +28,10 @@ const LIBRARIES: [&str; 2] = ["fjall", "lsm_tree"];
 /// # Errors
 /// An unknown level or format.
 pub fn init(level: &str, format: &str) -> Result<(), Failure> {
+    // A program that embeds the commands has set up its own.
+    if tracing::dispatcher::has_been_set() {
+        return Ok(());
+    }
     init_to(level, format, &["stderr"])
 }
 
