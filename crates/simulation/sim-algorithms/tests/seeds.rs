@@ -47,7 +47,7 @@ const BUGS: &[(Planted, Algorithm, &str, u64)] = &[
     (Planted::ProofOfWork(PowBug::NeverBroadcastsBlocks), ProofOfWork, "Agreement", 15),
     (Planted::LeaseIgnoresCommitSlot, Redis, "Linearizable", 1),
     (Planted::LeaseNeverExpires, Redis, "Linearizable", 3),
-    (Planted::Replica(leader_log::Planted::AnswersFollowersWithoutLease), Redis, "Linearizable", 0),
+    (Planted::Replica(leader_log::Planted::AnswersFollowersWithoutLease), Redis, "Linearizable", 3),
     (Planted::AppliesByLocalClock, Redis, "SameReplies", 1),
     (Planted::Znodes(ZnodesBug::EphemeralsSurviveSession), ZooKeeper, "EphemeralsFollowSession", 11),
     (Planted::Znodes(ZnodesBug::NewLeaderExpiresEarly), ZooKeeper, "NoEarlyExpiry", 11),
