@@ -76,7 +76,11 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         loop {
             // Looked up anew each time, so that a change of roles reaches open connections.
             users.accounts().confirm().await;
-            let permissions = users.identity(self.caller.clone()).rights_in(crate::backend::KEYSPACE);
+            let permissions = if users.is_enabled() {
+                users.identity(self.caller.clone()).rights_in(crate::backend::KEYSPACE)
+            } else {
+                Ok(None)
+            };
             let rights = permissions.map(|permissions| permissions.as_ref().map(rights_from));
             let commands = self.decode(rights.is_err());
             if rights.is_err() && commands.iter().any(|command| matches!(command, Command::Say(_))) {
