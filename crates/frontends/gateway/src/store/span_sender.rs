@@ -40,10 +40,15 @@ impl SpanSender {
         for span in parts.iter_mut().flat_map(|part| &mut part.spans) {
             span.member = Some(self.name.clone());
         }
-        let sent =
-            tokio::time::timeout(TIMEOUT, self.transport.post(wire::SPANS_PATH, wire::encode(&parts))).await;
+        let sent = tokio::time::timeout(TIMEOUT, self.transport.post(wire::SPANS_PATH, encode(&parts))).await;
         if !matches!(sent, Ok(Ok(_))) {
             parts.into_iter().for_each(|part| spans::recorder().adopt(part));
         }
     }
+}
+
+/// An `async fn` is compiled with its caller, whose crate is optimised less than this one.
+#[inline(never)]
+fn encode(parts: &[spans::TracePart]) -> bytes::Bytes {
+    wire::encode(&parts)
 }
