@@ -1,5 +1,6 @@
 //! Three members beside three servers of ZooKeeper, under its Java client.
 
+use cluster::Cluster;
 use e2e::zookeeper::ensemble::Ensemble;
 use e2e::zookeeper::members;
 
@@ -8,7 +9,11 @@ use crate::zookeeper::{SERVER_JVM_FLAGS, Subject, WARM_UP_TURNS, WRITES_IN_FLIGH
 
 pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     let ensemble = Ensemble::start(3, &SERVER_JVM_FLAGS, "")?;
-    let clusters = run.start(|build| members::start(build, 3))?;
+    let clusters = run.start(|build| {
+        let cluster = Cluster::plan(build, 3)?.with_ports(&["zookeeper"])?.started()?;
+        members::wait_until_serving(&cluster, &cluster.all())?;
+        Ok(cluster)
+    })?;
     let mut theirs = Subject::of_ensemble(&ensemble)?;
     let mut ours = clusters.iter().map(Subject::of_cluster).collect::<anyhow::Result<Vec<_>>>()?;
     let millis = 1000 * run.extent.seconds;

@@ -39,7 +39,8 @@ pub fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
     eventually(|| cluster.ports("zookeeper").iter().position(leads).context("no member leads"))
 }
 
-fn wait_until_serving(cluster: &Cluster, members: &[usize]) -> anyhow::Result<()> {
+/// Waits until these members serve `zookeeper`.
+pub fn wait_until_serving(cluster: &Cluster, members: &[usize]) -> anyhow::Result<()> {
     let wait = |member: &usize| eventually(|| mode(cluster.port("zookeeper", *member))).map(drop);
     cluster.explain(members.iter().try_for_each(wait))
 }
