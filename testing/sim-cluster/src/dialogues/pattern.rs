@@ -35,7 +35,7 @@ impl Variables {
         let Some((name, pattern)) = pattern.strip_prefix('<').and_then(|rest| rest.split_once('>')) else {
             return pattern == text;
         };
-        let rest = text.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "-_+/=".contains(it));
+        let rest = text.trim_start_matches(|it: char| it.is_ascii_alphanumeric() || "-_+/=.".contains(it));
         self.0.insert(name.to_owned(), text[..text.len() - rest.len()].to_owned());
         rest.len() < text.len() && self.matches(pattern, rest)
     }
