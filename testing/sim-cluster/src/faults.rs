@@ -126,7 +126,7 @@ fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow
     // The remedy may be to replace the member.
     if rot > 0 && actions::can_remove(&site.setup) && site.is_free(Lane::Members) {
         journal::record(Some(NodeId(node as u64 + 1)), trace::Kind::DiskFault, "bits of its log flip");
-        site.machine(node).flip_bits(&site.cluster.nodes[node].data_dir.join("log"), rot);
+        site.machine(node).flip_bits(&site.cluster.nodes[node].data_dir.join("member/log"), rot);
         site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])?;
     }
     Ok(())
