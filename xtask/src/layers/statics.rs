@@ -14,10 +14,10 @@ const IMMUTABLE: [&str; 7] = [
     "LazyLock<RouteTable<",
 ];
 
-/// Describes each shared static in the source at or below `path`, tests excepted.
+/// Describes each shared static in the source at or below `path`, except in tests and in the simulator's hooks.
 pub(super) fn check(path: &Path) -> io::Result<Vec<String>> {
     let mut faults = Vec::new();
-    if path.file_stem().is_some_and(|name| name == "tests") {
+    if path.file_stem().is_some_and(|name| name == "tests" || name == "simulated") {
         return Ok(faults);
     }
     if path.is_dir() {

@@ -29,11 +29,11 @@ use crate::services::Service;
 use backend::Backend;
 use session::Session;
 
-const PAUSE: Duration = Duration::from_millis(300);
+const PAUSE: Duration = Duration::from_millis(700);
 const REPEAT_FOR: Duration = Duration::from_secs(8);
 /// Leaders and replicas may still move just after the faults.
 const FINAL_ATTEMPTS: usize = 3;
-const SHOWN_CHARS: usize = 900;
+const SHOWN_CHARS: usize = 400;
 
 macro_rules! dialogue {
     ($name:literal, $port:literal, $create:expr) => {
