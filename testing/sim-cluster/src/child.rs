@@ -18,6 +18,8 @@ use crate::{journal, scenario, schedule};
 const JOB: &str = "job.json";
 const REPORT: &str = "report.json";
 const TRACE: &str = "trace";
+const MEMORY_DIR: &str = "/dev/shm";
+const ROOM_BYTES_MIN: u64 = 4 << 30;
 const POLL: Duration = Duration::from_millis(20);
 
 /// All inputs of a run.
@@ -67,7 +69,11 @@ impl Job {
 
     /// Runs it in a child process. A child that hangs or dies fails the seed.
     pub fn run(&self, args: &Args) -> anyhow::Result<Report> {
-        let dir = tempfile::Builder::new().prefix("sim-cluster-").tempdir()?;
+        // A real disk would only cost time. Containers have little room in memory, though.
+        let has_room =
+            rustix::fs::statvfs(MEMORY_DIR).is_ok_and(|it| it.f_bavail * it.f_frsize > ROOM_BYTES_MIN);
+        let parent = if has_room { MEMORY_DIR.into() } else { std::env::temp_dir() };
+        let dir = tempfile::Builder::new().prefix("sim-cluster-").tempdir_in(parent)?;
         let file = |name| dir.path().join(name);
         fs::write(file(JOB), serde_json::to_vec(self)?)?;
         // Neither the environment nor a real path may reach the members.

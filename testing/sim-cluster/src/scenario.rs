@@ -109,8 +109,11 @@ fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
 fn enable_authentication(site: &mut Site) -> anyhow::Result<()> {
     let admin = site.admin();
     admin.run(&format!("user add {ROOT}"))?;
-    // The two spaces enclose the empty prefix.
-    admin.run("role grant-permission althing:anonymous readwrite  --prefix")?;
+    let keyspaces = site.cluster.port_names().map(|name| format!("--keyspace {name}"));
+    for scope in keyspaces.chain(["services", "nodes", "consul-kv"].map(|name| format!("--scope {name}"))) {
+        // The two spaces enclose the empty prefix.
+        admin.run(&format!("role grant-permission althing:anonymous readwrite  --prefix {scope}"))?;
+    }
     admin.run("auth enable")?;
     processes::set_login(Some(ROOT));
     let created = admin.json("token create root operator --json")?;

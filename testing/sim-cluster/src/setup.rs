@@ -66,6 +66,9 @@ impl Setup {
         if !protocol.capabilities().extras.contains(&consensus::Extra::Quiescence) {
             flags.retain(|flag| !flag.starts_with("--quiesce-after"));
         }
+        if flags.iter().any(|flag| flag == "--trace-memory=0") {
+            flags.retain(|flag| !flag.starts_with("--trace-sample-ratio"));
+        }
         flags.push("--allow-outbound=10.0.0.0/8".to_owned());
         let (wants_authentication, has_zones) = (rng.below(6) == 0, rng.below(3) == 0);
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
