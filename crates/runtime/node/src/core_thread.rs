@@ -68,7 +68,6 @@ pub(crate) struct CoreThread<P: Driven> {
     group_commit: GroupCommit,
     /// Followers' writes that the core does not have yet.
     forwarded: Vec<Input<P>>,
-    held_reads: Vec<(Time, Duration, ReadReply)>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
     /// Events that wait for a write.
@@ -153,7 +152,6 @@ impl<P: Driven> CoreThread<P> {
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),
             forwarded: Vec::new(),
-            held_reads: Vec::new(),
             waiters: Waiters::default(),
             outcomes: Vec::new(),
             gated: GateQueue::default(),
@@ -310,7 +308,6 @@ impl<P: Driven> CoreThread<P> {
         loop {
             self.abandon_timer_writes();
             self.release_writes(now);
-            self.release_reads(now);
             if !self.restart_gate.is_open() {
                 self.restart_gate.poll(now.mono, self.core.status().leader.is_some(), &mut self.submitter);
             }
@@ -325,7 +322,6 @@ impl<P: Driven> CoreThread<P> {
             }
             self.dispatch(now);
             self.finish_outcomes(now);
-            self.release_reads(now);
             if !self.submitter.has_due() {
                 break;
             }
@@ -482,7 +478,6 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.core.deadline(),
             self.submitter.deadline(),
             self.writes_deadline(),
-            self.held_reads.first().map(|it| it.0),
             self.publish_at,
             self.restart_gate.deadline(),
             placed,

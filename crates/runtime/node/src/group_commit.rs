@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use types::{Slot, Time};
 
-const SYNCS_MAX: u32 = 3;
+const SYNCS_MAX: u32 = 5;
 const WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// From here on the bytes cost more than the entry.
@@ -49,12 +49,10 @@ impl GroupCommit {
         if durable >= self.last
             && let Some(deadline) = &mut self.deadline
         {
-            *deadline = (*deadline)
-                .min(self.appended_at + now.since(self.appended_at) * tuning(0, SYNCS_MAX as usize) as u32);
+            *deadline = (*deadline).min(self.appended_at + now.since(self.appended_at) * SYNCS_MAX);
         }
-        self.deadline.take_if(|deadline| {
-            committed >= self.last || *deadline <= now || self.bytes >= tuning(1, BYTES_MAX)
-        });
+        self.deadline
+            .take_if(|deadline| committed >= self.last || *deadline <= now || self.bytes >= BYTES_MAX);
         self.deadline.is_some()
     }
 
@@ -64,12 +62,49 @@ impl GroupCommit {
     }
 }
 
-/// Overrides a constant while it is being measured.
-pub(crate) fn tuning(index: usize, default: usize) -> usize {
-    env::process_local! {
-        static VALUES: std::sync::OnceLock<Vec<Option<usize>>> = std::sync::OnceLock::new();
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: Time = Time(0);
+    const OLD: Slot = Slot(6);
+    const NEW: Slot = Slot(7);
+
+    fn committing() -> GroupCommit {
+        let mut group = GroupCommit::default();
+        group.appended(START, NEW);
+        assert!(group.holds(START, OLD, OLD));
+        group
     }
-    let read =
-        || std::env::var("NODE_TUNING").unwrap_or_default().split(',').map(|it| it.parse().ok()).collect();
-    VALUES.get_or_init(read).get(index).copied().flatten().unwrap_or(default)
+
+    #[test]
+    fn writes_go_on_once_the_entry_is_committed_even_without_the_leaders_disk() {
+        assert!(!committing().holds(START, OLD, NEW));
+    }
+
+    #[test]
+    fn a_slow_network_is_waited_for_only_a_few_syncs_long() {
+        let (mut group, sync) = (committing(), Duration::from_micros(100));
+        assert!(group.holds(START + sync, NEW, OLD));
+        assert!(group.holds(START + sync * 2, NEW, OLD));
+        assert_eq!(group.deadline(), Some(START + sync * SYNCS_MAX));
+        assert!(!group.holds(START + sync * SYNCS_MAX, NEW, OLD));
+    }
+
+    #[test]
+    fn an_entry_that_is_never_committed_delays_writes_once() {
+        let mut group = committing();
+        assert!(!group.holds(START + WAIT_MAX, OLD, OLD));
+        group.appended(START + WAIT_MAX, NEW);
+        assert_eq!(group.deadline(), None);
+    }
+
+    #[test]
+    fn enough_bytes_do_not_wait() {
+        let mut group = committing();
+        group.add(BYTES_MAX - 1);
+        assert!(group.holds(START, OLD, OLD));
+        group.add(1);
+        assert!(!group.holds(START, OLD, OLD));
+    }
 }

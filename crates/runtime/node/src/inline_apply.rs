@@ -20,7 +20,7 @@ const ENTRY_BYTES_MAX: usize = 16 << 10;
 
 /// Whether all of `inputs` together are small enough to apply inline.
 pub(crate) fn can_apply_inline<B: Binding>(inputs: &[ApplyInput]) -> bool {
-    let mut budget = LookupBudget { lookups: crate::group_commit::tuning(5, LOOKUPS_MAX) };
+    let mut budget = LookupBudget { lookups: LOOKUPS_MAX };
     inputs.iter().all(|input| match input {
         ApplyInput::Committed { entries, .. } => entries.iter().all(|it| budget.entry::<B>(&it.entry)),
         ApplyInput::Question(_) => budget.take(1),

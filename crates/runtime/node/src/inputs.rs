@@ -222,10 +222,7 @@ impl<P: Consensus> Mailboxes<P> {
             BlockingBudget::Short => {}
             BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
             // Not `||`: both have their turn. Applying comes first, or this member's clients would wait for the sync of later entries.
-            BlockingBudget::Long if crate::group_commit::tuning(2, 1) == 1 => {
-                while self.apply.dispatch(budget) | self.disk.dispatch(budget) {}
-            }
-            BlockingBudget::Long => while self.disk.dispatch(budget) | self.apply.dispatch(budget) {},
+            BlockingBudget::Long => while self.apply.dispatch(budget) | self.disk.dispatch(budget) {},
         }
     }
 }

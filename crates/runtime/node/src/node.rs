@@ -230,10 +230,7 @@ fn launch<P: Driven>(
     }
 
     let session = SessionId::of(id, rand::random());
-    let submitter = Submitter::new(
-        session,
-        SubmitterConfig { proposals_max: crate::group_commit::tuning(3, 4), ..SubmitterConfig::default() },
-    );
+    let submitter = Submitter::new(session, SubmitterConfig::default());
     let core_thread = CoreThread::new(CoreStart {
         core,
         out,

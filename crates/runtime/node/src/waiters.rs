@@ -77,11 +77,6 @@ impl Waiters {
         self.admin_requests.insert(ticket, admin);
     }
 
-    /// How many reads wait for their read index.
-    pub(crate) fn reads(&self) -> usize {
-        self.reads.len()
-    }
-
     /// How many commands wait.
     pub(crate) fn writes(&self) -> usize {
         self.writes.len()

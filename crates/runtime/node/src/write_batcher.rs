@@ -55,9 +55,7 @@ impl<W> WriteBatcher<W> {
     pub(crate) fn due(&mut self, now: Time, under_way: usize) -> impl Iterator<Item = W> {
         let waiting = self.writes.len();
         self.concurrency = self.concurrency.max(under_way + waiting);
-        let may_go = under_way == 0
-            || self.concurrency < crate::group_commit::tuning(4, FEW)
-            || 2 * waiting >= self.concurrency;
+        let may_go = under_way == 0 || self.concurrency < FEW || 2 * waiting >= self.concurrency;
         let are_due = self.deadline.take_if(|deadline| may_go || *deadline <= now).is_some();
         if are_due {
             self.concurrency -= self.concurrency.div_ceil(DECAY);

@@ -34,9 +34,7 @@ impl<P: Driven> CoreThread<P> {
     pub(super) fn client(&mut self, now: Now, input: ClientInput) {
         match input {
             ClientInput::Write { body, timeout, reply } => self.write(now, body, timeout, reply),
-            ClientInput::Read { timeout, reply } => {
-                self.held_reads.push((now.mono + Duration::from_millis(5), timeout, ReadReply::Client(reply)))
-            }
+            ClientInput::Read { timeout, reply } => self.read(now, timeout, ReadReply::Client(reply)),
             ClientInput::Question(ask) => self.question(now, ask),
             ClientInput::AdminRequest { admin, timeout, reply } => self.admin(now, admin, timeout, reply),
             ClientInput::ExpireAll => {
@@ -72,15 +70,6 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    pub(super) fn release_reads(&mut self, now: Now) {
-        let may_go = self.waiters.reads() <= self.held_reads.len() * crate::group_commit::tuning(6, 100_000);
-        if self.held_reads.first().is_some_and(|it| may_go || it.0 <= now.mono) {
-            for (_, timeout, reply) in std::mem::take(&mut self.held_reads) {
-                self.read(now, timeout, reply);
-            }
-        }
-    }
-
     /// Passes on the writes that have waited long enough.
     pub(super) fn release_writes(&mut self, now: Now) {
         if self.group_commit.deadline().is_some() {
@@ -108,9 +97,7 @@ impl<P: Driven> CoreThread<P> {
     /// A sole member has no messages to save, and under BFT the bulk lane to the leader carries more than writes.
     pub(super) fn note_appended(&mut self, now: Now) {
         let Status { role, last, membership, .. } = self.core.status();
-        if role == Role::Leader
-            && membership.members.len() > crate::group_commit::tuning(7, 1)
-            && P::CAPABILITIES.fault == FaultModel::Crash
+        if role == Role::Leader && membership.members.len() > 1 && P::CAPABILITIES.fault == FaultModel::Crash
         {
             self.group_commit.appended(now.mono, last);
         }

@@ -332,6 +332,18 @@ fn a_write_that_waits_for_company_goes_on_in_time_and_a_revoke_does_not_wait() {
     assert!(is_asked(&thread));
 }
 
+#[test]
+fn a_forwarded_message_waits_for_the_entry_in_flight_and_wakes_the_thread_in_time() {
+    let mut thread = thread();
+    thread.batch(0, [hears_of(1)]);
+    thread.group_commit.appended(at(1).mono, Slot(1));
+    assert_eq!(thread.writes_deadline(), None, "nothing waits");
+    thread.batch(2, [CoreInput::Forwarded { from: NodeId(2), message: 3, bytes: 1 }]);
+    assert_eq!((thread.core.epoch, thread.writes_deadline()), (1, Some(at(6).mono)));
+    thread.batch(6, []);
+    assert_eq!((thread.core.epoch, thread.writes_deadline()), (3, None));
+}
+
 /// T3: and does not wait for what the disk does after that.
 #[test]
 fn entries_are_applied_as_soon_as_they_are_durable() {
