@@ -1,5 +1,6 @@
 //! Accepts clients, and tells from their first byte which protocol they speak.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -15,6 +16,10 @@ use crate::binary::{self, Binary};
 use crate::connection::Connection;
 use crate::text::Text;
 
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
+
 /// The memcached service of one member. Cheap to clone.
 #[derive(Clone)]
 pub struct Memcached(Arc<Backend>);
@@ -26,6 +31,30 @@ impl Memcached {
         let reporter = backend.clone();
         host.spawn(async move { reporter.report_reads().await });
         Memcached(backend)
+    }
+
+    /// Both boxes keep the code of a connection in this crate. Generic code would be compiled in the caller's, which is optimised for size.
+    #[inline(never)]
+    fn serve_boxed(self, stream: Box<dyn Stream>, peer: Peer) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(self.converse(stream, peer))
+    }
+
+    async fn converse(self, mut stream: Box<dyn Stream>, peer: Peer) {
+        let backend = &*self.0;
+        backend.stats.connections_total.add(1);
+        backend.stats.connections.add(1);
+        let serve = async {
+            let input = BytesMut::from(&[stream.read_u8().await?][..]);
+            match input[0] {
+                binary::MAGIC => Connection::<Binary, _>::new(backend, stream, &peer, input).run().await,
+                _ => Connection::<Text, _>::new(backend, stream, &peer, input).run().await,
+            }
+        };
+        tokio::select! {
+            result = serve => result.unwrap_or_else(|error| tracing::debug!(%error, "a memcached connection broke")),
+            () = backend.host.shutdown().requested() => {}
+        }
+        backend.stats.connections.subtract(1);
     }
 }
 
@@ -44,21 +73,11 @@ impl Handler for Memcached {
         "ERROR Too many open connections\r\n".to_owned()
     }
 
-    async fn serve(self, mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
-        let backend = &*self.0;
-        backend.stats.connections_total.add(1);
-        backend.stats.connections.add(1);
-        let serve = async {
-            let input = BytesMut::from(&[stream.read_u8().await?][..]);
-            match input[0] {
-                binary::MAGIC => Connection::<Binary, _>::new(backend, stream, &peer, input).run().await,
-                _ => Connection::<Text, _>::new(backend, stream, &peer, input).run().await,
-            }
-        };
-        tokio::select! {
-            result = serve => result.unwrap_or_else(|error| tracing::debug!(%error, "a memcached connection broke")),
-            () = backend.host.shutdown().requested() => {}
-        }
-        backend.stats.connections.subtract(1);
+    fn serve(
+        self,
+        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+        peer: Peer,
+    ) -> impl Future<Output = ()> + Send {
+        self.serve_boxed(Box::new(stream), peer)
     }
 }

@@ -361,3 +361,50 @@ fn call_host(
     charge(lua, bytes.len() * 4 / BYTES_PER_FUEL + fuel as usize)?;
     Ok((converting(lua, bytes.len(), || from_reply(lua, &mut &bytes[..]))?, bytes.starts_with(b"-")))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Answers every command with 1, at this price.
+    struct Priced(u64);
+
+    impl Host for Priced {
+        fn call(&mut self, _: &[&[u8]], _: bool) -> Option<HostReply> {
+            Some(HostReply { bytes: b":1\r\n".to_vec(), fuel: self.0 })
+        }
+
+        fn may_call(&self, _: &[&[u8]]) -> Option<bool> {
+            None
+        }
+    }
+
+    #[test]
+    fn a_prepared_interpreter_runs_out_of_fuel_exactly_where_a_new_one_does() {
+        let mut vms = [(); 2].map(|()| Vm::new(Mode::Inline).unwrap());
+        vms[0].prepare().unwrap();
+        let source = Source {
+            sha: "a",
+            text: b"for _ = 1, ARGV[1] do end return redis.call('incr', KEYS[1])",
+            is_library: false,
+        };
+        let spare_fuel: Vec<u64> = (0..512).collect();
+        // The loop moves the hook over every instruction after it.
+        for turns in (0..HOOK_INTERVAL).map(|turns| turns.to_string()) {
+            let call = Invocation {
+                source,
+                entry: Entry::Script,
+                keys: &[b"k"],
+                arguments: &[turns.as_bytes()],
+                seed: 0,
+                is_resp3: false,
+            };
+            let [prepared, new] = vms.each_mut().map(|vm| {
+                spare_fuel
+                    .partition_point(|spare| vm.run(call, &mut Priced(Mode::Inline.fuel() - spare)).is_err())
+            });
+            assert_eq!(prepared, new, "{turns} turns");
+            assert!((CALL_FUEL..spare_fuel.len()).contains(&new));
+        }
+    }
+}

@@ -155,7 +155,7 @@ impl KeyTree {
         while let Some(Node::Branch(_)) = nodes.first() {
             for (node, hash) in nodes.iter_mut().zip(hashes) {
                 if let Node::Branch(branch) = node {
-                    *node = &branch.children[branch.count_below(*hash)].node;
+                    *node = &branch.children[branch.count_below(hash.saturating_add(1))].node;
                 }
             }
             for node in nodes.iter() {
@@ -292,7 +292,8 @@ impl Branch {
         if self.hashes[below] != hash {
             return below;
         }
-        self.bounds.partition_point(|bound| (bound.hash(), &**bound) <= (hash, key))
+        let equal = self.hashes[below..self.bounds.len()].iter().take_while(|other| **other == hash).count();
+        below + self.bounds[below..below + equal].partition_point(|bound| **bound <= *key)
     }
 
     /// Vector instructions count faster than a binary search waits for its loads.
