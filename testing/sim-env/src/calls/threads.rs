@@ -1,6 +1,6 @@
 //! Starting, joining, sleeping and futexes. Every lock, channel and condition variable of Rust waits on a futex.
 
-use std::ffi::{c_int, c_long, c_void};
+use std::ffi::{c_char, c_int, c_long, c_void};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -54,6 +54,12 @@ replace! {
 
     fn sched_yield() -> c_int {
         sleep(YIELD)
+    }
+
+    /// Computation takes no simulated time, except for this. Only Lua calls it, so a script can be slow by comparing strings.
+    fn strcoll(a: *const c_char, b: *const c_char) -> c_int {
+        sleep(YIELD);
+        real(a, b)
     }
 
     fn nanosleep(time: *const timespec, left: *mut timespec) -> c_int {
