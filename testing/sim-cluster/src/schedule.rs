@@ -70,7 +70,12 @@ pub fn draw(setup: &Setup) -> Schedule {
         });
     }
     if rng.below(2) == 0 {
-        schedule.faults.push(long_fault(&mut rng, nodes));
+        let long = long_fault(&mut rng, nodes);
+        // Restarts and resets end the connections that a long fault is meant to wear out.
+        if rng.below(2) == 0 {
+            schedule.faults.clear();
+        }
+        schedule.faults.push(long);
     }
     schedule.faults.sort_by_key(|timed| timed.at);
     schedule

@@ -22,7 +22,8 @@ pub fn compare(cluster: &Cluster) -> anyhow::Result<()> {
         agree(cluster, keyspace, |member| {
             let hash =
                 net::json(cluster.addresses(keyspace)[member], "POST /v3/maintenance/hashkv", &json!({}))?;
-            ensure!(hash["hash"].is_u64(), "there is no hash in {hash}");
+            // The hash of an empty keyspace is 0, which JSON leaves out.
+            ensure!(hash["hash"].is_u64() || hash["header"]["revision"] == "1", "there is no hash in {hash}");
             Ok(format!("{} at {}", hash["hash"], hash["header"]["revision"]).into_bytes())
         })?;
     }

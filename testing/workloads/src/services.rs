@@ -15,7 +15,9 @@ use crate::inserts::Inserts;
 use crate::local_reads::LocalReads;
 use crate::locks::Locks;
 use crate::memcached::Items;
-use crate::redis::{Abandoned, Channel, Expiry, Listings, RedisKeys, Scripts, Sentinels, Structures};
+use crate::redis::{
+    Abandoned, Channel, Expiry, Listings, QuorumReads, RedisKeys, Scripts, Sentinels, Structures,
+};
 use crate::registry::{Instances, Routes};
 use crate::sagas::Sagas;
 use crate::transactions::Transactions;
@@ -112,6 +114,7 @@ pub fn start_probes(cluster: &Cluster, limit: Duration) -> Vec<Running> {
             Running::start("Sentinel", Sentinels { keyspace: "redis", limit }, cluster),
             Running::start("subscribers", Freshness { feed: Channel("redis"), limit }, cluster),
         ],
+        "cart" => vec![Running::start("quorum reads", QuorumReads("cart"), cluster)],
         SHARDED => vec![Running::start("listings", Listings(SHARDED), cluster)],
         "zookeeper" if trusts_peers => {
             vec![Running::start("ZooKeeper reads", Freshness { feed: Znodes("zookeeper"), limit }, cluster)]
