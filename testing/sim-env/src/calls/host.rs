@@ -11,6 +11,11 @@ use crate::kernel::with;
 const PROCESSORS: usize = 2;
 const FIRST_PID: pid_t = 1 << 23;
 
+/// Since Linux 6.17 a process has few hash slots for its futexes, and here a thousand threads wait on one each.
+const PR_FUTEX_HASH: c_int = 78;
+const SET_SLOTS: usize = 1;
+const FUTEX_SLOTS: usize = 4096;
+
 replace! {
     fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
         let now = read_clock(clock);
@@ -74,6 +79,8 @@ pub(crate) fn stay_on_this_processor() {
         libc::CPU_SET(usize::try_from(libc::sched_getcpu()).unwrap_or(0), &mut set);
         libc::sched_setaffinity(0, size_of::<cpu_set_t>(), &set);
         libc::sched_setscheduler(0, libc::SCHED_BATCH, &libc::sched_param { sched_priority: 0 });
+        libc::prctl(PR_FUTEX_HASH, SET_SLOTS, FUTEX_SLOTS, 0_usize, 0_usize);
+        libc::mallopt(libc::M_ARENA_MAX, 1);
     }
 }
 
