@@ -71,6 +71,9 @@ pub struct Options {
     /// Run every service [default: the seed chooses some]
     #[arg(long, conflicts_with = "service")]
     pub all_services: bool,
+    /// Also run every scripted dialogue [default: an even seed that chooses its services adds one]
+    #[arg(long)]
+    pub all_dialogues: bool,
     /// Run only this service; repeatable
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(DIALOGUES).map(|it| it.name)))]
     pub service: Vec<String>,
@@ -86,9 +89,10 @@ impl Options {
     /// The flags that give these options, each after a space.
     pub fn flags(&self) -> String {
         let all = self.all_services.then(|| " --all-services".to_owned());
+        let dialogues = self.all_dialogues.then(|| " --all-dialogues".to_owned());
         let services = self.service.iter().map(|name| format!(" --service {name}"));
         let protocol = self.protocol.iter().map(|name| format!(" --protocol {name}"));
         let plant = self.plant.iter().map(|name| format!(" --plant {name}"));
-        all.into_iter().chain(services).chain(protocol).chain(plant).collect()
+        all.into_iter().chain(dialogues).chain(services).chain(protocol).chain(plant).collect()
     }
 }

@@ -72,7 +72,12 @@ impl Setup {
         flags.push("--allow-outbound=10.0.0.0/8".to_owned());
         let (wants_authentication, has_zones) = (rng.below(6) == 0, rng.below(3) == 0);
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
-        let services = choose_services(&mut rng, options, wants_authentication);
+        let mut services = choose_services(&mut rng, options, wants_authentication);
+        services.extend(choose_dialogues(seed, options, wants_authentication));
+        if services.iter().any(|service| service.name == "admin-api") {
+            // It reads traces.
+            flags.retain(|flag| flag != "--trace-memory=0");
+        }
         if services.iter().any(|service| service.port == "gossip") {
             flags.push(format!("--gossip-key-file={KEY_FILE}"));
         }
@@ -89,8 +94,11 @@ impl Setup {
 impl fmt::Display for Setup {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let names: Vec<_> = self.services.iter().map(|it| it.name).collect();
-        let services =
-            if names.len() == SERVICES.len() { "all services".to_owned() } else { names.join(" ") };
+        let services = if names.iter().eq(SERVICES.iter().map(|it| &it.name)) {
+            "all services".to_owned()
+        } else {
+            names.join(" ")
+        };
         let login = if self.has_authentication { ", authentication" } else { "" };
         write!(f, "{} members, {}{login}, {services}", self.members, self.protocol)
     }
@@ -100,11 +108,7 @@ impl fmt::Display for Setup {
 fn choose_services(rng: &mut Rng, options: &Options, without_login: bool) -> Vec<&'static Service> {
     if options.all_services || !options.service.is_empty() {
         let is_named = |service: &&Service| options.service.iter().any(|name| name == service.name);
-        return SERVICES
-            .iter()
-            .filter(|service| options.all_services || is_named(service))
-            .chain(DIALOGUES.iter().filter(is_named))
-            .collect();
+        return SERVICES.iter().filter(|service| options.all_services || is_named(service)).collect();
     }
     let mut services: Vec<_> = SERVICES.iter().filter(|it| !(without_login && it.needs_login)).collect();
     let count = rng.between(2, 6) as usize;
@@ -112,6 +116,20 @@ fn choose_services(rng: &mut Rng, options: &Options, without_login: bool) -> Vec
         services.remove(rng.below(services.len() as u64) as usize);
     }
     services
+}
+
+/// Even seeds take turns, so that a short search runs every dialogue.
+fn choose_dialogues(
+    seed: u64,
+    options: &Options,
+    without_login: bool,
+) -> impl Iterator<Item = &'static Service> {
+    let seed_chooses = !options.all_services && options.service.is_empty() && !without_login;
+    let turn = seed_chooses.then_some(seed % (2 * DIALOGUES.len() as u64));
+    DIALOGUES.iter().zip(0..).filter_map(move |(dialogue, index)| {
+        let is_named = options.service.iter().any(|name| name == dialogue.name);
+        (options.all_dialogues || is_named || turn == Some(2 * index)).then_some(dialogue)
+    })
 }
 
 /// One of `choices`.

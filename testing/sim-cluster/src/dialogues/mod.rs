@@ -46,13 +46,7 @@ macro_rules! dialogue {
                 start(
                     concat!($name, "-api"),
                     $port,
-                    std::fs::read_to_string(concat!(
-                        env!("CARGO_MANIFEST_DIR"),
-                        "/dialogues/",
-                        $name,
-                        ".txt"
-                    ))?
-                    .leak(),
+                    include_str!(concat!("../../dialogues/", $name, ".txt")),
                     cluster,
                 )
             },
