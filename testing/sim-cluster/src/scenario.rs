@@ -95,7 +95,12 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
     let admin = site.admin();
-    if site.setup.services.iter().any(|it| ["registry", "sagas", "transactions"].contains(&it.name)) {
+    if site
+        .setup
+        .services
+        .iter()
+        .any(|it| ["registry", "sagas", "transactions", "admin-api", "coordinator-api"].contains(&it.name))
+    {
         admin.insist("keyspace create system", "already exists")?;
     }
     let created: BTreeMap<_, _> =
