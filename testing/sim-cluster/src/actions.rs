@@ -55,14 +55,13 @@ fn can_add(setup: &Setup) -> bool {
     !setup.protocol.capabilities().reconfigure.is_empty()
 }
 
-/// A placed keyspace needs three members to be left.
+/// A placed or eventual keyspace needs three members to be left.
 pub fn can_remove(setup: &Setup) -> bool {
     can_add(setup)
         && (setup.members > 3
-            || setup
-                .services
-                .iter()
-                .all(|service| service.create.is_none_or(|it| !it.contains("--replicas"))))
+            || setup.services.iter().all(|service| {
+                service.create.is_none_or(|it| !it.contains("--replicas") && !it.contains("eventual"))
+            }))
 }
 
 /// Unlike a crash, this keeps what was written and not synced.
