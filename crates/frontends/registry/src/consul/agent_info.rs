@@ -140,7 +140,11 @@ fn member(call: &Call<'_>, catalog: &Catalog, node: &Node, name_suffix: &str) ->
         "Addr": node.address,
         "Port": call.registry.gossip_port(node).unwrap_or(0),
         "Status": if has_failed { SERF_FAILED } else { SERF_ALIVE },
-        "Tags": { "dc": call.names.datacenter, "role": if node.kind == NodeKind::Cluster { "consul" } else { "node" } },
+        "Tags": {
+            "build": API_VERSION,
+            "dc": call.names.datacenter,
+            "role": if node.kind == NodeKind::Cluster { "consul" } else { "node" },
+        },
     })
 }
 
