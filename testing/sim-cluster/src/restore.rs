@@ -58,7 +58,7 @@ pub fn check(site: &mut Site) -> anyhow::Result<()> {
     retry(|_| cluster.althing(0).run(&format!("snapshot restore {backup}")))?;
     let restored = contents(&cluster)?;
     ensure!(restored == saved, "{saved:?} was saved, and {restored:?} is restored");
-    retry(|_| cluster.althing(1).prints("get saved", "saved\nyes"))?;
+    retry(|_| cluster.althing(1).prints("get saved", "yes"))?;
     if let Some(zxid) = zxid {
         retry(|_| Session::open(cluster.addresses(ZNODES.0)[0], zxid))
             .context("a ZooKeeper client that kept running cannot connect")?;

@@ -106,9 +106,7 @@ fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
     let created: BTreeMap<_, _> =
         site.setup.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
     for (name, options) in created {
-        let reads_one = options.contains("eventual") && !site.setup.seed.is_multiple_of(2);
-        let quorums = if reads_one { " --read-quorum 1 --write-quorum 3" } else { "" };
-        admin.insist(format!("keyspace create {name} {options}{quorums}").trim_end(), "already exists")?;
+        admin.insist(format!("keyspace create {name} {options}").trim_end(), "already exists")?;
     }
     eventually(|| {
         std::thread::sleep(Duration::from_millis(500));

@@ -23,6 +23,7 @@ pub mod local_reads;
 pub mod locks;
 pub mod memcached;
 pub mod net;
+pub mod quorum_reads;
 pub mod redis;
 pub mod registry;
 mod running;

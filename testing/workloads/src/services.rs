@@ -15,9 +15,8 @@ use crate::inserts::Inserts;
 use crate::local_reads::LocalReads;
 use crate::locks::Locks;
 use crate::memcached::Items;
-use crate::redis::{
-    Abandoned, Channel, Expiry, Listings, QuorumReads, RedisKeys, Scripts, Sentinels, Structures,
-};
+use crate::quorum_reads::QuorumReads;
+use crate::redis::{Abandoned, Channel, Expiry, Listings, RedisKeys, Scripts, Sentinels, Structures};
 use crate::registry::{Instances, Routes};
 use crate::sagas::Sagas;
 use crate::transactions::Transactions;
