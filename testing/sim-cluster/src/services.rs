@@ -70,7 +70,7 @@ pub const SERVICES: &[Service] = &[
         name: "scripts",
         port: "scripts",
         create: Some("--model redis --replicas 3"),
-        needs_login: false,
+        needs_login: true,
         start: |cluster| Ok(Running::start("scripts", Scripts("scripts"), cluster)),
     },
     Service {
