@@ -21,7 +21,7 @@ const SHORT: &str = "return {redis.call('incr', 'a'), redis.call('incr', 'b')}";
 const LONG: &str =
     "local a = redis.call('incr', 'a') for i = 1, 1000000 do end return {a, redis.call('incr', 'b')}";
 /// It compares strings because that takes time under simulation, where an empty loop would stop the clock.
-const ENDLESS: &str = "redis.call('incr', 'a') while KEYS[1] < KEYS[2] do end";
+const ENDLESS: &str = "redis.call('incr', 'a') while KEYS[1] < 'b' do end";
 /// Grows a string fiftyfold at each step, so it goes from 6 MB to beyond the memory limit before anybody can kill it.
 const GREEDY: &str = "redis.call('incr', 'a')
     local grow, s = loadstring('local s = ... return s' .. ('..s'):rep(49)), 'x' while true do s = grow(s) end";

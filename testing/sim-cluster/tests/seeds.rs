@@ -1,0 +1,52 @@
+//! The gate's few seeds, and the command line. Longer searches are in `cargo xtask full cluster`.
+
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use trace::{Kind, Reader};
+
+#[test]
+fn a_seed_holds_with_one_hash_in_two_processes() {
+    let dir = tempfile::tempdir().unwrap();
+    let (code, output) = run(dir.path(), "--seed 1 --service etcd --twice");
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
+fn keyspaces_survive_a_power_loss_of_all_members_and_the_trace_shows_it() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 9s crash all point=sync").unwrap();
+    let (code, output) =
+        run(dir.path(), "--seed 1 --service redis --service zookeeper --schedule faults --trace trace");
+    assert_eq!(code, Some(0), "{output}");
+    let trace = fs::read(dir.path().join("trace")).unwrap();
+    let reader = Reader::new(&trace[..]).unwrap();
+    let members = reader.header().nodes.len();
+    assert_eq!(reader.filter(|event| event.as_ref().unwrap().kind == Kind::Restart).count(), members);
+}
+
+#[test]
+fn a_seed_that_outlasts_the_watchdog_fails_with_its_replay_line() {
+    let dir = tempfile::tempdir().unwrap();
+    let (code, output) = run(dir.path(), "--seed 5 --service locks --timeout 0");
+    assert_eq!(code, Some(1), "{output}");
+    assert!(output.contains("replay: cargo xtask sim cluster --seed 5 --service locks "), "{output}");
+}
+
+#[test]
+fn a_schedule_with_an_unknown_action_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 1s operator n1 do=dance").unwrap();
+    let (code, output) = run(dir.path(), "--schedule faults");
+    assert_eq!(code, Some(2), "{output}");
+    assert!(output.contains("operator n1 do=dance` is not simulated"), "{output}");
+}
+
+fn run(dir: &Path, line: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_sim-cluster"));
+    let output = command.args(line.split(' ')).current_dir(dir).output().expect("the simulator starts");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
