@@ -83,6 +83,9 @@ pub struct Options {
     /// Plant a known bug in every member
     #[arg(long, value_name = "BUG", value_parser = PossibleValuesParser::new(BUGS.iter().map(|it| it.name)))]
     pub plant: Option<String>,
+    /// Stop after this many simulated seconds, before the final checks, to compare more seeds
+    #[arg(long, value_name = "SECONDS", requires = "twice")]
+    pub stop_after: Option<u64>,
 }
 
 impl Options {
@@ -93,6 +96,7 @@ impl Options {
         let services = self.service.iter().map(|name| format!(" --service {name}"));
         let protocol = self.protocol.iter().map(|name| format!(" --protocol {name}"));
         let plant = self.plant.iter().map(|name| format!(" --plant {name}"));
-        all.into_iter().chain(dialogues).chain(services).chain(protocol).chain(plant).collect()
+        let stop = self.stop_after.map(|seconds| format!(" --stop-after {seconds}"));
+        all.into_iter().chain(dialogues).chain(services).chain(protocol).chain(plant).chain(stop).collect()
     }
 }

@@ -79,6 +79,8 @@ impl Job {
         // Neither the environment nor a real path may reach the members.
         let mut command = Command::new("/proc/self/exe");
         command.arg("--child").current_dir(&dir).env_clear().env("TMPDIR", "/proc/self/cwd");
+        // Huge pages and a larger cache of freed blocks make the allocator faster.
+        command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=64");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LLVM_PROFILE_FILE"));
         if !args.logs {
             command.stderr(File::create(file("log"))?);
@@ -123,7 +125,8 @@ pub fn main() -> anyhow::Result<ExitCode> {
     journal::install()?;
     // Tokio creates one socket pair for the signals of all runtimes, which no simulated process may own.
     tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let run = || (scenario::run(setup.clone(), schedule).err(), sim_env::now(), sim_env::fingerprint());
+    let end = job.options.stop_after.map_or(Duration::MAX, Duration::from_secs);
+    let run = || (scenario::run(setup.clone(), schedule, end).err(), sim_env::now(), sim_env::fingerprint());
     // This thread has drawn real keys for its hash maps.
     let ended = std::thread::scope(|scope| scope.spawn(|| sim_env::run(job.seed, run)).join());
     let (failure, now, fingerprint) = ended.ok().context("the simulator panicked")?;

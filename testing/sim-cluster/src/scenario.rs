@@ -27,8 +27,8 @@ const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
 const ROOT: &str = "root:simulated";
 
-/// Runs in the simulation's controller, and returns at the first failure of any thread.
-pub fn run(setup: Setup, schedule: Schedule) -> Result<(), Failure> {
+/// Runs in the simulation's controller, and returns at the first failure of any thread, or at the time `end`.
+pub fn run(setup: Setup, schedule: Schedule, end: Duration) -> Result<(), Failure> {
     cluster::simulated::install(&Launcher);
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
@@ -40,7 +40,7 @@ pub fn run(setup: Setup, schedule: Schedule) -> Result<(), Failure> {
         }
         Err(error) => journal::fail(Failure::new("harness", error)),
     });
-    while !scenario.is_finished() && journal::failure().is_none() {
+    while !scenario.is_finished() && journal::failure().is_none() && sim_env::now() < end {
         std::thread::sleep(POLL);
         if sim_env::now() > LENGTH_MAX + PATIENCE * 3 {
             journal::fail(Failure::new("liveness", "a client or a command never returns"));

@@ -126,7 +126,8 @@ fn minimize(args: &Args, job: &Job) -> anyhow::Result<String> {
 fn replay_line(args: &Args, report: &Report, failure: &Failure) -> String {
     let file = args.shrink.as_deref().or(args.schedule.as_deref()).map(Path::display);
     let schedule = file.map(|file| format!(" --schedule {}", shell_word(file))).unwrap_or_default();
-    let twice = if failure.check == "determinism" { " --twice" } else { "" };
+    let twice =
+        if failure.check == "determinism" || args.options.stop_after.is_some() { " --twice" } else { "" };
     let (seed, options) = (report.seed, args.options.flags());
     format!(
         "cargo xtask sim cluster --seed {seed}{options}{schedule}{twice} --logs --trace cluster-{seed}.labtrace"
