@@ -99,7 +99,8 @@ impl Site {
             .with_ports(&ports)?;
         cluster.plan_joiner(PORTS)?;
         if setup.has_zones {
-            cluster = cluster.with_zones(&["a", "b", "c"].repeat(2));
+            // No zone has half of the initial members, which doctor would report.
+            cluster = cluster.with_zones(&["a", "b", "c", "d", "a", "b"]);
         }
         place(&mut cluster, 0)?;
         let network = Arc::new(Mutex::new(Network::new(setup.seed, NetworkProfile::RELIABLE)));
