@@ -83,7 +83,7 @@ pub struct Options {
     /// Plant a known bug in every member
     #[arg(long, value_name = "BUG", value_parser = PossibleValuesParser::new(BUGS.iter().map(|it| it.name)))]
     pub plant: Option<String>,
-    /// Stop after this many simulated seconds, before the final checks, to compare more seeds
+    /// Stop after this many simulated seconds of faults, without the final checks, to compare more seeds
     #[arg(long, value_name = "SECONDS", requires = "twice")]
     pub stop_after: Option<u64>,
 }

@@ -125,8 +125,9 @@ pub fn main() -> anyhow::Result<ExitCode> {
     journal::install()?;
     // Tokio creates one socket pair for the signals of all runtimes, which no simulated process may own.
     tokio::runtime::Builder::new_current_thread().enable_io().build()?;
-    let end = job.options.stop_after.map_or(Duration::MAX, Duration::from_secs);
-    let run = || (scenario::run(setup.clone(), schedule, end).err(), sim_env::now(), sim_env::fingerprint());
+    let stop_after = job.options.stop_after.map(Duration::from_secs);
+    let run =
+        || (scenario::run(setup.clone(), schedule, stop_after).err(), sim_env::now(), sim_env::fingerprint());
     // This thread has drawn real keys for its hash maps.
     let ended = std::thread::scope(|scope| scope.spawn(|| sim_env::run(job.seed, run)).join());
     let (failure, now, fingerprint) = ended.ok().context("the simulator panicked")?;

@@ -1,6 +1,7 @@
 //! One run, from the first start to the last check.
 
 use std::collections::BTreeMap;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -27,12 +28,15 @@ const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
 const ROOT: &str = "root:simulated";
 
-/// Runs in the simulation's controller, and returns at the first failure of any thread, or at the time `end`.
-pub fn run(setup: Setup, schedule: Schedule, end: Duration) -> Result<(), Failure> {
+/// Runs in the simulation's controller, and returns at the first failure of any thread, or when faults have run for `stop_after`.
+pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Result<(), Failure> {
     cluster::simulated::install(&Launcher);
+    let faults_began = &*Box::leak(Box::new(OnceLock::<Duration>::new()));
+    let has_stopped =
+        || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
-            let outcome = phases(&mut site, schedule);
+            let outcome = phases(&mut site, schedule, faults_began);
             // An exit comes first: it explains what failed after it.
             check("harness", site.check_exits()).and(outcome).unwrap_or_else(journal::fail);
             // The members' ends do not belong in the trace.
@@ -40,7 +44,7 @@ pub fn run(setup: Setup, schedule: Schedule, end: Duration) -> Result<(), Failur
         }
         Err(error) => journal::fail(Failure::new("harness", error)),
     });
-    while !scenario.is_finished() && journal::failure().is_none() && sim_env::now() < end {
+    while !scenario.is_finished() && journal::failure().is_none() && !has_stopped() {
         std::thread::sleep(POLL);
         if sim_env::now() > LENGTH_MAX + PATIENCE * 3 {
             journal::fail(Failure::new("liveness", "a client or a command never returns"));
@@ -49,8 +53,9 @@ pub fn run(setup: Setup, schedule: Schedule, end: Duration) -> Result<(), Failur
     journal::failure().map_or(Ok(()), Err)
 }
 
-fn phases(site: &mut Site, schedule: Schedule) -> Result<(), Failure> {
+fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>) -> Result<(), Failure> {
     let mut loads = check("start", start(site))?;
+    faults_began.get_or_init(sim_env::now);
     check("harness", inject(site, schedule))?;
     journal::record(None, Kind::Net, "heal");
     site.heal();
