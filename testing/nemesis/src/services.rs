@@ -17,13 +17,16 @@ const DETECTION_LIMIT: Duration = Duration::from_secs(25);
 
 pub(crate) struct Services {
     loads: Vec<Running>,
+    /// They need every member to begin, so no progress is demanded of them during an outage.
+    probes: Vec<Running>,
     has_newest: bool,
 }
 
 impl Services {
     pub(crate) fn start(arena: &Arena) -> anyhow::Result<Services> {
         services::create_keyspaces(&arena.cluster)?;
-        let mut started = Services { loads: services::start(&arena.cluster)?, has_newest: false };
+        let mut started =
+            Services { loads: services::start(&arena.cluster)?, probes: Vec::new(), has_newest: false };
         started.await_progress(arena, None).context("before any fault")?;
         Ok(started)
     }
@@ -32,7 +35,7 @@ impl Services {
     pub(crate) fn start_newest(&mut self, arena: &Arena) {
         if !arena.is_changing(None) && !std::mem::replace(&mut self.has_newest, true) {
             self.loads.push(services::start_scripts(&arena.cluster));
-            self.loads.extend(services::start_probes(&arena.cluster, DETECTION_LIMIT));
+            self.probes.extend(services::start_probes(&arena.cluster, DETECTION_LIMIT));
         }
     }
 
@@ -45,6 +48,7 @@ impl Services {
     /// Every service works through every member, and doctor says so.
     pub(crate) fn check_recovery(&mut self, arena: &Arena) -> anyhow::Result<()> {
         self.await_progress(arena, None)?;
+        services::await_progress(&mut self.probes, &Vec::from_iter(0..arena.founders), 1)?;
         doctor::finds_nothing(arena)
     }
 
@@ -65,7 +69,8 @@ impl Services {
     }
 
     /// Stops the clients, and checks each history.
-    pub(crate) fn finish(self) -> Vec<Judgement> {
+    pub(crate) fn finish(mut self) -> Vec<Judgement> {
+        self.loads.append(&mut self.probes);
         self.loads.iter().for_each(Running::stop);
         self.loads.into_iter().map(|load| judge(load.name(), || load.finish())).collect()
     }
