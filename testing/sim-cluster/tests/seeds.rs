@@ -29,6 +29,16 @@ fn keyspaces_survive_a_power_loss_of_all_members_and_the_trace_shows_it() {
 }
 
 #[test]
+fn a_failed_replica_of_system_restarts_within_its_process() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 2s disk all fault=eio act=sync").unwrap();
+    let (code, output) =
+        run(dir.path(), "--seed 1 --service sagas --service gateway --schedule faults --logs");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("a replica has stopped") && !output.contains(" crash "), "{output}");
+}
+
+#[test]
 fn a_seed_that_outlasts_the_watchdog_fails_with_its_replay_line() {
     let dir = tempfile::tempdir().unwrap();
     let (code, output) = run(dir.path(), "--seed 5 --service locks --timeout 0");

@@ -66,11 +66,16 @@ impl Coordinator {
     }
 
     async fn work(self: Arc<Self>) {
-        let host = &self.leader.host;
-        let store = host.wait_for_system().await;
+        self.leader.host.with_system(|store| self.clone().work_on(store)).await;
+    }
+
+    async fn work_on(self: Arc<Self>, store: service_kit::Store) {
         let serving = self.clone();
-        host.serve_followers(&store, &FORWARD, move |call| serving.clone().answer_forwarded(call));
-        store.while_leading(|_| self.leader.lead(&store)).await;
+        let answer = move |call| serving.clone().answer_forwarded(call);
+        tokio::join!(
+            self.leader.host.serve_followers(&store, &FORWARD, answer),
+            store.while_leading(|_| self.leader.lead(&store))
+        );
     }
 
     async fn answer_forwarded(self: Arc<Self>, call: Call) -> Option<Reply> {

@@ -49,11 +49,18 @@ pub(crate) async fn run(
     retention: Duration,
     catalog: CatalogSource,
 ) {
-    let system = host.wait_for_system().await;
-    let (records, delivery) =
-        (Records(system.clone()), Delivery { outbound: host.outbound().clone(), catalog });
-    let driver = Arc::new(Driver { records, delivery, retention, stats, parents, lanes: Lanes::new() });
-    system.while_leading(|_epoch| driver.clone().lead()).await;
+    let drive = |system| {
+        let driver = Arc::new(Driver {
+            records: Records(system),
+            delivery: Delivery { outbound: host.outbound().clone(), catalog: catalog.clone() },
+            retention,
+            stats: stats.clone(),
+            parents: parents.clone(),
+            lanes: Lanes::new(),
+        });
+        async move { driver.records.0.while_leading(|_epoch| driver.clone().lead()).await }
+    };
+    host.with_system(drive).await;
 }
 
 impl Driver {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use kv::Command;
 
 use crate::host::Host;
+use crate::store::Store;
 
 /// History is kept for between once and twice this long. A watch that falls further behind lists its keys again.
 const RETENTION: Duration = Duration::from_secs(30);
@@ -13,7 +14,11 @@ const RETENTION_MIN: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the member does, and works while it leads `system`.
 pub async fn compact_system(host: Host) {
-    let system = &host.wait_for_system().await;
+    let host = &host;
+    host.with_system(|system| async move { compact_while_leading(host, &system).await }).await;
+}
+
+async fn compact_while_leading(host: &Host, system: &Store) {
     let is_crowded = &|| {
         let quota_bytes = host.system().map_or(0, |system| system.limits().quota_bytes);
         (1..system.reader().usage().bytes).contains(&(quota_bytes / 4 * 3))

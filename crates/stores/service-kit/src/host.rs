@@ -23,7 +23,7 @@ pub const DEFAULT: &str = "default";
 /// The keyspace that holds the services' own rows.
 pub const SYSTEM: &str = "system";
 
-/// How often a worker looks whether `system` has been created.
+/// How often a worker looks whether `system` has been created, or its replica has failed.
 const SYSTEM_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// Finds the etcd keyspaces that run in this member.
@@ -140,7 +140,22 @@ impl Host {
         })
     }
 
-    /// Waits until `system` exists, for background work.
+    /// Runs `work` on this member's replica of `system`. If that fails, drops the work and runs it on the restarted replica.
+    pub async fn with_system<F: Future<Output = ()>>(&self, mut work: impl FnMut(Store) -> F) {
+        loop {
+            let system = self.wait_for_system().await;
+            let mut working = std::pin::pin!(work(system.clone()));
+            loop {
+                match tokio::time::timeout(SYSTEM_CHECK_EVERY, &mut working).await {
+                    Ok(()) => return,
+                    Err(_) if system.handle().has_failed() => break,
+                    Err(_) => {}
+                }
+            }
+        }
+    }
+
+    /// Waits until `system` exists. Drop the store when it fails: its replica cannot restart while anything holds it.
     pub async fn wait_for_system(&self) -> Store {
         loop {
             match self.find(SYSTEM) {

@@ -88,8 +88,8 @@ impl Host {
         }
     }
 
-    /// Serves the other members' [`call_leader`](Host::call_leader) until this one stops. A keyspace may have one such method.
-    pub fn serve_followers<Q: 'static, R: 'static, F>(
+    /// Serves the other members' [`call_leader`](Host::call_leader) until it is dropped. A keyspace may have one such method.
+    pub async fn serve_followers<Q: 'static, R: 'static, F>(
         &self,
         store: &Store,
         method: &Method<Q, R>,
@@ -98,7 +98,8 @@ impl Host {
         F: Future<Output = Option<R>> + Send + 'static,
     {
         let rpc = self.rpc().in_group(store.handle());
-        self.keep_serving(rpc.serve(method, handler));
-        self.spawn(rpc.serve_legacy());
+        let _registration = rpc.serve(method, handler);
+        rpc.serve_legacy().await;
+        std::future::pending().await
     }
 }

@@ -1,5 +1,7 @@
 //! Follows the changes of a range of keys: from history while it is behind, then as they are applied.
 
+use std::time::Duration;
+
 use kv::{EventsError, KeyRange, KvError, RangeRequest, Revision, RevisionEvents};
 use kv_store::{Handle, Next, Subscription};
 
@@ -7,6 +9,8 @@ use crate::error::StoreError;
 
 /// Events that are read from history at a time.
 const PAGE_EVENTS: usize = 1024;
+/// A watch's own handle keeps its subscription open, so it has to check whether the replica has failed.
+const FAILURE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// See [`Store::watch`](crate::Store::watch).
 #[derive(Debug)]
@@ -29,14 +33,19 @@ impl Watch {
     /// The next changes: whole revisions, ascending, each once, never none. Cancel safe.
     ///
     /// # Errors
-    /// The history has been compacted, the state is being replaced, or the member has stopped. List the keys again, and watch anew.
+    /// The history has been compacted, the state is being replaced, or the replica has failed. List the keys again, and watch anew.
     pub async fn next(&mut self) -> Result<Vec<RevisionEvents>, StoreError> {
         loop {
             let changes = if self.next <= self.history_upto {
                 tokio::task::yield_now().await;
                 self.read_history()?
             } else {
-                match self.subscription.next().await {
+                let next = match tokio::time::timeout(FAILURE_CHECK_EVERY, self.subscription.next()).await {
+                    Ok(next) => next,
+                    Err(_) if self.handle.has_failed() => None,
+                    Err(_) => continue,
+                };
+                match next {
                     Some(Next::Events(applied)) => self.select(&applied.revisions),
                     Some(Next::Missed) => {
                         self.history_upto = self.handle.revision();
