@@ -60,6 +60,8 @@ pub(crate) struct Kernel {
     /// Each thread has its own random bytes, so that one more request changes nothing for the others.
     threads: Vec<(&'static Thread, Rng)>,
     running: usize,
+    /// A thread frees its stack and its cache after its last turn. The next one waits for that, so that addresses repeat too.
+    await_exit: Option<Box<dyn FnOnce() + Send>>,
     preemption_ppm: u32,
 }
 
@@ -153,6 +155,9 @@ impl Thread {
     fn await_turn(&self) {
         let waited = self.turn_given.wait_while(lock(&self.has_turn), |has_turn| !*has_turn);
         *waited.unwrap_or_else(PoisonError::into_inner) = false;
+        if let Some(await_exit) = lock(self.kernel).await_exit.take() {
+            await_exit();
+        }
     }
 
     fn give_turn(&self) {
@@ -180,6 +185,7 @@ impl Simulation {
             fingerprint: 0,
             threads: Vec::new(),
             running: 0,
+            await_exit: None,
         })));
         let thread = lock(kernel).add_thread_to(kernel, 0);
         CURRENT.set(Some(thread));
@@ -230,9 +236,10 @@ pub(crate) fn maybe_preempt() {
 }
 
 /// Ends the calling thread's part in the simulation.
-pub(crate) fn exit_thread(pthread: libc::pthread_t) {
+pub(crate) fn exit_thread(pthread: libc::pthread_t, await_exit: Box<dyn FnOnce() + Send>) {
     let thread = leave();
     let mut kernel = lock(thread.kernel);
+    kernel.await_exit = Some(await_exit);
     kernel.pthreads.remove(&pthread);
     kernel.scheduler.wake(Wait::ThreadExit(thread.id), usize::MAX);
     let next = kernel.next_thread();

@@ -26,7 +26,7 @@ struct Start {
 /// The destructor of a key runs after those of thread-locals, which can still take locks and wake other threads.
 static EXIT_KEY: LazyLock<pthread_key_t> = LazyLock::new(|| {
     extern "C" fn exit(_: *mut c_void) {
-        kernel::exit_thread(unsafe { libc::pthread_self() });
+        kernel::exit_thread(unsafe { libc::pthread_self() }, await_exit());
     }
     let mut key = 0;
     assert_eq!(unsafe { libc::pthread_key_create(&mut key, Some(exit)) }, 0);
@@ -83,11 +83,21 @@ replace! {
 
 unsafe extern "C" fn start_thread(start: *mut c_void) -> *mut c_void {
     unsafe {
+        (*start.cast::<Start>()).thread.enter();
         libc::pthread_setspecific(*EXIT_KEY, start);
-        let Start { thread, routine, argument } = *Box::from_raw(start.cast());
-        thread.enter();
+        let Start { routine, argument, .. } = *Box::from_raw(start.cast());
         routine(argument)
     }
+}
+
+/// Returns a function that waits until the calling thread is gone.
+fn await_exit() -> Box<dyn FnOnce() + Send> {
+    let thread = unsafe { libc::gettid() };
+    Box::new(move || {
+        while unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), thread, 0) } == 0 {
+            std::thread::sleep(YIELD);
+        }
+    })
 }
 
 unsafe fn futex(address: usize, operation: c_int, value: u32, timeout: *const timespec) -> c_long {
