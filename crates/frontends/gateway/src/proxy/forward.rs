@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use balancing::{BackendId, Permit, Query};
+use balancing::{BackendId, Outcome, Permit, Query};
 use http::{Response, StatusCode};
 use hyper::body::Body;
 use hyper::upgrade::OnUpgrade;
@@ -159,6 +159,8 @@ impl<'a> Call<'a> {
         let mut hedge_after =
             settings.hedge_after.filter(|_| self.is_repeatable && !self.request.is_websocket);
         let (mut retries_left, mut resends_left) = (settings.retries, RESENDS_MAX);
+        // An ejected backend is tried as a last resort. If it fails too, the attempt before it speaks for the service.
+        let mut before_last_resort: Option<Box<Finished>> = None;
         loop {
             let attempt = self.attempt(lease);
             let mut finished = match hedge_after.take() {
@@ -173,9 +175,17 @@ impl<'a> Call<'a> {
             let may_repeat = is_safe && retries_left > 0;
             let is_stale = matches!(finished.result, Err(Failure::Stale(_)));
             let Some(next) = may_repeat.then(|| self.next_backend(is_stale)).flatten() else {
-                finished.lease.conclude(finished.outcome);
-                return Ok(finished);
+                let earlier = before_last_resort.filter(|_| finished.outcome != Outcome::Success);
+                let counted = earlier.as_deref().unwrap_or(&finished);
+                counted.lease.conclude(counted.outcome);
+                return Ok(match earlier {
+                    Some(earlier) if finished.outcome == Outcome::Unreachable => *earlier,
+                    _ => finished,
+                });
             };
+            if before_last_resort.is_none() && next.is_bypassed() {
+                before_last_resort = Some(Box::new(finished));
+            }
             self.route.stats.retries.add(1);
             (lease, retries_left) = (next, retries_left - 1);
         }

@@ -187,6 +187,11 @@ impl Lease {
         self.permit
     }
 
+    /// Whether its backend is out of use while others are not.
+    pub(crate) fn is_bypassed(&self) -> bool {
+        lock(&self.upstream.state).pool.is_bypassed(self.ticket)
+    }
+
     pub(crate) fn uses_tls(&self) -> bool {
         self.backend.address.tls_name.is_some()
     }

@@ -73,6 +73,30 @@ async fn a_silent_backend_is_hedged_or_timed_out() {
 }
 
 #[tokio::test]
+async fn a_retry_at_an_ejected_backend_hides_no_error_from_the_client_or_the_breaker() {
+    let fixture = Fixture::start().await;
+    let backend = Backend::start(|request| {
+        std::future::ready(reply(if request.uri().path() == "/" { 200 } else { 503 }, &[], "live"))
+    })
+    .await;
+    let (_socket, dead) = dead_port();
+    fixture.register(backend.port).await;
+    fixture.register(dead).await;
+    fixture
+        .route(json!({ "policy": "round-robin", "eject_for": "1h", "breaker_after": 2, "breaker_for": "1h" }))
+        .await;
+    for _ in 0..12 {
+        assert_eq!(fixture.get("/").await.status(), 200);
+    }
+    assert_eq!(fixture.metric("ejections_total"), 1);
+    for _ in 0..2 {
+        let response = fixture.get("/failing").await;
+        assert!(response.status() == 503 && response.body().contains("live"), "{}", response.body());
+    }
+    assert_eq!(fixture.metric("breaker_state"), 2);
+}
+
+#[tokio::test]
 async fn the_breaker_opens_probes_and_closes() {
     let fixture = Fixture::start().await;
     let status = Arc::new(AtomicU16::new(500));
