@@ -1,53 +1,84 @@
-//! The search for planted bugs. Every bug gets the same ordinary seeds, in order.
+//! The search for planted bugs. Every bug gets the same runs: each long fault at each member, then ordinary seeds.
 
 use std::process::ExitCode;
 
 use serde_json::json;
 
-use crate::args::Args;
+use crate::args::{Args, Options};
 use crate::child::{Failure, Job};
 use crate::planted::{BUGS, Bug};
+use crate::schedule;
 
 const DEFAULT_SEEDS: u64 = 500;
+
+/// The first seed that ends with a restore.
+const LONG_FAULTS_SEED: u64 = 3;
+
+struct Run {
+    job: Job,
+    holds_without_bug: Option<bool>,
+}
 
 /// Prints a row for each bug, or for the one of `--plant`. Fails if one is not found.
 pub fn run(args: &Args, first: &Job) -> anyhow::Result<ExitCode> {
     if !args.json {
-        println!("| bug | crates | effect | caught by | seed |\n|---|---|---|---|---|");
+        println!("| bug | crates | effect | caught by | run |\n|---|---|---|---|---|");
     }
-    let mut code = ExitCode::SUCCESS;
+    let (mut runs, mut code) = (plan(args, first)?, ExitCode::SUCCESS);
     let is_wanted = |bug: &&Bug| first.options.plant.as_ref().is_none_or(|name| name == bug.name);
     for Bug { name, crates, effect } in BUGS.iter().filter(is_wanted) {
-        let (seed, failure) = search(args, first, name)?.unzip();
-        if seed.is_none() {
+        let (job, failure) = search(args, &mut runs, name)?.unzip();
+        if job.is_none() {
             code = ExitCode::FAILURE;
         }
         if args.json {
-            println!("{}", json!({ "bug": name, "seed": seed, "failure": failure }));
+            println!("{}", json!({ "bug": name, "run": job, "failure": failure }));
         } else {
-            let found = failure.zip(seed).map(|(failure, seed)| format!("{} | {seed}", failure.check));
+            let found =
+                failure.zip(job).map(|(failure, job)| format!("{} | {}", failure.check, describe(&job)));
             println!("| `{name}` | {crates} | {effect} | {} |", found.as_deref().unwrap_or("NOT FOUND |"));
         }
     }
     Ok(code)
 }
 
-/// The first seed that fails with the bug and holds without it.
-fn search(args: &Args, first: &Job, bug: &str) -> anyhow::Result<Option<(u64, Failure)>> {
-    for number in 0..args.seeds.unwrap_or(DEFAULT_SEEDS) {
-        let seed = first.seed.wrapping_add(number);
-        let run = |plant| {
-            let mut job = Job { seed, ..first.clone() };
-            job.options.plant = plant;
-            job.run(args).map(|report| report.failure)
-        };
-        let Some(failure) = run(Some(bug.to_owned()))? else {
-            eprintln!("{bug}: seed {seed} holds");
+fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
+    let first = Job { options: Options { plant: None, ..first.options.clone() }, ..first.clone() };
+    let mut whole = Job { seed: LONG_FAULTS_SEED, ..first.clone() };
+    whole.options.all_services = whole.options.service.is_empty();
+    let faults = schedule::each_long_fault(whole.plan()?.0.members)
+        .map(|fault| Job { schedule: Some(fault.to_string()), ..whole.clone() });
+    let seeds = (0..args.seeds.unwrap_or(DEFAULT_SEEDS))
+        .map(|number| Job { seed: first.seed.wrapping_add(number), ..first.clone() });
+    Ok(faults.chain(seeds).map(|job| Run { job, holds_without_bug: None }).collect())
+}
+
+/// The first run that fails with the bug and holds without it. It moves to the front, since it is likely to catch other bugs.
+fn search(args: &Args, runs: &mut [Run], bug: &str) -> anyhow::Result<Option<(Job, Failure)>> {
+    for (index, run) in runs.iter_mut().enumerate().filter(|(_, run)| run.holds_without_bug != Some(false)) {
+        let (mut planted, name) = (run.job.clone(), describe(&run.job));
+        planted.options.plant = Some(bug.to_owned());
+        let Some(failure) = planted.run(args)?.failure else {
+            eprintln!("{bug}: {name} holds");
             continue;
         };
-        eprintln!("{bug}: seed {seed} fails: {}: {}", failure.check, failure.detail);
-        let Some(other) = run(None)? else { return Ok(Some((seed, failure))) };
-        eprintln!("{bug}: seed {seed} does not count, because it fails without the bug: {}", other.check);
+        eprintln!("{bug}: {name} fails: {}: {}", failure.check, failure.detail);
+        let other = if run.holds_without_bug.is_some() { None } else { run.job.run(args)?.failure };
+        run.holds_without_bug = Some(other.is_none());
+        let Some(other) = other else {
+            runs[..=index].rotate_right(1);
+            return Ok(Some((planted, failure)));
+        };
+        eprintln!(
+            "{bug}: {name} does not count, because it fails without the bug: {}: {}",
+            other.check, other.detail
+        );
     }
     Ok(None)
+}
+
+fn describe(job: &Job) -> String {
+    job.schedule
+        .as_ref()
+        .map_or_else(|| format!("seed {}", job.seed), |schedule| format!("`{}`", schedule.trim()))
 }

@@ -81,16 +81,28 @@ pub fn draw(setup: &Setup) -> Schedule {
     schedule
 }
 
-/// One member is cut off, has a disk that hangs, or has a clock that is far ahead, while clients still reach it.
 fn long_fault(rng: &mut Rng, nodes: u64) -> Timed {
     let who = Target::Node(NodeId(rng.between(1, nodes)));
     let lasts = millis_between(rng, LONG_FAULT_MS.0, LONG_FAULT_MS.1);
-    let fault = match rng.below(5) {
-        0 | 1 => Fault::Cut { shape: Shape::Around { who, says: true, hears: true } },
-        2 | 3 => Fault::SlowDisk { who, extra: lasts },
-        _ => Fault::Strobe { who, step_ms: HOUR_MS, every: lasts },
-    };
+    // The last kind is half as likely as the others.
+    let fault = long_faults(who, lasts)[rng.below(5) as usize / 2].clone();
     Timed { at: Time(0) + millis_between(rng, 0, 2_000), lasts, fault }
+}
+
+/// One member is cut off, has a disk that hangs, or has a clock that is far ahead, while clients still reach it.
+fn long_faults(who: Target, lasts: Duration) -> [Fault; 3] {
+    [
+        Fault::Cut { shape: Shape::Around { who, says: true, hears: true } },
+        Fault::SlowDisk { who, extra: lasts },
+        Fault::Strobe { who, step_ms: HOUR_MS, every: lasts },
+    ]
+}
+
+/// Each long fault alone, at each member.
+pub fn each_long_fault(members: usize) -> impl Iterator<Item = Timed> {
+    let lasts = Duration::from_millis(LONG_FAULT_MS.0.midpoint(LONG_FAULT_MS.1));
+    let faults = (1..=members as u64).flat_map(move |node| long_faults(Target::Node(NodeId(node)), lasts));
+    faults.map(move |fault| Timed { at: Time(0), lasts, fault })
 }
 
 /// Reads a schedule, and refuses what this simulator cannot do.
