@@ -53,6 +53,10 @@ impl Setup {
         let mut rng = random::rng(seed, Purpose::Setup, [0; 3]);
         let other = pick(&mut rng, ProtocolName::ALL);
         let drawn = pick(&mut rng, &[ProtocolName::default(), other]);
+        // A BFT cluster stays at version 1, and most workloads check what version 2 promises.
+        let is_bft = |protocol: ProtocolName| protocol.capabilities().fault == FaultModel::Byzantine;
+        let names_services = options.all_services || !options.service.is_empty();
+        let drawn = if is_bft(drawn) && names_services { ProtocolName::default() } else { drawn };
         let protocol = options.protocol.as_ref().map_or(Ok(drawn), |name| name.parse())?;
         let members = match protocol.capabilities().fault {
             FaultModel::Crash => pick(&mut rng, &[3, 3, 3, 4, 4, 5]),
@@ -70,10 +74,13 @@ impl Setup {
             flags.retain(|flag| !flag.starts_with("--trace-sample-ratio"));
         }
         flags.push("--allow-outbound=10.0.0.0/8".to_owned());
-        let (wants_authentication, has_zones) = (rng.below(6) == 0, rng.below(3) == 0);
+        let (wants_authentication, has_zones) = (rng.below(6) == 0 && !is_bft(protocol), rng.below(3) == 0);
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
         let mut services = choose_services(&mut rng, options, wants_authentication);
         services.extend(choose_dialogues(seed, options, wants_authentication));
+        if is_bft(protocol) && !names_services {
+            services = SERVICES.iter().filter(|service| service.name == "etcd").collect();
+        }
         if services.iter().any(|service| service.name == "admin-api") {
             // It reads traces.
             flags.retain(|flag| flag != "--trace-memory=0");
