@@ -72,7 +72,8 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     }
     check("doctor", doctor::finds_nothing(site))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
-    if site.setup.seed.is_multiple_of(RESTORE_EVERY) {
+    let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
+    if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {
         check("restore", restore::check(site))?;
     }
     Ok(())

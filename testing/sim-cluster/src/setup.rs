@@ -53,7 +53,7 @@ impl Setup {
         let mut rng = random::rng(seed, Purpose::Setup, [0; 3]);
         let other = pick(&mut rng, ProtocolName::ALL);
         let drawn = pick(&mut rng, &[ProtocolName::default(), other]);
-        // A BFT cluster stays at version 1, and most workloads check what version 2 promises.
+        // A BFT cluster has only the keyspace `default`, and no scoped permissions.
         let is_bft = |protocol: ProtocolName| protocol.capabilities().fault == FaultModel::Byzantine;
         let names_services = options.all_services || !options.service.is_empty();
         let drawn = if is_bft(drawn) && names_services { ProtocolName::default() } else { drawn };
