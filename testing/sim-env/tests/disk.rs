@@ -1,6 +1,7 @@
 //! A simulated disk keeps what was synced, may lose the rest, and shows nothing of the host.
 
-#![cfg(all(test, target_os = "linux", target_env = "gnu"))]
+#![cfg(test)]
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};

@@ -1,6 +1,7 @@
 //! Threads, clocks and sockets behave as on Linux, and repeat exactly.
 
-#![cfg(all(test, target_os = "linux", target_env = "gnu"))]
+#![cfg(test)]
+#![cfg(all(target_os = "linux", target_env = "gnu"))]
 
 use std::collections::HashSet;
 use std::io::{ErrorKind, Read, Write};
@@ -72,7 +73,7 @@ fn each_process_has_its_own_statics_and_output() {
     for _ in 0..2 {
         let process = machine.spawn(|| {
             spawn(|| COUNT.fetch_add(1, Ordering::Relaxed)).join().unwrap();
-            writeln!(std::io::stdout(), "{}", COUNT.load(Ordering::Relaxed)).unwrap();
+            std::io::stdout().write_all(format!("{}\n", COUNT.load(Ordering::Relaxed)).as_bytes()).unwrap();
             0
         });
         assert_eq!((process.wait(), process.take_stdout()), (0, b"1\n".to_vec()));
