@@ -15,7 +15,7 @@ use workloads::{Running, digests};
 
 use crate::child::Failure;
 use crate::processes::{self, Launcher};
-use crate::schedule::{FAULT_PHASE, LENGTH_MAX};
+use crate::schedule::FAULT_PHASE;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{faults, journal, restore};
@@ -34,6 +34,7 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     let faults_began = &*Box::leak(Box::new(OnceLock::<Duration>::new()));
     let has_stopped =
         || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
+    let limit = schedule.end().since(Time(0)) + PATIENCE * 3;
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
             let outcome = phases(&mut site, schedule, faults_began);
@@ -46,7 +47,7 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     });
     while !scenario.is_finished() && journal::failure().is_none() && !has_stopped() {
         std::thread::sleep(POLL);
-        if sim_env::now() > LENGTH_MAX + PATIENCE * 3 {
+        if sim_env::now() > limit {
             journal::fail(Failure::new("liveness", "a client or a command never returns"));
         }
     }

@@ -21,7 +21,7 @@ pub const FAULT_PHASE: Duration = Duration::from_secs(12);
 const LONG_FAULT_MS: (u64, u64) = (12_000, 22_000);
 const HOUR_MS: i64 = 3_600_000;
 /// For schedules from files.
-pub const LENGTH_MAX: Duration = Duration::from_secs(600);
+const LENGTH_MAX: Duration = Duration::from_secs(600);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const DRIFT_PPM: u64 = 500;
 

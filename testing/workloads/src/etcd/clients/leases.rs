@@ -145,7 +145,9 @@ async fn keep_alive(
     lease: LeaseId,
 ) -> Result<LeaseOutcome, tonic::Status> {
     let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: lease });
-    let answer = client.lease_keep_alive(request).await?.into_inner().message().await?;
+    let mut answers = client.lease_keep_alive(request).await?.into_inner();
+    // The channel's timeout ends with the headers, and a member that loses power closes nothing.
+    let answer = tokio::time::timeout(super::REQUEST_TIMEOUT, answers.message()).await.unwrap_or(Ok(None))?;
     answer.map(|answer| alive(answer.ttl)).ok_or_else(|| tonic::Status::unknown("no answer"))
 }
 
