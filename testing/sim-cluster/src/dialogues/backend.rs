@@ -2,6 +2,7 @@
 //!
 //! It answers `call K` for the Kth request of a path, followed by the request. Segments of the path change that: a number is the
 //! status, `flaky` fails the first call, `slow` delays it, and `cached` may be cached. After 101 it echoes bytes.
+//! An `abort` always succeeds, since a refusal would mean that the participant has committed.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -53,7 +54,11 @@ impl Backend {
                 sleep(Duration::from_secs(1));
             }
             let usual = if call == 1 && path.contains("/flaky") { 503 } else { 200 };
-            let status = path.split('/').find_map(|segment| segment.parse().ok()).unwrap_or(usual);
+            let status = path
+                .split('/')
+                .find_map(|segment| segment.parse().ok())
+                .filter(|_| !path.ends_with("/abort"))
+                .unwrap_or(usual);
             if status == 101 {
                 stream.write_all(b"HTTP/1.1 101 -\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n")?;
                 return io::copy(&mut reader, &mut stream).map(drop);
