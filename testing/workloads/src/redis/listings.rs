@@ -52,7 +52,13 @@ impl Workload for Listings {
 
     fn check(history: &Self::History) -> anyhow::Result<String> {
         for (listings, member) in history.iter().zip(1..) {
-            let runs = listings.chunk_by(|a, b| (a.connection, &a.slots) == (b.connection, &b.slots));
+            // A reshard moves keys just before the map shows it, so the last listing under an old map does not count.
+            let maps: Vec<_> = listings.chunk_by(|a, b| a.slots == b.slots).collect();
+            let settled = maps
+                .iter()
+                .zip(1..)
+                .map(|(run, number)| &run[..run.len() - usize::from(number < maps.len())]);
+            let runs = settled.flat_map(|run| run.chunk_by(|a, b| a.connection == b.connection));
             for window in runs.flat_map(|run| run.windows(LISTINGS_MIN + 1)) {
                 let (before, last) = (&window[..LISTINGS_MIN], &window[LISTINGS_MIN]);
                 let mut hidden = &before[0].keys - &last.keys;
