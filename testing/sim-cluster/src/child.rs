@@ -54,7 +54,11 @@ pub struct Failure {
 
 impl Failure {
     pub fn new(check: &str, detail: impl Display) -> Failure {
-        Failure { check: check.to_owned(), detail: format!("{detail:#}") }
+        let detail = format!("{detail:#}");
+        Failure {
+            check: check.to_owned(),
+            detail: detail.trim_start_matches(&format!("{check}: ")).to_owned(),
+        }
     }
 }
 
@@ -64,11 +68,13 @@ impl Job {
         let setup = Setup::draw(self.seed, &self.options)?;
         let schedule =
             self.schedule.as_ref().map_or_else(|| Ok(schedule::draw(&setup)), |text| text.parse())?;
+        schedule::check_members(&schedule, setup.members)?;
         Ok((setup, schedule))
     }
 
     /// Runs it in a child process. A child that hangs or dies fails the seed.
     pub fn run(&self, args: &Args) -> anyhow::Result<Report> {
+        let setup = self.plan()?.0.to_string();
         // A real disk would only cost time. Containers have little room in memory, though.
         let has_room =
             rustix::fs::statvfs(MEMORY_DIR).is_ok_and(|it| it.f_bavail * it.f_frsize > ROOM_BYTES_MIN);
@@ -97,7 +103,7 @@ impl Job {
             fs::copy(file(TRACE), path).with_context(|| format!("cannot write {}", path.display()))?;
         }
         report.log = fs::read_to_string(file("log")).unwrap_or_default();
-        Ok(Report { seed: self.seed, setup: self.plan()?.0.to_string(), ..report })
+        Ok(Report { seed: self.seed, setup, ..report })
     }
 }
 

@@ -121,3 +121,17 @@ pub fn read(path: &Path) -> anyhow::Result<Schedule> {
     };
     read().with_context(|| format!("cannot use the schedule {}", path.display()))
 }
+
+/// Refuses a fault that names a member which the cluster does not begin with, since the run would hold without it.
+pub fn check_members(schedule: &Schedule, members: usize) -> anyhow::Result<()> {
+    for line in schedule.faults.iter().map(Timed::to_string) {
+        let mut named = line
+            .split(|it: char| !it.is_alphanumeric())
+            .filter_map(|word| word.strip_prefix('n')?.parse::<usize>().ok());
+        ensure!(
+            named.all(|number| number <= members),
+            "`{line}` cannot happen: this seed has {members} members"
+        );
+    }
+    Ok(())
+}

@@ -29,12 +29,14 @@ pub fn run(args: &Args) -> anyhow::Result<ExitCode> {
         options: args.options.clone(),
         schedule: args.schedule.as_deref().map(schedule::read).transpose()?.map(|it| it.to_string()),
     };
+    if first.schedule.is_some() && first.plan()?.1.faults.is_empty() {
+        report::output::warning("the schedule has no faults");
+    }
     if args.bugbank {
         return bugbank::run(args, &first);
     }
     if let Some(file) = &args.shrink {
-        let minimal = first.schedule.insert(minimize(args, &first)?);
-        std::fs::write(file, minimal).with_context(|| format!("cannot write {}", file.display()))?;
+        first.schedule = Some(minimize(args, &first, file)?);
     }
     let reports = sweep(args, &first)?;
     let failed: Vec<u64> = reports.iter().filter(|it| it.failure.is_some()).map(|it| it.seed).collect();
@@ -104,23 +106,30 @@ fn run_seed(args: &Args, job: &Job) -> anyhow::Result<Report> {
     Ok(Report { log: String::new(), ..report })
 }
 
-/// Returns the smallest schedule found that fails the same check. The cluster keeps its size.
-fn minimize(args: &Args, job: &Job) -> anyhow::Result<String> {
+/// Returns the smallest schedule found that fails the same check. The cluster keeps its size. `file` always has the best so far.
+fn minimize(args: &Args, job: &Job, file: &Path) -> anyhow::Result<String> {
     let (_, schedule) = job.plan()?;
     let mut broken = Ok(());
+    let mut first_check = None;
+    let save =
+        |text: &str| std::fs::write(file, text).with_context(|| format!("cannot write {}", file.display()));
     let mut run = |case: &Case| {
         let job = Job { schedule: Some(case.schedule.to_string()), ..job.clone() };
         let Failure { check, detail } = job.run(args).map_err(|error| broken = Err(error)).ok()?.failure?;
+        if *first_check.get_or_insert_with(|| check.clone()) == check {
+            save(&case.schedule.to_string()).map_err(|error| broken = Err(error)).ok()?;
+        }
         Some(Violation { check: check.leak(), detail })
     };
     let minimal = shrink::shrink(Case { nodes: 1, schedule }, SHRINK_RUNS_MAX, &mut run, &mut |tried| {
         eprintln!(
-            "run {} of at most {SHRINK_RUNS_MAX} ({}): {} faults left",
+            "run {} of at most {SHRINK_RUNS_MAX} ({}); faults left: {}",
             tried.runs, tried.what, tried.faults
         );
     });
     broken?;
-    Ok(minimal.context("the seed holds, so there is nothing to shrink")?.case.schedule.to_string())
+    let text = minimal.context("the seed holds, so there is nothing to shrink")?.case.schedule.to_string();
+    save(&text).map(|()| text)
 }
 
 fn replay_line(args: &Args, report: &Report, failure: &Failure) -> String {

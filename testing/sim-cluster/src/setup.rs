@@ -81,6 +81,8 @@ impl Setup {
         if is_bft(protocol) && !names_services {
             services = SERVICES.iter().filter(|service| service.name == "etcd").collect();
         }
+        let has_other = services.iter().any(|service| service.name != "etcd");
+        anyhow::ensure!(!(is_bft(protocol) && has_other), "{protocol} runs only with --service etcd");
         if services.iter().any(|service| service.name == "admin-api") {
             // It reads traces.
             flags.retain(|flag| flag != "--trace-memory=0");

@@ -55,6 +55,18 @@ fn a_schedule_with_an_unknown_action_is_refused() {
     assert!(output.contains("operator n1 do=dance` is not simulated"), "{output}");
 }
 
+#[test]
+fn a_run_that_cannot_happen_is_refused() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 1s crash n9").unwrap();
+    for (line, reason) in
+        [("--schedule faults", "cannot happen"), ("--protocol pbft --service redis", "only with")]
+    {
+        let (code, output) = run(dir.path(), line);
+        assert!(code == Some(2) && output.contains(reason), "{output}");
+    }
+}
+
 fn run(dir: &Path, line: &str) -> (Option<i32>, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sim-cluster"));
     let output = command.args(line.split(' ')).current_dir(dir).output().expect("the simulator starts");
