@@ -72,8 +72,8 @@ pub fn sim(arguments: &[String]) -> anyhow::Result<()> {
 /// # Errors
 /// The build fails.
 pub fn sim_cluster() -> anyhow::Result<PathBuf> {
-    Profile::Server.build(&["--bin", "sim-cluster"])?;
-    Ok(Profile::Server.dir().join("sim-cluster"))
+    Profile::Release.build(&["--package", "sim-cluster"])?;
+    Ok(Profile::Release.dir().join("sim-cluster"))
 }
 
 /// `althing sim --seed N --trace FILE`, from the line that a failure printed.
