@@ -71,7 +71,7 @@ impl Cluster {
 
     /// The URL at which peers reach a member.
     pub fn peer_url(&self, index: usize) -> String {
-        format!("{}://{}:{}", self.scheme(), self.nodes[index].peer_host, self.nodes[index].peer_port)
+        format!("{}://{}:{}", self.peer_scheme(), self.nodes[index].peer_host, self.nodes[index].peer_port)
     }
 
     /// The arguments that a member is started with.
@@ -83,7 +83,7 @@ impl Cluster {
             ("--data-dir", node.data_dir.display().to_string()),
             ("--listen-client-urls", self.url("default", index)),
             ("--advertise-client-urls", self.url("default", index)),
-            ("--listen-peer-urls", format!("{}://{}:{}", self.scheme(), node.ip, node.peer_port)),
+            ("--listen-peer-urls", format!("{}://{}:{}", self.peer_scheme(), node.ip, node.peer_port)),
             ("--initial-advertise-peer-urls", self.peer_url(index)),
             ("--initial-cluster", self.initial_cluster(index)),
             ("--initial-cluster-state", if node.joins { "existing" } else { "new" }.to_owned()),
@@ -109,6 +109,10 @@ impl Cluster {
 
     pub(crate) fn scheme(&self) -> &'static str {
         if self.authority.is_some() { "https" } else { "http" }
+    }
+
+    fn peer_scheme(&self) -> &'static str {
+        if self.flags.iter().any(|flag| flag == "--peer-auto-tls") { "https" } else { self.scheme() }
     }
 
     /// The initial members, and all that joined up to this one, except those that a later one has replaced.

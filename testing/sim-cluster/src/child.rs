@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::fs::{self, File};
+use std::io::BufWriter;
 use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use crate::{journal, scenario, schedule};
 const JOB: &str = "job.json";
 const REPORT: &str = "report.json";
 const TRACE: &str = "trace";
+const CAPTURE: &str = "capture";
 const MEMORY_DIR: &str = "/dev/shm";
 const ROOM_BYTES_MIN: u64 = 4 << 30;
 const POLL: Duration = Duration::from_millis(20);
@@ -43,6 +45,9 @@ pub struct Report {
     pub failure: Option<Failure>,
     #[serde(skip)]
     pub log: String,
+    /// All that was sent. It is only read for `--twice`.
+    #[serde(skip)]
+    pub capture: Vec<u8>,
 }
 
 /// The first check that failed.
@@ -103,6 +108,9 @@ impl Job {
             fs::copy(file(TRACE), path).with_context(|| format!("cannot write {}", path.display()))?;
         }
         report.log = fs::read_to_string(file("log")).unwrap_or_default();
+        if args.twice {
+            report.capture = fs::read(file(CAPTURE)).unwrap_or_default();
+        }
         Ok(Report { seed: self.seed, setup, ..report })
     }
 }
@@ -132,8 +140,11 @@ pub fn main() -> anyhow::Result<ExitCode> {
     // Tokio creates one socket pair for the signals of all runtimes, which no simulated process may own.
     tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let stop_after = job.options.stop_after.map(Duration::from_secs);
-    let run =
-        || (scenario::run(setup.clone(), schedule, stop_after).err(), sim_env::now(), sim_env::fingerprint());
+    let capture = BufWriter::new(File::create(CAPTURE)?);
+    let run = || {
+        let outcome = sim_env::with_capture(capture, || scenario::run(setup.clone(), schedule, stop_after));
+        (outcome.err(), sim_env::now(), sim_env::fingerprint())
+    };
     // This thread has drawn real keys for its hash maps.
     let ended = std::thread::scope(|scope| scope.spawn(|| sim_env::run(job.seed, run)).join());
     let (failure, now, fingerprint) = ended.ok().context("the simulator panicked")?;

@@ -92,18 +92,22 @@ fn run_seed(args: &Args, job: &Job) -> anyhow::Result<Report> {
     if args.twice {
         let again = job.run(args)?;
         if again.hash != report.hash {
-            let mut pairs = report.log.lines().zip(again.log.lines());
-            let lines = pairs.find(|(one, other)| one != other).map_or_else(
-                || "no line of the logs differs".to_owned(),
-                |(one, other)| format!("the logs first differ at\n{one}\n{other}"),
-            );
-            report.failure = Some(Failure::new(
-                "determinism",
-                format!("a second run has the hash {}; {lines}", again.hash),
-            ));
+            report.failure = Some(Failure::new("determinism", differences(&report, &again)));
         }
     }
-    Ok(Report { log: String::new(), ..report })
+    Ok(Report { log: String::new(), capture: Vec::new(), ..report })
+}
+
+fn differences(first: &Report, second: &Report) -> String {
+    let lines = first.log.lines().zip(second.log.lines()).find(|(one, other)| one != other);
+    let messages = sim_env::capture::first_difference(&first.capture, &second.capture);
+    let parts = [
+        Some(format!("a second run has the hash {}", second.hash)),
+        messages.map(|messages| format!("the first messages that differ:\n{messages}")),
+        lines.map(|(one, other)| format!("the first log lines that differ:\n{one}\n{other}")),
+        first.failure.as_ref().map(|it| format!("the first run also fails {}: {}", it.check, it.detail)),
+    ];
+    parts.into_iter().flatten().collect::<Vec<_>>().join("\n")
 }
 
 /// Returns the smallest schedule found that fails the same check. The cluster keeps its size. `file` always has the best so far.
@@ -169,8 +173,10 @@ fn print_summary(args: &Args, reports: &[Report], failed: &[u64]) {
             json!({ "seeds": seeds, "failed": failed, "simulated_seconds": simulated, "cpu_seconds": cpu });
         println!("{summary}");
     } else {
-        let (held, twice) =
-            (seeds - failed.len(), if args.twice { ", each with one hash in two processes" } else { "" });
+        let (held, twice) = (
+            seeds - failed.len(),
+            if args.twice && failed.is_empty() { ", each with one hash in two processes" } else { "" },
+        );
         println!(
             "{held} of {seeds} seeds hold{twice}; {simulated:.0} s simulated, {speed:.1} per second of CPU"
         );

@@ -90,6 +90,9 @@ impl Setup {
         if services.iter().any(|service| service.port == "gossip") {
             flags.push(format!("--gossip-key-file={KEY_FILE}"));
         }
+        if rng.below(5) == 0 {
+            flags.push("--peer-auto-tls".to_owned());
+        }
         let has_authentication = wants_authentication && services.iter().all(|it| !it.needs_login);
         Ok(Setup { seed, members, protocol, services, flags, has_authentication, has_zones, sync_time })
     }

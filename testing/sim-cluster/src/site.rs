@@ -37,6 +37,8 @@ pub struct Site {
     pub rng: Rng,
     /// A token of `root`, while authentication is on.
     pub token: Option<String>,
+    /// The members that have recovered from damage to their logs.
+    pub repaired: Vec<usize>,
     states: Vec<State>,
     timers: BTreeMap<(Duration, u64), Timer>,
     last_key: u64,
@@ -116,6 +118,7 @@ impl Site {
                 .collect(),
             rng: random::rng(setup.seed, Purpose::Operator, [0; 3]),
             token: None,
+            repaired: Vec::new(),
             timers: BTreeMap::new(),
             last_key: 0,
             changes: BTreeMap::new(),
@@ -362,6 +365,7 @@ impl Machines for Site {
     }
 
     fn record_repair(&mut self, node: usize, has_recovered: bool) {
+        self.repaired.extend(has_recovered.then_some(node));
         let outcome = if has_recovered { "it has recovered" } else { "it is replaced" };
         journal::note(journal::node_at(self.cluster.nodes[node].ip), "repair", outcome);
     }

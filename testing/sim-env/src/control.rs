@@ -1,5 +1,6 @@
 //! What a test does to a simulation: it starts machines and processes, and injects faults.
 
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub struct Process(usize);
 /// statics too, so an exact replay needs a fresh process.
 pub fn run<T>(seed: u64, main: impl FnOnce() -> T) -> T {
     crate::calls::stay_on_this_processor();
+    crate::calls::replace_entropy_source();
     let _simulation = Simulation::start(seed, CONTROLLER_IP);
     main()
 }
@@ -41,6 +43,14 @@ pub fn now() -> Duration {
 /// A hash of every scheduling decision and every byte sent so far, with their times.
 pub fn fingerprint() -> u64 {
     with(|kernel| kernel.fingerprint)
+}
+
+/// Runs `main`, and writes a [capture](crate::capture) of all that is sent meanwhile.
+pub fn with_capture<T>(capture: impl Write + Send + 'static, main: impl FnOnce() -> T) -> T {
+    with(|kernel| kernel.capture = Some(Box::new(capture)));
+    let result = main();
+    with(|kernel| kernel.capture = None);
+    result
 }
 
 /// Ends the calling simulated process.

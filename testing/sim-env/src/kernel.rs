@@ -2,6 +2,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::io::Write;
 use std::net::Ipv4Addr;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use types::Rng;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use crate::capture;
 use crate::clock::Clock;
 use crate::disk::Disks;
 use crate::net::Net;
@@ -57,6 +59,7 @@ pub(crate) struct Kernel {
     /// The threads that have not returned, by their `pthread_t`.
     pub(crate) pthreads: BTreeMap<libc::pthread_t, usize>,
     pub(crate) fingerprint: u64,
+    pub(crate) capture: Option<Box<dyn Write + Send>>,
     /// Each thread has its own random bytes, so that one more request changes nothing for the others.
     threads: Vec<(&'static Thread, Rng)>,
     running: usize,
@@ -93,8 +96,17 @@ impl Kernel {
         bytes.fill_with(|| self.threads[self.running].1.next_u64() as u8);
     }
 
+    /// Adds what the caller has sent to the fingerprint and to the capture.
+    pub(crate) fn record_sent(&mut self, bytes: &[u8]) {
+        self.record(bytes);
+        let ip = self.ip();
+        if let Some(capture) = &mut self.capture {
+            capture::write(capture, self.now, ip, bytes).expect("the capture can be written");
+        }
+    }
+
     /// Adds to the fingerprint.
-    pub(crate) fn record(&mut self, bytes: &[u8]) {
+    fn record(&mut self, bytes: &[u8]) {
         self.fingerprint = xxh3_64_with_seed(bytes, self.fingerprint ^ self.now.as_nanos() as u64);
     }
 
@@ -183,6 +195,7 @@ impl Simulation {
             processes: vec![ProcessState::default()],
             pthreads: BTreeMap::new(),
             fingerprint: 0,
+            capture: None,
             threads: Vec::new(),
             running: 0,
             await_exit: None,

@@ -14,6 +14,7 @@
 
 #[allow(unsafe_code)]
 mod calls;
+pub mod capture;
 mod clock;
 mod control;
 mod disk;
@@ -24,6 +25,7 @@ mod scheduler;
 pub use calls::disable_address_randomization;
 pub use control::{
     CONTROLLER_IP, Machine, Process, exit, fingerprint, now, reset_connections, run, set_network,
+    with_capture,
 };
 pub use disk::DiskFaults;
 

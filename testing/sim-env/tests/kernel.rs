@@ -144,3 +144,14 @@ fn the_simulated_kernel_behaves_as_linux_does() {
     simulate(1, a_partition_loses_datagrams);
     simulate(1, tokio_gets_its_bytes_in_order_over_a_lossy_network);
 }
+
+#[test]
+fn the_random_bytes_of_tls_come_from_the_seed() {
+    let draw = || {
+        let mut bytes = [0; 32];
+        aws_lc_rs::rand::fill(&mut bytes).unwrap();
+        bytes
+    };
+    assert_eq!(simulate(1, draw), simulate(1, draw));
+    assert_ne!(simulate(1, draw), simulate(2, draw));
+}

@@ -5,6 +5,7 @@
 
 mod descriptors;
 mod directories;
+mod entropy;
 pub(crate) mod files;
 mod host;
 mod metadata;
@@ -16,6 +17,7 @@ mod transfer;
 use std::ffi::c_void;
 use std::sync::atomic::{AtomicPtr, Ordering};
 
+pub(crate) use entropy::replace_entropy_source;
 pub use host::disable_address_randomization;
 pub(crate) use host::stay_on_this_processor;
 

@@ -56,7 +56,7 @@ replace! {
     fn sendto(fd: c_int, bytes: *const c_void, len: usize, flags: c_int, to: *const sockaddr, to_len: socklen_t) -> isize {
         let (bytes, to) = (slice(bytes.cast(), len), read_address(to));
         let sent = blocking(fd, flags, |options| options.write_timeout, |kernel, id| {
-            kernel.net.send(id, bytes, to).inspect(|count| kernel.record(&bytes[..*count]))
+            kernel.net.send(id, bytes, to).inspect(|count| kernel.record_sent(&bytes[..*count]))
         });
         kernel::maybe_preempt();
         sent.map_or_else(fail, usize::cast_signed)
