@@ -17,10 +17,13 @@ use tokio::task::JoinHandle;
 use workloads::services::SHARDED;
 
 use crate::Machines;
-use crate::requests::{self, Connection, Place, add, lead, promote, remove, votes};
+use crate::requests::{self, Connection, Place, add, lead, promote, remove, serves, votes};
 
 /// How a new member comes to vote.
 pub const JOIN: [Step; 4] = [Step::Empty, Step::Add, Step::Start, Step::Vote];
+
+/// A member that joins so many voters is a standby.
+const VOTERS_MAX: usize = 5;
 
 const AGAIN: Duration = Duration::from_millis(300);
 
@@ -56,7 +59,7 @@ pub enum Step {
     Start,
     /// The others give it a vote.
     Promote,
-    /// It serves, and has a vote.
+    /// It serves, and has a vote unless it is a standby.
     Vote,
     /// It is started with what its disk holds, and serves; or else is replaced.
     Mend,
@@ -187,6 +190,9 @@ impl Change {
             Step::Vote => {
                 // It ends if nobody answers it when it starts.
                 machines.revive(node)?;
+                if node >= VOTERS_MAX {
+                    return Ok(self.ask(machines, |place, _| serves(place)));
+                }
                 return Ok(self.ask(machines, |place, _| votes(place)));
             }
             Step::Mend => return self.mend(since, machines),

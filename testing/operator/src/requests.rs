@@ -99,12 +99,18 @@ pub(crate) async fn lead(place: Place, to: Connection) -> anyhow::Result<()> {
 
 /// It says so itself.
 pub(crate) async fn votes(place: Place) -> anyhow::Result<()> {
-    let asked = tokio::task::spawn_blocking(move || {
-        let get = |target| http::request(http::connect(place.address)?, target, "", "");
-        anyhow::Ok((get("GET /readyz")?, get("GET /metrics")?.body))
-    });
-    let (health, metrics) = asked.await??;
-    let is_voter = metrics.lines().any(|line| line == "etcd_server_is_learner 0");
-    anyhow::ensure!(health.status == 200 && is_voter, "it does not serve with a vote: {}", health.body);
+    serves(place.clone()).await?;
+    let metrics = get(place, "GET /metrics").await?.body;
+    anyhow::ensure!(metrics.lines().any(|line| line == "etcd_server_is_learner 0"), "it has no vote");
     Ok(())
+}
+
+pub(crate) async fn serves(place: Place) -> anyhow::Result<()> {
+    let health = get(place, "GET /readyz").await?;
+    anyhow::ensure!(health.status == 200, "it does not serve: {}", health.body);
+    Ok(())
+}
+
+async fn get(place: Place, target: &'static str) -> anyhow::Result<http::Response> {
+    tokio::task::spawn_blocking(move || http::request(http::connect(place.address)?, target, "", "")).await?
 }
