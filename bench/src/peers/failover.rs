@@ -131,7 +131,7 @@ fn until_written(ports: &[u16], write: WriteOnce) -> anyhow::Result<Duration> {
 }
 
 fn put(stream: TcpStream) -> anyhow::Result<()> {
-    http::json_over(stream, "POST /v3/kv/put", &json!({ "key": "YQ==" })).map(drop)
+    http::json_over(stream, "POST /v3/kv/put", "", &json!({ "key": "YQ==" })).map(drop)
 }
 
 fn set(stream: TcpStream) -> anyhow::Result<()> {

@@ -80,13 +80,13 @@ pub fn call(port: u16, target: &str, body: &str) -> anyhow::Result<String> {
 
 /// One request with a JSON body, or with none for `null`, which must be answered with 200. An empty answer is `null`.
 pub fn json(address: SocketAddr, target: &str, body: &Value) -> anyhow::Result<Value> {
-    json_over(connect(address)?, target, body)
+    json_over(connect(address)?, target, "", body)
 }
 
-/// The same on a given socket.
-pub fn json_over(stream: TcpStream, target: &str, body: &Value) -> anyhow::Result<Value> {
+/// The same on a given socket, with further headers.
+pub fn json_over(stream: TcpStream, target: &str, headers: &str, body: &Value) -> anyhow::Result<Value> {
     let body = if body.is_null() { String::new() } else { body.to_string() };
-    let answer = body_of_success(target, request(stream, target, "", &body)?)?;
+    let answer = body_of_success(target, request(stream, target, headers, &body)?)?;
     Ok(if answer.is_empty() { Value::Null } else { serde_json::from_str(&answer)? })
 }
 

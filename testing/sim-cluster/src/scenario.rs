@@ -11,7 +11,7 @@ use sim_kernel::schedule::Schedule;
 use trace::Kind;
 use types::Time;
 use workloads::services::{await_progress, start_probes};
-use workloads::{Running, digests};
+use workloads::{Running, digests, net};
 
 use crate::child::Failure;
 use crate::processes::{self, Launcher};
@@ -67,9 +67,10 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         let name = load.name();
         journal::note(None, "checked", format!("{name}: {}", check(name, load.finish())?));
     }
-    if site.token.take().is_some() {
+    if site.setup.has_authentication {
         check("liveness", eventually(|| site.admin().run("auth disable")))?;
         processes::set_login(None);
+        net::set_token(None);
     }
     check("the operator finishes", restart_repaired(site))?;
     check("doctor", doctor::finds_nothing(site))?;
@@ -122,18 +123,18 @@ fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
     })
 }
 
-fn enable_authentication(site: &mut Site) -> anyhow::Result<()> {
+fn enable_authentication(site: &Site) -> anyhow::Result<()> {
     let admin = site.admin();
     admin.run(&format!("user add {ROOT}"))?;
-    let keyspaces = site.cluster.port_names().map(|name| format!("--keyspace {name}"));
-    for scope in keyspaces.chain(["services", "nodes", "consul-kv"].map(|name| format!("--scope {name}"))) {
-        // The two spaces enclose the empty prefix.
-        admin.run(&format!("role grant-permission althing:anonymous readwrite  --prefix {scope}"))?;
+    for name in site.cluster.port_names().filter(|name| ["default", "placed"].contains(name)) {
+        // For the clients of gRPC. The two spaces enclose the empty prefix.
+        admin
+            .run(&format!("role grant-permission althing:anonymous readwrite  --prefix --keyspace {name}"))?;
     }
     admin.run("auth enable")?;
     processes::set_login(Some(ROOT));
     let created = admin.json("token create root operator --json")?;
-    site.token = Some(created["token"].as_str().context("no token was printed")?.to_owned());
+    net::set_token(Some(created["token"].as_str().context("no token was printed")?.to_owned()));
     Ok(())
 }
 

@@ -25,9 +25,14 @@ pub struct Service {
     pub port: &'static str,
     /// The options of `keyspace create` for that port's keyspace, unless the members create it.
     pub create: Option<&'static str>,
-    /// Whether the anonymous role cannot use it. Workloads do not log in.
-    pub needs_login: bool,
     pub start: fn(&Cluster) -> anyhow::Result<Running>,
+}
+
+impl Service {
+    /// Whether it can run while authentication is on. Dialogues do not log in, and anonymous gRPC clients may not compact.
+    pub fn allows_authentication(&self) -> bool {
+        self.name != "etcd-clients" && SERVICES.iter().any(|workload| workload.name == self.name)
+    }
 }
 
 pub const SERVICES: &[Service] = &[
@@ -35,91 +40,78 @@ pub const SERVICES: &[Service] = &[
         name: "etcd",
         port: "",
         create: None,
-        needs_login: false,
         start: |cluster| Ok(start_etcd("etcd", "default", cluster)),
     },
     Service {
         name: "placed-etcd",
         port: "placed",
         create: Some("--replicas 3"),
-        needs_login: false,
         start: |cluster| Ok(start_etcd("placed-etcd", "placed", cluster)),
     },
     Service {
         name: "redis",
         port: "redis",
         create: None,
-        needs_login: false,
         start: |cluster| Ok(Running::start("redis", structures("redis"), cluster)),
     },
     Service {
         name: "placed-redis",
         port: "cache",
         create: Some("--model redis --replicas 3"),
-        needs_login: false,
         start: |cluster| Ok(Running::start("placed-redis", structures("cache"), cluster)),
     },
     Service {
         name: "sharded-redis",
         port: SHARDED,
         create: Some("--model redis --shards 2 --replicas 3"),
-        needs_login: false,
         start: |cluster| Ok(Running::start("sharded-redis", Inserts(RedisKeys(SHARDED)), cluster)),
     },
     Service {
         name: "scripts",
         port: "scripts",
         create: Some("--model redis --replicas 3"),
-        needs_login: true,
         start: |cluster| Ok(Running::start("scripts", Scripts("scripts"), cluster)),
     },
     Service {
         name: "memcached",
         port: "memcached",
         create: None,
-        needs_login: true,
         start: |cluster| Ok(Running::start("memcached", Inserts(Items), cluster)),
     },
     Service {
         name: "zookeeper",
         port: "zookeeper",
         create: None,
-        needs_login: false,
         start: |cluster| Ok(Running::start("zookeeper", Inserts(Znodes("zookeeper")), cluster)),
     },
     Service {
         name: "eventual",
         port: "cart",
         create: Some("--model eventual --quorum strict"),
-        needs_login: true,
         start: |cluster| Ok(Running::start("eventual", Eventual("cart"), cluster)),
     },
     Service {
         name: "locks",
         port: "",
         create: None,
-        needs_login: true,
         start: |cluster| Ok(Running::start("locks", Locks, cluster)),
     },
     Service {
         name: "transactions",
         port: "placed",
         create: Some("--replicas 3"),
-        needs_login: true,
         start: |cluster| Ok(Running::start("transactions", Transactions(["default", "placed"]), cluster)),
     },
     Service {
         name: "sql",
         port: "",
         create: None,
-        needs_login: true,
         start: |cluster| Ok(Running::start("sql", Application::new("bank", cluster)?, cluster)),
     },
     Service {
         name: "etcd-clients",
         port: "compacted",
         create: Some(""),
-        needs_login: true,
         start: |cluster| {
             let load = Etcd { keyspace: "compacted", options: ETCD_LOAD };
             Ok(Running::start("etcd-clients", WithClients(load), cluster))
@@ -129,21 +121,18 @@ pub const SERVICES: &[Service] = &[
         name: "sagas",
         port: "",
         create: None,
-        needs_login: true,
         start: |cluster| Ok(Running::start("sagas", Sagas, cluster)),
     },
     Service {
         name: "registry",
         port: "",
         create: None,
-        needs_login: false,
         start: |cluster| Ok(Running::start("registry", Inserts(Instances), cluster)),
     },
     Service {
         name: "gateway",
         port: "gateway",
         create: None,
-        needs_login: true,
         start: |cluster| Ok(Running::start("gateway", Inserts(Routes::new(cluster)?), cluster)),
     },
 ];

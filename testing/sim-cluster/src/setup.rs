@@ -41,7 +41,7 @@ pub struct Setup {
     pub services: Vec<&'static Service>,
     /// Flags of `althing serve`, for all members.
     pub flags: Vec<String>,
-    /// Whether the operator logs in, and clients have the rights of the anonymous role.
+    /// Whether the operator and the clients log in.
     pub has_authentication: bool,
     pub has_zones: bool,
     /// How long a sync takes on a healthy disk.
@@ -74,7 +74,7 @@ impl Setup {
             flags.retain(|flag| !flag.starts_with("--trace-sample-ratio"));
         }
         flags.push("--allow-outbound=10.0.0.0/8".to_owned());
-        let (wants_authentication, has_zones) = (rng.below(6) == 0 && !is_bft(protocol), rng.below(3) == 0);
+        let (wants_authentication, has_zones) = (rng.below(4) == 0 && !is_bft(protocol), rng.below(3) == 0);
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
         let mut services = choose_services(&mut rng, options, wants_authentication);
         services.extend(choose_dialogues(seed, options, wants_authentication));
@@ -93,7 +93,7 @@ impl Setup {
         if rng.below(5) == 0 {
             flags.push("--peer-auto-tls".to_owned());
         }
-        let has_authentication = wants_authentication && services.iter().all(|it| !it.needs_login);
+        let has_authentication = wants_authentication && services.iter().all(|it| it.allows_authentication());
         Ok(Setup { seed, members, protocol, services, flags, has_authentication, has_zones, sync_time })
     }
 
@@ -117,12 +117,13 @@ impl fmt::Display for Setup {
 }
 
 /// Few services make a cheap run, in which each meets more faults per second of CPU.
-fn choose_services(rng: &mut Rng, options: &Options, without_login: bool) -> Vec<&'static Service> {
+fn choose_services(rng: &mut Rng, options: &Options, with_authentication: bool) -> Vec<&'static Service> {
     if options.all_services || !options.service.is_empty() {
         let is_named = |service: &&Service| options.service.iter().any(|name| name == service.name);
         return SERVICES.iter().filter(|service| options.all_services || is_named(service)).collect();
     }
-    let mut services: Vec<_> = SERVICES.iter().filter(|it| !(without_login && it.needs_login)).collect();
+    let mut services: Vec<_> =
+        SERVICES.iter().filter(|it| !with_authentication || it.allows_authentication()).collect();
     let count = rng.between(2, 6) as usize;
     while services.len() > count {
         services.remove(rng.below(services.len() as u64) as usize);
@@ -134,9 +135,9 @@ fn choose_services(rng: &mut Rng, options: &Options, without_login: bool) -> Vec
 fn choose_dialogues(
     seed: u64,
     options: &Options,
-    without_login: bool,
+    with_authentication: bool,
 ) -> impl Iterator<Item = &'static Service> {
-    let seed_chooses = !options.all_services && options.service.is_empty() && !without_login;
+    let seed_chooses = !options.all_services && options.service.is_empty() && !with_authentication;
     let turn = seed_chooses.then_some(seed % (2 * DIALOGUES.len() as u64));
     DIALOGUES.iter().zip(0..).filter_map(move |(dialogue, index)| {
         let is_named = options.service.iter().any(|name| name == dialogue.name);

@@ -35,8 +35,6 @@ pub struct Site {
     pub cluster: Cluster,
     pub network: Arc<Mutex<Network>>,
     pub rng: Rng,
-    /// A token of `root`, while authentication is on.
-    pub token: Option<String>,
     /// The members that have recovered from damage to their logs.
     pub repaired: Vec<usize>,
     states: Vec<State>,
@@ -117,7 +115,7 @@ impl Site {
                 .map(|node| State { is_member: node < setup.members, ..State::default() })
                 .collect(),
             rng: random::rng(setup.seed, Purpose::Operator, [0; 3]),
-            token: None,
+
             repaired: Vec::new(),
             timers: BTreeMap::new(),
             last_key: 0,
@@ -329,7 +327,7 @@ impl Machines for Site {
     }
 
     fn token(&self) -> Option<String> {
-        self.token.clone()
+        workloads::net::token()
     }
 
     fn runtime(&self) -> &Handle {

@@ -4,7 +4,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use cluster::http;
 use serde_json::{Value, json};
 
 use crate::{Target, Workload, net};
@@ -49,8 +48,7 @@ impl Workload for Indexes {
 }
 
 fn index(member: SocketAddr, prefix: &str) -> anyhow::Result<u64> {
-    let response =
-        http::request(net::connect(member)?, &format!("GET /v1/kv/{prefix}/?recurse&consistent"), "", "")?;
+    let response = net::request(member, &format!("GET /v1/kv/{prefix}/?recurse&consistent"), "")?;
     let index = response.head.lines().find_map(|line| line.strip_prefix("x-consul-index: "));
     Ok(index.with_context(|| format!("no index in {response:?}"))?.parse()?)
 }

@@ -20,17 +20,15 @@ impl Set for Items {
     }
 
     fn connect(&self, address: SocketAddr) -> anyhow::Result<Self::Connection> {
-        Ok(BufReader::new(net::connect(address)?))
+        let mut connection = BufReader::new(net::connect(address)?);
+        if let Some(token) = net::token() {
+            store(&mut connection, "set login 0", &format!("root {token}"))?;
+        }
+        Ok(connection)
     }
 
     fn insert(&self, connection: &mut Self::Connection, number: u64) -> anyhow::Result<()> {
-        let length = number.to_string().len();
-        connection
-            .get_mut()
-            .write_all(format!("add item{number} {number} 0 {length}\r\n{number}\r\n").as_bytes())?;
-        let reply = line(connection)?;
-        ensure!(reply == "STORED", "add was answered with {reply:?}");
-        Ok(())
+        store(connection, &format!("add item{number} {number}"), &number.to_string())
     }
 
     fn read(&self, connection: &mut Self::Connection, sent: u64) -> anyhow::Result<BTreeSet<u64>> {
@@ -45,6 +43,14 @@ impl Set for Items {
             Ok(head.starts_with(&format!("VALUE item{number} {number} ")) && value == number.to_string())
         })
     }
+}
+
+/// `command` ends with the item's flags.
+fn store(connection: &mut BufReader<TcpStream>, command: &str, value: &str) -> anyhow::Result<()> {
+    connection.get_mut().write_all(format!("{command} 0 {}\r\n{value}\r\n", value.len()).as_bytes())?;
+    let reply = line(connection)?;
+    ensure!(reply == "STORED", "`{command}` was answered with {reply:?}");
+    Ok(())
 }
 
 fn line(connection: &mut BufReader<TcpStream>) -> anyhow::Result<String> {

@@ -1,12 +1,27 @@
 //! Connections that give up on a member which stands still, so that the client moves on.
 
 use std::net::{SocketAddr, TcpStream};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use cluster::{http, redis};
 use serde_json::Value;
 
+use crate::target::locked;
+
 const TIMEOUT: Duration = Duration::from_secs(8);
+
+static TOKEN: Mutex<Option<String>> = Mutex::new(None);
+
+/// Sets a token of `root`, with which this process's later connections log in. Clients of gRPC stay anonymous.
+pub fn set_token(token: Option<String>) {
+    *locked(&TOKEN) = token;
+}
+
+/// What [`set_token`] has set.
+pub fn token() -> Option<String> {
+    locked(&TOKEN).clone()
+}
 
 /// Connects, with a time-out for that and for reads.
 pub fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
@@ -17,10 +32,23 @@ pub fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
 }
 
 pub(crate) fn redis(address: SocketAddr) -> anyhow::Result<redis::Connection> {
-    connect(address).map(redis::Connection::over)
+    let mut connection = redis::Connection::over(connect(address)?);
+    if let Some(token) = token() {
+        connection.call(&format!("auth {token}"))?;
+    }
+    Ok(connection)
+}
+
+/// One request to a member's client port.
+pub fn request(member: SocketAddr, target: &str, body: &str) -> anyhow::Result<http::Response> {
+    http::request(connect(member)?, target, &authorization(), body)
 }
 
 /// One request, which must be answered with 200.
 pub fn json(address: SocketAddr, target: &str, body: &Value) -> anyhow::Result<Value> {
-    http::json_over(connect(address)?, target, body)
+    http::json_over(connect(address)?, target, &authorization(), body)
+}
+
+fn authorization() -> String {
+    token().map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default()
 }

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use anyhow::ensure;
-use cluster::http;
 use cluster::wait::eventually;
 use serde_json::json;
 
@@ -28,8 +27,7 @@ impl Workload for QuorumReads {
             })?;
         }
         Ok(cluster.pinned_clients("default", PAUSE, |member, reads: &mut Vec<bool>| {
-            let response =
-                http::request(net::connect(member)?, &format!("GET {}?r=1", path(reads.len())), "", "")?;
+            let response = net::request(member, &format!("GET {}?r=1", path(reads.len())), "")?;
             ensure!(response.status == 200 || response.body.contains("there is no key "), "{response:?}");
             reads.push(response.status == 200);
             Ok(())

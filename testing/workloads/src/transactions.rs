@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
-use cluster::http;
 use serde_json::json;
 
 use crate::{Target, Workload, kv, net};
@@ -36,7 +35,7 @@ impl Workload for Transactions {
                 .0
                 .map(|keyspace| json!({ "keyspace": keyspace, "put": format!("tx/{id}"), "value": "1" }));
             let body = json!({ "id": id, "operations": puts }).to_string();
-            let response = http::request(net::connect(*member)?, "POST /althing/v1/transactions", "", &body)?;
+            let response = net::request(*member, "POST /althing/v1/transactions", &body)?;
             match response.status {
                 200 => history.committed.insert(id),
                 409 => history.aborted.insert(id),

@@ -15,8 +15,10 @@ const EXISTS: i32 = 3;
 const SET_DATA: i32 = 5;
 const GET_CHILDREN: i32 = 8;
 const SYNC: i32 = 9;
+const AUTH: i32 = 100;
 const CLOSE_SESSION: i32 = -11;
 
+const AUTH_XID: i32 = -4;
 const ANY_VERSION: i32 = -1;
 const ALL_PERMISSIONS: i32 = 31;
 const SESSION_TIMEOUT_MS: i32 = 30_000;
@@ -99,19 +101,27 @@ impl Session {
         let timeout = SESSION_TIMEOUT_MS.to_be_bytes();
         session.send(&[&version[..], &last_zxid, &timeout, &id, &password, &is_read_only].concat())?;
         ensure!(int(session.receive()?.get(4..).unwrap_or_default())? > 0, "the session was refused");
+        if let Some(token) = net::token() {
+            let (kind, login) = ([0; 4], buffer(format!("root:{token}").as_bytes()));
+            session.send(
+                &[&AUTH_XID.to_be_bytes()[..], &AUTH.to_be_bytes(), &kind, &buffer(b"digest"), &login]
+                    .concat(),
+            )?;
+            session.reply(AUTH_XID).context("the login failed")?;
+        }
         Ok(session)
     }
 
     fn call(&mut self, opcode: i32, body: &[u8]) -> anyhow::Result<Vec<u8>> {
         self.request(opcode, body)?;
+        self.reply(self.xid)
+    }
+
+    fn reply(&mut self, request: i32) -> anyhow::Result<Vec<u8>> {
         let reply = self.receive()?;
         let (header, body) = reply.split_at_checked(REPLY_HEADER_BYTES).context("a short reply")?;
         let (xid, error) = (int(header)?, int(&header[12..])?);
-        ensure!(
-            xid == self.xid && error == 0,
-            "request {} was answered with xid {xid}, error {error}",
-            self.xid
-        );
+        ensure!(xid == request && error == 0, "request {request} was answered with xid {xid}, error {error}");
         Ok(body.to_vec())
     }
 

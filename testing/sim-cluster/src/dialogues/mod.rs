@@ -41,7 +41,6 @@ macro_rules! dialogue {
             name: concat!($name, "-api"),
             port: $port,
             create: $create,
-            needs_login: true,
             start: |cluster| {
                 start(
                     concat!($name, "-api"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
 use cluster::wait::eventually;
-use cluster::{Cluster, http, items};
+use cluster::{Cluster, items};
 use coordinator::simulated::Xid;
 use serde_json::{Value, json};
 use workloads::{Target, Workload, net};
@@ -56,7 +56,7 @@ impl Application {
         let id = format!("{}-{}", self.name, self.sent.fetch_add(1, Ordering::Relaxed));
         let insert = |index| json!({ "resource": format!("{}{index}", self.name), "sql": "INSERT INTO t VALUES ($1)", "params": [id] });
         let body = json!({ "id": id, "operations": [insert(0), insert(1)] }).to_string();
-        let response = http::request(net::connect(member)?, &format!("POST {TRANSACTIONS}"), "", &body)?;
+        let response = net::request(member, &format!("POST {TRANSACTIONS}"), &body)?;
         if matches!(response.status, 200 | 409) {
             locked(&self.told).insert(id, response.status == 200);
         }
