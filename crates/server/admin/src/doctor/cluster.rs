@@ -13,9 +13,6 @@ pub const BEHIND_MAX: u64 = 10_000;
 /// Part of the quota beyond which something should be done.
 pub const QUOTA_USED_MAX: f64 = 0.8;
 
-/// What to do after damage that the member has repaired.
-const CHECK_DISK: &str = "check the disk with smartctl -a: such damage tends to recur; a restart after the repair clears this finding";
-
 /// How to get space back.
 const FREE_SPACE: &str = "delete keys, then althing compact REVISION and althing defrag --cluster";
 
@@ -190,11 +187,11 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
                 "the log of {name} had {} damaged records; peers repair them",
                 state.told.damaged_records
             );
-            findings.push(Finding::wrong("data", what, CHECK_DISK));
+            findings.push(Finding::wrong("data", what, "check the disk with smartctl -a: such damage tends to recur; it is reported until a restart after its segment is compacted"));
         }
         if state.told.rebuilds > 0 {
             let what = format!("the state of {name} had damaged files and was rebuilt");
-            findings.push(Finding::wrong("data", what, CHECK_DISK));
+            findings.push(Finding::wrong("data", what, "check the disk with smartctl -a: such damage tends to recur; it is reported until a restart"));
         }
         if state.told.mismatches > 0 {
             let what = format!("{name} found that another member's state has diverged");
