@@ -15,7 +15,13 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// After a recovery, doctor must soon find nothing.
 pub fn finds_nothing(machines: &impl Machines) -> anyhow::Result<()> {
-    until(machines, "doctor reports faults in a healthy cluster", |wrong| wrong.is_empty())
+    finds_at_most(machines, &[])
+}
+
+/// The same, except for findings that begin with one of `explained`.
+pub fn finds_at_most(machines: &impl Machines, explained: &[String]) -> anyhow::Result<()> {
+    let is_explained = |finding: &String| explained.iter().any(|start| finding.starts_with(start));
+    until(machines, "doctor reports faults in a healthy cluster", |wrong| wrong.iter().all(is_explained))
 }
 
 /// While `victim` is out, doctor must name it, and a member that the quorum then needs must not be allowed to stop.

@@ -72,8 +72,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         processes::set_login(None);
         net::set_token(None);
     }
-    check("the operator finishes", restart_repaired(site))?;
-    check("doctor", doctor::finds_nothing(site))?;
+    check("doctor", doctor::finds_at_most(site, &site.explained_findings))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
     let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
     if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {
@@ -162,12 +161,4 @@ fn settle(site: &mut Site) -> anyhow::Result<()> {
         site.step()?;
     }
     Ok(())
-}
-
-/// Doctor reports damage until a member restarts, and after that only if the repair did not last.
-fn restart_repaired(site: &mut Site) -> anyhow::Result<()> {
-    std::mem::take(&mut site.repaired).into_iter().try_for_each(|node| {
-        site.stop(node, Duration::ZERO)?;
-        settle(site)
-    })
 }

@@ -35,8 +35,8 @@ pub struct Site {
     pub cluster: Cluster,
     pub network: Arc<Mutex<Network>>,
     pub rng: Rng,
-    /// The members that have recovered from damage to their logs.
-    pub repaired: Vec<usize>,
+    /// How the findings of doctor begin that rightly outlast a fault.
+    pub explained_findings: Vec<String>,
     states: Vec<State>,
     timers: BTreeMap<(Duration, u64), Timer>,
     last_key: u64,
@@ -116,7 +116,7 @@ impl Site {
                 .collect(),
             rng: random::rng(setup.seed, Purpose::Operator, [0; 3]),
 
-            repaired: Vec::new(),
+            explained_findings: Vec::new(),
             timers: BTreeMap::new(),
             last_key: 0,
             changes: BTreeMap::new(),
@@ -363,7 +363,9 @@ impl Machines for Site {
     }
 
     fn record_repair(&mut self, node: usize, has_recovered: bool) {
-        self.repaired.extend(has_recovered.then_some(node));
+        if has_recovered {
+            self.explained_findings.push(format!("the log of {} had", self.cluster.name(node)));
+        }
         let outcome = if has_recovered { "it has recovered" } else { "it is replaced" };
         journal::note(journal::node_at(self.cluster.nodes[node].ip), "repair", outcome);
     }

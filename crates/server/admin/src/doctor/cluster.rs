@@ -191,7 +191,11 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
         }
         if state.told.rebuilds > 0 {
             let what = format!("the state of {name} had damaged files and was rebuilt");
-            findings.push(Finding::wrong("data", what, "check the disk with smartctl -a: such damage tends to recur; it is reported until a restart"));
+            findings.push(Finding::wrong(
+                "data",
+                what,
+                "check the disk with smartctl -a: such damage tends to recur; it is reported until a restart",
+            ));
         }
         if state.told.mismatches > 0 {
             let what = format!("{name} found that another member's state has diverged");
