@@ -77,8 +77,8 @@ pub enum Step {
     Upgrade,
     /// The following steps are for the next node.
     Next,
-    /// `althing upgrade finalize`.
-    Finalize,
+    /// `althing` with these arguments succeeds.
+    Run(&'static str),
 }
 
 /// The steps to come for one node.
@@ -114,7 +114,7 @@ impl Change {
     /// A rolling upgrade of the first `count` nodes.
     pub fn upgrade(count: usize) -> Change {
         let mut steps = [Step::CanStop, Step::Upgrade, Step::Vote, Step::Next].repeat(count);
-        steps.push(Step::Finalize);
+        steps.push(Step::Run("upgrade finalize"));
         Change::new(0, &steps)
     }
 
@@ -202,7 +202,7 @@ impl Change {
             Step::Reshard(shards) => {
                 return Ok(self.run(machines, format!("keyspace reshard {SHARDED} --shards {shards}")));
             }
-            Step::Finalize => return Ok(self.run(machines, "upgrade finalize".to_owned())),
+            Step::Run(line) => return Ok(self.run(machines, line.to_owned())),
             Step::Backup => {
                 let client = machines.admin();
                 return Ok(self.ask(machines, move |_, _| requests::back_up(client.clone())));

@@ -18,9 +18,9 @@ pub fn finds_nothing(machines: &impl Machines) -> anyhow::Result<()> {
     finds_at_most(machines, &[])
 }
 
-/// The same, except for findings that begin with one of `explained`.
+/// The same, except for findings that contain one of `explained`.
 pub fn finds_at_most(machines: &impl Machines, explained: &[String]) -> anyhow::Result<()> {
-    let is_explained = |finding: &String| explained.iter().any(|start| finding.starts_with(start));
+    let is_explained = |finding: &String| explained.iter().any(|part| finding.contains(part));
     until(machines, "doctor reports faults in a healthy cluster", |wrong| wrong.iter().all(is_explained))
 }
 

@@ -6,6 +6,7 @@ use operator::{JOIN, Machines, Step};
 use rustix::process::Signal;
 use workloads::services::SHARDED;
 
+use crate::damage;
 use crate::setup::Setup;
 use crate::site::{Lane, Site};
 
@@ -31,6 +32,10 @@ pub const ACTIONS: &[Action] = &[
     Action { name: "learner", weight: 1, fits: can_remove, begin: learner },
     Action { name: "drain", weight: 2, fits: can_remove, begin: drain },
     Action { name: "reshard", weight: 5, fits: |setup| setup.has_port(SHARDED), begin: reshard },
+    Action { name: "reconfigure", weight: 3, fits: |setup| setup.has_port("cache"), begin: reconfigure },
+    Action { name: "replicate", weight: 3, fits: can_replicate, begin: replicate },
+    Action { name: "defrag", weight: 1, fits: |_| true, begin: defrag },
+    Action { name: "damage", weight: 3, fits: can_remove, begin: damage::any_replica },
     Action { name: "backup", weight: 1, fits: |_| true, begin: backup },
     Action { name: "inspect", weight: 1, fits: |_| true, begin: inspect },
 ];
@@ -55,13 +60,13 @@ fn can_add(setup: &Setup) -> bool {
     !setup.protocol.capabilities().reconfigure.is_empty()
 }
 
-/// A placed or eventual keyspace needs three members to be left.
+/// Whether the cluster can do without one of its members.
 pub fn can_remove(setup: &Setup) -> bool {
-    can_add(setup)
-        && (setup.members > 3
-            || setup.services.iter().all(|service| {
-                service.create.is_none_or(|it| !it.contains("--replicas") && !it.contains("eventual"))
-            }))
+    can_add(setup) && (setup.members > 3 || !setup.services.iter().any(|it| it.needs_three_members()))
+}
+
+fn can_replicate(setup: &Setup) -> bool {
+    can_remove(setup) && setup.has_port("placed")
 }
 
 /// Unlike a crash, this keeps what was written and not synced.
@@ -104,6 +109,29 @@ fn drain(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
 
 fn reshard(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     site.change(Lane::Shards, node, lasts, &[&[Step::Reshard(3), Step::Hold, Step::Reshard(2)]])
+}
+
+/// Each change restarts the keyspace's replicas.
+fn reconfigure(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    let steps = [
+        Step::Run("keyspace update cache --set reads=quorum"),
+        Step::Hold,
+        Step::Run("keyspace update cache --set reads=lease"),
+    ];
+    site.change(Lane::Settings, node, lasts, &[&steps])
+}
+
+fn replicate(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    let steps = [
+        Step::Run("keyspace update placed --replicas 4"),
+        Step::Hold,
+        Step::Run("keyspace update placed --replicas 3"),
+    ];
+    site.change(Lane::Settings, node, lasts, &[&steps])
+}
+
+fn defrag(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.change(Lane::Settings, node, lasts, &[&[Step::Run("defrag --cluster")]])
 }
 
 fn backup(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use operator::{Machines, Step};
 use rustix::process::Signal;
 use sim_kernel::network::{Disturbance, Link};
 use sim_kernel::random::millis_between;
@@ -12,8 +11,8 @@ use storage::{Act, DiskFault};
 use types::{NodeId, Time};
 
 use crate::processes::{self, locked};
-use crate::site::{DiskTrouble, Lane, Site};
-use crate::{actions, journal};
+use crate::site::{DiskTrouble, Site};
+use crate::{actions, damage, journal};
 
 /// For this long before a crash at a sync, no sync completes, so that there are writes to lose.
 const SYNC_WINDOW: Duration = Duration::from_millis(300);
@@ -120,14 +119,9 @@ fn crash(site: &mut Site, node: usize, point: CrashPoint, rot: u32, lasts: Durat
 }
 
 fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow::Result<()> {
-    site.machine(node).lose_power();
-    site.end(node, Signal::KILL)?;
-    site.keep_down(node, lasts);
-    // The remedy may be to replace the member.
-    if rot > 0 && actions::can_remove(&site.setup) && site.is_free(Lane::Members) {
-        journal::record(Some(NodeId(node as u64 + 1)), trace::Kind::DiskFault, "bits of its log flip");
-        site.machine(node).flip_bits(&site.cluster.nodes[node].data_dir.join("member/log"), rot);
-        site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])?;
+    site.lose_power(node, lasts)?;
+    if rot > 0 && actions::can_remove(&site.setup) {
+        damage::flip_bits(site, node, "member/log", rot, lasts)?;
     }
     Ok(())
 }

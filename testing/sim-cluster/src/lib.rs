@@ -12,6 +12,7 @@ mod actions;
 mod args;
 mod bugbank;
 mod child;
+mod damage;
 mod dialogues;
 mod faults;
 mod journal;

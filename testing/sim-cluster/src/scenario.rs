@@ -18,7 +18,7 @@ use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
-use crate::{faults, journal, restore};
+use crate::{damage, faults, journal, restore};
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
 const DETECTION_LIMIT: Duration = Duration::from_secs(9);
@@ -72,7 +72,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         processes::set_login(None);
         net::set_token(None);
     }
-    check("doctor", doctor::finds_at_most(site, &site.explained_findings))?;
+    check("doctor", doctor::finds_at_most(site, &damage::findings(site)))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
     let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
     if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {

@@ -7,6 +7,7 @@ use workloads::Running;
 use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
 use workloads::inserts::Inserts;
+use workloads::lifecycle::Lifecycle;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::redis::{RedisKeys, Scripts, Structures};
@@ -29,6 +30,12 @@ pub struct Service {
 }
 
 impl Service {
+    /// Whether it has a placed or eventual keyspace, which needs three members.
+    pub fn needs_three_members(&self) -> bool {
+        self.name == "keyspaces"
+            || self.create.is_some_and(|it| it.contains("--replicas") || it.contains("eventual"))
+    }
+
     /// Whether it can run while authentication is on. Dialogues do not log in, and anonymous gRPC clients may not compact.
     pub fn allows_authentication(&self) -> bool {
         self.name != "etcd-clients" && SERVICES.iter().any(|workload| workload.name == self.name)
@@ -134,6 +141,12 @@ pub const SERVICES: &[Service] = &[
         port: "gateway",
         create: None,
         start: |cluster| Ok(Running::start("gateway", Inserts(Routes::new(cluster)?), cluster)),
+    },
+    Service {
+        name: "keyspaces",
+        port: "",
+        create: None,
+        start: |cluster| Ok(Running::start("keyspaces", Lifecycle::new(cluster), cluster)),
     },
 ];
 

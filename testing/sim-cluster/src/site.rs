@@ -35,8 +35,8 @@ pub struct Site {
     pub cluster: Cluster,
     pub network: Arc<Mutex<Network>>,
     pub rng: Rng,
-    /// How the findings of doctor begin that rightly outlast a fault.
-    pub explained_findings: Vec<String>,
+    /// The member whose files have been damaged.
+    pub damaged: Option<usize>,
     states: Vec<State>,
     timers: BTreeMap<(Duration, u64), Timer>,
     last_key: u64,
@@ -53,6 +53,7 @@ pub enum Lane {
     Leader,
     Shards,
     Backup,
+    Settings,
 }
 
 /// One fault of a disk. Several may overlap.
@@ -116,7 +117,7 @@ impl Site {
                 .collect(),
             rng: random::rng(setup.seed, Purpose::Operator, [0; 3]),
 
-            explained_findings: Vec::new(),
+            damaged: None,
             timers: BTreeMap::new(),
             last_key: 0,
             changes: BTreeMap::new(),
@@ -201,6 +202,13 @@ impl Site {
         self.keep_down(node, lasts);
         self.states[node].is_stopping = true;
         self.signal(node, Signal::TERM)
+    }
+
+    /// Cuts a member's power for this long.
+    pub fn lose_power(&mut self, node: usize, lasts: Duration) -> anyhow::Result<()> {
+        self.machine(node).lose_power();
+        self.keep_down(node, lasts);
+        self.end(node, Signal::KILL)
     }
 
     /// Delays a member's next start.
@@ -363,9 +371,6 @@ impl Machines for Site {
     }
 
     fn record_repair(&mut self, node: usize, has_recovered: bool) {
-        if has_recovered {
-            self.explained_findings.push(format!("the log of {} had", self.cluster.name(node)));
-        }
         let outcome = if has_recovered { "it has recovered" } else { "it is replaced" };
         journal::note(journal::node_at(self.cluster.nodes[node].ip), "repair", outcome);
     }

@@ -19,6 +19,7 @@ pub mod idempotency;
 pub mod indexes;
 pub mod inserts;
 mod kv;
+pub mod lifecycle;
 pub mod local_reads;
 pub mod locks;
 pub mod memcached;

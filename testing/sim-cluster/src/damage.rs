@@ -1,0 +1,53 @@
+//! Bits that flip in the files of a member that is down. The operator replaces the member unless it recovers.
+
+use std::fs;
+use std::time::Duration;
+
+use operator::Step;
+use trace::Kind;
+
+use crate::journal;
+use crate::setup::pick;
+use crate::site::{Lane, Site};
+
+/// Cuts the power, and damages the log or the state of one of the member's replicas.
+pub fn any_replica(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+    site.lose_power(node, lasts)?;
+    let groups =
+        fs::read_dir(site.cluster.nodes[node].data_dir.join("groups")).into_iter().flatten().flatten();
+    let mut replicas: Vec<_> =
+        groups.map(|group| format!("groups/{}/member", group.file_name().display())).collect();
+    replicas.push("member".to_owned());
+    let replica = &replicas[site.rng.below(replicas.len() as u64) as usize];
+    let directory = format!("{replica}/{}", pick(&mut site.rng, &["log", "state"]));
+    flip_bits(site, node, &directory, 1, lasts)
+}
+
+/// Does nothing while members change, or if another member has been damaged: two can lose the only copies of a write.
+pub fn flip_bits(
+    site: &mut Site,
+    node: usize,
+    directory: &str,
+    count: u32,
+    lasts: Duration,
+) -> anyhow::Result<()> {
+    if !site.is_free(Lane::Members) || *site.damaged.get_or_insert(node) != node {
+        return Ok(());
+    }
+    let member = &site.cluster.nodes[node];
+    journal::record(journal::node_at(member.ip), Kind::DiskFault, &format!("bits flip in {directory}"));
+    site.machine(node).flip_bits(&member.data_dir.join(directory), count);
+    site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])
+}
+
+/// Parts of what doctor rightly still reports after the repair.
+pub fn findings(site: &Site) -> Vec<String> {
+    let of = |name| {
+        [
+            format!("the log of {name} had"),
+            format!("the state of {name} had"),
+            format!("{name} has found damaged"),
+        ]
+    };
+    site.damaged.map(|node| site.cluster.name(node)).into_iter().flat_map(of).collect()
+}
