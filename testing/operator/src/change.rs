@@ -222,7 +222,8 @@ impl Change {
         if self.asked.is_none() {
             machines.revive(node)?;
         }
-        if self.ask(machines, |place, _| votes(place)) {
+        let client = machines.cluster().althing(node);
+        if self.ask(machines, move |place, _| requests::has_recovered(place, client.clone())) {
             machines.record_repair(node, true);
             return Ok(true);
         }

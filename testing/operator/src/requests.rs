@@ -105,6 +105,15 @@ pub(crate) async fn votes(place: Place) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// It votes, and none of its replicas has given up on damaged files.
+pub(crate) async fn has_recovered(place: Place, client: Client) -> anyhow::Result<()> {
+    votes(place.clone()).await?;
+    let findings = tokio::task::spawn_blocking(move || client.output("doctor --json")).await??;
+    anyhow::ensure!(!findings.contains("remove this one and add it again"), "doctor says to replace it");
+    // Doctor learns nothing from a member that has stopped meanwhile.
+    votes(place).await
+}
+
 pub(crate) async fn serves(place: Place) -> anyhow::Result<()> {
     let health = get(place, "GET /readyz").await?;
     anyhow::ensure!(health.status == 200, "it does not serve: {}", health.body);
