@@ -52,13 +52,9 @@ impl Workload for Listings {
 
     fn check(history: &Self::History) -> anyhow::Result<String> {
         for (listings, member) in history.iter().zip(1..) {
-            // A reshard moves keys just before the map shows it, so the last listing under an old map does not count.
-            let maps: Vec<_> = listings.chunk_by(|a, b| a.slots == b.slots).collect();
-            let settled = maps
-                .iter()
-                .zip(1..)
-                .map(|(run, number)| &run[..run.len() - usize::from(number < maps.len())]);
-            let runs = settled.flat_map(|run| run.chunk_by(|a, b| a.connection == b.connection));
+            // As in Redis, a reshard moves keys before the map shows it, and faults can delay the map for long.
+            let settled = listings.chunk_by(|a, b| a.slots == b.slots).next_back().unwrap_or_default();
+            let runs = settled.chunk_by(|a, b| a.connection == b.connection);
             for window in runs.flat_map(|run| run.windows(LISTINGS_MIN + 1)) {
                 let (before, last) = (&window[..LISTINGS_MIN], &window[LISTINGS_MIN]);
                 let mut hidden = &before[0].keys - &last.keys;
