@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use sim_kernel::schedule::Schedule;
 
 use crate::args::{Args, Options};
+use crate::scratch::Scratch;
 use crate::setup::Setup;
 use crate::{journal, scenario, schedule};
 
@@ -20,8 +21,6 @@ const JOB: &str = "job.json";
 const REPORT: &str = "report.json";
 const TRACE: &str = "trace";
 const CAPTURE: &str = "capture";
-const MEMORY_DIR: &str = "/dev/shm";
-const ROOM_BYTES_MIN: u64 = 4 << 30;
 const POLL: Duration = Duration::from_millis(20);
 
 /// All inputs of a run.
@@ -80,16 +79,12 @@ impl Job {
     /// Runs it in a child process. A child that hangs or dies fails the seed.
     pub fn run(&self, args: &Args) -> anyhow::Result<Report> {
         let setup = self.plan()?.0.to_string();
-        // A real disk would only cost time. Containers have little room in memory, though.
-        let has_room =
-            rustix::fs::statvfs(MEMORY_DIR).is_ok_and(|it| it.f_bavail * it.f_frsize > ROOM_BYTES_MIN);
-        let parent = if has_room { MEMORY_DIR.into() } else { std::env::temp_dir() };
-        let dir = tempfile::Builder::new().prefix("sim-cluster-").tempdir_in(parent)?;
+        let dir = Scratch::new()?;
         let file = |name| dir.path().join(name);
         fs::write(file(JOB), serde_json::to_vec(self)?)?;
         // Neither the environment nor a real path may reach the members.
         let mut command = Command::new("/proc/self/exe");
-        command.arg("--child").current_dir(&dir).env_clear().env("TMPDIR", "/proc/self/cwd");
+        command.arg("--child").current_dir(dir.path()).env_clear().env("TMPDIR", "/proc/self/cwd");
         // Huge pages and a larger cache of freed blocks make the allocator faster.
         command.env("GLIBC_TUNABLES", "glibc.malloc.hugetlb=1:glibc.malloc.tcache_count=64");
         command.envs(std::env::vars_os().filter(|(name, _)| name == "LLVM_PROFILE_FILE"));

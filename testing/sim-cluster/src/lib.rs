@@ -21,6 +21,7 @@ mod processes;
 mod restore;
 mod scenario;
 mod schedule;
+mod scratch;
 mod search;
 mod services;
 mod setup;

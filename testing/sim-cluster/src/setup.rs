@@ -17,6 +17,8 @@ pub const KEY_FILE: &str = "data.key";
 
 pub const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
+const PEER_TLS: &str = "--peer-auto-tls";
+
 /// A seed takes one value of each flag. An empty one leaves the flag out.
 const SETTINGS: &[(&str, &[&str])] = &[
     ("heartbeat-interval", &["", "200", "200"]),
@@ -91,7 +93,7 @@ impl Setup {
             flags.push(format!("--gossip-key-file={KEY_FILE}"));
         }
         if rng.below(5) == 0 {
-            flags.push("--peer-auto-tls".to_owned());
+            flags.push(PEER_TLS.to_owned());
         }
         let has_authentication = wants_authentication && services.iter().all(|it| it.allows_authentication());
         Ok(Setup { seed, members, protocol, services, flags, has_authentication, has_zones, sync_time })
@@ -112,7 +114,8 @@ impl fmt::Display for Setup {
             names.join(" ")
         };
         let login = if self.has_authentication { ", authentication" } else { "" };
-        write!(f, "{} members, {}{login}, {services}", self.members, self.protocol)
+        let tls = if self.flags.iter().any(|flag| flag == PEER_TLS) { ", peer TLS" } else { "" };
+        write!(f, "{} members, {}{login}{tls}, {services}", self.members, self.protocol)
     }
 }
 

@@ -9,10 +9,11 @@ use std::process::Command;
 use trace::{Kind, Reader};
 
 #[test]
-fn a_seed_holds_with_one_hash_in_two_processes() {
+fn a_seed_with_logins_and_tls_holds_with_one_hash_in_two_processes() {
     let dir = tempfile::tempdir().unwrap();
-    let (code, output) = run(dir.path(), "--seed 1 --service etcd --twice");
+    let (code, output) = run(dir.path(), "--seed 11 --service etcd --service memcached --twice");
     assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("authentication, peer TLS"), "{output}");
 }
 
 #[test]
