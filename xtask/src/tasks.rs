@@ -72,7 +72,8 @@ pub fn sim(arguments: &[String]) -> anyhow::Result<()> {
 /// # Errors
 /// The build fails.
 pub fn sim_cluster() -> anyhow::Result<PathBuf> {
-    Profile::Release.build(&["--package", "sim-cluster"])?;
+    // With the features that the libraries have in the gate's seeds.
+    Profile::Release.build(&["--workspace", "--bin", "sim-cluster"])?;
     Ok(Profile::Release.dir().join("sim-cluster"))
 }
 
