@@ -12,8 +12,10 @@ use std::path::Path;
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
+use disk::StateEngine;
 use rustix::fs::{CWD, RenameFlags};
 use sim_env::{DiskFaults, Machine};
+use storage::{Engine, Space, View, WriteBatch};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -188,6 +190,37 @@ fn fjall_recovers_what_it_persisted() {
             with_keyspace(machine, root, |_, keyspace| assert!(keyspace.contains_key("synced").unwrap()));
         });
     }
+}
+
+#[test]
+fn the_state_engine_opens_after_a_crash_at_any_moment_of_its_creation() {
+    const SYNC: Duration = Duration::from_millis(1);
+    let were_written = outcomes(|machine, root| {
+        machine.set_disk_faults(DiskFaults { slow: SYNC, ..DiskFaults::default() });
+        let writer = machine.spawn(|| {
+            let (engine, mut batch) =
+                (StateEngine::open(&root.join("state")).unwrap(), WriteBatch::default());
+            batch.put(Space(1), "key".into(), "value".into());
+            engine.write(batch).unwrap();
+            engine.persist().unwrap();
+            sim_env::exit(0)
+        });
+        sleep(SYNC * rand::random_range(0..50));
+        let is_written = writer.exit_code() == Some(0);
+        if rand::random() {
+            writer.kill()
+        } else {
+            machine.lose_power()
+        }
+        let reader = machine.spawn(move || {
+            let engine = StateEngine::open(&root.join("state")).unwrap();
+            assert!(engine.view().get(Space(1), b"key").unwrap().is_some() || !is_written);
+            sim_env::exit(0)
+        });
+        assert_eq!(reader.wait(), 0, "{}", String::from_utf8_lossy(&reader.take_stderr()));
+        is_written
+    });
+    assert_eq!(were_written, [false, true].into(), "the crashes cover all of the creation");
 }
 
 fn simulate<T: Send + 'static>(seed: u64, test: Test<T>) -> T {

@@ -15,6 +15,7 @@ use fjall::config::{
 use fjall::{AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
 use storage::{EngineError, Space};
 
+use super::creation::{Creation, JOURNAL};
 use super::failure::failed;
 use super::layer::Layer;
 use super::lsm_view::{LsmView, prefixed};
@@ -25,9 +26,6 @@ use super::write_back::WriteBack;
 
 /// The one key space.
 const KEYSPACE: &str = "state";
-
-/// fjall's journal. It stays empty, but fjall truncates it when it opens.
-const JOURNAL: &str = "0.jnl";
 
 /// Bytes of recently read blocks kept in memory.
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
@@ -69,6 +67,8 @@ pub(super) struct Lsm {
 impl Lsm {
     pub(super) fn open(path: &Path) -> Result<Lsm, EngineError> {
         verify::manifests(path)?;
+        let not_created = |error| verify::at(path, failed("open")(error));
+        let creation = Creation::begin(path).map_err(not_created)?;
         crate::hard_links::unshare(&path.join(JOURNAL)).ok(); // there is none at first
         let pace = Arc::<Pace>::default();
         let merges = Arc::new(Merges(pace.clone()));
@@ -80,6 +80,7 @@ impl Lsm {
             .open()
             .map_err(|error| verify::at(path, failed("open")(error)))?;
         let rows = database.keyspace(KEYSPACE, options).map_err(failed("open"))?;
+        creation.map(Creation::finish).transpose().map_err(not_created)?;
         pace.set_tables(rows.path().join("tables"));
         let lsm = Lsm {
             old_tables: OldTables::start(),

@@ -2,6 +2,7 @@
 
 mod buffered;
 mod buffered_view;
+mod creation;
 mod encrypted;
 mod failure;
 mod filter;

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use lsm_tree::Table;
 use lsm_tree::checksum::ChecksummedWriter;
@@ -13,23 +13,26 @@ use super::failure::{damaged, failed};
 /// Bytes of a table that are read between two pauses.
 const PIECE_BYTES: u64 = 256 << 10;
 
+/// fjall's list of its keyspaces.
+const CATALOGUE: &str = "keyspaces/0";
+
 /// Checks the manifests of the closed database in `path`, if there is one.
 ///
 /// This must come before the tree opens it: the tree deletes every table that its manifest does not list, and all of them if the
 /// manifest is missing.
 pub(super) fn manifests(path: &Path) -> Result<(), EngineError> {
-    let keyspaces = path.join("keyspaces");
-    // The first is fjall's catalogue of keyspaces, the others hold rows.
-    let catalogue = keyspaces.join("0");
-    for keyspace in fs::read_dir(&keyspaces).into_iter().flatten().flatten().map(|entry| entry.path()) {
-        // Without tables there is nothing to lose, and a crash may have interrupted its creation.
-        if keyspace != catalogue && has_tables(&keyspace) {
-            read(&path.join("version"))?;
-            manifest(&catalogue)?;
-            manifest(&keyspace)?;
-        }
+    for keyspace in keyspaces_with_rows(path) {
+        read(&path.join("version"))?;
+        manifest(&path.join(CATALOGUE))?;
+        manifest(&keyspace)?;
     }
     Ok(())
+}
+
+/// The directories in which the database in `path` has something to lose.
+pub(super) fn keyspaces_with_rows(path: &Path) -> impl Iterator<Item = PathBuf> {
+    let all = fs::read_dir(path.join("keyspaces")).into_iter().flatten().flatten().map(|entry| entry.path());
+    all.filter(|keyspace| !keyspace.ends_with(CATALOGUE) && has_tables(keyspace))
 }
 
 fn has_tables(keyspace: &Path) -> bool {
@@ -83,8 +86,6 @@ pub(super) fn at(path: &Path, error: EngineError) -> EngineError {
 
 #[cfg(test)]
 mod tests {
-    use std::path::PathBuf;
-
     use bytes::Bytes;
     use storage::{Engine, Space, View, WriteBatch};
 
