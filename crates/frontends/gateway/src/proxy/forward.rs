@@ -73,7 +73,11 @@ async fn call_services(
 ) -> Result<Finished, Refusal> {
     let mut finished = Err(Refusal::NoBackend);
     for pool in route.pools_from(request.pool) {
-        finished = Call::new(client, route, pool, request, trail).run().await;
+        match Call::new(client, route, pool, request, trail).run().await {
+            // An empty service must not hide why the one before it failed.
+            Err(Refusal::NoBackend) => {}
+            outcome => finished = outcome,
+        }
         if trail.was_sent {
             break;
         }

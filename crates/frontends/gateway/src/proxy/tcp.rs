@@ -56,7 +56,11 @@ async fn relay(
     let _slot = route.enter(client)?;
     let mut connected = Err(Refusal::NoBackend);
     for pool in route.pools_from(route.choose_pool(None, client)) {
-        connected = Box::pin(connect(shared, route, pool, ends, lane, trail)).await;
+        match Box::pin(connect(shared, route, pool, ends, lane, trail)).await {
+            // An empty service must not hide why the one before it failed.
+            Err(Refusal::NoBackend) => {}
+            outcome => connected = outcome,
+        }
         if connected.is_ok() {
             break;
         }

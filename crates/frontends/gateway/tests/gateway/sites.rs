@@ -151,6 +151,19 @@ async fn a_split_follows_its_weights_and_passes_over_an_empty_service() {
 }
 
 #[tokio::test]
+async fn an_empty_service_in_a_split_does_not_hide_an_open_breaker() {
+    let fixture = Fixture::start().await;
+    let backend = Backend::start(|_| async { reply(500, &[], "") }).await;
+    fixture.register_with(backend.port, |instance| instance.service = "a".to_owned()).await;
+    fixture.route(json!({ "split": ["a=1", "gone=1"], "breaker_after": 1, "breaker_for": "1h" })).await;
+    assert_eq!(fixture.get("/").await.status(), 500);
+    for _ in 0..20 {
+        let refused = fixture.get("/").await;
+        assert!(refused.body().contains("breaker_open"), "{}", refused.body());
+    }
+}
+
+#[tokio::test]
 async fn a_proxy_header_names_the_client_only_if_its_sender_is_listed() {
     let request = |client| format!("PROXY TCP4 {client} 192.0.2.9 1 80\r\nGET / HTTP/1.0\r\n\r\n");
     assert!(Fixture::start().await.raw(&request("192.0.2.1")).await.contains(" 400 "));
