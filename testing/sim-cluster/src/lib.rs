@@ -15,6 +15,7 @@ mod child;
 mod damage;
 mod dialogues;
 mod faults;
+mod first_start;
 mod journal;
 mod planted;
 mod processes;

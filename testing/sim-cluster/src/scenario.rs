@@ -5,6 +5,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use cluster::Client;
 use cluster::wait::{PATIENCE, eventually};
 use operator::{Machines, doctor};
 use sim_kernel::schedule::Schedule;
@@ -18,7 +19,7 @@ use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
-use crate::{damage, faults, journal, restore};
+use crate::{damage, faults, first_start, journal, restore};
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
 const DETECTION_LIMIT: Duration = Duration::from_secs(9);
@@ -88,8 +89,12 @@ fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
 fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     std::fs::write(KEY_FILE, KEY)?;
     (0..site.setup.members).try_for_each(|node| site.revive(node))?;
+    let (admin, setup) = (site.admin(), site.setup.clone());
+    let creating = std::thread::spawn(move || create_keyspaces(&admin, &setup));
+    first_start::interrupt_until(site, || creating.is_finished())?;
+    creating.join().ok().context("the operator panicked")??;
     (0..site.setup.members).try_for_each(|node| site.cluster.wait_until_serving(node))?;
-    create_keyspaces(site)?;
+    await_replicas(&site.admin())?;
     if site.setup.has_authentication {
         enable_authentication(site)?;
     }
@@ -101,10 +106,9 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     Ok(loads)
 }
 
-fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
-    let admin = site.admin();
-    if site
-        .setup
+fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
+    await_replicas(admin)?;
+    if setup
         .services
         .iter()
         .any(|it| ["registry", "sagas", "transactions", "admin-api", "coordinator-api"].contains(&it.name))
@@ -112,10 +116,14 @@ fn create_keyspaces(site: &Site) -> anyhow::Result<()> {
         admin.insist("keyspace create system", "already exists")?;
     }
     let created: BTreeMap<_, _> =
-        site.setup.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
+        setup.services.iter().filter_map(|it| Some((it.port, it.create?))).collect();
     for (name, options) in created {
         admin.insist(format!("keyspace create {name} {options}").trim_end(), "already exists")?;
     }
+    await_replicas(admin)
+}
+
+fn await_replicas(admin: &Client) -> anyhow::Result<()> {
     eventually(|| {
         std::thread::sleep(Duration::from_millis(500));
         admin.run("members can-stop n1").map(drop)
