@@ -14,8 +14,8 @@ use crate::site::Site;
 /// The directory is read once for each sync, which would be too often with a faster disk.
 const SYNC_TIME_MIN: Duration = Duration::from_millis(5);
 
-/// About how many syncs it takes to create a replica.
-const SYNCS: u64 = 24;
+/// About how many writes and syncs it takes to create a replica.
+const STEPS: u64 = 150;
 
 /// Until `is_done`, one member is killed or loses power shortly after each new directory appears. It starts again at once.
 pub fn interrupt_until(site: &mut Site, is_done: impl Fn() -> bool) -> anyhow::Result<()> {
@@ -30,7 +30,7 @@ pub fn interrupt_until(site: &mut Site, is_done: impl Fn() -> bool) -> anyhow::R
         let count = known.len();
         known.extend(directories(&site.cluster.nodes[node].data_dir).flat_map(|it| directories(&it)));
         if known.len() > count {
-            sleep(sync_time * site.rng.below(SYNCS) as u32);
+            sleep(sync_time * site.rng.below(STEPS) as u32);
             match site.rng.below(2) {
                 0 => site.lose_power(node, Duration::ZERO)?,
                 _ => site.end(node, Signal::KILL)?,

@@ -205,7 +205,7 @@ fn the_state_engine_opens_after_a_crash_at_any_moment_of_its_creation() {
             engine.persist().unwrap();
             sim_env::exit(0)
         });
-        sleep(SYNC * rand::random_range(0..50));
+        sleep(SYNC * rand::random_range(0..200));
         let is_written = writer.exit_code() == Some(0);
         if rand::random() {
             writer.kill()
