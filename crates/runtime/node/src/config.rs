@@ -58,9 +58,8 @@ pub struct Config {
     pub scrub_bytes_per_second: u64,
     /// After every so many slots the states of the members are compared, at the scrub's pace.
     pub audit_entries: u64,
-    /// Whether the leader serves linearizable reads by its lease, without asking a quorum. That assumes bounded clock drift, and the same
-    /// setting and election timeout at every member.
-    pub lease_reads: bool,
+    /// Whether the leader serves linearizable reads by its lease, without asking a quorum.
+    pub lease_reads: LeaseReads,
     /// When an entry counts as written.
     pub durability: Durability,
     /// Shared by all groups of a process: clone group 0's configuration to run another.
@@ -84,6 +83,17 @@ pub struct GroupConfig {
     pub is_initial_member: bool,
     /// The initial members, the same at each of them; or else the members to contact.
     pub known: Membership,
+}
+
+/// A replica's part in lease reads. They assume bounded clock drift, and the same election timeout at every member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaseReads {
+    /// No replica of the group ever uses them.
+    Never,
+    /// This replica asks a quorum. It still lets a leader's lease run out before it votes, because replicas do not all change the setting at once.
+    Off,
+    /// It reads by its lease while it leads.
+    On,
 }
 
 /// When a member acknowledges an entry.
@@ -141,7 +151,7 @@ impl Config {
             log_segment_bytes: storage::LogOptions::default().segment_bytes,
             scrub_bytes_per_second: SCRUB_BYTES_PER_SECOND,
             audit_entries: AUDIT_ENTRIES,
-            lease_reads: false,
+            lease_reads: LeaseReads::Never,
             durability: Durability::Disk,
             port: Arc::default(),
             group: None,

@@ -487,6 +487,8 @@ impl<P: Driven> Worker for CoreThread<P> {
 
     /// T4.
     fn end(self) {
+        // Handles outlive the replica, and its successor knows nothing of them.
+        self.shared.read_lease.publish(None, self.core.status().committed);
         self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
     }
 }

@@ -28,7 +28,7 @@ use crate::binding::Binding;
 use crate::bootstrap;
 use crate::checkpoints::Checkpoints;
 use crate::combining_lock::CombiningLock;
-use crate::config::Config;
+use crate::config::{Config, LeaseReads};
 use crate::core_thread::{CoreStart, CoreThread};
 use crate::disk_thread::DiskThread;
 use crate::driven::Driven;
@@ -246,7 +246,8 @@ fn launch<P: Driven>(
             client_urls: config.client_urls.clone(),
         }),
         can_apply_inline: state.can_apply_inline,
-        lease_reads: config.lease_reads && P::CAPABILITIES.reads.contains(&ReadLevel::Lease),
+        lease_reads: config.lease_reads == LeaseReads::On
+            && P::CAPABILITIES.reads.contains(&ReadLevel::Lease),
     });
 
     let core_lock = CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared);
@@ -344,8 +345,8 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.heartbeat_interval = config.heartbeat_interval;
     core.election_timeout = config.election_timeout;
     core.priority = config.leader_priority;
-    core.lease_drift_ppm = config.lease_reads.then_some(LEASE_DRIFT_PPM);
-    core.lease_serves_followers = config.lease_reads;
+    core.lease_drift_ppm = (config.lease_reads != LeaseReads::Never).then_some(LEASE_DRIFT_PPM);
+    core.lease_serves_followers = config.lease_reads == LeaseReads::On;
     core.stamps_may_go_back = true;
     core.quiesce_after = config.quiesce_after;
     core.checkpoint_entries = config.checkpoint_entries;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use keyspaces::{Keyspace, Model, RunningGroup, Setting, Spec, Started, Values};
-use node::{Config, Durability, Keyring, Node, OfflineMember, RepairError, StartError};
+use node::{Config, Durability, Keyring, LeaseReads, Node, OfflineMember, RepairError, StartError};
 
 use crate::binding::{Listeners, RedisBinding};
 use crate::layout::layout_of;
@@ -91,7 +91,8 @@ impl Model for RedisModel {
     fn start(&self, mut config: Config, keyspace: &Keyspace, shard: usize) -> Result<Started, StartError> {
         let is_chosen =
             |option: &str, value: &str| keyspace.options.get(option).is_some_and(|chosen| chosen == value);
-        config.lease_reads = !is_chosen(Self::READS_OPTION, "quorum");
+        config.lease_reads =
+            if is_chosen(Self::READS_OPTION, "quorum") { LeaseReads::Off } else { LeaseReads::On };
         config.durability =
             if is_chosen(Self::DURABILITY_OPTION, "memory") { Durability::Memory } else { Durability::Disk };
         let listeners = Listeners::default();

@@ -10,7 +10,7 @@ use types::{Slot, Wire};
 
 use super::tests::configs;
 use crate::toy::{self, RING, ToyNode, WAKE};
-use crate::{Config, Durability, NodeError, Version};
+use crate::{Config, Durability, LeaseReads, NodeError, Version};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -111,8 +111,9 @@ async fn the_leaders_timers_propose_and_answer_for_every_member() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_a_leader_with_a_quorum_reads_by_its_lease_and_sees_every_acknowledged_write() {
     let directory = tempfile::tempdir().unwrap();
-    let configs =
-        configs(directory.path(), 3).into_iter().map(|config| Config { lease_reads: true, ..config });
+    let configs = configs(directory.path(), 3)
+        .into_iter()
+        .map(|config| Config { lease_reads: LeaseReads::On, ..config });
     let mut nodes: Vec<_> = configs.map(|config| toy::start(&config).unwrap()).collect();
     for round in 0..3 {
         let holder = lease_holder(&nodes).await;
@@ -129,6 +130,31 @@ async fn only_a_leader_with_a_quorum_reads_by_its_lease_and_sees_every_acknowled
     drop(nodes);
     until(|| !last.1.is_read_local()).await;
     assert!(last.1.read_barrier(Duration::from_millis(300)).await.is_err());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_replica_has_no_lease() {
+    let directory = tempfile::tempdir().unwrap();
+    let start = |config| toy::start(&Config { lease_reads: LeaseReads::On, ..config }).unwrap();
+    let mut nodes: Vec<_> = configs(directory.path(), 3).into_iter().map(start).collect();
+    let (node, handle) = nodes.swap_remove(lease_holder(&nodes).await);
+    drop(node);
+    assert!(!handle.is_read_local());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_with_lease_reads_off_elect_nobody_while_a_lease_may_run() {
+    let (directory, election_timeout) = (tempfile::tempdir().unwrap(), Duration::from_secs(2));
+    let start =
+        |config| toy::start(&Config { lease_reads: LeaseReads::Off, election_timeout, ..config }).unwrap();
+    let mut nodes: Vec<_> = configs(directory.path(), 3).into_iter().map(start).collect();
+    let leads = |(_, handle): &ToyNode| handle.replication().role == Role::Leader;
+    assert!(nodes[0].1.wait_ready().await);
+    let before_last_contact = Instant::now();
+    read(&nodes[0]).await;
+    nodes.retain(|node| !leads(node));
+    until(|| nodes.iter().any(leads)).await;
+    assert!(before_last_contact.elapsed() >= election_timeout);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -40,8 +40,9 @@ impl Server {
     }
 
     async fn close_stale_sessions(self: Arc<Self>) {
+        let mut changes = self.keyspaces.changes();
         loop {
-            tokio::time::sleep(POLL_HOLD).await;
+            tokio::time::timeout(POLL_HOLD, changes.next()).await.ok();
             let is_served = |session: &Session| {
                 self.replica(&session.opened).is_some_and(|it| it.is_same(&session.shard))
             };
