@@ -35,7 +35,7 @@ pub fn flip_bits(
         return Ok(());
     }
     let member = &site.cluster.nodes[node];
-    journal::record(journal::node_at(member.ip), Kind::DiskFault, &format!("bits flip in {directory}"));
+    journal::record(journal::node_at(member.ip), Kind::DiskFault, format!("bits flip in {directory}"));
     site.machine(node).flip_bits(&member.data_dir.join(directory), count);
     site.change(Lane::Members, node, lasts, &[&[Step::Hold, Step::Mend]])
 }
