@@ -67,6 +67,8 @@ impl Fleet {
                 until_ok("an agent registers", || put(*http, "/v1/agent/service/register", &definition));
             with_log(&fleet.cluster.nodes[0].log, registered)?;
         }
+        // Agents take registrations before the keyspace `system` has elected its first leader.
+        until_ok("the keyspace system serves", || fleet.cluster.admin().run("route list"))?;
         fleet.cluster.admin().run("route add web --host web.test --service web --policy round-robin")?;
         Ok(fleet)
     }
