@@ -58,20 +58,20 @@ pub(super) async fn forward(
     let slot = route.enter(request.client_ip)?;
     let finished = match (&route.replicas, &route.pools[..]) {
         (None, [only]) => Call::new(client, route, only, request, trail).run().await?,
-        (None, _) => Box::pin(call_services(client, route, request, trail)).await?,
+        (None, _) => Box::pin(call_services(client, route, request, trail, Err(Refusal::NoBackend))).await?,
         (Some(_), _) => Box::pin(call_split(client, route, request, trail)).await?,
     };
     respond(client, route, request, finished, slot)
 }
 
-/// The request goes to its chosen service, and to the next if that cannot be reached.
+/// The request goes to its chosen service, and to the next if that cannot be reached. If all are empty, `finished` is the outcome.
 async fn call_services(
     client: &Client,
     route: &ActiveRoute,
     request: &mut Outgoing,
     trail: &mut Trail,
+    mut finished: Result<Finished, Refusal>,
 ) -> Result<Finished, Refusal> {
-    let mut finished = Err(Refusal::NoBackend);
     for pool in route.pools_from(request.pool) {
         match Call::new(client, route, pool, request, trail).run().await {
             // An empty service must not hide why the one before it failed.
@@ -96,13 +96,14 @@ async fn call_split(
     let (settings, replicas) = split.ok_or(Refusal::NoBackend)?;
     let writer = request_key(&settings.by, Some(&request.head), request.client_ip);
     let is_write = !request.head.method.is_safe() || request.is_websocket;
+    let mut at_replicas = Err(Refusal::NoBackend);
     if !lock(&replicas.writers).needs_primary(now(), writer, is_write) {
-        let finished = Call::new(client, route, &replicas.upstream, request, trail).run().await;
+        at_replicas = Call::new(client, route, &replicas.upstream, request, trail).run().await;
         if trail.was_sent {
-            return finished;
+            return at_replicas;
         }
     }
-    let finished = call_services(client, route, request, trail).await;
+    let finished = call_services(client, route, request, trail, at_replicas).await;
     if is_write {
         lock(&replicas.writers).record_write(now(), writer);
     }

@@ -164,6 +164,16 @@ async fn an_empty_service_in_a_split_does_not_hide_an_open_breaker() {
 }
 
 #[tokio::test]
+async fn a_missing_primary_does_not_hide_that_the_replicas_are_unreachable() {
+    let fixture = Fixture::start().await;
+    let (_socket, dead) = dead_port();
+    fixture.register(dead).await;
+    fixture.route(json!({ "primary_tag": "rw" })).await;
+    let refused = fixture.get("/").await;
+    assert!(refused.body().contains("unreachable"), "{}", refused.body());
+}
+
+#[tokio::test]
 async fn a_proxy_header_names_the_client_only_if_its_sender_is_listed() {
     let request = |client| format!("PROXY TCP4 {client} 192.0.2.9 1 80\r\nGET / HTTP/1.0\r\n\r\n");
     assert!(Fixture::start().await.raw(&request("192.0.2.1")).await.contains(" 400 "));
