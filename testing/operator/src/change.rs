@@ -11,6 +11,7 @@ use std::fmt;
 use std::future::Future;
 use std::time::{Duration, Instant};
 
+use catalog::VOTERS_MAX;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -21,9 +22,6 @@ use crate::requests::{self, Connection, Place, add, lead, promote, remove, serve
 
 /// How a new member comes to vote.
 pub const JOIN: [Step; 4] = [Step::Empty, Step::Add, Step::Start, Step::Vote];
-
-/// A member that joins so many voters is a standby.
-const VOTERS_MAX: usize = 5;
 
 const AGAIN: Duration = Duration::from_millis(300);
 
@@ -190,6 +188,7 @@ impl Change {
             Step::Vote => {
                 // It ends if nobody answers it when it starts.
                 machines.revive(node)?;
+                // The cluster has all its voters, so this one is a standby.
                 if node >= VOTERS_MAX {
                     return Ok(self.ask(machines, |place, _| serves(place)));
                 }

@@ -32,8 +32,8 @@ pub const ACTIONS: &[Action] = &[
     Action { name: "learner", weight: 1, fits: can_remove, begin: learner },
     Action { name: "drain", weight: 2, fits: can_remove, begin: drain },
     Action { name: "reshard", weight: 5, fits: |setup| setup.has_port(SHARDED), begin: reshard },
-    Action { name: "reconfigure", weight: 3, fits: |setup| setup.has_port("cache"), begin: reconfigure },
-    Action { name: "replicate", weight: 3, fits: can_replicate, begin: replicate },
+    Action { name: "quorum-reads", weight: 3, fits: |setup| setup.has_port("cache"), begin: quorum_reads },
+    Action { name: "add-replica", weight: 3, fits: can_add_replica, begin: add_replica },
     Action { name: "defrag", weight: 1, fits: |_| true, begin: defrag },
     Action { name: "damage", weight: 3, fits: can_remove, begin: damage::any_replica },
     Action { name: "backup", weight: 1, fits: |_| true, begin: backup },
@@ -65,8 +65,8 @@ pub fn can_remove(setup: &Setup) -> bool {
     can_add(setup) && (setup.members > 3 || !setup.services.iter().any(|it| it.needs_three_members()))
 }
 
-fn can_replicate(setup: &Setup) -> bool {
-    can_remove(setup) && setup.has_port("placed")
+fn can_add_replica(setup: &Setup) -> bool {
+    setup.members > 3 && setup.has_port("placed")
 }
 
 /// Unlike a crash, this keeps what was written and not synced.
@@ -112,7 +112,7 @@ fn reshard(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> 
 }
 
 /// Each change restarts the keyspace's replicas.
-fn reconfigure(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+fn quorum_reads(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     let steps = [
         Step::Run("keyspace update cache --set reads=quorum"),
         Step::Hold,
@@ -121,7 +121,7 @@ fn reconfigure(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<
     site.change(Lane::Settings, node, lasts, &[&steps])
 }
 
-fn replicate(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
+fn add_replica(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     let steps = [
         Step::Run("keyspace update placed --replicas 4"),
         Step::Hold,

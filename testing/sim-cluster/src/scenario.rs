@@ -123,6 +123,7 @@ fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)
 }
 
+/// `can-stop` agrees once the replicas of every keyspace are in sync.
 fn await_replicas(admin: &Client) -> anyhow::Result<()> {
     eventually(|| {
         std::thread::sleep(Duration::from_millis(500));
