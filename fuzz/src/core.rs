@@ -79,7 +79,7 @@ pub fn recovery<C: Talk>(data: &[u8]) {
     let mut out = Out::default();
     let mut now = Now::default();
     let mut core = C::recover(config(), 7, found, now, &mut out);
-    core.check_invariants().expect("a replica keeps its promises from the start");
+    core.check_all_invariants().expect("a replica keeps its promises from the start");
     for _ in 0..8 {
         now.mono = core.deadline().unwrap_or(now.mono).max(now.mono);
         let (term, last) = (core.status().epoch.number, core.status().last.0);
@@ -90,7 +90,7 @@ pub fn recovery<C: Talk>(data: &[u8]) {
         };
         core.step(now, step, &mut out);
         core.flush(now, &mut out);
-        core.check_invariants().expect("a replica keeps its promises");
+        core.check_all_invariants().expect("a replica keeps its promises");
     }
 }
 
@@ -261,7 +261,7 @@ impl<C: Talk> Replica<C> {
                 Action::Event { event, after } => self.events.extend(self.gates.admit(after, event)),
             }
         }
-        if let Err(broken) = self.core.check_invariants() {
+        if let Err(broken) = self.core.check_all_invariants() {
             panic!("{broken}");
         }
     }

@@ -1,7 +1,7 @@
 //! The [`Protocol`] trait with its inputs and outputs. It knows nothing of commands, leaders or reads, so gossip and atomic
 //! commitment can use the same drivers, simulator and traces as consensus.
 
-use types::{Fingerprinter, NodeId, Now, Slot, SlotState, Time, Wire};
+use types::{BrokenInvariant, Fingerprinter, NodeId, Now, Slot, SlotState, Time, Wire};
 
 /// A protocol core: inputs come in by [`step`](Protocol::step), intentions go out through [`Out`].
 ///
@@ -58,11 +58,21 @@ pub trait Protocol: Sized + Clone + std::fmt::Debug {
         fingerprinter.finish128()
     }
 
-    /// Checks the protocol's numbered promises.
+    /// Checks the invariants whose cost does not grow with the log or with the requests in flight. The server calls this after
+    /// each [`flush`](Protocol::flush), before any output leaves. It must not allocate unless it fails.
     ///
     /// # Errors
-    /// The promise that does not hold, with the numbers that show it. Only our own bug can cause this.
-    fn check_invariants(&self) -> Result<(), String>;
+    /// The invariant that is broken. Only our own bug can cause this.
+    fn check_invariants(&self) -> Result<(), BrokenInvariant>;
+
+    /// Checks those of [`check_invariants`](Protocol::check_invariants), and also the ones that scan the replica's state.
+    /// Simulators and tests call this after every step.
+    ///
+    /// # Errors
+    /// The invariant that is broken. Only our own bug can cause this.
+    fn check_all_invariants(&self) -> Result<(), BrokenInvariant> {
+        self.check_invariants()
+    }
 }
 
 /// What happens to a core.

@@ -10,6 +10,7 @@ mod fingerprint;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod ids;
+mod invariant;
 mod rng;
 mod time;
 mod wire;
@@ -19,6 +20,7 @@ pub use buggify::Buggify;
 pub use command::{Batch, Command, SessionId};
 pub use fingerprint::Fingerprinter;
 pub use ids::{Epoch, NodeId, Slot};
+pub use invariant::BrokenInvariant;
 pub use rng::Rng;
 pub use time::{Now, Time, WallTime};
 pub use wire::{Reader, Wire, WireError};

@@ -81,9 +81,10 @@ macro_rules! protocol {
                 std::hash::Hash::hash(self, into);
             }
 
-            fn check_invariants(&self) -> Result<(), String> {
-                $crate::Replica::check(self, $crate::Core::campaign(self))?;
-                $core::check(self)
+            fn check_invariants(&self) -> Result<(), types::BrokenInvariant> {
+                $crate::Replica::check(self, $crate::Core::campaign(self))
+                    .and_then(|()| $core::check(self))
+                    .map_err(|detail| types::BrokenInvariant::new("ReplicaState", format_args!("{detail}")))
             }
         }
 

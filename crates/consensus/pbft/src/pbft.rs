@@ -139,8 +139,8 @@ impl Protocol for Pbft {
         self.hash(into);
     }
 
-    fn check_invariants(&self) -> Result<(), String> {
-        self.check()
+    fn check_invariants(&self) -> Result<(), types::BrokenInvariant> {
+        self.check().map_err(|detail| types::BrokenInvariant::new("ReplicaState", format_args!("{detail}")))
     }
 }
 

@@ -420,7 +420,8 @@ impl<P: Consensus> Process<P> {
     /// because a twin that fails the check is crashed instead.
     pub(crate) fn finish_step(&mut self, shared: &mut Shared) -> Result<(), Stop> {
         self.inspect(shared);
-        self.core.check_invariants().map_err(|broken| Stop::broken("invariant of the core", broken))?;
+        let checked = self.core.check_all_invariants();
+        checked.map_err(|broken| Stop::broken("invariant of the core", broken.to_string()))?;
         shared.oracle.observe(self.id, &self.core.status())?;
         shared.oracle.runs_on(self.id, self.core.incarnation());
         if self.core.is_founded() {

@@ -63,7 +63,7 @@ impl Judge {
         if self.liars.contains(&id) {
             return;
         }
-        if let Err(broken) = core.check_invariants() {
+        if let Err(broken) = core.check_all_invariants() {
             self.accuse(format!("{id:?}: {broken}"));
         }
         let status = core.status();

@@ -303,7 +303,7 @@ impl World {
             }
         }
         if !self.lies(key)
-            && let Err(broken) = self.machines[&key].pbft.check_invariants()
+            && let Err(broken) = self.machines[&key].pbft.check_all_invariants()
         {
             self.break_with(format!("node {key}: {broken}"));
         }

@@ -57,7 +57,7 @@ fn entries_that_no_leader_has_are_not_appended() {
     });
     world.step(2, Input::Recv { from: n(1), message });
     assert_eq!(world.terms(2), terms);
-    assert_eq!(world.raft(2).check_invariants(), Ok(()));
+    assert_eq!(world.raft(2).check_all_invariants(), Ok(()));
 }
 
 /// R2, whatever a peer says: one term, one log.
@@ -83,7 +83,7 @@ fn a_leader_that_contradicts_itself_is_not_followed() {
         world.step(2, Input::Recv { from: n(1), message });
     }
     assert_eq!(world.terms(2).last(), Some(&term), "the first word counts");
-    assert_eq!(world.raft(2).check_invariants(), Ok(()));
+    assert_eq!(world.raft(2).check_all_invariants(), Ok(()));
 }
 
 /// Raft §5.3: one rejection a term of disagreement, not one an entry.
@@ -266,7 +266,7 @@ fn senseless_messages_are_survived() {
             world.step(to, Input::Recv { from: n(from), message });
             world.bag.truncate(50);
         }
-        assert!(world.raft(1).check_invariants().is_ok(), "seed {seed}");
+        assert!(world.raft(1).check_all_invariants().is_ok(), "seed {seed}");
     }
 }
 

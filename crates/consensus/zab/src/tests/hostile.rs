@@ -27,5 +27,5 @@ fn a_history_that_was_taken_over_does_not_shrink() {
     let append = Common::Append { epoch, incarnation, prev, prev_epoch, start, commit, entries };
     world.deliver(Envelope { from: n(2), to: n(1), message: append.into() });
     assert_eq!((world.status(1).leader, world.status(1).last), (Some(n(2)), Slot(3)));
-    assert_eq!(world.machine(1).core.check_invariants(), Ok(()));
+    assert_eq!(world.machine(1).core.check_all_invariants(), Ok(()));
 }

@@ -69,7 +69,7 @@ impl Protocol for Told {
 
     fn digest(&self, _: &mut Fingerprinter) {}
 
-    fn check_invariants(&self) -> Result<(), String> {
+    fn check_invariants(&self) -> Result<(), types::BrokenInvariant> {
         Ok(())
     }
 }

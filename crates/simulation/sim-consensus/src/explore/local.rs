@@ -185,7 +185,7 @@ impl<P: Consensus> Local<P> {
             self.core.flush(now, &mut out);
             self.act(out.actions, &mut inputs, effects)?;
         }
-        let checked = self.core.check_invariants();
+        let checked = self.core.check_all_invariants();
         checked.map_err(|broken| self.broken("invariant of the core", broken))
     }
 
