@@ -8,15 +8,14 @@
 //! ```
 //!
 //! A trace is one header line and then one line an event (`docs` of [`Header`] and [`Event`] are the format).
-//! Promises, quoted by number elsewhere:
 //!
-//! - T1  **Same run, same bytes**: fields are written in one fixed order, numbers are integers, and nothing here
-//!   reads a clock or draws a random number.
-//! - T2  **Cheap when off**: [`Recorder::record`] on a recorder that is off builds nothing and allocates nothing.
-//! - T3  **Causes come before effects**: an event's id and Lamport time are greater than those of its cause, and of
-//!   every earlier event of its node.
-//! - T4  **Reading is total**: any bytes give events or an error that names the line; memory does not grow with
-//!   the length of a trace.
+//! Invariants:
+//!
+//! - `DeterministicTrace`: the same run gives the same bytes. Fields are written in a fixed order, numbers are integers, and nothing
+//!   here reads a clock or draws a random number.
+//! - `FreeWhenOff`: [`Recorder::record`] builds and allocates nothing while the recorder is off.
+//! - `CausesBeforeEffects`: an event's id and Lamport time are greater than those of its cause, and of every earlier event of its node.
+//! - `TotalTraceReader`: any input yields events or an error that names the line, and memory does not grow with the length of a trace.
 //!
 //! Not here: files and terminals (the caller hands in an [`std::io::Write`] or [`std::io::BufRead`]), and what
 //! events mean for correctness (`checker`).

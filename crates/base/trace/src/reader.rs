@@ -1,4 +1,4 @@
-//! Reads a trace line by line (T4).
+//! Reads a trace line by line, in bounded memory. Malformed input is an error that names the line.
 
 use std::io::{self, BufRead, Read};
 

@@ -79,7 +79,7 @@ impl Recorder {
 
     /// Records an event of `node`, or of the world if there is none, and returns the stamp for its effects.
     ///
-    /// `details` is called only if events are recorded (T2).
+    /// `details` is called only if events are recorded, so a recorder that is off costs nothing.
     pub fn record(
         &mut self,
         at: Time,

@@ -1,4 +1,4 @@
-//! One small run that the tests of this crate share, and the promises about recording.
+//! One small run that the tests of this crate share, and the tests of recording.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -83,14 +83,13 @@ pub(crate) fn sample() -> Vec<u8> {
     bytes.clone()
 }
 
-/// T1. The bytes are also the format's documentation.
+/// The expected bytes also document the format.
 #[test]
 fn the_same_run_is_the_same_bytes() {
     assert_eq!(sample(), sample());
     insta::assert_snapshot!(String::from_utf8(sample()).unwrap());
 }
 
-/// T2.
 #[test]
 fn a_recorder_that_is_off_asks_for_no_details() {
     let mut recorder = Recorder::off();
@@ -98,7 +97,6 @@ fn a_recorder_that_is_off_asks_for_no_details() {
     assert_eq!((stamp, recorder.events()), (Stamp::NONE, 0));
 }
 
-/// T3.
 #[test]
 fn causes_come_before_effects() {
     let trace = sample();

@@ -1,4 +1,4 @@
-//! What an event's body is made of: JSON without floating-point numbers (T1).
+//! The values in an event's body: JSON without floating-point numbers, so that the same run always gives the same bytes.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -136,7 +136,7 @@ impl<V: View> Group<V> {
         }
     }
 
-    /// A1: here, and not only where the command was proposed.
+    /// Checks the caller's permissions at apply, because they may have changed since the command was proposed (`AuthorizedAtApply`).
     fn permit(&self, caller: &Caller, command: &Command, rights: &RightsCache) -> Fallible<()> {
         match Guard::new(&self.store, self.meta.auth, rights, caller)? {
             Ok(guard) => guard.check(&needs_of(command)),

@@ -6,12 +6,11 @@
 //!                        └──▶ expired: the caller proposes a revoke; it is reported again if that got lost
 //! ```
 //!
-//! Only the leader's lessor knows anything; a follower's is empty. Promises:
+//! Only the leader's lessor tracks leases; a follower's is empty. Every operation is O(log n) in the number of leases. Invariants:
 //!
-//! - L1  No lease is reported before its whole time to live has passed on this leader's monotonic clock
-//!   since it was granted, renewed, or the leader promoted.
-//! - L2  Once run out it is never renewed: a revoke may be under way.
-//! - L3  Every operation is O(log n) in the number of leases.
+//! - `NoEarlyExpiry`: a lease is reported as expired only after its whole TTL has passed on this leader's monotonic clock, counted
+//!   from its grant, its last renewal or the leader's promotion.
+//! - `NoRenewalAfterExpiry`: an expired lease is never renewed, because its revocation may already be in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -141,7 +140,7 @@ mod tests {
         lessor
     }
 
-    /// L1, and etcd-api.md §4.6: a leader change pushes expiry out to the full TTL.
+    /// As in etcd, a leader change pushes expiry out to the full TTL.
     #[test]
     fn after_promotion_every_lease_has_its_full_ttl() {
         let mut lessor = leading(&[(1, 10), (2, 5)]);
@@ -159,7 +158,7 @@ mod tests {
         let mut lessor = leading(&[(7, 10)]);
         assert_eq!(lessor.renew(7, at(9)), Some(10));
         assert_eq!(lessor.deadline(), Some(at(19)));
-        assert_eq!(lessor.renew(7, at(19)), None, "L2");
+        assert_eq!(lessor.renew(7, at(19)), None, "an expired lease is not renewed");
         assert_eq!(lessor.remaining(7, at(19)), Some(Duration::ZERO));
         assert_eq!(lessor.renew(8, at(1)), None);
     }

@@ -6,11 +6,11 @@
 //!              └── 0 if fresh, or incomplete ◀─────────────────┘
 //! ```
 //!
-//! Promises:
-//! - K1  A group of entries is visible and kept wholly or not at all, together with its slot.
-//! - K2  Same entries, same state: neither the grouping nor a restart changes anything that can be read, or an answer.
-//! - K3  No command makes `apply` panic or fail; only the engine can make it fail.
-//! - K4  A state that is being replaced is never served half.
+//! Invariants:
+//! - `AtomicApply`: a batch of entries becomes visible and durable wholly or not at all, together with its slot.
+//! - `DeterministicApply`: the same entries give the same state and replies, regardless of batching and restarts.
+//! - `TotalApply`: no command makes `apply` panic or fail; only the engine can make it fail.
+//! - `NoPartialRestore`: a partly restored state is never served.
 
 use std::fmt;
 
@@ -154,7 +154,7 @@ impl<E: Engine> Machine<E> {
         self.engine.write(batch)
     }
 
-    /// K1: the slot that the changes of a batch are recorded under.
+    /// The slot that is written atomically with a batch's changes: `applied`, unless a bug is planted.
     fn recorded_slot(&self, applied: Slot) -> Slot {
         match (planted!(self.bugs, AppliedAhead), planted!(self.bugs, AppliedBehind)) {
             (true, _) => applied.next(),

@@ -4,10 +4,8 @@
 //! they are merged. So each version of a key is charged once, when it is put, and released when compaction passes the revision that
 //! replaced or deleted it.
 //!
-//! Promises:
-//! - U1  Only puts and lease grants raise the size.
-//! - U2  A compaction lowers it at once, however far the sweep has come.
-//! - U3  It is never much more than the engine's size: what compression saves is not charged.
+//! Only puts and lease grants raise the size. A compaction lowers it at once, however far the sweep has come. It is never much more than
+//! the engine's size, so bytes that compression saves are not charged (`UsageWithinEngineSize`).
 //!
 //! Nothing of this is stored or replicated. After a restart the engine's size stands in until [`crate::Reader::count_usage`]
 //! has read the state once.
@@ -63,7 +61,7 @@ pub(crate) struct Ledger {
     /// The last compaction since the account began.
     compacted: Revision,
     is_counted: bool,
-    /// The lowest size that the engine has had, plus what was charged since (U3).
+    /// An upper bound on the reported size: the lowest size that the engine has had, plus what was charged since.
     ceiling: u64,
     /// Counts the times that the account began anew, so that a count of an earlier state is dropped.
     generation: u64,
@@ -177,7 +175,7 @@ impl Meter {
         result
     }
 
-    /// U3. Skipped while the engine is being written.
+    /// Lowers the ceiling to the engine's current size. Skipped while the engine is being written.
     pub(crate) fn measure(&self, engine: &impl Engine) {
         if let Ok(mut ledger) = self.ledger.try_lock() {
             ledger.ceiling = ledger.ceiling.min(engine.size_bytes());

@@ -67,7 +67,7 @@ pub fn clean_pem(bytes: &[u8]) -> String {
         .collect()
 }
 
-/// The parser's own message is left out, because it may quote a key (T3).
+/// The parser's own message is left out, because it may quote a private key.
 fn sections<T: PemObject>(path: &Path, text: &str) -> Result<Vec<T>, TlsError> {
     let all: Result<_, _> = T::pem_slice_iter(text.as_bytes()).collect();
     all.map_err(|_| unusable(path, "a PEM block in it is cut off or damaged"))

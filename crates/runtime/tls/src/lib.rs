@@ -6,12 +6,12 @@
 //!     └─ changed? looked at once a second; what cannot be read leaves the old ones in place
 //! ```
 //!
-//! Promises:
-//! - T1  Whoever must show a certificate and shows none, or one that is expired, revoked, of another authority or of another
-//!   name, is refused before a byte of theirs is read.
-//! - T2  A bad file at the start is an error that names it; a bad file later is a line in the log, and nothing else changes.
-//! - T3  Keys are never printed.
-//! - T4  Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A refusal names its
+//! Guarantees:
+//! - Where a certificate is required, a peer is refused before any of its data is read if its certificate is missing, expired, revoked,
+//!   from another authority or for another name.
+//! - A bad file at start-up is an error that names it. A bad file on reload is logged, and the previous configuration stays in use.
+//! - Private keys are never printed.
+//! - Certificates are verified by the rules of Go, so those that work with etcd work here (`chain`). A refusal names its
 //!   cause ([`explain`]).
 //!
 //! Not here: sockets (`etcd`, `node`), and what a name may do (`kv`).

@@ -60,7 +60,7 @@ impl<C> Tls<C> {
         Ok(Tls { options, load, state: Mutex::new(state) })
     }
 
-    /// For the next connection (T2).
+    /// The configuration for the next connection: the last one that loaded without an error.
     pub fn latest(&self) -> Arc<C> {
         self.latest_at(Instant::now())
     }

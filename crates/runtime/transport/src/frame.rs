@@ -14,12 +14,12 @@
 //! The first frame is an introduction: where the dialer lives. To a dialer that asks who the members are, the acceptor
 //! sends one answer instead, and hangs up. A connection of the peer RPC speaks HTTP/2 after the verdict.
 //!
-//! Integers are little-endian. A frame's length and its first checksum cover kind and payload. Promises:
+//! Integers are little-endian. A frame's length and its first checksum cover kind and payload. The decoder guarantees:
 //!
-//! - F1  Bytes that `encode` did not write give a [`FrameError`], never a panic.
-//! - F2  No more memory is taken than has arrived, and never more than a frame of the greatest length.
-//! - F3  A header that is not as it was written is noticed before what it announces is waited for: heartbeats would fill
-//!   the megabytes of a wrong length for hours, and the peer be deaf as long.
+//! - Bytes that `encode` did not write give a [`FrameError`], never a panic.
+//! - It allocates no more than has arrived, and never more than one frame of the maximum length.
+//! - It detects a corrupt header before it waits for the payload. Otherwise a wrong length of some megabytes would swallow
+//!   hours of heartbeats, and the peer would receive nothing for that long.
 
 use bytes::{Buf, Bytes, BytesMut};
 use consensus::{Keys, Lane, Membership, Signature};
@@ -365,7 +365,7 @@ pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         return Err(FrameError::Length { len });
     }
     if rest.len() < len {
-        // Grows by doubling as bytes arrive (F2), instead of trusting the announcement.
+        // The buffer doubles as bytes arrive. Allocating the announced length would let a bare header claim memory.
         return Ok(None);
     }
     buffer.advance(HEADER_LEN);

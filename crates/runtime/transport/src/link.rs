@@ -7,9 +7,9 @@
 //!            bounded queue ──▶ the link's own thread, when the socket has room again
 //! ```
 //!
-//! - K1  `send` never blocks. What does not fit, or finds no connection, is dropped: protocols survive loss.
-//! - K2  Frames leave whole and in the order of `send`, or the connection is closed.
-//! - K3  The link's thread redials for ever, with growing pauses, and at once when the peer was heard from.
+//! - `send` never blocks. A frame is dropped if the queue is full or there is no connection: protocols tolerate loss.
+//! - Frames leave whole and in the order of `send`, or the connection is closed.
+//! - The link's thread redials for ever with backoff, and at once when the peer was heard from.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, Read, Write};
@@ -136,7 +136,7 @@ impl Link {
         &self.counters
     }
 
-    /// Sends frames, in order, and leaves `frames` empty (K1, K2).
+    /// Sends frames in order without blocking, and leaves `frames` empty. Frames that can be neither written nor queued are dropped.
     pub(crate) fn send(&self, frames: &mut VecDeque<Bytes>) {
         let mut state = self.lock();
         let Some(stream) = state.stream.clone() else {

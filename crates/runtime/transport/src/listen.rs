@@ -5,9 +5,9 @@
 //!                  └─ no: one log line, closed        └─ no: verdict, one log line, closed
 //! ```
 //!
-//! - A1  Whatever arrives is told in one log line and a closed connection; it never ends the process.
-//! - A2  At most [`GREETINGS_MAX`] connections may be without a greeting at a time.
-//! - A3  A member has one connection a lane: a new one replaces the old.
+//! - Bad input costs one log line and a closed connection; it never ends the process.
+//! - At most [`GREETINGS_MAX`] connections may be waiting for their handshake at a time.
+//! - A member has one connection per lane: a new one replaces the old.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -103,7 +103,7 @@ enum Ended {
     NotAMember { theirs: NodeId },
 }
 
-/// Connections that may be open without having said who they are (A2).
+/// How many connections may be open without having completed the handshake.
 const GREETINGS_MAX: usize = 64;
 
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);

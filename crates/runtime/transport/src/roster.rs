@@ -4,10 +4,10 @@
 //!   in force (log) ∪ applied (state) ∪ introduced (strangers)  −  removed (state)  =  peers
 //! ```
 //!
-//! - M1  Whoever is removed has been applied as removed: it was a member, or had published its name, and is none now.
-//!   Ids are never used twice, so that this stays true.
-//! - M2  A stranger is let in, and answered where it says that it lives. This node's log may be older than the stranger's
-//!   membership: a node that was down while members were replaced would else never hear of its new leader.
+//! - A node counts as removed only by the applied state: it was a member or had published its name, and is not a member now.
+//!   Ids are never reused, so a removal is final.
+//! - An unknown node is accepted, and answered at the address that it gives. This node's log may predate that node's membership:
+//!   a node that was down while members were replaced would otherwise never hear from its new leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +52,7 @@ impl Roster {
         self.in_force = membership.clone();
     }
 
-    /// This much is applied here; M1.
+    /// Takes the membership that the state machine has applied. Only this can mark a node as removed.
     pub(crate) fn apply(&mut self, membership: &Membership, started: BTreeSet<NodeId>) {
         if membership.members.is_empty() {
             return;

@@ -6,12 +6,12 @@
 //!   user ──roles──▶ role ──permissions──▶ ranges of keys ──rights.rs──┘
 //! ```
 //!
-//! Promises:
-//! - A1  What is executed was allowed in the very state that it is executed on, whatever a check before said.
-//! - A2  One table says what an operation needs. It has no default: what is not in it does not compile.
-//! - A3  Passwords are never here, only their hashes; and those are never printed.
+//! Invariants:
+//! - `AuthorizedAtApply`: a command is authorized against the state that it is executed on, whatever an earlier check said.
+//! - `OnePermissionTable`: one table says what each operation needs. It has no default, so a missing operation does not compile.
+//! - Only hashes of passwords are stored, and they are never printed.
 //!
-//! Not here: how somebody shows who they are (`etcd`).
+//! Not here: authentication (`etcd`).
 
 mod change;
 mod codec;

@@ -1,4 +1,4 @@
-//! What an operation needs: the one table (A2).
+//! The one table of the permissions that each operation needs.
 
 use crate::{
     AuthChange, BranchCommand, Command, DeleteRangeRequest, LeaseId, Prepare, PutRequest, RangeRequest,

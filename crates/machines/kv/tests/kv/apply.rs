@@ -135,7 +135,7 @@ fn append(all: &mut ApplyOutput, one: ApplyOutput) {
     all.undecodable.extend(one.undecodable);
 }
 
-/// K2: neither the answers nor the bytes depend on how entries are grouped.
+/// Neither the replies nor the stored bytes depend on how entries are batched.
 #[test]
 fn grouping_changes_nothing() {
     for seed in 0..40 {
@@ -162,7 +162,7 @@ fn grouping_changes_nothing() {
     }
 }
 
-/// K2: nor does it matter to either whether anybody watches.
+/// Neither the replies nor the stored bytes depend on whether there are watchers.
 #[test]
 fn being_watched_changes_nothing() {
     for seed in 0..40 {
@@ -177,7 +177,7 @@ fn being_watched_changes_nothing() {
     }
 }
 
-/// K1, K2: what a crash takes away is replayed to the same bytes; slot and state never disagree.
+/// Entries lost in a crash are replayed to the same bytes, and the applied slot always matches the state.
 #[test]
 fn a_crash_and_a_replay_lead_to_the_same_bytes() {
     for seed in 0..40 {
@@ -207,7 +207,7 @@ fn a_crash_and_a_replay_lead_to_the_same_bytes() {
     }
 }
 
-/// K3: commands damaged in any way that still decodes, extreme numbers among them, are executed or refused.
+/// Corrupt commands that still decode, including ones with extreme numbers, are executed or refused.
 #[test]
 fn no_bytes_make_apply_panic() {
     let mut generator = Generator::new(9);

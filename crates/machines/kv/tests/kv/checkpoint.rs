@@ -81,7 +81,7 @@ fn a_checkpoint_makes_an_equal_store() {
     assert_eq!(other.kv.digest().unwrap(), store.kv.digest().unwrap());
 }
 
-/// P1: a transfer reads one unchanging state, and can go back to any chunk.
+/// A transfer reads one unchanging state, and can go back to any chunk.
 #[test]
 fn chunks_do_not_change_while_writes_go_on_and_can_be_read_again() {
     let mut store = full_store(2);
@@ -99,7 +99,7 @@ fn chunks_do_not_change_while_writes_go_on_and_can_be_read_again() {
     assert_eq!(writer.chunk(expected.len() as u64).unwrap(), None);
 }
 
-/// P2, over every chunk.
+/// Each kind of fault is tried on every chunk.
 #[test]
 fn damaged_missing_repeated_reordered_and_foreign_chunks_are_refused() {
     let store = full_store(3);
@@ -167,7 +167,7 @@ fn every_flipped_byte_is_noticed() {
     }
 }
 
-/// P3: a refused checkpoint leaves the old state as it was.
+/// A refused checkpoint leaves the old state as it was.
 #[test]
 fn a_refused_checkpoint_changes_nothing() {
     let store = full_store(5);
@@ -222,7 +222,7 @@ fn a_checkpoint_of_a_row_that_cannot_be_read_is_refused() {
     }
 }
 
-/// P3: what was verified and then read back differently leaves a store that knows it.
+/// If a chunk changes between verification and installation, the store marks itself incomplete.
 #[test]
 fn chunks_that_change_while_being_installed_leave_an_incomplete_store() {
     let store = full_store(6);
@@ -276,7 +276,7 @@ impl Engine for Failing {
     }
 }
 
-/// P3, K4: a crash before any change of an installation leaves the old state, the new one, or a store that
+/// A crash before any change of an installation leaves the old state, the new one, or a store that
 /// knows that it is incomplete; and then the installation can be repeated. With and without the power loss
 /// that takes what was not persisted.
 #[test]

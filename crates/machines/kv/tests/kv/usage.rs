@@ -40,7 +40,7 @@ fn a_version_is_charged_from_its_put_until_compaction_passes_its_end() {
     assert_eq!(after, [4, 3, 2, 1], "nothing was swept");
 }
 
-/// U1, and the running account is what a count from scratch finds.
+/// Only puts and lease grants raise the size, and the running total equals a count from scratch.
 #[test]
 fn only_what_takes_space_raises_the_size_and_the_account_never_drifts() {
     for seed in 0..20 {
@@ -104,7 +104,7 @@ fn a_count_of_a_state_that_a_checkpoint_has_replaced_is_dropped() {
     assert_eq!((values(&store), reader.usage().is_counted), (3, false));
 }
 
-/// U3: here short rows take less than they are charged, as compressed ones do on a disk.
+/// Here short rows take less space than they are charged, as compressed ones do on a disk.
 #[test]
 fn no_more_is_charged_than_the_engine_takes() {
     let mut store = Harness::new();

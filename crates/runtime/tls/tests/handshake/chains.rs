@@ -1,4 +1,4 @@
-//! Which chains are accepted (T4) and which are refused (T1): from clients and from servers, in TLS 1.2 and 1.3.
+//! Which chains are accepted and which are refused: from clients and from servers, in TLS 1.2 and 1.3.
 
 use std::sync::Arc;
 

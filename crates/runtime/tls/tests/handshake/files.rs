@@ -1,4 +1,4 @@
-//! Files as tools and editors save them are read, or refused with the cause (T2).
+//! Files as tools and editors save them are read, or refused with the cause.
 
 use std::rc::Rc;
 

@@ -79,7 +79,6 @@ fn refusal(authority: &Authority, client: Options, host: &str) -> String {
     shake(&demanding(authority, |_| {}), &Tls::dialing(client).unwrap(), host).unwrap_err()
 }
 
-/// T1.
 #[test]
 fn a_certificate_of_another_authority_is_refused() {
     let (authority, stranger) = (Authority::new(), Authority::named("stranger"));
@@ -91,7 +90,6 @@ fn a_certificate_of_another_authority_is_refused() {
     }
 }
 
-/// T1.
 #[test]
 fn an_expired_certificate_is_refused() {
     let authority = Authority::new();
@@ -99,7 +97,6 @@ fn an_expired_certificate_is_refused() {
     assert!(reason.contains("expired"), "{reason}");
 }
 
-/// T1.
 #[test]
 fn whoever_shows_no_certificate_is_refused() {
     let authority = Authority::new();
@@ -108,7 +105,6 @@ fn whoever_shows_no_certificate_is_refused() {
     assert!(reason.contains("none was presented"), "{reason}");
 }
 
-/// T1.
 #[test]
 fn a_certificate_for_another_host_is_refused() {
     let authority = Authority::new();
@@ -131,7 +127,7 @@ fn revoked_certificates_are_void() {
     assert_eq!(shake(&server, &bob, "localhost"), Ok(Some("bob".to_owned())));
 }
 
-/// T2, for revocations: nobody waits for a restart to keep a thief out.
+/// The revocation list is reloaded, so a stolen certificate is refused without a restart.
 #[test]
 fn a_certificate_is_void_as_soon_as_the_list_says_so() {
     let authority = Authority::new();
@@ -158,7 +154,6 @@ fn only_those_on_the_lists_are_wanted() {
     }
 }
 
-/// T2.
 #[test]
 fn renewed_certificates_are_used_and_broken_ones_are_not() {
     let authority = Authority::new();
@@ -192,7 +187,7 @@ fn a_server_can_make_its_own() {
     assert_eq!(std::fs::read(make().unwrap().cert_file.unwrap()).unwrap(), before, "made once");
 }
 
-/// T1: a resumed session would not be verified again.
+/// A resumed session would not be verified again.
 #[test]
 fn no_session_is_resumed_where_certificates_are_verified() {
     let authority = Authority::new();
