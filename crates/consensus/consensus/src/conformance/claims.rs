@@ -1,7 +1,7 @@
 //! The list of all claims, and what each is about.
 
 use super::refusals::what_is_not_declared_is_refused;
-use super::{Check, Lab};
+use super::{Check, Harness};
 use crate::{Capabilities, Consensus, Extra, FaultModel, ReadLevel};
 
 /// Makes a test of each claim about a protocol: `consensus::conformance_suite!(crate::Raft);`.
@@ -25,18 +25,18 @@ macro_rules! conformance_claims {
                 a_leader_is_elected
                 a_lost_leader_is_replaced
                 a_leader_that_is_cut_off_is_replaced
-                a_leader_that_hears_nobody_is_replaced
+                a_leader_that_cannot_receive_is_replaced
                 a_follower_that_was_cut_off_does_not_disturb
-                too_few_decide_nothing
-                every_leader_may_go
-                whoever_crashes_keeps_its_word
+                nothing_commits_without_a_quorum
+                repeated_leader_crashes_lose_nothing
+                votes_survive_crashes
             }
             Replication replication {
                 commands_from_everywhere_are_applied_in_one_order
                 nothing_is_applied_before_a_quorum_holds_it_durably
-                whoever_missed_something_catches_up
-                what_is_lost_is_sent_again
-                a_group_of_one_needs_nobody
+                a_lagging_replica_catches_up_from_the_log
+                lost_messages_are_retransmitted
+                a_single_replica_commits_alone
             }
             Load load {
                 a_leader_takes_no_more_than_its_credit
@@ -58,11 +58,11 @@ macro_rules! conformance_claims {
                 a_lease_ends_when_leadership_is_handed_over
             }
             LocalReads reads {
-                local_reads_ask_nobody
+                local_reads_need_no_peer
             }
             Restarts restarts {
                 a_restart_keeps_everything
-                a_group_that_lost_its_power_goes_on
+                a_group_recovers_from_a_total_power_loss
                 nothing_acknowledged_is_lost_with_slow_disks
             }
             Checkpoints checkpoints {
@@ -79,36 +79,36 @@ macro_rules! conformance_claims {
                 a_damaged_replica_is_repaired
                 a_damaged_replica_does_not_count
             }
-            Founding founding {
-                a_group_is_founded_by_everybody
-                a_founder_may_lose_its_disk_before_the_founding
-                whoever_lost_its_disk_does_not_count
-                a_founding_that_failed_leaves_nothing_behind
-                whoever_lost_its_promises_does_not_count
+            Bootstrap bootstrap {
+                bootstrap_needs_every_initial_member
+                an_initial_member_may_lose_its_disk_before_bootstrap
+                a_wiped_replica_does_not_count
+                a_failed_bootstrap_can_be_retried
+                a_replica_with_a_damaged_meta_record_does_not_count
             }
             Membership membership {
                 a_voter_that_is_added_votes_once_it_has_caught_up
                 a_learner_neither_counts_nor_leads
                 only_a_learner_that_has_caught_up_can_be_promoted
                 any_member_can_be_asked_for_a_change
-                a_removed_member_keeps_quiet
+                a_removed_member_does_not_disturb
                 a_leader_can_be_removed
                 a_leader_can_give_its_vote_to_a_learner
                 the_last_voter_stays_and_one_change_goes_at_a_time
                 a_change_that_would_cost_the_quorum_is_refused
                 several_members_are_replaced_in_one_step
                 old_members_do_not_decide_for_new_ones
-                a_change_that_was_not_committed_is_taken_back
-                whoever_comes_by_checkpoint_knows_who_takes_part
+                an_uncommitted_change_is_rolled_back
+                membership_survives_compaction_and_restarts
                 a_lagging_member_learns_of_changes_by_checkpoint
                 a_group_can_move_to_other_disks
                 a_wiped_member_is_replaced
             }
-            Membership comings {
-                all_agree_whoever_comes_and_goes
+            Membership membership_churn {
+                replicas_agree_under_membership_churn
             }
             Transfer leadership {
-                leadership_moves_to_whom_the_leader_chooses
+                leadership_moves_to_the_transfer_target
                 a_transfer_that_fails_costs_nothing
                 only_a_leader_can_hand_over
             }
@@ -116,21 +116,21 @@ macro_rules! conformance_claims {
                 leadership_goes_to_the_highest_priority
             }
             Quiescence quiescence {
-                an_idle_group_falls_silent
-                a_silent_group_wakes_for_whoever_asks
-                a_leader_that_dies_in_silence_is_replaced_when_it_is_needed
-                whoever_restarts_in_a_silent_group_catches_up
-                a_leader_that_hears_no_quorum_finds_no_rest
+                an_idle_group_quiesces
+                a_request_at_any_replica_wakes_a_quiescent_group
+                a_crashed_quiescent_leader_is_replaced_on_demand
+                a_replica_that_restarts_in_a_quiescent_group_catches_up
+                quiescence_does_not_hide_a_lost_quorum
             }
-            Hostility hostility {
-                senseless_messages_are_survived
+            BadMessages bad_messages {
+                corrupted_messages_are_survived
                 old_messages_change_nothing
             }
-            Lies hostility {
-                lies_are_survived
+            ByzantineReplicas bad_messages {
+                a_byzantine_replica_is_tolerated
             }
-            Weather weather {
-                all_agree_in_any_weather
+            RandomFaults random_faults {
+                replicas_agree_under_random_faults
             }
         }
     };
@@ -145,7 +145,7 @@ macro_rules! conformance_form {
             #[test]
             fn $claim() {
                 $crate::conformance::check::<$protocol>(
-                    &$crate::conformance::Lab::default(),
+                    &$crate::conformance::Harness::default(),
                     $crate::conformance::Topic::$topic,
                     $crate::conformance::$module::$claim,
                 );
@@ -201,7 +201,7 @@ pub enum Topic {
     /// Damage is made good from peers, and counts as nothing until then.
     Repair,
     /// Whose disks make a group.
-    Founding,
+    Bootstrap,
     /// Members come and go.
     Membership,
     /// The leader chooses its successor.
@@ -211,19 +211,19 @@ pub enum Topic {
     /// An idle group costs nothing.
     Quiescence,
     /// Whatever the network delivers is survived.
-    Hostility,
+    BadMessages,
     /// Whatever some replicas do is survived.
-    Lies,
+    ByzantineReplicas,
     /// Everything at once.
-    Weather,
+    RandomFaults,
 }
 
 /// Checks a claim about a protocol that offers what it is about; of one that does not, that it says so.
 ///
 /// # Panics
 /// If it is not so.
-pub fn check<P: Consensus>(lab: &Lab<P>, topic: Topic, claim: Check<P>) {
-    if topic.is_offered(&P::CAPABILITIES) { claim(lab) } else { what_is_not_declared_is_refused(lab) }
+pub fn check<P: Consensus>(harness: &Harness<P>, topic: Topic, claim: Check<P>) {
+    if topic.is_offered(&P::CAPABILITIES) { claim(harness) } else { what_is_not_declared_is_refused(harness) }
 }
 
 impl Topic {
@@ -238,8 +238,8 @@ impl Topic {
             Topic::Priorities => capabilities.extras.contains(&Extra::Priorities),
             Topic::Quiescence => capabilities.extras.contains(&Extra::Quiescence),
             // To lose a disk is one of the lies that are survived.
-            Topic::Founding => capabilities.fault == FaultModel::Crash,
-            Topic::Lies => capabilities.fault == FaultModel::Byzantine,
+            Topic::Bootstrap => capabilities.fault == FaultModel::Crash,
+            Topic::ByzantineReplicas => capabilities.fault == FaultModel::Byzantine,
             _ => true,
         }
     }

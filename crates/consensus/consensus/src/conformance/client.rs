@@ -1,4 +1,4 @@
-//! What clients and operators do in a world, and what they see.
+//! What clients and operators do in a cluster, and what they see.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use types::{Command, SessionId, Slot, Time};
 
-use super::World;
-use super::machine::{batch, n};
+use super::Cluster;
+use super::node::{batch, n};
 use crate::{Change, Consensus, Event, ReadLevel, Refusal, Request, Role, Status, Token};
 
 /// How long a healthy group may take for anything: many election time-outs.
@@ -23,7 +23,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(200);
 const GLANCE: Duration = Duration::from_millis(20);
 
 /// Requests: each returns the token that its answer bears.
-impl<P: Consensus> World<P> {
+impl<P: Consensus> Cluster<P> {
     /// Asks a replica for something.
     pub fn request(&mut self, id: u64, request: Request) {
         self.step(id, crate::Input::Request(request));
@@ -39,7 +39,7 @@ impl<P: Consensus> World<P> {
     fn propose_again(&mut self, id: u64, number: u64, text: &str) -> Token {
         let token = self.next_token();
         let command = command_of(id, number, text);
-        self.judge.on_propose(token, &command);
+        self.checker.on_propose(token, &command);
         self.request(id, Request::Propose { token, commands: vec![command] });
         token
     }
@@ -47,7 +47,7 @@ impl<P: Consensus> World<P> {
     /// Asks for a read point.
     pub fn read_with(&mut self, id: u64, level: ReadLevel) -> Token {
         let token = self.next_token();
-        self.judge.on_read(token, level != ReadLevel::Local);
+        self.checker.on_read(token, level != ReadLevel::Local);
         self.request(id, Request::Read { token, level });
         token
     }
@@ -74,12 +74,12 @@ impl<P: Consensus> World<P> {
 }
 
 /// Waiting for what takes several messages and time-outs.
-impl<P: Consensus> World<P> {
+impl<P: Consensus> Cluster<P> {
     /// Lets time pass until something is so, at most `limit`. Returns whether it came to be.
-    pub fn until_within(&mut self, limit: Duration, is_so: impl Fn(&World<P>) -> bool) -> bool {
+    pub fn until_within(&mut self, limit: Duration, is_so: impl Fn(&Cluster<P>) -> bool) -> bool {
         let end = self.now + limit;
         self.deliver_all();
-        while !is_so(self) && self.now < end && self.is_sound() {
+        while !is_so(self) && self.now < end && self.is_safe() {
             self.run_for(GLANCE);
         }
         is_so(self)
@@ -90,10 +90,10 @@ impl<P: Consensus> World<P> {
     /// # Panics
     /// If it does not come to be.
     #[track_caller]
-    pub fn until(&mut self, what: &str, is_so: impl Fn(&World<P>) -> bool) {
+    pub fn until(&mut self, what: &str, is_so: impl Fn(&Cluster<P>) -> bool) {
         let came = self.until_within(TIMEOUT, is_so);
-        self.assert_sound();
-        assert!(came, "{TIMEOUT:?} later still not: {what}\n{}", self.portrait());
+        self.assert_safe();
+        assert!(came, "{TIMEOUT:?} later still not: {what}\n{}", self.describe());
     }
 
     /// Lets one thing happen after the other until something is so: no more than that has happened then.
@@ -101,21 +101,21 @@ impl<P: Consensus> World<P> {
     /// # Panics
     /// If it does not come to be.
     #[track_caller]
-    pub fn advance_until(&mut self, what: &str, is_so: impl Fn(&World<P>) -> bool) {
+    pub fn advance_until(&mut self, what: &str, is_so: impl Fn(&Cluster<P>) -> bool) {
         let end = self.now + TIMEOUT;
         while !is_so(self) {
-            assert!(self.now < end, "{TIMEOUT:?} later still not: {what}\n{}", self.portrait());
+            assert!(self.now < end, "{TIMEOUT:?} later still not: {what}\n{}", self.describe());
             self.advance();
-            self.assert_sound();
+            self.assert_safe();
         }
     }
 
     /// Waits until one replica leads, and all members that are up follow it.
     #[track_caller]
     pub fn await_leader(&mut self) -> u64 {
-        self.until("a leader that all follow", |world| {
-            let leader = world.leader();
-            leader.is_some() && world.members().all(|id| world.status(id).leader == leader.map(n))
+        self.until("a leader that all follow", |cluster| {
+            let leader = cluster.leader();
+            leader.is_some() && cluster.members().all(|id| cluster.status(id).leader == leader.map(n))
         });
         self.leader().expect("it was there just now")
     }
@@ -128,33 +128,33 @@ impl<P: Consensus> World<P> {
         let end = self.now + limit;
         for attempt in 0.. {
             let up: Vec<u64> = self.up().collect();
-            if self.now >= end || up.is_empty() || !self.is_sound() {
+            if self.now >= end || up.is_empty() || !self.is_safe() {
                 break;
             }
             let id = self.leader().filter(|_| attempt == 0).unwrap_or(up[attempt % up.len()]);
             self.propose_again(id, number, text);
-            if self.until_within(RETRY.min(end.since(self.now)), |world| world.has(id, text)) {
+            if self.until_within(RETRY.min(end.since(self.now)), |cluster| cluster.has(id, text)) {
                 return true;
             }
         }
         false
     }
 
-    /// As [`try_commit`](World::try_commit), where it must succeed.
+    /// As [`try_commit`](Cluster::try_commit), where it must succeed.
     #[track_caller]
     pub fn commit(&mut self, text: &str) {
         let is_done = self.try_commit(text, TIMEOUT);
-        self.assert_sound();
-        assert!(is_done, "{text:?} was not applied within {TIMEOUT:?}\n{}", self.portrait());
+        self.assert_safe();
+        assert!(is_done, "{text:?} was not applied within {TIMEOUT:?}\n{}", self.describe());
     }
 
     /// Asks for a read point until there is one.
     pub fn try_read(&mut self, id: u64, level: ReadLevel, limit: Duration) -> Option<Slot> {
         let end = self.now + limit;
-        while self.now < end && self.is_sound() {
+        while self.now < end && self.is_safe() {
             let token = self.read_with(id, level);
             let wait = RETRY.min(end.since(self.now));
-            self.until_within(wait, |world| world.answer(id, token).is_some());
+            self.until_within(wait, |cluster| cluster.answer(id, token).is_some());
             if let Some(Event::ReadReady { at, .. }) = self.answer(id, token) {
                 return Some(*at);
             }
@@ -163,30 +163,30 @@ impl<P: Consensus> World<P> {
         None
     }
 
-    /// As [`try_read`](World::try_read), where it must succeed.
+    /// As [`try_read`](Cluster::try_read), where it must succeed.
     #[track_caller]
     pub fn read_within_timeout(&mut self, id: u64, level: ReadLevel) -> Slot {
         let at = self.try_read(id, level, TIMEOUT);
-        self.assert_sound();
-        at.unwrap_or_else(|| panic!("node {id} did not answer a {level:?} read\n{}", self.portrait()))
+        self.assert_safe();
+        at.unwrap_or_else(|| panic!("node {id} did not answer a {level:?} read\n{}", self.describe()))
     }
 
     /// Waits until all members that are up have applied all that is committed.
     #[track_caller]
     pub fn await_agreement(&mut self) {
-        self.until("all members have applied everything", |world| {
-            let end = world.judge.committed_last().unwrap_or_default();
-            world.members().all(|id| world.status(id).applied >= end)
+        self.until("all members have applied everything", |cluster| {
+            let end = cluster.checker.committed_last().unwrap_or_default();
+            cluster.members().all(|id| cluster.status(id).applied >= end)
         });
-        self.assert_sound();
+        self.assert_safe();
     }
 }
 
 /// What can be seen.
-impl<P: Consensus> World<P> {
+impl<P: Consensus> Cluster<P> {
     /// Where a replica stands.
     pub fn status(&self, id: u64) -> Status {
-        self.machines[&n(id)].core.status()
+        self.nodes[&n(id)].core.status()
     }
 
     /// What a replica does at the moment.
@@ -196,7 +196,7 @@ impl<P: Consensus> World<P> {
 
     /// Who runs.
     pub fn up(&self) -> impl Iterator<Item = u64> + '_ {
-        self.machines.iter().filter(|(_, machine)| machine.is_up).map(|(id, _)| id.0)
+        self.nodes.iter().filter(|(_, node)| node.is_up).map(|(id, _)| id.0)
     }
 
     /// Who runs and takes part, as whoever knows most sees it.
@@ -226,7 +226,7 @@ impl<P: Consensus> World<P> {
     /// The texts of the commands that `id` has applied, in order, each once however often it was proposed.
     pub fn applied(&self, id: u64) -> Vec<String> {
         let mut seen = BTreeSet::new();
-        let commands = self.machines[&n(id)].state.iter().flat_map(|it| batch(&it.entry).commands);
+        let commands = self.nodes[&n(id)].state.iter().flat_map(|it| batch(&it.entry).commands);
         // Another replica may have proposed it again, under the same number.
         let once = commands.filter(|it| seen.insert((it.number, it.body.clone())));
         once.map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect()
@@ -234,13 +234,13 @@ impl<P: Consensus> World<P> {
 
     /// Whether `id` has applied a command with this text.
     pub fn has(&self, id: u64, text: &str) -> bool {
-        let entries = self.machines[&n(id)].state.iter().rev();
+        let entries = self.nodes[&n(id)].state.iter().rev();
         entries.flat_map(|it| batch(&it.entry).commands).any(|it| it.body == text.as_bytes())
     }
 
     /// The answer to a question, or the refusal of an attempt.
     pub fn answer(&self, id: u64, wanted: Token) -> Option<&Event> {
-        self.machines[&n(id)].events.iter().rev().find(|event| match event {
+        self.nodes[&n(id)].events.iter().rev().find(|event| match event {
             Event::ReadReady { token, .. } | Event::Refused { token, .. } => *token == wanted,
             Event::Reconfigured { token, .. } => *token == wanted,
             _ => false,
@@ -257,20 +257,20 @@ impl<P: Consensus> World<P> {
 
     /// The last slot that anybody has committed.
     pub fn committed_last(&self) -> Option<Slot> {
-        self.judge.committed_last()
+        self.checker.committed_last()
     }
 
     /// Claims that no promise was broken so far.
     #[track_caller]
-    pub fn assert_sound(&self) {
-        assert_eq!(self.judge.violation, None, "\n{}", self.portrait());
+    pub fn assert_safe(&self) {
+        assert_eq!(self.checker.violation, None, "\n{}", self.describe());
     }
 
     /// Where everybody stands, for whoever reads a failure.
-    pub fn portrait(&self) -> String {
+    pub fn describe(&self) -> String {
         let line = |id: &u64| {
             let status = self.status(*id);
-            let state = if self.machines[&n(*id)].is_up { "up" } else { "down" };
+            let state = if self.nodes[&n(*id)].is_up { "up" } else { "down" };
             format!(
                 "node {id} {state}: {:?} in {:?} under {:?}, log {:?}..={:?}, committed {:?}, applied {:?}\n",
                 status.role,
@@ -283,7 +283,7 @@ impl<P: Consensus> World<P> {
             )
         };
         let Time(now) = self.now;
-        let ids: Vec<u64> = self.machines.keys().map(|id| id.0).collect();
+        let ids: Vec<u64> = self.nodes.keys().map(|id| id.0).collect();
         format!("at {} ms:\n{}", now / 1_000_000, ids.iter().map(line).collect::<String>())
     }
 }

@@ -2,121 +2,121 @@
 
 use std::time::Duration;
 
-use super::{Lab, World, elections::others};
+use super::{Cluster, Harness, elections::others};
 use crate::{Config, Consensus, Event, ReadLevel};
 
 /// Wherever a client asks.
-pub fn every_replica_serves_reads_of_what_is_committed<P: Consensus>(lab: &Lab<P>) {
-    let mut world = lab.led_with(0, vouch_for_clocks);
-    for level in lab.fresh_levels() {
-        for id in 1..=lab.replicas(1) {
-            world.commit(&format!("{level:?} at {id}"));
-            let at = world.read_within_timeout(id, level);
-            assert!(Some(at) >= world.committed_last());
+pub fn every_replica_serves_reads_of_what_is_committed<P: Consensus>(harness: &Harness<P>) {
+    let mut cluster = harness.running_with(0, vouch_for_clocks);
+    for level in harness.fresh_levels() {
+        for id in 1..=harness.replicas(1) {
+            cluster.commit(&format!("{level:?} at {id}"));
+            let at = cluster.read_within_timeout(id, level);
+            assert!(Some(at) >= cluster.committed_last());
         }
     }
 }
 
 /// Cut off from those who have replaced it, it cannot know what they have committed.
-pub fn a_replaced_leader_serves_no_old_reads<P: Consensus>(lab: &Lab<P>) {
-    for level in lab.fresh_levels() {
-        let mut world = lab.led_with(0, vouch_for_clocks);
-        let old = world.await_leader();
-        world.run_for(Duration::from_secs(5));
-        world.isolate(old);
+pub fn a_replaced_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
+    for level in harness.fresh_levels() {
+        let mut cluster = harness.running_with(0, vouch_for_clocks);
+        let old = cluster.await_leader();
+        cluster.run_for(Duration::from_secs(5));
+        cluster.isolate(old);
         let mut answered = None;
         for round in 0..100 {
-            let token = world.read_with(old, level);
-            for id in others(&world, old) {
-                world.propose(id, &format!("{round}"));
+            let token = cluster.read_with(old, level);
+            for id in others(&cluster, old) {
+                cluster.propose(id, &format!("{round}"));
             }
-            world.run_for(Duration::from_millis(50));
-            answered = world.answer(old, token).cloned();
-            world.assert_sound();
+            cluster.run_for(Duration::from_millis(50));
+            answered = cluster.answer(old, token).cloned();
+            cluster.assert_safe();
         }
         assert!(!matches!(answered, Some(Event::ReadReady { .. })), "{level:?}: there is another leader");
-        assert!(world.committed_last().is_some_and(|last| last.0 > 50), "the others went on");
+        assert!(cluster.committed_last().is_some_and(|last| last.0 > 50), "the others went on");
     }
 }
 
 /// Its process stood still, and it does not know for how long: nobody has told it anything, and no time-out has rung.
-pub fn a_leader_that_was_suspended_serves_no_old_reads<P: Consensus>(lab: &Lab<P>) {
-    for level in lab.fresh_levels() {
-        let mut world = lab.led_with(0, vouch_for_clocks);
-        let old = world.await_leader();
-        world.run_for(Duration::from_secs(5));
-        world.isolate(old);
-        world.machine(old).is_suspended = true;
-        world.commit("meanwhile");
-        world.machine(old).is_suspended = false;
-        let token = world.read_with(old, level);
-        assert!(!matches!(world.answer(old, token), Some(Event::ReadReady { .. })), "{level:?}");
-        world.heal();
-        world.read_within_timeout(old, level);
-        world.assert_sound();
+pub fn a_leader_that_was_suspended_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
+    for level in harness.fresh_levels() {
+        let mut cluster = harness.running_with(0, vouch_for_clocks);
+        let old = cluster.await_leader();
+        cluster.run_for(Duration::from_secs(5));
+        cluster.isolate(old);
+        cluster.node(old).is_suspended = true;
+        cluster.commit("meanwhile");
+        cluster.node(old).is_suspended = false;
+        let token = cluster.read_with(old, level);
+        assert!(!matches!(cluster.answer(old, token), Some(Event::ReadReady { .. })), "{level:?}");
+        cluster.heal();
+        cluster.read_within_timeout(old, level);
+        cluster.assert_safe();
     }
 }
 
 /// It may not know yet what is committed; whoever asks it at once must wait until it does.
-pub fn a_new_leader_serves_no_old_reads<P: Consensus>(lab: &Lab<P>) {
-    for level in lab.fresh_levels() {
-        let mut world = lab.led_with(0, vouch_for_clocks);
+pub fn a_new_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
+    for level in harness.fresh_levels() {
+        let mut cluster = harness.running_with(0, vouch_for_clocks);
         for round in 0..5 {
-            let old = world.await_leader();
+            let old = cluster.await_leader();
             // All have it, and only the old leader knows that it is committed.
-            world.propose(old, &format!("{round}"));
-            while !world.has(old, &format!("{round}"))
-                && let Some(next) = world.bag.pop_front()
+            cluster.propose(old, &format!("{round}"));
+            while !cluster.has(old, &format!("{round}"))
+                && let Some(next) = cluster.in_flight.pop_front()
             {
-                world.deliver(next);
+                cluster.deliver(next);
             }
-            world.bag.clear();
-            world.crash(old);
+            cluster.in_flight.clear();
+            cluster.crash(old);
             for _ in 0..80 {
-                for id in others(&world, old) {
-                    world.read_with(id, level);
+                for id in others(&cluster, old) {
+                    cluster.read_with(id, level);
                 }
-                world.run_for(Duration::from_millis(50));
+                cluster.run_for(Duration::from_millis(50));
             }
-            world.restart(old);
-            world.assert_sound();
+            cluster.restart(old);
+            cluster.assert_safe();
         }
     }
 }
 
 /// Whoever gets no answer asks again, and an answer that comes late serves no later question.
-pub fn reads_survive_the_loss_of_messages<P: Consensus>(lab: &Lab<P>) {
-    for level in lab.fresh_levels() {
-        let mut world = lab.led_with(0, vouch_for_clocks);
+pub fn reads_survive_the_loss_of_messages<P: Consensus>(harness: &Harness<P>) {
+    for level in harness.fresh_levels() {
+        let mut cluster = harness.running_with(0, vouch_for_clocks);
         for round in 0..10 {
-            ask_all(&mut world, level);
-            let late = std::mem::take(&mut world.bag);
-            world.commit(&format!("{round}"));
-            ask_all(&mut world, level);
-            world.bag.clear();
-            late.into_iter().for_each(|it| world.deliver(it));
-            for id in 1..=lab.replicas(1) {
-                world.read_within_timeout(id, level);
+            ask_all(&mut cluster, level);
+            let late = std::mem::take(&mut cluster.in_flight);
+            cluster.commit(&format!("{round}"));
+            ask_all(&mut cluster, level);
+            cluster.in_flight.clear();
+            late.into_iter().for_each(|it| cluster.deliver(it));
+            for id in 1..=harness.replicas(1) {
+                cluster.read_within_timeout(id, level);
             }
         }
-        world.assert_sound();
+        cluster.assert_safe();
     }
 }
 
-fn ask_all<P: Consensus>(world: &mut World<P>, level: ReadLevel) {
-    for id in world.up().collect::<Vec<_>>() {
-        world.read_with(id, level);
+fn ask_all<P: Consensus>(cluster: &mut Cluster<P>, level: ReadLevel) {
+    for id in cluster.up().collect::<Vec<_>>() {
+        cluster.read_with(id, level);
     }
 }
 
 /// What a replica happens to have is there for the asking.
-pub fn local_reads_ask_nobody<P: Consensus>(lab: &Lab<P>) {
-    let mut world = lab.led();
-    for id in 1..=lab.replicas(1) {
-        world.isolate(id);
-        let token = world.read_with(id, ReadLevel::Local);
-        let at = world.status(id).applied;
-        assert_eq!(world.answer(id, token), Some(&Event::ReadReady { token, at }));
+pub fn local_reads_need_no_peer<P: Consensus>(harness: &Harness<P>) {
+    let mut cluster = harness.running();
+    for id in 1..=harness.replicas(1) {
+        cluster.isolate(id);
+        let token = cluster.read_with(id, ReadLevel::Local);
+        let at = cluster.status(id).applied;
+        assert_eq!(cluster.answer(id, token), Some(&Event::ReadReady { token, at }));
     }
 }
 

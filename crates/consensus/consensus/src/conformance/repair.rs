@@ -2,58 +2,58 @@
 
 use std::time::Duration;
 
-use super::{Lab, World, elections::others};
+use super::{Cluster, Harness, elections::others};
 use crate::{Consensus, Role};
 
 /// Whatever is damaged: an early record, several, the last.
-pub fn a_damaged_replica_is_repaired<P: Consensus>(lab: &Lab<P>) {
+pub fn a_damaged_replica_is_repaired<P: Consensus>(harness: &Harness<P>) {
     for damaged in [&[2_u64][..], &[5, 9], &[0]] {
-        let mut world = lab.led_with(0, |config| config.checkpoint_entries = 20);
-        (0..10).for_each(|number| world.commit(&format!("{number}")));
-        world.await_agreement();
-        let leader = world.await_leader();
-        let id = world.follower();
-        world.crash(id);
-        let last = world.machine(id).disk.last().0;
-        damaged.iter().for_each(|slot| world.machine(id).disk.damage(if *slot == 0 { last } else { *slot }));
-        world.restart(id);
+        let mut cluster = harness.running_with(0, |config| config.checkpoint_entries = 20);
+        (0..10).for_each(|number| cluster.commit(&format!("{number}")));
+        cluster.await_agreement();
+        let leader = cluster.await_leader();
+        let id = cluster.follower();
+        cluster.crash(id);
+        let last = cluster.node(id).disk.last().0;
+        damaged.iter().for_each(|slot| cluster.node(id).disk.damage(if *slot == 0 { last } else { *slot }));
+        cluster.restart(id);
         // Some need the group to go on, so that there is something later to agree upon.
-        let is_recovering = |world: &World<P>| world.role(id) == Role::Recovering;
+        let is_recovering = |cluster: &Cluster<P>| cluster.role(id) == Role::Recovering;
         for number in 0..100 {
-            if !world.until_within(Duration::from_millis(500), |world| !is_recovering(world)) {
-                world.commit(&format!("meanwhile {number}"));
+            if !cluster.until_within(Duration::from_millis(500), |cluster| !is_recovering(cluster)) {
+                cluster.commit(&format!("meanwhile {number}"));
             }
         }
-        assert!(!is_recovering(&world), "slots {damaged:?}\n{}", world.portrait());
-        world.await_agreement();
-        assert!(!world.machine(id).disk.is_damaged());
+        assert!(!is_recovering(&cluster), "slots {damaged:?}\n{}", cluster.describe());
+        cluster.await_agreement();
+        assert!(!cluster.node(id).disk.is_damaged());
         // And is as good as any other.
-        world.crash(leader);
-        world.commit("after");
-        assert!(world.has(id, "before") && world.has(id, "after"));
+        cluster.crash(leader);
+        cluster.commit("after");
+        assert!(cluster.has(id, "before") && cluster.has(id, "after"));
     }
 }
 
 /// It was one of the quorum that held a command. Without it, and without the others who did, nobody may decide anything
 /// else in its place.
-pub fn a_damaged_replica_does_not_count<P: Consensus>(lab: &Lab<P>) {
-    let mut world = lab.led();
-    let leader = world.await_leader();
-    let (id, lagging) = (world.follower(), others(&world, leader).last().expect("a third replica"));
-    world.isolate(lagging);
-    let before = world.machine(id).disk.last().0;
-    world.commit("acknowledged");
-    world.run_for(Duration::from_millis(500));
-    world.crash(leader);
-    world.crash(id);
-    let last = world.machine(id).disk.last().0;
-    (before + 1..=last).for_each(|slot| world.machine(id).disk.damage(slot));
-    world.heal();
-    world.restart(id);
-    assert!(!world.try_commit("instead", Duration::from_secs(20)));
-    assert_eq!(world.role(id), Role::Recovering);
-    world.restart(leader);
-    world.await_leader();
-    world.await_agreement();
-    assert!(world.up().all(|id| world.has(id, "acknowledged")));
+pub fn a_damaged_replica_does_not_count<P: Consensus>(harness: &Harness<P>) {
+    let mut cluster = harness.running();
+    let leader = cluster.await_leader();
+    let (id, lagging) = (cluster.follower(), others(&cluster, leader).last().expect("a third replica"));
+    cluster.isolate(lagging);
+    let before = cluster.node(id).disk.last().0;
+    cluster.commit("acknowledged");
+    cluster.run_for(Duration::from_millis(500));
+    cluster.crash(leader);
+    cluster.crash(id);
+    let last = cluster.node(id).disk.last().0;
+    (before + 1..=last).for_each(|slot| cluster.node(id).disk.damage(slot));
+    cluster.heal();
+    cluster.restart(id);
+    assert!(!cluster.try_commit("instead", Duration::from_secs(20)));
+    assert_eq!(cluster.role(id), Role::Recovering);
+    cluster.restart(leader);
+    cluster.await_leader();
+    cluster.await_agreement();
+    assert!(cluster.up().all(|id| cluster.has(id, "acknowledged")));
 }

@@ -21,36 +21,36 @@ use super::stage::{Stage, elect, stage};
 const TIMEOUTS_MAX: u32 = 6;
 
 /// Leaves five nodes connected through node 1 only.
-fn star(world: &mut Stage) {
-    world.heal();
+fn star(cluster: &mut Stage) {
+    cluster.heal();
     for a in 2..=5 {
-        (a + 1..=5).for_each(|b| world.cut(a, b));
+        (a + 1..=5).for_each(|b| cluster.cut(a, b));
     }
 }
 
 /// Claims that commands are committed again soon, and by node 1.
 #[track_caller]
-fn assert_goes_on(world: &mut Stage) {
+fn assert_goes_on(cluster: &mut Stage) {
     let limit = Duration::from_secs(1) * TIMEOUTS_MAX;
-    assert!(world.until_within(limit, |world| world.leader() == Some(1)), "{}", world.portrait());
-    assert!(world.try_commit("after", Duration::from_secs(1)), "{}", world.portrait());
-    let epoch = world.status(1).epoch;
-    world.run_for(Duration::from_secs(30));
-    assert_eq!((world.leader(), world.status(1).epoch), (Some(1), epoch), "and it stays");
-    world.assert_sound();
+    assert!(cluster.until_within(limit, |cluster| cluster.leader() == Some(1)), "{}", cluster.describe());
+    assert!(cluster.try_commit("after", Duration::from_secs(1)), "{}", cluster.describe());
+    let epoch = cluster.status(1).epoch;
+    cluster.run_for(Duration::from_secs(30));
+    assert_eq!((cluster.leader(), cluster.status(1).epoch), (Some(1), epoch), "and it stays");
+    cluster.assert_safe();
 }
 
 /// The leader lost its quorum but not the only node that has one: that one hears a leader, and must be freed of it.
 #[test]
 fn a_leader_without_a_quorum_makes_room_for_the_hub() {
     for delay in 0..40 {
-        let mut world = stage(5, |_| {});
-        elect(&mut world, 5);
-        world.commit("before");
-        world.run_for(Duration::from_millis(50 * delay));
-        star(&mut world);
-        assert_goes_on(&mut world);
-        assert!(world.has(1, "before"));
+        let mut cluster = stage(5, |_| {});
+        elect(&mut cluster, 5);
+        cluster.commit("before");
+        cluster.run_for(Duration::from_millis(50 * delay));
+        star(&mut cluster);
+        assert_goes_on(&mut cluster);
+        assert!(cluster.has(1, "before"));
     }
 }
 
@@ -59,30 +59,30 @@ fn a_leader_without_a_quorum_makes_room_for_the_hub() {
 #[test]
 fn the_hub_leads_although_it_lags() {
     for delay in 0..40 {
-        let mut world = stage(5, |_| {});
-        elect(&mut world, 5);
-        world.isolate(1);
-        (0..50).for_each(|number| world.commit(&format!("{number}")));
-        world.run_for(Duration::from_millis(50 * delay));
-        star(&mut world);
-        world.crash(5);
-        assert_goes_on(&mut world);
-        assert_eq!(world.applied(1).len(), 51);
+        let mut cluster = stage(5, |_| {});
+        elect(&mut cluster, 5);
+        cluster.isolate(1);
+        (0..50).for_each(|number| cluster.commit(&format!("{number}")));
+        cluster.run_for(Duration::from_millis(50 * delay));
+        star(&mut cluster);
+        cluster.crash(5);
+        assert_goes_on(&mut cluster);
+        assert_eq!(cluster.applied(1).len(), 51);
     }
 }
 
 /// Whoever does not hear the leader asks in vain, as long as the others do: no leader is replaced without need.
 #[test]
 fn a_chain_keeps_its_leader() {
-    let mut world = stage(3, |_| {});
-    elect(&mut world, 1);
-    world.cut(1, 3);
-    let epoch = world.status(1).epoch;
+    let mut cluster = stage(3, |_| {});
+    elect(&mut cluster, 1);
+    cluster.cut(1, 3);
+    let epoch = cluster.status(1).epoch;
     for round in 0..20 {
-        world.run_for(Duration::from_secs(1));
-        assert!(world.try_commit(&format!("{round}"), Duration::from_secs(1)));
+        cluster.run_for(Duration::from_secs(1));
+        assert!(cluster.try_commit(&format!("{round}"), Duration::from_secs(1)));
     }
-    assert_eq!((world.leader(), world.status(1).epoch), (Some(1), epoch));
-    world.heal();
-    world.await_agreement();
+    assert_eq!((cluster.leader(), cluster.status(1).epoch), (Some(1), epoch));
+    cluster.heal();
+    cluster.await_agreement();
 }

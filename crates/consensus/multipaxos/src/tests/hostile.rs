@@ -12,41 +12,41 @@ use crate::Message;
 /// R1: not even the ballot that nobody proposes, which every replica begins with.
 #[test]
 fn nobody_leads_in_a_ballot_that_names_another() {
-    let mut world = stage(3, |_| {});
-    world.bag.clear();
+    let mut cluster = stage(3, |_| {});
+    cluster.in_flight.clear();
     for (from, epoch) in [(3, Epoch::default()), (0, Epoch::default()), (3, ballot(9, 2))] {
         let (prev, start, commit) = (Slot(5), Slot(5), Slot::ZERO);
         let (incarnation, prev_epoch, entries) = (3, epoch, vec![value("a", epoch)]);
         let append = Common::Append { epoch, incarnation, prev, prev_epoch, start, commit, entries };
-        world.deliver(Envelope { from: n(from), to: n(1), message: append.into() });
-        assert!(world.machine(1).core.window.is_empty());
+        cluster.deliver(Envelope { from: n(from), to: n(1), message: append.into() });
+        assert!(cluster.node(1).core.window.is_empty());
     }
-    world.assert_sound();
+    cluster.assert_safe();
 }
 
 /// R8: the second value cannot have been known to be chosen. It may have been accepted, and is not forgotten.
 #[test]
 fn values_in_decreasing_ballots_are_not_taken_for_chosen() {
-    let mut world = stage(3, |_| {});
-    give(&mut world, 1, ballot(7, 1), &[Some((ballot(5, 1), "a")), Some((ballot(3, 1), "b"))]);
-    world.crash(1);
-    let SlotState::Ok(meta) = &mut world.machine(1).disk.meta else { panic!("a whole disk") };
+    let mut cluster = stage(3, |_| {});
+    give(&mut cluster, 1, ballot(7, 1), &[Some((ballot(5, 1), "a")), Some((ballot(3, 1), "b"))]);
+    cluster.crash(1);
+    let SlotState::Ok(meta) = &mut cluster.node(1).disk.meta else { panic!("a whole disk") };
     meta.chosen = Slot(2);
-    world.restart(1);
-    let paxos = &world.machine(1).core;
+    cluster.restart(1);
+    let paxos = &cluster.node(1).core;
     assert_eq!((paxos.commit, paxos.window.keys().copied().collect()), (Slot(1), vec![Slot(2)]));
-    world.assert_sound();
+    cluster.assert_safe();
 }
 
 /// Seed 957: what was chosen in old ballots lies above the place where a later one begins, and proves nothing against it.
 #[test]
 fn a_checkpoint_is_taken_wherever_the_ballot_begins() {
-    let mut world = stage(3, |_| {});
-    give(&mut world, 3, ballot(5, 1), &[Some((ballot(5, 1), "a")), Some((ballot(5, 1), "b"))]);
-    world.crash(3);
-    let SlotState::Ok(meta) = &mut world.machine(3).disk.meta else { panic!("a whole disk") };
+    let mut cluster = stage(3, |_| {});
+    give(&mut cluster, 3, ballot(5, 1), &[Some((ballot(5, 1), "a")), Some((ballot(5, 1), "b"))]);
+    cluster.crash(3);
+    let SlotState::Ok(meta) = &mut cluster.node(3).disk.meta else { panic!("a whole disk") };
     meta.chosen = Slot(2);
-    world.restart(3);
+    cluster.restart(3);
     let chunk = Common::Chunk {
         epoch: ballot(9, 1),
         incarnation: 1,
@@ -58,7 +58,7 @@ fn a_checkpoint_is_taken_wherever_the_ballot_begins() {
         chunk: Bytes::new(),
         last: false,
     };
-    world.deliver(Envelope { from: n(1), to: n(3), message: chunk.into() });
+    cluster.deliver(Envelope { from: n(1), to: n(3), message: chunk.into() });
     let acks = |it: &Envelope<_>| matches!(it.message, Message::Common(Common::ChunkAck { next: 1, .. }));
-    assert!(world.bag.iter().any(acks), "{:?}", world.bag);
+    assert!(cluster.in_flight.iter().any(acks), "{:?}", cluster.in_flight);
 }

@@ -21,7 +21,7 @@ fn all_agree_while_members_come_and_go() {
 }
 
 fn run(seed: u64) -> Result<(), String> {
-    let mut world = Stage::with_spares(3, NODES - 3, |config| {
+    let mut cluster = Stage::with_spares(3, NODES - 3, |config| {
         config.append_bytes_max = 150;
         if seed.is_multiple_of(3) {
             config.checkpoint_entries = 10;
@@ -29,58 +29,60 @@ fn run(seed: u64) -> Result<(), String> {
             config.cache_bytes_max = 300;
         }
     });
-    world.witness = Some(durable_first);
+    cluster.message_check = Some(durable_first);
     let mut rng = Rng::new(seed);
     for round in 0..ROUNDS {
         let pause = if rng.chance_ppm(20_000) { 1500 } else { 10 };
-        world.now = world.now + Duration::from_millis(rng.below(pause));
-        gust(&mut world, &mut rng, round);
-        if let Some(broken) = &world.judge.violation {
-            return Err(format!("seed {seed}, round {round}: {broken}\n{}", world.portrait()));
+        cluster.now = cluster.now + Duration::from_millis(rng.below(pause));
+        gust(&mut cluster, &mut rng, round);
+        if let Some(broken) = &cluster.checker.violation {
+            return Err(format!("seed {seed}, round {round}: {broken}\n{}", cluster.describe()));
         }
     }
-    world.heal();
+    cluster.heal();
     for node in 1..=NODES {
-        world.machine(node).disk_is_fast = true;
-        world.sync(node);
-        if !world.machines[&NodeId(node)].is_up {
-            world.restart(node);
+        cluster.node(node).auto_sync = true;
+        cluster.sync(node);
+        if !cluster.nodes[&NodeId(node)].is_up {
+            cluster.restart(node);
         }
     }
-    let goes_on = world.try_commit("after", Duration::from_secs(60));
-    let broken = world.judge.violation.clone().or((!goes_on).then(|| "nothing moves".to_owned()));
-    broken.map_or(Ok(()), |broken| Err(format!("seed {seed}, afterwards: {broken}\n{}", world.portrait())))
+    let goes_on = cluster.try_commit("after", Duration::from_secs(60));
+    let broken = cluster.checker.violation.clone().or((!goes_on).then(|| "nothing moves".to_owned()));
+    broken.map_or(Ok(()), |broken| Err(format!("seed {seed}, afterwards: {broken}\n{}", cluster.describe())))
 }
 
-fn gust(world: &mut Stage, rng: &mut Rng, round: u64) {
+fn gust(cluster: &mut Stage, rng: &mut Rng, round: u64) {
     let node = rng.between(1, NODES);
     match rng.below(100) {
         0..65 => {
             for _ in 0..rng.between(1, 4) {
-                let Some(envelope) = world.pick_message(rng) else { return };
+                let Some(envelope) = cluster.pick_message(rng) else { return };
                 if !rng.chance_ppm(80_000) {
-                    world.deliver(envelope);
+                    cluster.deliver(envelope);
                 }
             }
         }
-        65..78 => _ = world.propose(node, &format!("{round}")),
-        78..81 => _ = world.read_with(node, consensus::ReadLevel::ReadIndex),
-        81..86 => world.sync(node),
-        86 => world.machine(node).disk_is_fast = rng.chance_ppm(600_000),
-        87 if world.machines[&NodeId(node)].is_up => world.crash(node),
-        87 | 88 => _ = (!world.machines[&NodeId(node)].is_up).then(|| world.restart(node)),
-        89 => world.heal(),
-        90 => world.cut(node, rng.between(1, NODES)),
-        91 if rng.chance_ppm(300_000) => world.isolate(node),
-        92 | 93 => change(world, rng, node),
-        _ => world.step(node, Input::Timer),
+        65..78 => _ = cluster.propose(node, &format!("{round}")),
+        78..81 => _ = cluster.read_with(node, consensus::ReadLevel::ReadIndex),
+        81..86 => cluster.sync(node),
+        86 => cluster.node(node).auto_sync = rng.chance_ppm(600_000),
+        87 if cluster.nodes[&NodeId(node)].is_up => cluster.crash(node),
+        87 | 88 => _ = (!cluster.nodes[&NodeId(node)].is_up).then(|| cluster.restart(node)),
+        89 => cluster.heal(),
+        90 => cluster.cut(node, rng.between(1, NODES)),
+        91 if rng.chance_ppm(300_000) => cluster.isolate(node),
+        92 | 93 => change(cluster, rng, node),
+        _ => cluster.step(node, Input::Timer),
     }
 }
 
 /// An operator asks whoever leads to add, to promote or to remove somebody, or several at once.
-fn change(world: &mut Stage, rng: &mut Rng, node: u64) {
-    let Some(leader) = world.leader().filter(|leader| world.role(*leader) == Role::Leader) else { return };
-    let membership = world.status(leader).membership;
+fn change(cluster: &mut Stage, rng: &mut Rng, node: u64) {
+    let Some(leader) = cluster.leader().filter(|leader| cluster.role(*leader) == Role::Leader) else {
+        return;
+    };
+    let membership = cluster.status(leader).membership;
     let one = |node: u64| match membership.standing(NodeId(node)) {
         None => Change::AddLearner { node: NodeId(node), context: bytes::Bytes::new() },
         Some(consensus::Standing::Voter) => Change::Remove { node: NodeId(node) },
@@ -89,5 +91,5 @@ fn change(world: &mut Stage, rng: &mut Rng, node: u64) {
     let other = rng.between(1, NODES);
     let changes =
         if other == node || rng.chance_ppm(400_000) { vec![one(node)] } else { vec![one(node), one(other)] };
-    world.reconfigure(leader, &changes);
+    cluster.reconfigure(leader, &changes);
 }

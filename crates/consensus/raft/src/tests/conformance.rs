@@ -17,7 +17,7 @@ fn what_is_offered_and_not_declared_is_noticed() {
 #[test]
 fn claims_fail_where_bugs_are_planted() {
     use consensus::conformance::{
-        Check, elections::*, founding::*, hostility::*, leases::*, membership::*, notices, reads::*,
+        Check, bad_messages::*, bootstrap::*, catches, elections::*, leases::*, membership::*, reads::*,
         repair::*, replication::*, restarts::*,
     };
 
@@ -26,27 +26,27 @@ fn claims_fail_where_bugs_are_planted() {
     use crate::Planted::*;
     use crate::Raft;
     let proofs: &[(types::Bug, Check<Raft>)] = &[
-        (LeadsUnheard.id(), a_leader_that_hears_nobody_is_replaced),
+        (LeadsUnheard.id(), a_leader_that_cannot_receive_is_replaced),
         (FollowsWhoeverStands.id(), a_follower_that_was_cut_off_does_not_disturb),
-        (VotesEarly.id(), whoever_crashes_keeps_its_word),
+        (VotesEarly.id(), votes_survive_crashes),
         (CountsUnsynced.id(), nothing_is_applied_before_a_quorum_holds_it_durably),
-        (LoneNeverStands.id(), a_group_of_one_needs_nobody),
+        (LoneNeverStands.id(), a_single_replica_commits_alone),
         (ReadsWithoutRound.id(), a_leader_that_was_suspended_serves_no_old_reads),
         (TrustsClocks.id(), a_lease_is_over_before_another_leads),
         (ForgetsPromise.id(), a_restart_does_not_end_a_lease_early),
         (KeepsLeaseOnTransfer.id(), a_lease_ends_when_leadership_is_handed_over),
         (AcksBeforeDurable.id(), nothing_acknowledged_is_lost_with_slow_disks),
         (DamageIsTruncation.id(), a_damaged_replica_does_not_count),
-        (CountsAnyDisk.id(), whoever_lost_its_disk_does_not_count),
-        (FoundsByMajority.id(), a_group_is_founded_by_everybody),
+        (CountsAnyDisk.id(), a_wiped_replica_does_not_count),
+        (FoundsByMajority.id(), bootstrap_needs_every_initial_member),
         (CountsNewAlone.id(), several_members_are_replaced_in_one_step),
         (CountsOldAlone.id(), old_members_do_not_decide_for_new_ones),
-        (KeepsTruncatedMembership.id(), a_change_that_was_not_committed_is_taken_back),
+        (KeepsTruncatedMembership.id(), an_uncommitted_change_is_rolled_back),
         (ForgetsCheckpointMembership.id(), a_lagging_member_learns_of_changes_by_checkpoint),
         (OldAppendTruncates.id(), old_messages_change_nothing),
     ];
     for (bug, claim) in proofs {
-        assert!(notices(*claim, *bug), "{bug:?} went unnoticed");
+        assert!(catches(*claim, *bug), "{bug:?} went unnoticed");
     }
 }
 
@@ -54,7 +54,7 @@ fn claims_fail_where_bugs_are_planted() {
 #[cfg(feature = "planted")]
 #[test]
 fn bugs_are_caught_in_the_weather() {
-    use consensus::conformance::{Lab, weather};
+    use consensus::conformance::{Harness, random_faults};
     use leader_log::Planted::*;
 
     use crate::Planted::PreVoteHidesTerm;
@@ -69,7 +69,7 @@ fn bugs_are_caught_in_the_weather() {
         DamageIsTruncation.id(),
     ];
     for bug in bugs {
-        let lab = Lab::<crate::Raft>::planted(bug);
-        assert!((0..1_000).any(|seed| weather::run(&lab, seed).is_err()), "{bug:?} went unnoticed");
+        let harness = Harness::<crate::Raft>::planted(bug);
+        assert!((0..1_000).any(|seed| random_faults::run(&harness, seed).is_err()), "{bug:?} went unnoticed");
     }
 }

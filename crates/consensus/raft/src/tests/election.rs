@@ -6,68 +6,68 @@ use std::time::Duration;
 use consensus::{Consensus, Input, Protocol, Role};
 use types::{Epoch, Slot, Time};
 
-use super::stage::World;
+use super::stage::Cluster;
 use super::stage::n;
 use crate::Message;
 
-fn term(world: &World, id: u64) -> u64 {
-    world.raft(id).status().epoch.number
+fn term(cluster: &Cluster, id: u64) -> u64 {
+    cluster.raft(id).status().epoch.number
 }
 
 #[test]
 fn one_node_leads_itself_at_once_and_then_sleeps() {
-    let mut world = World::new(1);
-    assert_eq!(world.raft(1).deadline(), Some(world.now));
-    world.timer(1);
-    assert_eq!(world.role(1), Role::Leader);
-    assert_eq!(world.raft(1).deadline(), None);
-    assert!(world.bag.is_empty());
+    let mut cluster = Cluster::new(1);
+    assert_eq!(cluster.raft(1).deadline(), Some(cluster.now));
+    cluster.timer(1);
+    assert_eq!(cluster.role(1), Role::Leader);
+    assert_eq!(cluster.raft(1).deadline(), None);
+    assert!(cluster.in_flight.is_empty());
 }
 
 /// Dissertation §4.2.3: even a real candidate is ignored while a leader lives.
 #[test]
 fn a_follower_that_hears_its_leader_ignores_candidates() {
-    let mut world = World::new(3);
-    world.elect(1);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
     let (incarnation, last, last_term) = (3, Slot(99), 8);
     let vote = Message::RequestVote { term: 9, pre: false, told: false, incarnation, last, last_term };
     for node in [1, 2] {
-        world.step(node, Input::Recv { from: n(3), message: vote.clone() });
-        assert_eq!(term(&world, node), 1);
+        cluster.step(node, Input::Recv { from: n(3), message: vote.clone() });
+        assert_eq!(term(&cluster, node), 1);
     }
-    world.isolate(2);
-    world.now = world.now + Duration::from_secs(1);
-    world.step(2, Input::Recv { from: n(3), message: vote });
-    assert_eq!(term(&world, 2), 9, "an election timeout later it listens");
+    cluster.isolate(2);
+    cluster.now = cluster.now + Duration::from_secs(1);
+    cluster.step(2, Input::Recv { from: n(3), message: vote });
+    assert_eq!(term(&cluster, 2), 9, "an election timeout later it listens");
 }
 
 /// Dissertation §6.2: clients of a leader that is cut off must not wait for ever.
 #[test]
 fn a_leader_without_a_quorum_steps_down_within_an_election_timeout() {
-    let mut world = World::new(5);
-    world.elect(1);
-    world.crash(2);
-    world.crash(3);
-    world.run_for(Duration::from_secs(5));
-    assert_eq!(world.leader(), Some(1), "three of five are enough");
-    world.crash(4);
-    world.run_for(Duration::from_millis(1000));
-    assert_eq!(world.role(1), Role::Follower);
-    world.assert_sound();
+    let mut cluster = Cluster::new(5);
+    cluster.elect(1);
+    cluster.crash(2);
+    cluster.crash(3);
+    cluster.run_for(Duration::from_secs(5));
+    assert_eq!(cluster.leader(), Some(1), "three of five are enough");
+    cluster.crash(4);
+    cluster.run_for(Duration::from_millis(1000));
+    assert_eq!(cluster.role(1), Role::Follower);
+    cluster.assert_safe();
 }
 
 /// hashicorp/raft #605: the followers still remember the leader that has just restarted.
 #[test]
 fn a_leader_that_restarts_may_be_elected_again_at_once() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.crash(1);
-    world.restart(1);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.crash(1);
+    cluster.restart(1);
     // Its own wait is over before its followers have given it up.
-    let deadline = world.raft(1).deadline().expect("it waits");
-    let step = |world: &mut World, node| world.step(node, Input::Timer);
+    let deadline = cluster.raft(1).deadline().expect("it waits");
+    let step = |cluster: &mut Cluster, node| cluster.step(node, Input::Timer);
     for node in [2, 3] {
-        world.now = world.now + Duration::from_millis(1);
+        cluster.now = cluster.now + Duration::from_millis(1);
         let (verified, round) = (Slot(0), 0);
         let (term, incarnation) = (1, 1);
         let alive = Message::Common(Common::Heartbeat {
@@ -78,47 +78,48 @@ fn a_leader_that_restarts_may_be_elected_again_at_once() {
             sent: Time(0),
             rest: false,
         });
-        world.step(node, Input::Recv { from: n(1), message: alive });
+        cluster.step(node, Input::Recv { from: n(1), message: alive });
     }
-    world.now = world.now.max(deadline);
-    step(&mut world, 1);
-    world.deliver_all();
-    assert_eq!(world.leader(), Some(1));
+    cluster.now = cluster.now.max(deadline);
+    step(&mut cluster, 1);
+    cluster.deliver_all();
+    assert_eq!(cluster.leader(), Some(1));
 }
 
 #[test]
 fn a_shorter_or_older_log_does_not_win() {
     for (other, wins) in [(&[1, 1][..], true), (&[1][..], true), (&[1, 1, 1][..], false), (&[2][..], false)] {
-        let mut world = World::new(3);
-        world.give_logs(&[&[1, 1], other, other], 2);
-        world.elect(1);
-        assert_eq!(world.leader() == Some(1), wins, "against {other:?}");
-        world.assert_sound();
+        let mut cluster = Cluster::new(3);
+        cluster.give_logs(&[&[1, 1], other, other], 2);
+        cluster.elect(1);
+        assert_eq!(cluster.leader() == Some(1), wins, "against {other:?}");
+        cluster.assert_safe();
     }
 }
 
 #[test]
 fn nothing_that_reveals_a_vote_leaves_before_it_is_durable() {
-    let mut world = World::new(3);
+    let mut cluster = Cluster::new(3);
     for node in 1..=3 {
-        world.machine(node).disk_is_fast = false;
+        cluster.node(node).auto_sync = false;
     }
-    world.time_out(1);
-    world.deliver_all();
-    assert_eq!(world.role(1), Role::Candidate, "everybody would vote for it");
-    assert!(world.bag.is_empty(), "but its own vote is not durable");
-    world.sync(1);
-    world.deliver_all();
-    assert_eq!(world.role(1), Role::Candidate, "and then theirs are not");
-    world.sync(2);
-    world.deliver_all();
-    assert_eq!(world.role(1), Role::Leader);
+    cluster.time_out(1);
+    cluster.deliver_all();
+    assert_eq!(cluster.role(1), Role::Candidate, "everybody would vote for it");
+    assert!(cluster.in_flight.is_empty(), "but its own vote is not durable");
+    cluster.sync(1);
+    cluster.deliver_all();
+    assert_eq!(cluster.role(1), Role::Candidate, "and then theirs are not");
+    cluster.sync(2);
+    cluster.deliver_all();
+    assert_eq!(cluster.role(1), Role::Leader);
 }
 
 #[test]
 fn waits_are_drawn_from_the_seed_between_one_and_two_timeouts() {
-    let waits = |world: &World| (1..=5).map(|node| world.raft(node).election_timer.wait).collect::<Vec<_>>();
-    let (first, again) = (World::new(5), World::new(5));
+    let waits =
+        |cluster: &Cluster| (1..=5).map(|node| cluster.raft(node).election_timer.wait).collect::<Vec<_>>();
+    let (first, again) = (Cluster::new(5), Cluster::new(5));
     assert_eq!(waits(&first), waits(&again));
     let range = Duration::from_secs(1)..Duration::from_secs(2);
     assert!(waits(&first).iter().all(|wait| range.contains(wait)), "{:?}", waits(&first));
@@ -128,51 +129,51 @@ fn waits_are_drawn_from_the_seed_between_one_and_two_timeouts() {
 /// A process that ends closes its connections; there is no need to wait for an election timeout then.
 #[test]
 fn a_leader_that_everybody_lost_is_replaced_soon() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.run_for(Duration::from_millis(500));
-    world.crash(1);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.run_for(Duration::from_millis(500));
+    cluster.crash(1);
     for node in [2, 3] {
-        world.step(node, Input::Unreachable { peer: n(1) });
+        cluster.step(node, Input::Unreachable { peer: n(1) });
     }
-    world.run_for(Duration::from_millis(400));
-    assert!(world.leader().is_some());
-    world.assert_sound();
+    cluster.run_for(Duration::from_millis(400));
+    assert!(cluster.leader().is_some());
+    cluster.assert_safe();
 }
 
 #[test]
 fn a_leader_that_only_one_node_lost_stays() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.run_for(Duration::from_millis(500));
-    world.cut(1, 3);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.run_for(Duration::from_millis(500));
+    cluster.cut(1, 3);
     for _ in 0..5 {
-        world.step(3, Input::Unreachable { peer: n(1) });
-        world.run_for(Duration::from_millis(500));
-        assert_eq!((world.leader(), term(&world, 1)), (Some(1), 1));
+        cluster.step(3, Input::Unreachable { peer: n(1) });
+        cluster.run_for(Duration::from_millis(500));
+        assert_eq!((cluster.leader(), term(&cluster, 1)), (Some(1), 1));
     }
-    world.assert_sound();
+    cluster.assert_safe();
 }
 
 /// A long chain of hopeless candidacies must not move anybody's term.
 #[test]
 fn a_minority_never_raises_the_term() {
-    let mut world = World::new(5);
-    world.crash(3);
-    world.crash(4);
-    world.crash(5);
-    world.run_for(Duration::from_secs(60));
-    assert_eq!((term(&world, 1), term(&world, 2)), (0, 0));
+    let mut cluster = Cluster::new(5);
+    cluster.crash(3);
+    cluster.crash(4);
+    cluster.crash(5);
+    cluster.run_for(Duration::from_secs(60));
+    assert_eq!((term(&cluster, 1), term(&cluster, 2)), (0, 0));
 }
 
 #[test]
 fn every_change_of_leadership_is_announced_once() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.isolate(1);
-    world.run_for(Duration::from_secs(5));
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.isolate(1);
+    cluster.run_for(Duration::from_secs(5));
     let announced = |id: u64| {
-        let events = world.machines[&n(id)].events.iter();
+        let events = cluster.nodes[&n(id)].events.iter();
         let leaderships = events.filter_map(|event| match event {
             consensus::Event::Leadership { role, epoch, leader } => Some((*role, *epoch, *leader)),
             _ => None,

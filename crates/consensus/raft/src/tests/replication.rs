@@ -8,7 +8,7 @@ use consensus::{Action, Consensus, Dest, Input, Lane, Out, Protocol, Request, St
 use types::{Now, Rng, Slot, Time, WallTime};
 
 use super::stage::n;
-use super::stage::{World, command, record};
+use super::stage::{Cluster, command, record};
 use crate::{Message, Raft};
 
 /// Figure 7 of the Raft paper: the followers (a) to (f) that a leader of term 8 may meet.
@@ -24,27 +24,27 @@ fn figure_7() {
         ("f", &[1, 1, 1, 2, 2, 2, 3, 3, 3, 3, 3]),
     ];
     for (name, follower) in followers {
-        let mut world = World::new(3);
+        let mut cluster = Cluster::new(3);
         // Node 3 votes; node 2 is the one with the strange log.
-        world.give_logs(&[leader, follower, &[1]], 7);
-        world.cut(1, 2);
-        world.elect(1);
-        assert_eq!(world.leader(), Some(1), "({name})");
-        world.heal();
-        world.run_for(Duration::from_millis(300));
-        assert_eq!(world.terms(2), world.terms(1), "({name})");
-        assert_eq!(world.applied(2), world.applied(1), "({name})");
-        world.assert_sound();
+        cluster.give_logs(&[leader, follower, &[1]], 7);
+        cluster.cut(1, 2);
+        cluster.elect(1);
+        assert_eq!(cluster.leader(), Some(1), "({name})");
+        cluster.heal();
+        cluster.run_for(Duration::from_millis(300));
+        assert_eq!(cluster.terms(2), cluster.terms(1), "({name})");
+        assert_eq!(cluster.applied(2), cluster.applied(1), "({name})");
+        cluster.assert_safe();
     }
 }
 
 /// R8, whatever a peer says.
 #[test]
 fn entries_that_no_leader_has_are_not_appended() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.run_for(Duration::from_millis(300));
-    let (status, terms) = (world.raft(2).status(), world.terms(2));
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.run_for(Duration::from_millis(300));
+    let (status, terms) = (cluster.raft(2).status(), cluster.terms(2));
     assert!(status.committed > Slot::ZERO);
     let message = Message::Common(Common::Append {
         epoch: status.epoch,
@@ -55,18 +55,18 @@ fn entries_that_no_leader_has_are_not_appended() {
         commit: Slot::ZERO,
         entries: vec![record(0); status.last.0 as usize + 1],
     });
-    world.step(2, Input::Recv { from: n(1), message });
-    assert_eq!(world.terms(2), terms);
-    assert_eq!(world.raft(2).check_all_invariants(), Ok(()));
+    cluster.step(2, Input::Recv { from: n(1), message });
+    assert_eq!(cluster.terms(2), terms);
+    assert_eq!(cluster.raft(2).check_all_invariants(), Ok(()));
 }
 
 /// R2, whatever a peer says: one term, one log.
 #[test]
 fn a_leader_that_contradicts_itself_is_not_followed() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.run_for(Duration::from_millis(300));
-    let status = world.raft(2).status();
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.run_for(Duration::from_millis(300));
+    let status = cluster.raft(2).status();
     let (term, last) = (status.epoch.number, status.last);
     for entry_term in [term, term + 1] {
         let entries = vec![record(entry_term)];
@@ -80,75 +80,75 @@ fn a_leader_that_contradicts_itself_is_not_followed() {
             commit: last,
             entries,
         });
-        world.step(2, Input::Recv { from: n(1), message });
+        cluster.step(2, Input::Recv { from: n(1), message });
     }
-    assert_eq!(world.terms(2).last(), Some(&term), "the first word counts");
-    assert_eq!(world.raft(2).check_all_invariants(), Ok(()));
+    assert_eq!(cluster.terms(2).last(), Some(&term), "the first word counts");
+    assert_eq!(cluster.raft(2).check_all_invariants(), Ok(()));
 }
 
 /// Raft §5.3: one rejection a term of disagreement, not one an entry.
 #[test]
 fn logs_meet_within_a_rejection_per_term() {
-    let mut world = World::new(2);
+    let mut cluster = Cluster::new(2);
     let (mine, theirs) =
         ([vec![1; 5], vec![6; 200]].concat(), [vec![1; 5], vec![2; 100], vec![3; 100]].concat());
-    world.give_logs(&[&mine, &theirs], 6);
-    world.elect_silently(1);
+    cluster.give_logs(&[&mine, &theirs], 6);
+    cluster.elect_silently(1);
     let mut rejections = 0;
-    while let Some(next) = world.bag.pop_front() {
+    while let Some(next) = cluster.in_flight.pop_front() {
         rejections += u64::from(matches!(next.message, Message::Common(Common::Rejected { .. })));
-        world.deliver(next);
+        cluster.deliver(next);
     }
-    assert_eq!(world.terms(2), world.terms(1));
+    assert_eq!(cluster.terms(2), cluster.terms(1));
     assert!(rejections <= 3, "{rejections} rejections");
 }
 
 #[test]
 fn a_majority_of_durable_copies_commits_and_nothing_less() {
-    let mut world = World::new(3);
-    world.elect(1);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
     for node in 1..=3 {
-        world.machine(node).disk_is_fast = false;
+        cluster.node(node).auto_sync = false;
     }
-    world.propose(1, "a");
-    world.deliver_all();
-    assert!(world.applied(1).is_empty(), "everybody has it, no disk has it");
-    world.sync(1);
-    world.deliver_all();
-    assert!(world.applied(1).is_empty(), "one disk has it");
-    world.sync(2);
-    world.deliver_all();
-    assert_eq!(world.applied(1), ["a"]);
-    assert!(world.applied(3).is_empty(), "node 3 has heard of the commit, but its own copy is not durable");
-    world.sync(3);
-    assert_eq!(world.applied(3), ["a"]);
-    world.assert_sound();
+    cluster.propose(1, "a");
+    cluster.deliver_all();
+    assert!(cluster.applied(1).is_empty(), "everybody has it, no disk has it");
+    cluster.sync(1);
+    cluster.deliver_all();
+    assert!(cluster.applied(1).is_empty(), "one disk has it");
+    cluster.sync(2);
+    cluster.deliver_all();
+    assert_eq!(cluster.applied(1), ["a"]);
+    assert!(cluster.applied(3).is_empty(), "node 3 has heard of the commit, but its own copy is not durable");
+    cluster.sync(3);
+    assert_eq!(cluster.applied(3), ["a"]);
+    cluster.assert_safe();
 }
 
 /// The leader's own disk may be the slow one.
 #[test]
 fn followers_can_commit_without_the_leaders_disk() {
-    let mut world = World::new(3);
-    world.elect(1);
-    world.machine(1).disk_is_fast = false;
-    world.propose(1, "a");
-    world.deliver_all();
-    assert_eq!(world.applied(2), ["a"]);
-    assert!(world.applied(1).is_empty(), "its state machine must not get ahead of its log");
-    world.sync(1);
-    assert_eq!(world.applied(1), ["a"]);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    cluster.node(1).auto_sync = false;
+    cluster.propose(1, "a");
+    cluster.deliver_all();
+    assert_eq!(cluster.applied(2), ["a"]);
+    assert!(cluster.applied(1).is_empty(), "its state machine must not get ahead of its log");
+    cluster.sync(1);
+    assert_eq!(cluster.applied(1), ["a"]);
 }
 
 /// Followers apply as soon as the leader does; no clock has to move.
 #[test]
 fn a_commit_is_passed_on_at_once() {
-    let mut world = World::new(5);
-    world.elect(1);
-    let before = world.now;
-    world.propose(1, "a");
-    world.deliver_all();
-    assert!((1..=5).all(|node| world.applied(node) == ["a"]));
-    assert_eq!(world.now, before);
+    let mut cluster = Cluster::new(5);
+    cluster.elect(1);
+    let before = cluster.now;
+    cluster.propose(1, "a");
+    cluster.deliver_all();
+    assert!((1..=5).all(|node| cluster.applied(node) == ["a"]));
+    assert_eq!(cluster.now, before);
 }
 
 fn flush(raft: &mut Raft, inputs: Vec<Input<Raft>>, now: Now) -> Vec<Action<Raft>> {
@@ -165,11 +165,11 @@ fn propose(token: u64, text: &str) -> Input<Raft> {
 /// Group commit: whatever arrives between two flushes is one entry, one write and one message for all peers.
 #[test]
 fn one_flush_is_one_entry_one_write_and_one_message() {
-    let mut world = World::new(3);
-    world.elect(1);
-    let now = Now { mono: world.now, wall: WallTime(77) };
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
+    let now = Now { mono: cluster.now, wall: WallTime(77) };
     let proposals = (1..=50).map(|token| propose(token, "x")).collect();
-    let actions = flush(&mut world.machine(1).core, proposals, now);
+    let actions = flush(&mut cluster.node(1).core, proposals, now);
     let [Action::Persist { ops, .. }, Action::Send { to, message, after, lane }] = &actions[..] else {
         panic!("{actions:#?}")
     };
@@ -184,11 +184,11 @@ fn one_flush_is_one_entry_one_write_and_one_message() {
 /// The state machine's time never goes back, whatever the leader's clock does.
 #[test]
 fn time_on_entries_never_decreases() {
-    let mut world = World::new(1);
-    world.timer(1);
+    let mut cluster = Cluster::new(1);
+    cluster.timer(1);
     let mut at = |wall: i64| {
-        let now = Now { mono: world.now, wall: WallTime(wall) };
-        let actions = flush(&mut world.machine(1).core, vec![propose(1, "x")], now);
+        let now = Now { mono: cluster.now, wall: WallTime(wall) };
+        let actions = flush(&mut cluster.node(1).core, vec![propose(1, "x")], now);
         let Action::Persist { ops, .. } = &actions[0] else { panic!("{actions:?}") };
         let StoreOp::Put(_, record) = &ops[0] else { panic!("{ops:?}") };
         record.wall()
@@ -199,41 +199,41 @@ fn time_on_entries_never_decreases() {
 #[test]
 fn windows_bound_what_is_under_way_in_messages_and_in_bytes() {
     for (messages, bytes, expected) in [(3, u64::MAX, 3), (100, 2_000, 2)] {
-        let mut world = World::with(2, |config| {
+        let mut cluster = Cluster::with(2, |config| {
             config.inflight_messages_max = messages;
             config.inflight_bytes_max = bytes;
         });
-        world.elect(1);
+        cluster.elect(1);
         let text = "x".repeat(1_000);
         for _ in 0..20 {
-            world.propose(1, &text);
+            cluster.propose(1, &text);
         }
-        let appends = world
-            .bag
+        let appends = cluster
+            .in_flight
             .iter()
             .filter(|it| matches!(it.message, Message::Common(Common::Append { .. })))
             .count();
         assert_eq!(appends, expected);
-        world.deliver_all();
-        assert_eq!(world.applied(2).len(), 20, "acknowledgements open the window");
-        world.assert_sound();
+        cluster.deliver_all();
+        assert_eq!(cluster.applied(2).len(), 20, "acknowledgements open the window");
+        cluster.assert_safe();
     }
 }
 
 #[test]
 fn answers_to_older_questions_change_nothing() {
-    let mut world = World::new(3);
-    world.elect(1);
+    let mut cluster = Cluster::new(3);
+    cluster.elect(1);
     for text in ["a", "b", "c"] {
-        world.propose(1, text);
-        world.deliver_all();
+        cluster.propose(1, text);
+        cluster.deliver_all();
     }
-    let matched = |world: &World| {
-        let progress = &world.raft(1).leading.as_ref().expect("a leader").progress[&n(2)];
+    let matched = |cluster: &Cluster| {
+        let progress = &cluster.raft(1).leading.as_ref().expect("a leader").progress[&n(2)];
         (progress.matched, progress.next, progress.is_replicating())
     };
-    let before = matched(&world);
-    let (term, by) = (1, world.raft(2).stamp);
+    let before = matched(&cluster);
+    let (term, by) = (1, cluster.raft(2).stamp);
     for message in [
         Message::Common(Common::Rejected {
             epoch: Epoch::of(term),
@@ -245,28 +245,28 @@ fn answers_to_older_questions_change_nothing() {
         Message::Common(Common::Appended { epoch: Epoch::of(term), by, matched: Slot(1) }),
         Message::Common(Common::Appended { epoch: Epoch::of(term), by, matched: Slot(1_000_000) }),
     ] {
-        world.step(1, Input::Recv { from: n(2), message });
-        assert_eq!(matched(&world), before);
+        cluster.step(1, Input::Recv { from: n(2), message });
+        assert_eq!(matched(&cluster), before);
     }
     assert_eq!(before, (Slot(4), Slot(5), true));
 }
 
 /// Contract C9: nothing that a peer says makes a replica panic, loop, or break a promise about its own state.
 #[test]
-fn senseless_messages_are_survived() {
+fn corrupted_messages_are_survived() {
     let mut rng = Rng::new(5);
     for seed in 0..40 {
-        let mut world = World::with(3, |config| config.checkpoint_entries = 3);
-        world.elect(1);
-        world.propose(1, "a");
-        world.deliver_all();
+        let mut cluster = Cluster::with(3, |config| config.checkpoint_entries = 3);
+        cluster.elect(1);
+        cluster.propose(1, "a");
+        cluster.deliver_all();
         for _ in 0..200 {
             let message = senseless(&mut rng);
             let (from, to) = (rng.below(5), rng.between(1, 3));
-            world.step(to, Input::Recv { from: n(from), message });
-            world.bag.truncate(50);
+            cluster.step(to, Input::Recv { from: n(from), message });
+            cluster.in_flight.truncate(50);
         }
-        assert!(world.raft(1).check_all_invariants().is_ok(), "seed {seed}");
+        assert!(cluster.raft(1).check_all_invariants().is_ok(), "seed {seed}");
     }
 }
 

@@ -1,9 +1,9 @@
-//! Raft's part of a world: who stands is chosen, messages are read, and logs are written by hand.
+//! Raft's part of a cluster: who stands is chosen, messages are read, and logs are written by hand.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
-use consensus::conformance::{self, Machine};
+use consensus::conformance::{self, Node};
 use consensus::{Consensus, Entry, EntryKind, Protocol, ReadLevel, Role, Token};
 use leader_log::{Common, Record};
 use types::{Batch, Epoch, NodeId, Slot, SlotState, WallTime, Wire};
@@ -16,41 +16,41 @@ use crate::{Config, Message, Meta, Raft};
 pub type Envelope = conformance::Envelope<Raft>;
 
 /// A cluster of Raft's replicas.
-pub struct World(conformance::World<Raft>);
+pub struct Cluster(conformance::Cluster<Raft>);
 
-impl Deref for World {
-    type Target = conformance::World<Raft>;
+impl Deref for Cluster {
+    type Target = conformance::Cluster<Raft>;
     fn deref(&self) -> &Self::Target {
         &self.0
     }
 }
 
-impl DerefMut for World {
+impl DerefMut for Cluster {
     fn deref_mut(&mut self) -> &mut Self::Target {
         &mut self.0
     }
 }
 
-impl World {
+impl Cluster {
     /// `nodes` replicas with default times, ids from 1.
-    pub fn new(nodes: u64) -> World {
-        World::with(nodes, |_| {})
+    pub fn new(nodes: u64) -> Cluster {
+        Cluster::with(nodes, |_| {})
     }
 
-    pub fn with(nodes: u64, adjust: impl Fn(&mut Config)) -> World {
-        World::with_spares(nodes, 0, adjust)
+    pub fn with(nodes: u64, adjust: impl Fn(&mut Config)) -> Cluster {
+        Cluster::with_spares(nodes, 0, adjust)
     }
 
     /// `nodes` voters, and `spares` that are no members yet.
-    pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> World {
-        let mut world = conformance::World::with_spares(nodes, spares, adjust);
-        world.witness = Some(speaks_durably);
-        world.inspector = Some(leads_durably);
-        World(world)
+    pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster {
+        let mut cluster = conformance::Cluster::with_spares(nodes, spares, adjust);
+        cluster.message_check = Some(speaks_durably);
+        cluster.node_check = Some(leads_durably);
+        Cluster(cluster)
     }
 
     pub fn raft(&self, id: u64) -> &Raft {
-        &self.machines[&n(id)].core
+        &self.nodes[&n(id)].core
     }
 
     pub fn read(&mut self, id: u64) -> Token {
@@ -60,7 +60,7 @@ impl World {
     /// Moves the clock to the time-out of `id` and lets it happen, without delivering anything.
     pub fn time_out(&mut self, id: u64) {
         let deadline = self.raft(id).deadline().expect("a node that waits for something");
-        self.now = self.now.max(self.world_time(id, deadline));
+        self.now = self.now.max(self.true_time(id, deadline));
         self.timer(id);
     }
 
@@ -78,7 +78,7 @@ impl World {
             self.now = self.now + Duration::from_secs(1);
             self.time_out(id);
             while self.role(id) != Role::Leader
-                && let Some(envelope) = self.bag.pop_front()
+                && let Some(envelope) = self.in_flight.pop_front()
             {
                 self.deliver(envelope);
             }
@@ -92,7 +92,7 @@ impl World {
     pub fn give_logs(&mut self, logs: &[&[u64]], term: u64) {
         for (id, terms) in (1..).zip(logs) {
             self.crash(id);
-            let disk = &mut self.machine(id).disk;
+            let disk = &mut self.node(id).disk;
             disk.log = (1..).map(Slot).zip(terms.iter().map(|term| SlotState::Ok(record(*term)))).collect();
             self.set_term(id, term);
         }
@@ -101,14 +101,14 @@ impl World {
     /// Restarts a node in `term`, in which it has not voted.
     pub fn set_term(&mut self, id: u64, term: u64) {
         self.crash(id);
-        self.machine(id).disk.meta = SlotState::Ok(Meta { term, ..Raft::numbered(id) });
+        self.node(id).disk.meta = SlotState::Ok(Meta { term, ..Raft::numbered(id) });
         self.restart(id);
     }
 
     /// Delivers until a message that matches is next.
     pub fn deliver_until(&mut self, matches: impl Fn(&Envelope) -> bool) {
-        while self.bag.front().is_some_and(|next| !matches(next))
-            && let Some(envelope) = self.bag.pop_front()
+        while self.in_flight.front().is_some_and(|next| !matches(next))
+            && let Some(envelope) = self.in_flight.pop_front()
         {
             self.deliver(envelope);
         }
@@ -116,14 +116,14 @@ impl World {
 
     /// Takes the first message that matches out of the bag.
     pub fn take_first(&mut self, matches: impl Fn(&Envelope) -> bool) -> Option<Envelope> {
-        let at = self.bag.iter().position(matches)?;
-        self.bag.remove(at)
+        let at = self.in_flight.iter().position(matches)?;
+        self.in_flight.remove(at)
     }
 
     /// Takes the messages that match out of the bag.
     pub fn take(&mut self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
-        let (taken, left) = std::mem::take(&mut self.bag).into_iter().partition(|it| matches(it));
-        self.bag = left;
+        let (taken, left) = std::mem::take(&mut self.in_flight).into_iter().partition(|it| matches(it));
+        self.in_flight = left;
         taken.into()
     }
 
@@ -135,15 +135,15 @@ impl World {
 }
 
 /// Nobody leads in a term that a crash could still take back (R3).
-fn leads_durably(machine: &Machine<Raft>) -> Result<(), String> {
-    let Some(promised) = promised(machine) else { return Ok(()) };
-    let is_kept = machine.core.status().role != Role::Leader || machine.core.term() <= promised.term;
-    if is_kept { Ok(()) } else { Err(format!("{:?} leads before it is durable", machine.config.id)) }
+fn leads_durably(node: &Node<Raft>) -> Result<(), String> {
+    let Some(promised) = promised(node) else { return Ok(()) };
+    let is_kept = node.core.status().role != Role::Leader || node.core.term() <= promised.term;
+    if is_kept { Ok(()) } else { Err(format!("{:?} leads before it is durable", node.config.id)) }
 }
 
 /// Nothing that leaves rests on what a crash could still take back (R3).
-fn speaks_durably(machine: &Machine<Raft>, to: NodeId, message: &Message) -> Result<(), String> {
-    let Some(promised) = promised(machine) else { return Ok(()) };
+fn speaks_durably(node: &Node<Raft>, to: NodeId, message: &Message) -> Result<(), String> {
+    let Some(promised) = promised(node) else { return Ok(()) };
     let is_only_proposed = matches!(
         message,
         Message::RequestVote { pre: true, .. } | Message::Vote { pre: true, granted: true, .. }
@@ -154,15 +154,15 @@ fn speaks_durably(machine: &Machine<Raft>, to: NodeId, message: &Message) -> Res
         Message::Vote { term, pre: false, granted: true, .. } if *term == promised.term => {
             promised.vote == Some(to)
         }
-        Message::Common(Common::Appended { matched, .. }) => *matched <= machine.disk.last(),
+        Message::Common(Common::Appended { matched, .. }) => *matched <= node.disk.last(),
         _ => true,
     };
-    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", machine.config.id)) }
+    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", node.config.id)) }
 }
 
 /// The term and vote that a crash cannot take back; `None` if they are unreadable.
-fn promised(machine: &Machine<Raft>) -> Option<Meta> {
-    match &machine.disk.meta {
+fn promised(node: &Node<Raft>) -> Option<Meta> {
+    match &node.disk.meta {
         SlotState::Ok(meta) => Some(meta.clone()),
         SlotState::Missing => Some(Meta::default()),
         SlotState::Damaged => None,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use consensus::conformance::World;
+use consensus::conformance::Cluster;
 
 use super::stage::{leave_links, led, vsr};
 use crate::Vsr;
@@ -12,30 +12,30 @@ use crate::Vsr;
 const WITHIN_TIMEOUTS: u32 = 3;
 
 /// How long it takes until something new is committed at `hub`.
-fn outage(world: &mut World<Vsr>, hub: u64) -> Duration {
-    let begin = world.now;
+fn outage(cluster: &mut Cluster<Vsr>, hub: u64) -> Duration {
+    let begin = cluster.now;
     for attempt in 0..1000 {
-        world.propose(hub, &format!("attempt {attempt}"));
-        world.run_for(Duration::from_millis(50));
-        if world.applied(hub).iter().any(|text| text.starts_with("attempt")) {
-            return world.now.since(begin);
+        cluster.propose(hub, &format!("attempt {attempt}"));
+        cluster.run_for(Duration::from_millis(50));
+        if cluster.applied(hub).iter().any(|text| text.starts_with("attempt")) {
+            return cluster.now.since(begin);
         }
     }
     Duration::MAX
 }
 
 /// Five replicas, of which `links` are left when node 1 leads and each of the others is the hub in turn.
-fn assert_recovers(links: impl Fn(u64) -> Vec<(u64, u64)>, prepare: impl Fn(&mut World<Vsr>, u64)) {
+fn assert_recovers(links: impl Fn(u64) -> Vec<(u64, u64)>, prepare: impl Fn(&mut Cluster<Vsr>, u64)) {
     for (hub, moment) in (2..=5).flat_map(|hub| (0..10).map(move |moment| (hub, moment))) {
-        let mut world = led(5, |_| {});
-        prepare(&mut world, hub);
-        world.run_for(Duration::from_millis(moment * 73));
-        leave_links(&mut world, &links(hub));
-        let outage = outage(&mut world, hub);
-        let timeout = vsr(&world, hub).config.election_timeout;
-        assert!(outage <= timeout * WITHIN_TIMEOUTS, "{outage:?} with hub {hub}\n{}", world.portrait());
-        world.heal();
-        world.await_agreement();
+        let mut cluster = led(5, |_| {});
+        prepare(&mut cluster, hub);
+        cluster.run_for(Duration::from_millis(moment * 73));
+        leave_links(&mut cluster, &links(hub));
+        let outage = outage(&mut cluster, hub);
+        let timeout = vsr(&cluster, hub).config.election_timeout;
+        assert!(outage <= timeout * WITHIN_TIMEOUTS, "{outage:?} with hub {hub}\n{}", cluster.describe());
+        cluster.heal();
+        cluster.await_agreement();
     }
 }
 
@@ -49,12 +49,12 @@ fn a_hub_replaces_a_primary_that_lost_its_quorum() {
 #[test]
 fn a_hub_with_an_old_log_leads_all_the_same() {
     let links = |hub| (2..=5).map(|id| (hub, id)).collect();
-    assert_recovers(links, |world, hub| {
-        world.isolate(hub);
-        (0..10).for_each(|number| world.commit(&format!("{number}")));
-        world.run_for(Duration::from_millis(200));
-        world.heal();
-        world.bag.clear();
+    assert_recovers(links, |cluster, hub| {
+        cluster.isolate(hub);
+        (0..10).for_each(|number| cluster.commit(&format!("{number}")));
+        cluster.run_for(Duration::from_millis(200));
+        cluster.heal();
+        cluster.in_flight.clear();
     });
 }
 
@@ -62,16 +62,16 @@ fn a_hub_with_an_old_log_leads_all_the_same() {
 #[test]
 fn a_chain_settles_on_a_primary() {
     for (a, b) in [(1, 2), (1, 3), (2, 3)] {
-        let mut world = led(3, |_| {});
-        world.cut(a, b);
-        world.run_for(Duration::from_secs(10));
-        let settled = world.status(world.leader().expect("a leader")).epoch;
+        let mut cluster = led(3, |_| {});
+        cluster.cut(a, b);
+        cluster.run_for(Duration::from_secs(10));
+        let settled = cluster.status(cluster.leader().expect("a leader")).epoch;
         for number in 0..60 {
-            world.commit(&format!("{number}"));
-            world.run_for(Duration::from_secs(1));
+            cluster.commit(&format!("{number}"));
+            cluster.run_for(Duration::from_secs(1));
         }
-        let leader = world.leader().expect("a leader");
-        assert_eq!(world.status(leader).epoch, settled, "without {a}-{b}\n{}", world.portrait());
+        let leader = cluster.leader().expect("a leader");
+        assert_eq!(cluster.status(leader).epoch, settled, "without {a}-{b}\n{}", cluster.describe());
     }
 }
 
@@ -79,15 +79,15 @@ fn a_chain_settles_on_a_primary() {
 #[test]
 fn half_a_link_is_none() {
     for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
-        let mut world = led(3, |_| {});
-        world.cut_one_way(from, to);
-        world.run_for(Duration::from_secs(10));
-        let settled = world.status(world.leader().expect("a leader")).epoch;
+        let mut cluster = led(3, |_| {});
+        cluster.cut_one_way(from, to);
+        cluster.run_for(Duration::from_secs(10));
+        let settled = cluster.status(cluster.leader().expect("a leader")).epoch;
         (0..30).for_each(|number| {
-            world.commit(&format!("{number}"));
-            world.run_for(Duration::from_secs(1));
+            cluster.commit(&format!("{number}"));
+            cluster.run_for(Duration::from_secs(1));
         });
-        let leader = world.leader().expect("a leader");
-        assert_eq!(world.status(leader).epoch, settled, "without {from}->{to}\n{}", world.portrait());
+        let leader = cluster.leader().expect("a leader");
+        assert_eq!(cluster.status(leader).epoch, settled, "without {from}->{to}\n{}", cluster.describe());
     }
 }

@@ -1,4 +1,4 @@
-//! What the stories of this protocol need besides the world of the conformance suite.
+//! What the stories of this protocol need besides the cluster of the conformance suite.
 
 use consensus::conformance::{self, Envelope, TIMEOUT, n};
 use consensus::{Config, Entry, EntryKind, Input, Membership};
@@ -7,7 +7,7 @@ use types::{Batch, Epoch, Slot, SlotState, WallTime, Wire};
 
 use crate::{Message, Meta, Zab};
 
-pub type World = conformance::World<Zab>;
+pub type Cluster = conformance::Cluster<Zab>;
 
 /// Tells a story to healthy replicas, and to ones with the bug if bugs can be planted.
 macro_rules! story {
@@ -15,13 +15,13 @@ macro_rules! story {
         $(#[$doc])*
         #[test]
         fn $name() {
-            let tell: fn(&dyn Fn(&mut consensus::Config)) -> super::stage::World = $tell;
-            tell(&|_| {}).assert_sound();
+            let tell: fn(&dyn Fn(&mut consensus::Config)) -> super::stage::Cluster = $tell;
+            tell(&|_| {}).assert_safe();
             #[cfg(feature = "planted")]
             {
                 let bug = $bug;
-                let world = tell(&|config| config.planted = Some(bug.id()));
-                assert!(world.judge.violation.is_some(), "{bug:?} went unnoticed");
+                let cluster = tell(&|config| config.planted = Some(bug.id()));
+                assert!(cluster.checker.violation.is_some(), "{bug:?} went unnoticed");
             }
         }
     };
@@ -31,12 +31,12 @@ macro_rules! story {
 pub type Given = (u64, u64, &'static [u64]);
 
 /// A group whose replicas have the given histories. Nobody runs yet.
-pub fn histories(given: &[Given], plant: &dyn Fn(&mut Config)) -> World {
-    let mut world = World::with(given.len() as u64, plant);
+pub fn histories(given: &[Given], plant: &dyn Fn(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::with(given.len() as u64, plant);
     for (id, (accepted, current, epochs)) in (1..).zip(given) {
-        world.crash(id);
+        cluster.crash(id);
         let hard_state = HardState { incarnation: id, founded: true, ..HardState::default() };
-        let disk = &mut world.machine(id).disk;
+        let disk = &mut cluster.node(id).disk;
         disk.meta = SlotState::Ok(Meta { accepted: *accepted, current: *current, hard_state });
         let mut records: Vec<Record> =
             epochs.iter().zip(0..).map(|(epoch, at)| proposal(*epoch, at)).collect();
@@ -46,8 +46,8 @@ pub fn histories(given: &[Given], plant: &dyn Fn(&mut Config)) -> World {
         }
         disk.log = (1..).map(Slot).zip(records.into_iter().map(SlotState::Ok)).collect();
     }
-    world.bag.clear();
-    world
+    cluster.in_flight.clear();
+    cluster
 }
 
 /// What the leader of `epoch` proposed at this place.
@@ -59,45 +59,45 @@ fn proposal(epoch: u64, at: u64) -> Record {
 }
 
 /// Starts these nodes.
-pub fn start(world: &mut World, ids: &[u64]) {
-    ids.iter().for_each(|id| world.restart(*id));
+pub fn start(cluster: &mut Cluster, ids: &[u64]) {
+    ids.iter().for_each(|id| cluster.restart(*id));
 }
 
 /// Delivers messages until the next one matches.
-pub fn deliver_until(world: &mut World, matches: impl Fn(&Envelope<Zab>) -> bool) {
-    while world.bag.front().is_some_and(|next| !matches(next))
-        && let Some(next) = world.bag.pop_front()
+pub fn deliver_until(cluster: &mut Cluster, matches: impl Fn(&Envelope<Zab>) -> bool) {
+    while cluster.in_flight.front().is_some_and(|next| !matches(next))
+        && let Some(next) = cluster.in_flight.pop_front()
     {
-        world.deliver(next);
+        cluster.deliver(next);
     }
 }
 
 /// Lets things happen until such a message is on its way.
-pub fn await_message(world: &mut World, matches: impl Fn(&Envelope<Zab>) -> bool) {
-    while !world.bag.iter().any(&matches) {
-        world.advance();
+pub fn await_message(cluster: &mut Cluster, matches: impl Fn(&Envelope<Zab>) -> bool) {
+    while !cluster.in_flight.iter().any(&matches) {
+        cluster.advance();
     }
 }
 
 /// These crash, and nothing that is on its way arrives.
-pub fn lose(world: &mut World, ids: &[u64]) {
-    ids.iter().for_each(|id| world.crash(*id));
-    world.bag.clear();
+pub fn lose(cluster: &mut Cluster, ids: &[u64]) {
+    ids.iter().for_each(|id| cluster.crash(*id));
+    cluster.in_flight.clear();
 }
 
 /// Whoever is left goes on.
-pub fn go_on(mut world: World) -> World {
-    if !world.try_commit("after", TIMEOUT) {
-        let broken = format!("nobody goes on\n{}", world.portrait());
-        world.judge.accuse(broken);
+pub fn go_on(mut cluster: Cluster) -> Cluster {
+    if !cluster.try_commit("after", TIMEOUT) {
+        let broken = format!("nobody goes on\n{}", cluster.describe());
+        cluster.checker.report(broken);
     }
-    world
+    cluster
 }
 
 /// Takes the messages that match out of the bag.
-pub fn take(world: &mut World, matches: impl Fn(&Envelope<Zab>) -> bool) -> Vec<Envelope<Zab>> {
-    let (taken, left) = std::mem::take(&mut world.bag).into_iter().partition(|it| matches(it));
-    world.bag = left;
+pub fn take(cluster: &mut Cluster, matches: impl Fn(&Envelope<Zab>) -> bool) -> Vec<Envelope<Zab>> {
+    let (taken, left) = std::mem::take(&mut cluster.in_flight).into_iter().partition(|it| matches(it));
+    cluster.in_flight = left;
     taken.into()
 }
 
@@ -107,8 +107,8 @@ pub fn is_history(envelope: &Envelope<Zab>) -> bool {
 }
 
 /// `from`, whom `id` takes for the leader, tells it to take over.
-pub fn tell_to_lead(world: &mut World, from: u64, id: u64) {
-    let epoch = world.machine(id).core.epoch;
+pub fn tell_to_lead(cluster: &mut Cluster, from: u64, id: u64) {
+    let epoch = cluster.node(id).core.epoch;
     let message = Message::Common(Common::TimeoutNow { epoch });
-    world.step(id, Input::Recv { from: n(from), message });
+    cluster.step(id, Input::Recv { from: n(from), message });
 }

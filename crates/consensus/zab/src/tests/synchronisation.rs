@@ -6,42 +6,42 @@ use consensus::Config;
 use consensus::conformance::{Envelope, TIMEOUT, n};
 use types::Slot;
 
-use super::stage::{World, await_message, deliver_until, go_on, histories, is_history, lose, start, take};
+use super::stage::{Cluster, await_message, deliver_until, go_on, histories, is_history, lose, start, take};
 use crate::{Message, Zab};
 
 story! {
     /// Node 3 is sent a history that only node 1 has. If it acknowledged that before its disk has it, clients would see
     /// what a loss of power takes away.
     a_history_is_durable_before_it_is_acknowledged, crate::Planted::AcksNewLeaderEarly, |plant| {
-        let mut world = histories(&[(1, 1, &[1, 1]), (1, 1, &[1]), (1, 1, &[1])], plant);
-        start(&mut world, &[1, 3]);
-        await_message(&mut world, is_history);
-        world.machine(3).disk_is_fast = false;
-        world.deliver_all();
-        lose(&mut world, &[1, 3]);
-        world.machine(3).disk_is_fast = true;
-        start(&mut world, &[2, 3]);
-        go_on(world)
+        let mut cluster = histories(&[(1, 1, &[1, 1]), (1, 1, &[1]), (1, 1, &[1])], plant);
+        start(&mut cluster, &[1, 3]);
+        await_message(&mut cluster, is_history);
+        cluster.node(3).auto_sync = false;
+        cluster.deliver_all();
+        lose(&mut cluster, &[1, 3]);
+        cluster.node(3).auto_sync = true;
+        start(&mut cluster, &[2, 3]);
+        go_on(cluster)
     }
 }
 
 /// Node 2 has missed "b", which is committed. Node 1 leads, and dies when node 2 has heard of it, but has not got "b" yet.
-fn leader_dies_while_another_joins(plant: &dyn Fn(&mut Config)) -> World {
-    let mut world = World::with(3, plant);
-    assert_eq!(world.await_leader(), 3);
-    world.commit("a");
-    world.await_agreement();
-    world.isolate(2);
-    world.commit("b");
-    lose(&mut world, &[3]);
-    world.heal();
-    await_message(&mut world, is_history);
-    deliver_until(&mut world, is_history);
-    let first = world.bag.pop_front().expect("the leader's first word");
-    world.deliver(first);
-    lose(&mut world, &[1]);
-    world.restart(3);
-    go_on(world)
+fn leader_dies_while_another_joins(plant: &dyn Fn(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::with(3, plant);
+    assert_eq!(cluster.await_leader(), 3);
+    cluster.commit("a");
+    cluster.await_agreement();
+    cluster.isolate(2);
+    cluster.commit("b");
+    lose(&mut cluster, &[3]);
+    cluster.heal();
+    await_message(&mut cluster, is_history);
+    deliver_until(&mut cluster, is_history);
+    let first = cluster.in_flight.pop_front().expect("the leader's first word");
+    cluster.deliver(first);
+    lose(&mut cluster, &[1]);
+    cluster.restart(3);
+    go_on(cluster)
 }
 
 story! {
@@ -57,24 +57,24 @@ story! {
 /// Nothing else happens that would make it count: no entry of its own, no acknowledgement.
 #[test]
 fn a_lone_leader_commits_what_it_inherits() {
-    let mut world = histories(&[(1, 1, &[1, 1, 1])], &|_| {});
-    start(&mut world, &[1]);
-    world.run_for(Duration::from_secs(1));
-    assert_eq!((world.status(1).last, world.status(1).applied), (Slot(3), Slot(3)));
+    let mut cluster = histories(&[(1, 1, &[1, 1, 1])], &|_| {});
+    start(&mut cluster, &[1]);
+    cluster.run_for(Duration::from_secs(1));
+    assert_eq!((cluster.status(1).last, cluster.status(1).applied), (Slot(3), Slot(3)));
 }
 
 story! {
     /// TRUNC: what an old leader proposed in vain does not come back.
     what_the_leader_lacks_is_cut_off, crate::Planted::KeepsTail, |plant| {
-        let mut world = World::with(3, plant);
-        assert_eq!(world.await_leader(), 3);
-        world.commit("a");
-        world.isolate(3);
-        world.propose(3, "in vain");
-        world.until("another leads", |world| world.leader().is_some_and(|leader| leader != 3));
-        world.heal();
-        world.until_within(TIMEOUT, |world| world.status(3).last == world.status(1).last);
-        go_on(world)
+        let mut cluster = Cluster::with(3, plant);
+        assert_eq!(cluster.await_leader(), 3);
+        cluster.commit("a");
+        cluster.isolate(3);
+        cluster.propose(3, "in vain");
+        cluster.until("another leads", |cluster| cluster.leader().is_some_and(|leader| leader != 3));
+        cluster.heal();
+        cluster.until_within(TIMEOUT, |cluster| cluster.status(3).last == cluster.status(1).last);
+        go_on(cluster)
     }
 }
 
@@ -82,19 +82,19 @@ story! {
     /// What the paper leaves open: a follower that joins hears of a COMMIT before it is sent what is committed, and has
     /// something else there.
     a_commit_says_nothing_of_what_was_not_compared, leader_log::Planted::TrustsCommitIndex, |plant| {
-        let mut world = World::with(3, plant);
-        assert_eq!(world.await_leader(), 3);
-        world.isolate(3);
-        world.propose(3, "in vain");
-        world.until("another leads", |world| world.leader().is_some_and(|leader| leader != 3));
-        world.commit("b");
-        world.heal();
+        let mut cluster = Cluster::with(3, plant);
+        assert_eq!(cluster.await_leader(), 3);
+        cluster.isolate(3);
+        cluster.propose(3, "in vain");
+        cluster.until("another leads", |cluster| cluster.leader().is_some_and(|leader| leader != 3));
+        cluster.commit("b");
+        cluster.heal();
         let is_history_for_third = |it: &Envelope<Zab>| is_history(it) && it.to == n(3);
         for _ in 0..100 {
-            take(&mut world, is_history_for_third);
-            world.advance();
+            take(&mut cluster, is_history_for_third);
+            cluster.advance();
         }
-        go_on(world)
+        go_on(cluster)
     }
 }
 
@@ -102,12 +102,12 @@ story! {
     /// Figure 8 of the Raft paper, as ZAB tells it: node 1 commits, in epoch 3, what it inherited from epoch 1, without
     /// an entry of its own. Node 2 has a later zxid, from epoch 2, that nobody else ever had.
     an_inherited_history_is_committed_for_good, crate::Planted::ComparesZxids, |plant| {
-        let mut world = histories(&[(2, 1, &[1, 1]), (2, 2, &[1, 2]), (2, 1, &[1])], plant);
-        start(&mut world, &[1, 3]);
-        world.until("it is committed", |world| world.committed_last() == Some(Slot(2)));
-        lose(&mut world, &[1]);
-        start(&mut world, &[2]);
-        go_on(world)
+        let mut cluster = histories(&[(2, 1, &[1, 1]), (2, 2, &[1, 2]), (2, 1, &[1])], plant);
+        start(&mut cluster, &[1, 3]);
+        cluster.until("it is committed", |cluster| cluster.committed_last() == Some(Slot(2)));
+        lose(&mut cluster, &[1]);
+        start(&mut cluster, &[2]);
+        go_on(cluster)
     }
 }
 
@@ -115,14 +115,14 @@ story! {
     /// The same, but the leader's own disk is slow. Its copy must not count before its epoch is written: node 2, which
     /// led epoch 2 in vain, would win against it.
     a_leader_leads_once_its_epoch_is_durable, crate::Planted::LeadsEarly, |plant| {
-        let mut world = histories(&[(2, 1, &[1, 1]), (2, 2, &[1]), (2, 1, &[1])], plant);
-        start(&mut world, &[1, 3]);
-        await_message(&mut world, |it| matches!(it.message, Message::AckEpoch { .. }));
-        world.machine(1).disk_is_fast = false;
-        world.deliver_all();
-        lose(&mut world, &[1, 3]);
-        world.machine(1).disk_is_fast = true;
-        start(&mut world, &[1, 2]);
-        go_on(world)
+        let mut cluster = histories(&[(2, 1, &[1, 1]), (2, 2, &[1]), (2, 1, &[1])], plant);
+        start(&mut cluster, &[1, 3]);
+        await_message(&mut cluster, |it| matches!(it.message, Message::AckEpoch { .. }));
+        cluster.node(1).auto_sync = false;
+        cluster.deliver_all();
+        lose(&mut cluster, &[1, 3]);
+        cluster.node(1).auto_sync = true;
+        start(&mut cluster, &[1, 2]);
+        go_on(cluster)
     }
 }

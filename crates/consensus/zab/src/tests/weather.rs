@@ -4,17 +4,17 @@
 use std::time::Duration;
 
 use consensus::Config;
-use consensus::conformance::Machine;
+use consensus::conformance::Node;
 use leader_log::Common;
 use types::{NodeId, Rng, SlotState};
 
-use super::stage::World;
+use super::stage::Cluster;
 use crate::{Message, Zab};
 
 /// Nothing leaves a replica that its disk might yet forget (R1, R3, R4).
-fn rests_on_the_disk(machine: &Machine<Zab>, _to: NodeId, message: &Message) -> Result<(), String> {
-    let SlotState::Ok(meta) = &machine.disk.meta else { return Ok(()) };
-    let (core, last) = (&machine.core, machine.disk.last());
+fn rests_on_the_disk(node: &Node<Zab>, _to: NodeId, message: &Message) -> Result<(), String> {
+    let SlotState::Ok(meta) = &node.disk.meta else { return Ok(()) };
+    let (core, last) = (&node.core, node.disk.last());
     let is_kept = match message {
         Message::AckEpoch { epoch, history, .. } => {
             meta.accepted >= *epoch && (last >= history.last.slot || core.epoch.number > *epoch)
@@ -27,49 +27,49 @@ fn rests_on_the_disk(machine: &Machine<Zab>, _to: NodeId, message: &Message) -> 
         }
         _ => true,
     };
-    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", machine.config.id)) }
+    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", node.config.id)) }
 }
 
-fn storm(seed: u64, plant: &dyn Fn(&mut Config)) -> World {
+fn storm(seed: u64, plant: &dyn Fn(&mut Config)) -> Cluster {
     let nodes = 3 + 2 * (seed % 2);
-    let mut world = World::with(nodes, |config| {
+    let mut cluster = Cluster::with(nodes, |config| {
         config.checkpoint_entries = 10;
         config.retained_entries = 3;
         plant(config);
     });
-    world.witness = Some(rests_on_the_disk);
+    cluster.message_check = Some(rests_on_the_disk);
     let mut rng = Rng::new(seed);
     for round in 0..1_000 {
         let node = rng.between(1, nodes);
-        world.now = world.now + Duration::from_millis(rng.below(20));
+        cluster.now = cluster.now + Duration::from_millis(rng.below(20));
         match rng.below(100) {
-            0..60 => drop(world.pick_message(&mut rng).map(|next| world.deliver(next))),
-            60..70 => drop(world.pick_message(&mut rng)),
-            70..80 => drop(world.propose(node, &format!("{round}"))),
-            80..88 => world.sync(node),
-            88 => world.machine(node).disk_is_fast = rng.chance_ppm(500_000),
-            89 if world.machine(node).is_up => world.crash(node),
-            90 if !world.machine(node).is_up => world.restart(node),
-            _ => world.timer(node),
+            0..60 => drop(cluster.pick_message(&mut rng).map(|next| cluster.deliver(next))),
+            60..70 => drop(cluster.pick_message(&mut rng)),
+            70..80 => drop(cluster.propose(node, &format!("{round}"))),
+            80..88 => cluster.sync(node),
+            88 => cluster.node(node).auto_sync = rng.chance_ppm(500_000),
+            89 if cluster.node(node).is_up => cluster.crash(node),
+            90 if !cluster.node(node).is_up => cluster.restart(node),
+            _ => cluster.timer(node),
         }
     }
-    world
+    cluster
 }
 
 #[test]
 fn nothing_leaves_that_a_disk_might_forget() {
     for seed in 0..200 {
-        let mut world = storm(seed, &|_| {});
-        world.assert_sound();
-        for node in 1..=world.machines.len() as u64 {
-            world.machine(node).disk_is_fast = true;
-            world.sync(node);
-            if !world.machine(node).is_up {
-                world.restart(node);
+        let mut cluster = storm(seed, &|_| {});
+        cluster.assert_safe();
+        for node in 1..=cluster.nodes.len() as u64 {
+            cluster.node(node).auto_sync = true;
+            cluster.sync(node);
+            if !cluster.node(node).is_up {
+                cluster.restart(node);
             }
         }
-        world.commit("after");
-        world.await_agreement();
+        cluster.commit("after");
+        cluster.await_agreement();
     }
 }
 
@@ -80,7 +80,7 @@ fn open_gates_are_seen_in_the_storm() {
     use crate::Planted::{AcceptsEarly, AcksNewLeaderEarly, LeadsEarly};
     for bug in [AcceptsEarly, AcksNewLeaderEarly, LeadsEarly] {
         let plant = |config: &mut Config| config.planted = Some(bug.id());
-        let is_seen = (0..100).any(|seed| storm(seed, &plant).judge.violation.is_some());
+        let is_seen = (0..100).any(|seed| storm(seed, &plant).checker.violation.is_some());
         assert!(is_seen, "{bug:?} went unnoticed in 100 storms");
     }
 }

@@ -3,37 +3,37 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use super::World;
+use super::Cluster;
 use crate::{Config, Consensus, FaultModel, ReadLevel};
 
 /// Builds groups of one protocol.
-pub struct Lab<P> {
+pub struct Harness<P> {
     adjust: Box<dyn Fn(&mut Config)>,
     protocol: PhantomData<P>,
 }
 
-impl<P> fmt::Debug for Lab<P> {
+impl<P> fmt::Debug for Harness<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lab").finish_non_exhaustive()
+        f.debug_struct("Harness").finish_non_exhaustive()
     }
 }
 
-impl<P: Consensus> Default for Lab<P> {
+impl<P: Consensus> Default for Harness<P> {
     fn default() -> Self {
-        Lab::with(|_| {})
+        Harness::with(|_| {})
     }
 }
 
-impl<P: Consensus> Lab<P> {
+impl<P: Consensus> Harness<P> {
     /// A lab in which every replica's configuration is adjusted, for instance to plant a bug.
-    pub fn with(adjust: impl Fn(&mut Config) + 'static) -> Lab<P> {
-        Lab { adjust: Box::new(adjust), protocol: PhantomData }
+    pub fn with(adjust: impl Fn(&mut Config) + 'static) -> Harness<P> {
+        Harness { adjust: Box::new(adjust), protocol: PhantomData }
     }
 
     /// A lab in which every replica suffers from a bug.
     #[cfg(feature = "planted")]
-    pub fn planted(bug: types::Bug) -> Lab<P> {
-        Lab::with(move |config| config.planted = Some(bug))
+    pub fn planted(bug: types::Bug) -> Harness<P> {
+        Harness::with(move |config| config.planted = Some(bug))
     }
 
     /// How many replicas survive this many faults.
@@ -50,18 +50,18 @@ impl<P: Consensus> Lab<P> {
     }
 
     /// The smallest group that survives this many faults.
-    pub fn group(&self, faults: u64) -> World<P> {
-        self.world(self.replicas(faults), 0, |_| {})
+    pub fn group(&self, faults: u64) -> Cluster<P> {
+        self.cluster(self.replicas(faults), 0, |_| {})
     }
 
     /// A group that survives one fault, with another configuration.
-    pub fn group_with(&self, adjust: impl Fn(&mut Config)) -> World<P> {
-        self.world(self.replicas(1), 0, adjust)
+    pub fn group_with(&self, adjust: impl Fn(&mut Config)) -> Cluster<P> {
+        self.cluster(self.replicas(1), 0, adjust)
     }
 
     /// `nodes` voters and `spares` that are no members, with what this claim needs to be different.
-    pub fn world(&self, nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> World<P> {
-        World::with_spares(nodes, spares, |config| {
+    pub fn cluster(&self, nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
+        Cluster::with_spares(nodes, spares, |config| {
             adjust(config);
             (self.adjust)(config);
         })
@@ -69,18 +69,18 @@ impl<P: Consensus> Lab<P> {
 
     /// A group that survives one fault, with a leader and a first command, `before`.
     #[track_caller]
-    pub fn led(&self) -> World<P> {
-        self.led_with(0, |_| {})
+    pub fn running(&self) -> Cluster<P> {
+        self.running_with(0, |_| {})
     }
 
-    /// As [`led`](Lab::led), with spares and another configuration.
+    /// As [`led`](Harness::led), with spares and another configuration.
     #[track_caller]
-    pub fn led_with(&self, spares: u64, adjust: impl Fn(&mut Config)) -> World<P> {
-        let mut world = self.world(self.replicas(1), spares, adjust);
-        world.await_leader();
-        world.commit("before");
-        world.await_agreement();
-        world
+    pub fn running_with(&self, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
+        let mut cluster = self.cluster(self.replicas(1), spares, adjust);
+        cluster.await_leader();
+        cluster.commit("before");
+        cluster.await_agreement();
+        cluster
     }
 
     /// The kinds of reads that must see everything that was committed before.
@@ -90,10 +90,10 @@ impl<P: Consensus> Lab<P> {
 }
 
 /// The function that makes a claim.
-pub type Check<P> = fn(&Lab<P>);
+pub type Check<P> = fn(&Harness<P>);
 
 /// Whether a claim fails where every replica suffers from a bug: what proves the claim.
 #[cfg(feature = "planted")]
-pub fn notices<P: Consensus>(claim: Check<P>, bug: types::Bug) -> bool {
-    std::panic::catch_unwind(|| claim(&Lab::planted(bug))).is_err()
+pub fn catches<P: Consensus>(claim: Check<P>, bug: types::Bug) -> bool {
+    std::panic::catch_unwind(|| claim(&Harness::planted(bug))).is_err()
 }

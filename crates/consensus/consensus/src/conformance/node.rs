@@ -25,7 +25,7 @@ pub enum Held<P: Consensus> {
 
 /// One replica and what surrounds it.
 #[derive(Debug)]
-pub struct Machine<P: Consensus> {
+pub struct Node<P: Consensus> {
     /// What the replica is told when it starts.
     pub config: Config,
     /// The replica.
@@ -41,13 +41,13 @@ pub struct Machine<P: Consensus> {
     /// Everything that the replica has said to its driver.
     pub events: Vec<Event>,
     /// Writes become durable as soon as they are issued.
-    pub disk_is_fast: bool,
+    pub auto_sync: bool,
     /// Whether it runs.
     pub is_up: bool,
     /// Whether its process stands still, while time goes on. What it is told meanwhile is lost.
     pub is_suspended: bool,
-    /// Events wait in `backlog` until somebody calls `World::work`.
-    pub is_lazy: bool,
+    /// Events wait in `backlog` until somebody calls `Cluster::work`.
+    pub defers_events: bool,
     /// What a lazy machine has not done yet.
     pub backlog: VecDeque<Event>,
     /// How far its wall clock is behind the true one.
@@ -60,11 +60,11 @@ pub struct Machine<P: Consensus> {
 /// Entries per chunk of a checkpoint.
 const CHUNK_ENTRIES: usize = 2;
 
-impl<P: Consensus> Machine<P> {
+impl<P: Consensus> Node<P> {
     /// A replica that starts on a disk that has the number of its node.
-    pub fn new(config: Config, now: Now, out: &mut Out<P>) -> Machine<P> {
+    pub fn new(config: Config, now: Now, out: &mut Out<P>) -> Node<P> {
         let disk = Disk::new(config.id.0);
-        Machine {
+        Node {
             core: P::recover(config.clone().into(), config.id.0, found(&disk, &[]), now, out),
             config,
             gates: GateQueue::default(),
@@ -72,10 +72,10 @@ impl<P: Consensus> Machine<P> {
             state: Vec::new(),
             state_durable: 0,
             events: Vec::new(),
-            disk_is_fast: true,
+            auto_sync: true,
             is_up: true,
             is_suspended: false,
-            is_lazy: false,
+            defers_events: false,
             backlog: VecDeque::new(),
             wall_lag_ms: 0,
             staged: Vec::new(),
@@ -110,13 +110,13 @@ impl<P: Consensus> Machine<P> {
     }
 
     /// Does what an event asks for; returns the input that answers it.
-    pub fn obey(&mut self, event: Event) -> Option<Input<P>> {
+    pub fn handle_event(&mut self, event: Event) -> Option<Input<P>> {
         self.events.push(event.clone());
         let answer = match event {
             Event::Committed { first, entries } => self.apply(first, entries),
             Event::TakeCheckpoint { .. } => {
                 self.state_durable = self.state.len();
-                Request::CheckpointDurable { at: self.standing().0 }
+                Request::CheckpointDurable { at: self.applied().0 }
             }
             Event::ReadChunk { transfer, index } => self.read_chunk(transfer, index),
             Event::CloseTransfer { transfer } => {
@@ -138,10 +138,10 @@ impl<P: Consensus> Machine<P> {
     }
 
     fn apply(&mut self, first: Slot, entries: Vec<CommittedEntry>) -> Request {
-        let next = self.standing().0.next();
+        let next = self.applied().0.next();
         assert_eq!(first, next, "{:?}: a gap in committed entries", self.config.id);
         self.state.extend(entries);
-        Request::Applied { upto: self.standing().0 }
+        Request::Applied { upto: self.applied().0 }
     }
 
     /// Puts what is staged in the place of the state, if it is whole.
@@ -157,7 +157,7 @@ impl<P: Consensus> Machine<P> {
     }
 
     /// Where the state machine stands.
-    pub fn standing(&self) -> (Slot, Epoch) {
+    pub fn applied(&self) -> (Slot, Epoch) {
         standing(&self.state)
     }
 

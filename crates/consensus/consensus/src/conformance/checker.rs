@@ -10,21 +10,21 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use types::{Command, Epoch, NodeId, SessionId, Slot};
 
-use super::machine::batch;
+use super::node::batch;
 use crate::{CommittedEntry, Consensus, Entry, Event, Role, Token};
 
 /// What a command is known by: its session, and its number there.
 type Name = (SessionId, u64);
 
-/// Watches a world.
+/// Watches a cluster.
 #[derive(Clone, Debug, Default)]
-pub struct Judge {
+pub struct Checker {
     /// The first promise that was broken.
     pub violation: Option<String>,
     /// Somebody forges messages, which the protocol is not made for: only what a replica says of itself is judged (J5).
-    pub is_hostile: bool,
+    pub messages_are_forged: bool,
     /// Replicas that lie: nothing that they say of themselves counts.
-    pub liars: BTreeSet<NodeId>,
+    pub byzantine: BTreeSet<NodeId>,
     committed: BTreeMap<Slot, Entry>,
     leaders: BTreeMap<Epoch, NodeId>,
     floors: BTreeMap<Token, Slot>,
@@ -34,9 +34,9 @@ pub struct Judge {
     open: BTreeMap<Name, u64>,
 }
 
-impl Judge {
+impl Checker {
     /// Notes a broken promise, unless an earlier one is known.
-    pub fn accuse(&mut self, broken: String) {
+    pub fn report(&mut self, broken: String) {
         self.violation.get_or_insert(broken);
     }
 
@@ -60,24 +60,24 @@ impl Judge {
 
     /// Looks at a replica after each of its steps (J2, J5).
     pub(super) fn on_step<P: Consensus>(&mut self, id: NodeId, core: &P) {
-        if self.liars.contains(&id) {
+        if self.byzantine.contains(&id) {
             return;
         }
         if let Err(broken) = core.check_all_invariants() {
-            self.accuse(format!("{id:?}: {broken}"));
+            self.report(format!("{id:?}: {broken}"));
         }
         let status = core.status();
-        if status.role == Role::Leader && !self.is_hostile {
+        if status.role == Role::Leader && !self.messages_are_forged {
             let first = *self.leaders.entry(status.epoch).or_insert(id);
             if first != id {
-                self.accuse(format!("{first:?} and {id:?} lead {:?}", status.epoch));
+                self.report(format!("{first:?} and {id:?} lead {:?}", status.epoch));
             }
         }
     }
 
     /// Hears what a replica tells its driver.
     pub(super) fn on_event(&mut self, id: NodeId, event: &Event) {
-        if self.is_hostile || self.liars.contains(&id) {
+        if self.messages_are_forged || self.byzantine.contains(&id) {
             return;
         }
         match event {
@@ -98,13 +98,13 @@ impl Judge {
     fn on_commit(&mut self, id: NodeId, slot: Slot, CommittedEntry { entry, .. }: &CommittedEntry) {
         if let Some(agreed) = self.committed.get(&slot) {
             if agreed != entry {
-                self.accuse(format!("{id:?} commits {entry:?} at {slot:?}, elsewhere {agreed:?}"));
+                self.report(format!("{id:?} commits {entry:?} at {slot:?}, elsewhere {agreed:?}"));
             }
             return;
         }
         for command in batch(entry).commands {
             if self.open.get(&(command.session, command.number)) == Some(&0) {
-                self.accuse(format!("{id:?} commits command {}, which was refused", command.number));
+                self.report(format!("{id:?} commits command {}, which was refused", command.number));
             }
         }
         self.committed.insert(slot, entry.clone());
@@ -114,7 +114,7 @@ impl Judge {
     fn on_read_ready(&mut self, id: NodeId, token: Token, at: Slot) {
         let floor = self.floors.get(&token).copied().unwrap_or_default();
         if at < floor {
-            self.accuse(format!("{id:?} reads at {at:?}, {floor:?} was applied before"));
+            self.report(format!("{id:?} reads at {at:?}, {floor:?} was applied before"));
         }
     }
 }

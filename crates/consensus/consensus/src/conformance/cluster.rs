@@ -13,27 +13,27 @@ use std::time::Duration;
 
 use types::{NodeId, Now, Rng, Time, WallTime};
 
-use super::machine::{Held, Machine, n};
-use super::{Envelope, Judge};
+use super::node::{Held, Node, n};
+use super::{Checker, Envelope};
 use crate::{Action, Config, Consensus, Event, Input, Membership, Out};
 
 /// A cluster.
 #[derive(Debug)]
-pub struct World<P: Consensus> {
+pub struct Cluster<P: Consensus> {
     /// All replicas, members or not.
-    pub machines: BTreeMap<NodeId, Machine<P>>,
+    pub nodes: BTreeMap<NodeId, Node<P>>,
     /// Messages on their way, oldest first.
-    pub bag: VecDeque<Envelope<P>>,
+    pub in_flight: VecDeque<Envelope<P>>,
     /// The true time.
     pub now: Time,
     /// Clocks that do not run like the true time.
     drifts: BTreeMap<u64, Drift>,
     /// What is judged all the time.
-    pub judge: Judge,
+    pub checker: Checker,
     /// Looks at each message as it leaves: what a protocol's own tests know about them.
-    pub witness: Option<Witness<P>>,
+    pub message_check: Option<MessageCheck<P>>,
     /// Looks at each replica after its steps: what a protocol's own tests know about it.
-    pub inspector: Option<Inspector<P>>,
+    pub node_check: Option<NodeCheck<P>>,
     /// Links that lose everything, by direction.
     cut: BTreeSet<(NodeId, NodeId)>,
     inputs: VecDeque<(NodeId, Input<P>)>,
@@ -44,10 +44,10 @@ pub struct World<P: Consensus> {
 }
 
 /// Says why a message should not have left this machine for that node.
-pub type Witness<P> = fn(&Machine<P>, NodeId, &<P as crate::Protocol>::Message) -> Result<(), String>;
+pub type MessageCheck<P> = fn(&Node<P>, NodeId, &<P as crate::Protocol>::Message) -> Result<(), String>;
 
 /// Says what is wrong with a machine.
-pub type Inspector<P> = fn(&Machine<P>) -> Result<(), String>;
+pub type NodeCheck<P> = fn(&Node<P>) -> Result<(), String>;
 
 /// A clock that showed `shown` when it was `at`, and has run at this rate since.
 #[derive(Clone, Copy, Debug)]
@@ -63,27 +63,27 @@ const CONVERSATION_MAX: u64 = 20_000;
 /// More timers than this, without time passing, are a replica that does not take notice of them (C5).
 const RINGS_MAX: u64 = 1_000;
 
-impl<P: Consensus> World<P> {
+impl<P: Consensus> Cluster<P> {
     /// `nodes` replicas with default times.
-    pub fn new(nodes: u64) -> World<P> {
-        World::with(nodes, |_| {})
+    pub fn new(nodes: u64) -> Cluster<P> {
+        Cluster::with(nodes, |_| {})
     }
 
     /// `nodes` replicas, each with its configuration adjusted.
-    pub fn with(nodes: u64, adjust: impl Fn(&mut Config)) -> World<P> {
-        World::with_spares(nodes, 0, adjust)
+    pub fn with(nodes: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
+        Cluster::with_spares(nodes, 0, adjust)
     }
 
     /// `nodes` voters, and `spares` that are no members yet.
-    pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> World<P> {
-        let mut world = World {
-            machines: BTreeMap::new(),
-            bag: VecDeque::new(),
+    pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
+        let mut cluster = Cluster {
+            nodes: BTreeMap::new(),
+            in_flight: VecDeque::new(),
             now: Time(1),
             drifts: BTreeMap::new(),
-            judge: Judge::default(),
-            witness: None,
-            inspector: None,
+            checker: Checker::default(),
+            message_check: None,
+            node_check: None,
             cut: BTreeSet::new(),
             inputs: VecDeque::new(),
             sent: 0,
@@ -97,12 +97,12 @@ impl<P: Consensus> World<P> {
             config.membership = Membership::of_disks((1..=voters).map(|node| (n(node), node)));
             adjust(&mut config);
             let mut out = Out::default();
-            let machine = Machine::new(config, world.clock(number), &mut out);
-            world.machines.insert(n(number), machine);
-            world.perform(n(number), out);
-            world.take_in_answers();
+            let node = Node::new(config, cluster.clock(number), &mut out);
+            cluster.nodes.insert(n(number), node);
+            cluster.perform(n(number), out);
+            cluster.take_in_answers();
         }
-        world
+        cluster
     }
 
     // ---- inputs
@@ -125,18 +125,18 @@ impl<P: Consensus> World<P> {
             self.take_in(id.0, vec![input]);
         }
         self.inputs.clear();
-        self.judge.accuse("a replica and its driver never stop talking".to_owned());
+        self.checker.report("a replica and its driver never stop talking".to_owned());
     }
 
     fn take_in(&mut self, id: u64, inputs: Vec<Input<P>>) {
         let clock = self.clock(id);
-        let machine = self.machine(id);
-        if !machine.is_up || machine.is_suspended {
+        let node = self.node(id);
+        if !node.is_up || node.is_suspended {
             return;
         }
         let mut out = Out::default();
-        inputs.into_iter().for_each(|input| machine.core.step(clock, input, &mut out));
-        machine.core.flush(clock, &mut out);
+        inputs.into_iter().for_each(|input| node.core.step(clock, input, &mut out));
+        node.core.flush(clock, &mut out);
         self.perform(n(id), out);
     }
 
@@ -146,9 +146,9 @@ impl<P: Consensus> World<P> {
     }
 
     /// Lets a lazy machine do the first thing of its backlog. Returns whether there was one.
-    pub fn work(&mut self, id: u64) -> bool {
-        let Some(event) = self.machine(id).backlog.pop_front() else { return false };
-        if let Some(answer) = self.obey(n(id), event) {
+    pub fn handle_deferred(&mut self, id: u64) -> bool {
+        let Some(event) = self.node(id).backlog.pop_front() else { return false };
+        if let Some(answer) = self.handle_event(n(id), event) {
             self.step(id, answer);
         }
         true
@@ -166,12 +166,12 @@ impl<P: Consensus> World<P> {
     pub fn clock(&self, id: u64) -> Now {
         let Drift { at, shown, rate_ppm } = self.drift(id);
         let run = u128::from(self.now.0 - at.0) * u128::from(rate_ppm) / 1_000_000;
-        let lag_ms = self.machines.get(&n(id)).map_or(0, |machine| machine.wall_lag_ms);
+        let lag_ms = self.nodes.get(&n(id)).map_or(0, |node| node.wall_lag_ms);
         Now { mono: Time(shown.0 + run as u64), wall: WallTime((self.now.0 / 1_000_000) as i64 - lag_ms) }
     }
 
     /// When the clock of `id` shows `time`.
-    pub fn world_time(&self, id: u64, time: Time) -> Time {
+    pub fn true_time(&self, id: u64, time: Time) -> Time {
         let Drift { at, shown, rate_ppm } = self.drift(id);
         let run = u128::from(time.0.saturating_sub(shown.0)) * 1_000_000;
         Time(at.0.saturating_add(run.div_ceil(u128::from(rate_ppm)) as u64))
@@ -187,10 +187,10 @@ impl<P: Consensus> World<P> {
         let end = self.now + time;
         let mut rings = 0;
         self.deliver_all();
-        while let Some((at, id)) = self.next_deadline().filter(|(at, _)| *at <= end && self.is_sound()) {
+        while let Some((at, id)) = self.next_deadline().filter(|(at, _)| *at <= end && self.is_safe()) {
             rings = if at > self.now { 0 } else { rings + 1 };
             if rings > RINGS_MAX {
-                self.judge.accuse(format!("{id:?} wants its timer again and again at {at:?}"));
+                self.checker.report(format!("{id:?} wants its timer again and again at {at:?}"));
             }
             self.now = self.now.max(at);
             self.timer(id.0);
@@ -201,7 +201,7 @@ impl<P: Consensus> World<P> {
 
     /// Lets one thing happen: the oldest message arrives, or else the next timer rings.
     pub fn advance(&mut self) {
-        if let Some(next) = self.bag.pop_front() {
+        if let Some(next) = self.in_flight.pop_front() {
             self.deliver(next);
         } else if let Some((at, id)) = self.next_deadline() {
             self.now = self.now.max(at);
@@ -211,8 +211,8 @@ impl<P: Consensus> World<P> {
 
     /// When something happens next by itself, and to whom.
     pub fn next_deadline(&self) -> Option<(Time, NodeId)> {
-        let up = self.machines.iter().filter(|(_, machine)| machine.is_up && !machine.is_suspended);
-        up.filter_map(|(id, machine)| Some((self.world_time(id.0, machine.core.deadline()?), *id))).min()
+        let up = self.nodes.iter().filter(|(_, node)| node.is_up && !node.is_suspended);
+        up.filter_map(|(id, node)| Some((self.true_time(id.0, node.core.deadline()?), *id))).min()
     }
 
     // ---- network
@@ -220,10 +220,10 @@ impl<P: Consensus> World<P> {
     /// Delivers messages, and those that they cause, until there are none.
     pub fn deliver_all(&mut self) {
         for _ in 0..CONVERSATION_MAX {
-            let Some(envelope) = self.bag.pop_front().filter(|_| self.is_sound()) else { return };
+            let Some(envelope) = self.in_flight.pop_front().filter(|_| self.is_safe()) else { return };
             self.deliver(envelope);
         }
-        self.judge.accuse("messages never end".to_owned());
+        self.checker.report("messages never end".to_owned());
     }
 
     /// Delivers one message, unless its link is cut.
@@ -236,13 +236,13 @@ impl<P: Consensus> World<P> {
 
     /// Picks one of the messages on their way.
     pub fn pick_message(&mut self, rng: &mut Rng) -> Option<Envelope<P>> {
-        let at = rng.below(self.bag.len() as u64) as usize;
-        self.bag.remove(at)
+        let at = rng.below(self.in_flight.len() as u64) as usize;
+        self.in_flight.remove(at)
     }
 
     /// Cuts a node off from all others.
     pub fn isolate(&mut self, id: u64) {
-        for other in self.machines.keys().copied().filter(|other| *other != n(id)) {
+        for other in self.nodes.keys().copied().filter(|other| *other != n(id)) {
             self.cut.extend([(n(id), other), (other, n(id))]);
         }
     }
@@ -272,22 +272,22 @@ impl<P: Consensus> World<P> {
 
     /// Makes all writes durable, and releases what waited for them.
     fn complete(&mut self, id: u64) {
-        let machine = self.machine(id);
-        let Some(upto) = (!machine.is_suspended).then(|| machine.disk.sync()).flatten() else { return };
+        let node = self.node(id);
+        let Some(upto) = (!node.is_suspended).then(|| node.disk.sync()).flatten() else { return };
         self.inputs.push_back((n(id), Input::Durable { upto }));
-        let released: Vec<Held<P>> = self.machine(id).gates.open(upto).collect();
+        let released: Vec<Held<P>> = self.node(id).gates.open(upto).collect();
         released.into_iter().for_each(|held| self.release(n(id), held));
     }
 
     /// Power loss at one node.
     pub fn crash(&mut self, id: u64) {
-        self.machine(id).crash();
+        self.node(id).crash();
     }
 
     /// Restarts a node on a new disk.
     pub fn wipe(&mut self, id: u64) {
         self.crash(id);
-        self.machine(id).wipe();
+        self.node(id).wipe();
         self.restart(id);
     }
 
@@ -296,7 +296,7 @@ impl<P: Consensus> World<P> {
         self.boots += 1;
         let (boots, clock) = (self.boots, self.clock(id));
         let mut out = Out::default();
-        self.machine(id).restart(boots, clock, &mut out);
+        self.node(id).restart(boots, clock, &mut out);
         self.perform(n(id), out);
         self.take_in_answers();
     }
@@ -305,27 +305,27 @@ impl<P: Consensus> World<P> {
 
     fn perform(&mut self, id: NodeId, out: Out<P>) {
         out.actions.into_iter().for_each(|action| self.perform_one(id, action));
-        self.judge.on_step(id, &self.machines[&id].core);
-        if let Some(Err(broken)) = self.inspector.map(|it| it(&self.machines[&id])) {
-            self.judge.accuse(broken);
+        self.checker.on_step(id, &self.nodes[&id].core);
+        if let Some(Err(broken)) = self.node_check.map(|it| it(&self.nodes[&id])) {
+            self.checker.report(broken);
         }
-        if self.machines[&id].disk_is_fast {
+        if self.nodes[&id].auto_sync {
             self.complete(id.0);
         }
     }
 
     fn perform_one(&mut self, id: NodeId, action: Action<P>) {
-        let machine = self.machine(id.0);
+        let node = self.node(id.0);
         let (held, after) = match action {
-            Action::Persist { seq, ops } => return machine.disk.pending.push_back((seq, ops)),
+            Action::Persist { seq, ops } => return node.disk.pending.push_back((seq, ops)),
             Action::ReadLog { first, last, bytes_max } => {
-                let records = machine.disk.read(first, last, bytes_max);
+                let records = node.disk.read(first, last, bytes_max);
                 return self.inputs.push_back((id, Input::LogRead { first, records }));
             }
             Action::Send { to, message, after, .. } => (Held::Send(to, message), after),
             Action::Event { event, after } => (Held::Event(event), after),
         };
-        if let Some(held) = machine.gates.admit(after, held) {
+        if let Some(held) = node.gates.admit(after, held) {
             self.release(id, held);
         }
     }
@@ -334,33 +334,35 @@ impl<P: Consensus> World<P> {
         match held {
             Held::Send(to, message) => {
                 for to in to.nodes() {
-                    if let Some(Err(broken)) = self.witness.map(|it| it(&self.machines[&id], *to, &message)) {
-                        self.judge.accuse(broken);
+                    if let Some(Err(broken)) =
+                        self.message_check.map(|it| it(&self.nodes[&id], *to, &message))
+                    {
+                        self.checker.report(broken);
                     }
                     self.sent += 1;
-                    self.bag.push_back(Envelope { from: id, to: *to, message: message.clone() });
+                    self.in_flight.push_back(Envelope { from: id, to: *to, message: message.clone() });
                 }
             }
             Held::Event(event) => {
-                self.judge.on_event(id, &event);
-                let machine = self.machine(id.0);
-                if machine.is_lazy || !machine.backlog.is_empty() {
-                    return machine.backlog.push_back(event);
+                self.checker.on_event(id, &event);
+                let node = self.node(id.0);
+                if node.defers_events || !node.backlog.is_empty() {
+                    return node.backlog.push_back(event);
                 }
-                let answer = self.obey(id, event);
+                let answer = self.handle_event(id, event);
                 self.inputs.extend(answer.map(|input| (id, input)));
             }
         }
     }
 
     /// Lets the state machine do what an event asks for. No checkpoint takes it back (J5).
-    fn obey(&mut self, id: NodeId, event: Event) -> Option<Input<P>> {
-        let machine = self.machine(id.0);
-        let applied = machine.standing().0;
+    fn handle_event(&mut self, id: NodeId, event: Event) -> Option<Input<P>> {
+        let node = self.node(id.0);
+        let applied = node.applied().0;
         let goes_back = matches!(&event, Event::InstallCheckpoint { meta, .. } if meta.at <= applied);
-        let answer = machine.obey(event);
+        let answer = node.handle_event(event);
         if goes_back {
-            self.judge.accuse(format!("{id:?} had applied {applied:?}, and its state goes back"));
+            self.checker.report(format!("{id:?} had applied {applied:?}, and its state goes back"));
         }
         answer
     }
@@ -368,12 +370,12 @@ impl<P: Consensus> World<P> {
     // ---- views
 
     /// A replica and what surrounds it.
-    pub fn machine(&mut self, id: u64) -> &mut Machine<P> {
-        self.machines.get_mut(&n(id)).expect("a node of this world")
+    pub fn node(&mut self, id: u64) -> &mut Node<P> {
+        self.nodes.get_mut(&n(id)).expect("a node of this cluster")
     }
 
     /// Whether no promise was broken so far.
-    pub fn is_sound(&self) -> bool {
-        self.judge.violation.is_none()
+    pub fn is_safe(&self) -> bool {
+        self.checker.violation.is_none()
     }
 }
