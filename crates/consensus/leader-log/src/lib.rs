@@ -73,6 +73,7 @@ pub use record::{HardState, Integrity, Record, Stamp};
 pub use replica::Replica;
 pub use replica::append::Following;
 pub use replica::election_timer::ElectionTimer;
+pub use replica::invariants::Invariants;
 pub use replica::progress::Progress;
 pub use replica::recovery::Salvage;
 pub use replica::replicate::Leading;

@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use types::{Epoch, Slot, WallTime};
+use types::{BrokenInvariant, Epoch, Slot, WallTime, ensure_invariant};
 
 use crate::Record;
 
@@ -221,25 +221,28 @@ impl Log {
         self.cache_first
     }
 
-    /// Whether epochs grow along the log and memory holds what it should (promise R8).
-    pub fn check(&self) -> Result<(), String> {
-        let epochs = || std::iter::once(self.base_epoch).chain(self.runs.iter().map(|run| run.epoch));
-        if !epochs().is_sorted() {
-            return Err(format!("epochs decrease along the log: {:?}", Vec::from_iter(epochs())));
-        }
+    /// Checks in constant time that the cache and the epoch runs cover the slots that they should.
+    pub(crate) fn check(&self) -> Result<(), BrokenInvariant> {
+        let Log { base, last, cache_first, .. } = *self;
         let cached = self.cache.len() as u64;
-        if self.last < self.base || self.last.next().above(self.cache_first) != cached {
-            return Err(format!(
-                "log {:?}..={:?} has {cached} records in memory from {:?}",
-                self.first(),
-                self.last,
-                self.cache_first
-            ));
-        }
-        let begins = self.runs.front().is_none_or(|run| run.first == self.first());
-        if !begins || self.runs.is_empty() != (self.last == self.base) {
-            return Err(format!("runs {:?} do not cover {:?}..={:?}", self.runs, self.first(), self.last));
-        }
+        ensure_invariant!(
+            base <= last && last.next().above(cache_first) == cached,
+            LogContiguous,
+            "base {base:?}, last {last:?}, but {cached} records are cached from {cache_first:?}"
+        );
+        let first_run = self.runs.front().map(|run| run.first);
+        ensure_invariant!(
+            first_run == (last > base).then(|| self.first()),
+            LogContiguous,
+            "base {base:?}, last {last:?}, but the first epoch starts at {first_run:?}"
+        );
+        Ok(())
+    }
+
+    /// Checks that epochs never decrease along the log.
+    pub(crate) fn scan(&self) -> Result<(), BrokenInvariant> {
+        let epochs = || std::iter::once(self.base_epoch).chain(self.runs.iter().map(|run| run.epoch));
+        ensure_invariant!(epochs().is_sorted(), LogEpochsOrdered, "epochs {:?}", Vec::from_iter(epochs()));
         Ok(())
     }
 

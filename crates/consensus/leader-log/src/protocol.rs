@@ -17,11 +17,11 @@ pub const CAPABILITIES: Capabilities = Capabilities {
     extras: &[Extra::Transfer, Extra::Priorities, Extra::Quiescence],
 };
 
-/// Makes a [`Core`](crate::Core) a protocol that drivers can run: `protocol! { Raft: "raft", Message, Meta }` names the type,
-/// what `--consensus` and `--protocol` call it, what its replicas say to each other, and what they remember.
+/// Implements `Protocol` and `Consensus` for a [`Core`](crate::Core).
 ///
-/// It takes two things from the type: its field `replica`, to which it then dereferences, and `check()`, which checks the
-/// promises that are the protocol's own. The type must implement `Hash` over all that its behaviour depends on.
+/// `protocol! { Raft: "raft", Message, Meta }` gives the type, its name for `--consensus` and `--protocol`, its message type and its
+/// meta record. The type must have a field `replica`, to which it will dereference. It must implement
+/// [`Invariants`](crate::Invariants), and `Hash` over all state that affects its behaviour.
 #[macro_export]
 macro_rules! protocol {
     ($core:ident: $name:literal, $message:ty, $meta:ty) => {
@@ -82,9 +82,14 @@ macro_rules! protocol {
             }
 
             fn check_invariants(&self) -> Result<(), types::BrokenInvariant> {
-                $crate::Replica::check(self, $crate::Core::campaign(self))
-                    .and_then(|()| $core::check(self))
-                    .map_err(|detail| types::BrokenInvariant::new("ReplicaState", format_args!("{detail}")))
+                $crate::Replica::check(self, $crate::Core::campaign(self))?;
+                $crate::Invariants::check(self)
+            }
+
+            fn check_all_invariants(&self) -> Result<(), types::BrokenInvariant> {
+                consensus::Protocol::check_invariants(self)?;
+                $crate::Replica::scan(self)?;
+                $crate::Invariants::scan(self)
             }
         }
 

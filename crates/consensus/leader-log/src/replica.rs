@@ -8,7 +8,7 @@ pub(crate) mod election_timer;
 mod handover;
 mod incarnations;
 mod install;
-mod invariants;
+pub(crate) mod invariants;
 mod lease;
 pub(crate) mod progress;
 mod propose;

@@ -1,21 +1,29 @@
-//! What Raft promises beyond [`replica`]; numbers as in the crate's documentation.
+//! The invariants that Raft adds to those of [`leader_log::Replica`].
 
 use consensus::Role;
-use leader_log::Core;
+use leader_log::{Core, Invariants};
+use types::{BrokenInvariant, ensure_invariant};
 
 use crate::Raft;
 
-impl Raft {
-    pub(crate) fn check(&self) -> Result<(), String> {
-        let role = self.campaign();
-        let has_own_vote = role == Role::Candidate || self.leads();
-        if has_own_vote && self.vote != Some(self.config.id) {
-            return Err(format!("R1: {role:?} in term {} voted for {:?}", self.term(), self.vote));
+impl Invariants for Raft {
+    /// A candidate or leader has voted for itself, and a leader's first entry is of its own term.
+    fn check(&self) -> Result<(), BrokenInvariant> {
+        let (term, vote) = (self.term(), self.vote);
+        if self.campaign() == Role::Candidate || self.leads() {
+            ensure_invariant!(
+                vote == Some(self.config.id),
+                ElectionSafety,
+                "campaigned in term {term}, but voted for {vote:?}"
+            );
         }
         let Some(leading) = &self.leading else { return Ok(()) };
-        if self.log.epoch_at(leading.start).is_some_and(|epoch| epoch != self.epoch) {
-            return Err(format!("R2: {:?} is not of term {}", leading.start, self.term()));
-        }
+        let (start, found) = (leading.start, self.log.epoch_at(leading.start));
+        ensure_invariant!(
+            found.is_none_or(|epoch| epoch == self.epoch),
+            LeaderAppendOnly,
+            "term {term} began at {start:?}, which now holds an entry of {found:?}"
+        );
         Ok(())
     }
 }

@@ -84,7 +84,7 @@ fn it_behaves_like_a_plain_vector_of_records() {
 }
 
 fn compare(log: &Log, model: &Model, rng: &mut Rng) {
-    assert_eq!(log.check(), Ok(()));
+    assert_eq!(log.check().and_then(|()| log.scan()), Ok(()));
     assert_eq!((log.base().0, log.last().0), (model.base, model.last()));
     for slot in model.base.saturating_sub(1)..=model.last() + 1 {
         assert_eq!(log.epoch_at(Slot(slot)), model.epoch_at(slot), "slot {slot}");

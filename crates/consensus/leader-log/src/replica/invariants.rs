@@ -1,84 +1,124 @@
-//! The promises that one replica can check of itself; numbers as in the crate's documentation.
+//! The invariants that one replica can check on its own state. The crate's documentation lists them by name.
 
 use consensus::Role;
+use types::{BrokenInvariant, ensure_invariant};
 
 use super::Replica;
 use crate::Integrity;
 
-impl Replica {
-    /// Checks what every protocol promises, given what this replica does when it does not lead.
+/// The invariants that a protocol adds to those of [`Replica`]. [`protocol!`](crate::protocol) checks both.
+pub trait Invariants {
+    /// Checks the invariants whose cost is bounded by the number of members. The server runs these after every flush.
     ///
     /// # Errors
-    /// The promise that does not hold, with the numbers that show it. Only our own bug can cause this.
-    pub fn check(&self, campaign: Role) -> Result<(), String> {
-        self.log.check().map_err(|error| format!("R8: {error}"))?;
-        self.check_order()?;
-        self.check_leadership()?;
-        self.check_campaign(campaign)?;
-        self.check_progress()
+    /// The invariant that is broken.
+    fn check(&self) -> Result<(), BrokenInvariant>;
+
+    /// Checks the invariants that need a scan of the state. Only simulators and tests run these.
+    ///
+    /// # Errors
+    /// The invariant that is broken.
+    fn scan(&self) -> Result<(), BrokenInvariant> {
+        Ok(())
+    }
+}
+
+impl Replica {
+    /// Checks the shared invariants whose cost is bounded by the number of members. `campaign` is the protocol's
+    /// [`Core::campaign`](crate::Core::campaign).
+    ///
+    /// # Errors
+    /// The invariant that is broken. Only our own bug can cause this.
+    pub fn check(&self, campaign: Role) -> Result<(), BrokenInvariant> {
+        self.log.check()?;
+        self.check_positions()?;
+        self.check_role(campaign)?;
+        self.check_leader_state()
     }
 
-    /// checkpoint ≤ applied ≤ emitted ≤ commit ≤ last, and durable ≤ last.
-    fn check_order(&self) -> Result<(), String> {
-        let order = [self.checkpoint, self.applied, self.emitted, self.commit, self.log.last()];
-        if !order.is_sorted() {
-            return Err(format!("R5: checkpoint, applied, emitted, commit, last are {order:?}"));
-        }
-        if self.log.base() > self.checkpoint.max(self.applied) {
-            return Err(format!("R5: compacted to {:?} above applied {:?}", self.log.base(), self.applied));
-        }
-        if self.log.cache_first() > self.emitted.next() {
-            let first = self.log.cache_first();
-            return Err(format!("R5: {:?} is not in memory, only {first:?} on", self.emitted.next()));
-        }
+    /// Checks the shared invariants that need a scan of the log or of the appends in flight.
+    ///
+    /// # Errors
+    /// The invariant that is broken. Only our own bug can cause this.
+    pub fn scan(&self) -> Result<(), BrokenInvariant> {
+        self.log.scan()?;
+        let mut peers = self.leading.iter().flat_map(|leading| &leading.progress);
+        peers.try_for_each(|(peer, progress)| progress.scan(*peer))
+    }
+
+    /// Checks the order of the positions in the log: base ≤ checkpoint ≤ applied ≤ emitted ≤ commit ≤ verified ≤ last.
+    fn check_positions(&self) -> Result<(), BrokenInvariant> {
+        let Replica { checkpoint, applied, emitted, commit, .. } = *self;
+        let (base, cached, last) = (self.log.base(), self.log.cache_first(), self.log.last());
+        ensure_invariant!(commit <= last, CommitWithinLog, "commit {commit:?}, last {last:?}");
+        ensure_invariant!(
+            [checkpoint, applied, emitted, commit].is_sorted(),
+            ApplyInOrder,
+            "checkpoint {checkpoint:?}, applied {applied:?}, emitted {emitted:?}, commit {commit:?}"
+        );
+        ensure_invariant!(
+            base <= applied,
+            LogContiguous,
+            "the log starts after {base:?}, applied {applied:?}"
+        );
+        ensure_invariant!(
+            cached <= emitted.next(),
+            ApplyInOrder,
+            "emitted {emitted:?}, cached from {cached:?}"
+        );
         let durable = self.writes.durable_slot();
-        if durable > self.log.last() {
-            return Err(format!("R3: durable {durable:?} above last {:?}", self.log.last()));
-        }
-        let verified = self.following.verified;
-        if !self.leads() && !(self.commit..=self.log.last()).contains(&verified) {
-            let (commit, last) = (self.commit, self.log.last());
-            return Err(format!("R7: verified {verified:?} not in {commit:?}..={last:?}"));
-        }
-        Ok(())
-    }
-
-    fn check_leadership(&self) -> Result<(), String> {
-        if self.log.last_epoch() > self.epoch {
-            return Err(format!("R3: log reaches {:?}, current is {:?}", self.log.last_epoch(), self.epoch));
-        }
-        if self.leads() && self.integrity != Integrity::Intact {
-            return Err(format!("R9: leads although {:?}", self.integrity));
-        }
-        if self.leads() != (self.leader == Some(self.config.id)) {
-            return Err(format!("R1: leads is {} but the leader is {:?}", self.leads(), self.leader));
+        ensure_invariant!(durable <= last, DurableBeforeReply, "durable {durable:?}, last {last:?}");
+        if !self.leads() {
+            let verified = self.following.verified;
+            ensure_invariant!(
+                commit <= verified,
+                CommitWithinVerified,
+                "commit {commit:?}, verified {verified:?}"
+            );
+            ensure_invariant!(verified <= last, AckMatchesLeader, "verified {verified:?}, last {last:?}");
         }
         Ok(())
     }
 
-    /// Whoever looks for a leader may learn meanwhile that another disk has taken its place; that is not asked here.
-    fn check_campaign(&self, campaign: Role) -> Result<(), String> {
-        if campaign != Role::Follower && (self.integrity != Integrity::Intact || self.leader.is_some()) {
-            return Err(format!("R9: {campaign:?} although {:?} leads, {:?}", self.leader, self.integrity));
-        }
+    /// Checks that the role agrees with the epoch, the known leader and the state of the disk.
+    ///
+    /// `VoterDiskPinned` is not checked here: a candidate may learn only during its campaign that another disk is pinned for its id.
+    fn check_role(&self, campaign: Role) -> Result<(), BrokenInvariant> {
+        let Replica { epoch, leader, integrity, .. } = *self;
+        let (leads, campaigns, last_epoch) =
+            (self.leads(), campaign != Role::Follower, self.log.last_epoch());
+        ensure_invariant!(
+            last_epoch <= epoch,
+            LogEpochsOrdered,
+            "the log ends in {last_epoch:?}, current {epoch:?}"
+        );
+        ensure_invariant!(
+            integrity == Integrity::Intact || !(leads || campaigns),
+            DamagedReplicaAbstains,
+            "{:?} in {epoch:?} with {integrity:?}",
+            self.role(campaign)
+        );
+        ensure_invariant!(
+            leads == (leader == Some(self.config.id)) && !(campaigns && leader.is_some()),
+            ElectionSafety,
+            "leads: {leads}, campaign {campaign:?}, but the known leader of {epoch:?} is {leader:?}"
+        );
         Ok(())
     }
 
-    fn check_progress(&self) -> Result<(), String> {
+    /// Checks a leader's record of each peer, and that it has not committed an inherited entry by counting its copies.
+    fn check_leader_state(&self) -> Result<(), BrokenInvariant> {
         let Some(leading) = &self.leading else { return Ok(()) };
         for (peer, progress) in &leading.progress {
-            let checked = progress.check(self.log.last(), &self.config);
-            checked.map_err(|error| format!("R7: towards {peer:?}: {error}"))?;
+            progress.check(*peer, self.log.last(), &self.config)?;
         }
+        let (commit, start) = (self.commit, leading.start);
         let inherited = leading.commit_inherited.max(self.checkpoint);
-        let is_own = self.log.epoch_at(self.commit) == Some(self.epoch);
-        if self.commit > inherited && self.commit < leading.start && !is_own {
-            let start = leading.start;
-            return Err(format!(
-                "R4: committed {:?} by counting, own epoch begins at {start:?}",
-                self.commit
-            ));
-        }
+        ensure_invariant!(
+            commit <= inherited || commit >= start || self.log.epoch_at(commit) == Some(self.epoch),
+            CommitByQuorum,
+            "committed {commit:?} of an earlier epoch by counting, before a quorum holds {start:?}"
+        );
         Ok(())
     }
 }

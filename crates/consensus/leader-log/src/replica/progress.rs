@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 
-use types::{Slot, Time};
+use types::{BrokenInvariant, NodeId, Slot, Time, ensure_invariant};
 
 use super::lease::PeerClock;
 use super::transfer::Transfer;
@@ -190,19 +190,30 @@ impl Progress {
         self.inflight.len() as u64
     }
 
-    /// The promises that the leader keeps towards one peer.
-    pub fn check(&self, last: Slot, config: &Config) -> Result<(), String> {
-        let bytes: u64 = self.inflight.iter().map(|(_, bytes)| bytes).sum();
-        if self.matched >= self.next || self.matched > last || self.next > last.next() {
-            return Err(format!("matched {:?}, next {:?}, last {last:?}", self.matched, self.next));
-        }
-        if bytes != self.inflight_bytes || self.inflight() > config.inflight_messages_max {
-            return Err(format!(
-                "window holds {} appends, {bytes} of {} bytes",
-                self.inflight(),
-                self.inflight_bytes
-            ));
-        }
+    /// Checks in constant time that the positions lie within a log that ends at `last`, and that the window is respected.
+    pub(crate) fn check(&self, peer: NodeId, last: Slot, config: &Config) -> Result<(), BrokenInvariant> {
+        let (matched, next, inflight) = (self.matched, self.next, self.inflight());
+        ensure_invariant!(
+            matched < next && next <= last.next(),
+            ProgressWithinLog,
+            "{peer:?}: matched {matched:?}, next {next:?}, last {last:?}"
+        );
+        ensure_invariant!(
+            inflight <= config.inflight_messages_max,
+            InflightWithinWindow,
+            "{peer:?}: {inflight} appends in flight"
+        );
+        Ok(())
+    }
+
+    /// Checks that the byte count of the window is the sum of the appends in flight.
+    pub(crate) fn scan(&self, peer: NodeId) -> Result<(), BrokenInvariant> {
+        let (counted, sum) = (self.inflight_bytes, self.inflight.iter().map(|(_, bytes)| bytes).sum::<u64>());
+        ensure_invariant!(
+            counted == sum,
+            InflightWithinWindow,
+            "{peer:?}: {sum} bytes in flight, {counted} counted"
+        );
         Ok(())
     }
 

@@ -1,28 +1,36 @@
-//! What ZAB promises beyond [`replica`]; numbers as in the crate's documentation.
+//! The invariants that ZAB adds to those of [`leader_log::Replica`].
+
+use leader_log::Invariants;
+use types::{BrokenInvariant, ensure_invariant};
 
 use super::Zab;
 
-impl Zab {
-    pub(crate) fn check(&self) -> Result<(), String> {
+impl Invariants for Zab {
+    /// `current` never exceeds the accepted epoch, and equals it at a leader.
+    fn check(&self) -> Result<(), BrokenInvariant> {
         let (accepted, current) = (self.epoch.number, self.current);
-        if current > accepted {
-            return Err(format!("R3: follows the history of epoch {current}, has accepted {accepted}"));
-        }
-        if self.leads() && current != accepted {
-            return Err(format!("R4: leads epoch {accepted} with the history of {current}"));
-        }
+        ensure_invariant!(
+            current == accepted || (current < accepted && !self.leads()),
+            HistoryWithinEpoch,
+            "current epoch {current}, accepted epoch {accepted}, leads: {}",
+            self.leads()
+        );
         self.check_primary_order()
     }
+}
 
-    /// Z1, where this replica knows where its leader's own proposals begin.
-    fn check_primary_order(&self) -> Result<(), String> {
+impl Zab {
+    /// Once this replica has adopted the leader's history, the entry that follows that history must be the leader's own.
+    fn check_primary_order(&self) -> Result<(), BrokenInvariant> {
         let start = self.leading.as_ref().map(|leading| leading.start).or(self.following.start);
         let Some(start) = start.filter(|_| self.current == self.epoch.number) else { return Ok(()) };
-        match self.log.epoch_at(start.next()) {
-            Some(epoch) if epoch != self.epoch => {
-                Err(format!("Z1: {epoch:?} goes on above {start:?}, where {:?} begins", self.epoch))
-            }
-            _ => Ok(()),
-        }
+        let found = self.log.epoch_at(start.next());
+        ensure_invariant!(
+            found.is_none_or(|epoch| epoch == self.epoch),
+            PrimaryOrder,
+            "{:?} begins after {start:?}, but the next entry is of {found:?}",
+            self.epoch
+        );
+        Ok(())
     }
 }
