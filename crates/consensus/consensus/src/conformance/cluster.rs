@@ -9,9 +9,10 @@
 //! Messages are opaque: they can be lost, doubled, reordered and held back, not read. Nodes are numbered from 1.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
-use types::{NodeId, Now, Rng, Time, WallTime};
+use types::{BrokenInvariant, NodeId, Now, Rng, Time, WallTime};
 
 use super::node::{Held, Node, n};
 use super::{Checker, Envelope};
@@ -135,8 +136,17 @@ impl<P: Consensus> Cluster<P> {
             return;
         }
         let mut out = Out::default();
-        inputs.into_iter().for_each(|input| node.core.step(clock, input, &mut out));
-        node.core.flush(clock, &mut out);
+        let stepped = catch_unwind(AssertUnwindSafe(|| {
+            inputs.into_iter().for_each(|input| node.core.step(clock, input, &mut out));
+            node.core.flush(clock, &mut out);
+        }));
+        // As in the server, a failed assertion stops the replica, and none of the batch's output leaves.
+        if let Err(panic) = stepped {
+            let Some(broken) = BrokenInvariant::from_panic(&*panic) else { resume_unwind(panic) };
+            node.crash();
+            self.checker.violation.get_or_insert(format!("{:?}: {broken}", n(id)));
+            return;
+        }
         self.perform(n(id), out);
     }
 
