@@ -16,7 +16,7 @@ use consensus::{
 use types::{Epoch, NodeId, Now, Slot, Time, buggify};
 
 use crate::writes::LogOp;
-use crate::{Common, HardState, Record, Replica};
+use crate::{Append, Common, HardState, Record, Replica};
 
 /// A protocol that stands on a [`Replica`]: how a leader is found, and whose history wins.
 ///
@@ -75,17 +75,9 @@ pub trait Core:
     /// Takes a message of this protocol's own, from another node.
     fn receive(&mut self, now: Now, from: NodeId, message: Self::Message, out: &mut Out<Self>);
 
-    /// Takes entries of the leader's log after `prev`, with its `start` and its commit index. Where logs must match, only
-    /// what follows a match is taken.
-    fn take_entries(
-        &mut self,
-        from: NodeId,
-        prev: (Slot, Epoch),
-        marks: (Slot, Slot),
-        entries: Vec<Record>,
-        out: &mut Out<Self>,
-    ) {
-        self.on_append(from, prev, marks, entries, out);
+    /// Handles entries from the leader. By default they are appended only if the log matches the leader's at `append.prev`.
+    fn take_entries(&mut self, from: NodeId, append: Append, out: &mut Out<Self>) {
+        self.on_append(from, append, out);
     }
 
     /// Whether a record only fills a gap between slots, and names no entry.
@@ -244,7 +236,7 @@ pub trait Core:
                 }
             }
             Common::Append { prev, prev_epoch, start, commit, entries, .. } => {
-                self.take_entries(from, (prev, prev_epoch), (start, commit), entries, out);
+                self.take_entries(from, Append { prev, prev_epoch, start, commit, entries }, out);
             }
             message => self.on_common(now, from, message, out),
         }

@@ -71,7 +71,7 @@ pub use planted::Planted;
 pub use protocol::CAPABILITIES;
 pub use record::{HardState, Integrity, Record, Stamp};
 pub use replica::Replica;
-pub use replica::append::Following;
+pub use replica::append::{Append, Following};
 pub use replica::election_timer::ElectionTimer;
 pub use replica::invariants::Invariants;
 pub use replica::progress::Progress;

@@ -12,7 +12,7 @@ mod recovery;
 use std::collections::BTreeMap;
 
 use consensus::{CommittedEntry, Config, Out, Recovered, Role, TransferId};
-use leader_log::{Core, HardState, Record, Replica, planted};
+use leader_log::{Append, Core, HardState, Record, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot};
 
 use self::accept::Accepted;
@@ -112,15 +112,8 @@ impl Core for MultiPaxos {
         }
     }
 
-    fn take_entries(
-        &mut self,
-        from: NodeId,
-        (prev, _): (Slot, Epoch),
-        marks: (Slot, Slot),
-        entries: Vec<Record>,
-        out: &mut Out<MultiPaxos>,
-    ) {
-        self.on_accept(from, prev, marks, entries, out);
+    fn take_entries(&mut self, from: NodeId, append: Append, out: &mut Out<MultiPaxos>) {
+        self.on_accept(from, append, out);
     }
 
     fn is_blank(record: &Record) -> bool {

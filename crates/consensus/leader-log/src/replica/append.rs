@@ -19,6 +19,21 @@ use super::install::Incoming;
 use super::read::Asking;
 use crate::{Common, Core, Record};
 
+/// The contents of a [`Common::Append`] whose sender and epoch have been validated.
+#[derive(Debug)]
+pub struct Append {
+    /// The slot before the first entry.
+    pub prev: Slot,
+    /// The epoch of the leader's entry at `prev`.
+    pub prev_epoch: Epoch,
+    /// The leader's [`Leading::start`](crate::Leading::start).
+    pub start: Slot,
+    /// The leader's commit index.
+    pub commit: Slot,
+    /// The entries of consecutive slots after `prev`. May be empty.
+    pub entries: Vec<Record>,
+}
+
 /// What a replica knows as a follower in its epoch.
 #[derive(Clone, Debug, Hash)]
 pub struct Following {
@@ -64,14 +79,8 @@ impl Following {
 }
 
 impl Replica {
-    pub(crate) fn on_append(
-        &mut self,
-        from: NodeId,
-        (prev, prev_epoch): (Slot, Epoch),
-        (start, commit): (Slot, Slot),
-        mut entries: Vec<Record>,
-        out: &mut Out<impl Core>,
-    ) {
+    pub(crate) fn on_append(&mut self, from: NodeId, append: Append, out: &mut Out<impl Core>) {
+        let Append { prev, prev_epoch, start, commit, mut entries } = append;
         if buggify!(self.config.buggify, "replica.append.takes_one") {
             entries.truncate(1);
         }

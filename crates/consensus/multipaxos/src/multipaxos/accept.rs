@@ -13,7 +13,7 @@
 //! whoever asks for a promise.
 
 use consensus::{EntryKind, Out, TransferId, WriteSeq};
-use leader_log::{Record, gated, planted};
+use leader_log::{Append, Record, gated, planted};
 use types::{NodeId, Slot};
 
 use super::MultiPaxos;
@@ -35,14 +35,8 @@ const GAP_MAX: u64 = 10_000;
 
 impl MultiPaxos {
     /// Phase 2a: accepts what follows `prev`.
-    pub(crate) fn on_accept(
-        &mut self,
-        from: NodeId,
-        prev: Slot,
-        (start, commit): (Slot, Slot),
-        entries: Vec<Record>,
-        out: &mut Out<MultiPaxos>,
-    ) {
+    pub(crate) fn on_accept(&mut self, from: NodeId, append: Append, out: &mut Out<MultiPaxos>) {
+        let Append { prev, start, commit, entries, .. } = append;
         self.following.start = Some(start);
         self.connect();
         let end = prev.plus(entries.len() as u64);
