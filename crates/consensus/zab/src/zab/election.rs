@@ -150,7 +150,9 @@ impl Zab {
         let Campaign::Looking(election) = &self.campaign else { return };
         let me = self.config.id;
         let is_for_me = |node| election.ballots.get(&node).is_some_and(|ballot| ballot.choice == Some(me));
-        let is_enough = self.is_quorum(is_for_me) && !self.is_promised_to_other(now, me);
+        // Peers may vote for a replica that did not offer to lead. It must not lead while a checkpoint replaces its log.
+        let is_enough =
+            self.is_quorum(is_for_me) && !self.is_promised_to_other(now, me) && !self.is_installing();
         let is_hasty = buggify!(self.config.buggify, "zab.election.not_awaited");
         let is_unanimous = self.membership().voters().all(is_for_me) || is_hasty;
         let accepted = election.ballots.values().map(|ballot| ballot.accepted).max().unwrap_or(0);
