@@ -24,7 +24,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cluster::tools::{self, Althing, AlthingArgs};
 use cluster::{Cluster, free_ports};
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::maintenance_client::MaintenanceClient;
 
 use crate::client::{Client, Load, Report, number};

@@ -1,7 +1,7 @@
 //! Compaction: a history of 1 GiB goes while clients write.
 
 use anyhow::Context;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 
 use super::{Figure, Stage};

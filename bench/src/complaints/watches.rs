@@ -1,7 +1,7 @@
 //! Watches: a million that nothing happens to.
 
 use anyhow::{Context, ensure};
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc;

@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use backup::StoppedMembers;
 use clap::{Args, Subcommand};
 use client::Client;
-use client::member_status::MemberStatus;
 use migrate::archive::{self, Archive, Stored};
 use report::failure::{Failure, Outcome};
 use report::output;
@@ -152,7 +151,7 @@ pub async fn run_snapshot(client: &Client, command: &SnapshotCommand) -> Outcome
                 true => migrate::save_all(client, file, keys.as_ref()).await?,
                 false => migrate::save(client, file, keys.as_ref()).await?,
             };
-            if keys.is_none() && MemberStatus::fetch(client).await.is_some_and(|status| status.is_encrypted) {
+            if keys.is_none() && client.member_status().await.is_some_and(|status| status.is_encrypted) {
                 output::warning(
                     "the member encrypts its data, but this backup is not encrypted: add --encryption-key-file",
                 );

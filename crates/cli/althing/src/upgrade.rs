@@ -1,10 +1,10 @@
 //! `althing upgrade`: shows a cluster's versions, and finalizes an upgrade.
 
+use api_types::keyspace::CHANGE_TIMEOUT;
+use api_types::upgrade::{FINALIZE_PATH, PATH, UpgradeStatus};
 use clap::Subcommand;
 use client::Client;
 use client::api::ApiFailure;
-use client::keyspace::CHANGE_TIMEOUT;
-use client::upgrade::{FINALIZE_PATH, PATH, UpgradeStatus};
 use http::{Method, StatusCode};
 use report::failure::{Failure, Outcome};
 use report::output;

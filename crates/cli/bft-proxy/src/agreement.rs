@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use etcd::ReplyMode;
+use etcd_proto::ReplyMode;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};

@@ -1,6 +1,6 @@
 //! What of an answer is the same at every honest replica: everything but who gave it, and in which epoch.
 
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::ResponseHeader;
 use tonic::{Code, Status};
 

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use pb::cluster_client::ClusterClient;
 use pb::cluster_server::Cluster;

@@ -1,6 +1,6 @@
 //! The KV service: everything is ordered, reads too.
 
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::kv_server::Kv;
 use tokio_stream::Empty;

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::lease_client::LeaseClient;
 use pb::lease_server::Lease;
 use tokio::sync::mpsc;

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use etcd::proto::{etcdserverpb as pb, mvccpb::Event};
+use etcd_proto::{etcdserverpb as pb, mvccpb::Event};
 use pb::kv_server::Kv;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
 use bft_proxy::Replicas;
-use etcd::proto::{etcdserverpb as pb, mvccpb};
+use etcd_proto::{etcdserverpb as pb, mvccpb};
 use pb::kv_client::KvClient;
 use pb::kv_server::{Kv, KvServer};
 use tokio::net::TcpListener;

@@ -3,11 +3,11 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use etcd_proto::ReplyMode;
 use kv::Caller;
 use tonic::Status;
 
 use crate::errors;
-use crate::reply_mode::ReplyMode;
 
 /// What a call's headers and size say, apart from its message.
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use etcd_proto::ReplyMode;
 use keyspaces::{Keyspaces, RunningGroup};
 use kv::{Alarm, AlarmKind};
 use kv_store::{Handle, StateEngine};
@@ -20,7 +21,6 @@ use crate::limits;
 use crate::metrics::Metrics;
 use crate::proto::etcdserverpb::ResponseHeader;
 use crate::quota::Quota;
-use crate::reply_mode::ReplyMode;
 use crate::watch_hub::hub::Hub;
 use crate::watch_hub::page_cache::PageCache;
 

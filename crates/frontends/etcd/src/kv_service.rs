@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use budget::memory::buffer_bytes_max;
+use etcd_proto::ReplyMode;
 use kv::{KvError, ReadError, ReadLimit};
 use tonic::Status;
 
@@ -12,7 +13,6 @@ use crate::context::{ServerContext, unexpected_response};
 use crate::long_range::{Measured, RangeReply};
 use crate::proto::etcdserverpb as pb;
 use crate::range_stream::is_in_order;
-use crate::reply_mode::ReplyMode;
 use crate::{auth, convert, errors};
 
 /// A read that takes more than this starts again, away from the threads that serve sockets.

@@ -24,10 +24,7 @@ use crate::method::{Kind, Method};
 use crate::router::{route, route_without_keyspace};
 use crate::{auth, background, endpoints, errors, gateway, http_router};
 
-/// The header, or gRPC metadata, that sends a request on the client port to a keyspace. The response repeats it, so that a client
-/// can tell a server that ignores it.
-pub const KEYSPACE_METADATA: &str = "althing-keyspace";
-const KEYSPACE_HEADER: HeaderName = HeaderName::from_static(KEYSPACE_METADATA);
+const KEYSPACE_HEADER: HeaderName = HeaderName::from_static(api_types::KEYSPACE_METADATA);
 /// The same, as clients of the JSON gateway write metadata.
 const KEYSPACE_GATEWAY_HEADER: HeaderName = HeaderName::from_static("grpc-metadata-althing-keyspace");
 

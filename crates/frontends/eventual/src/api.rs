@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use anti_entropy::PARTITIONS;
+use api_types::eventual::{MemberInfo, PATH, ReplicaInfo, RingInfo};
 use bytes::Bytes;
 use eventual_store::{MemberStatus, Store, Stores};
 use http::Request;
@@ -17,7 +18,6 @@ use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Intercepted, Interceptor, Outcome, Pending, handler, path_parameter};
 
-use crate::messages::{MemberInfo, PATH, ReplicaInfo, RingInfo};
 use crate::{backup, keys, metrics, openapi, refusal};
 
 /// The API of all eventual keyspaces of a member.

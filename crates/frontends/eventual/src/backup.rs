@@ -1,6 +1,7 @@
 //! Exports and imports records with their versions, tombstones included, a page at a time. Both need role `root`.
 
 use anti_entropy::MESSAGE_BYTES_MAX;
+use api_types::eventual::RowPage;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use eventual_store::{Row, Source};
@@ -10,7 +11,6 @@ use serving::http::Body;
 use types::Wire;
 
 use crate::api::Call;
-use crate::messages::RowPage;
 use crate::refusal;
 
 /// The largest record, in base64, and room for the rest of its page.

@@ -1,6 +1,7 @@
 //! Reads, writes and lists keys.
 
-use anti_entropy::{Record, Request, Update, VALUE_BYTES_MAX};
+use anti_entropy::{Record, Request, Update, VALUE_BYTES_MAX, Value};
+use api_types::eventual::{Blob, Contents, Entry, KeyPage, Written};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
@@ -11,7 +12,6 @@ use service_kit::{ApiError, json};
 use serving::http::Body;
 
 use crate::api::Call;
-use crate::messages::{Blob, Contents, Entry, KeyPage, Written};
 use crate::refusal;
 
 pub(crate) async fn get(call: Call<'_>, key: Bytes) -> Result<Response<Body>, ApiError> {
@@ -79,7 +79,20 @@ fn require(call: &Call<'_>, verb: Verb, key: &[u8]) -> Result<(), ApiError> {
 
 fn entry(key: Bytes, record: &Record, context: Option<Bytes>) -> Entry {
     let context = context.map(|context| URL_SAFE_NO_PAD.encode(context));
-    Entry { key: Blob(key), contents: Contents::of(record), context }
+    Entry { key: Blob(key), contents: contents(record), context }
+}
+
+fn contents(record: &Record) -> Contents {
+    match record.value() {
+        None => Contents::None,
+        Some(Value::String(_)) => {
+            Contents::String { values: record.siblings().into_iter().map(Blob).collect() }
+        }
+        Some(Value::Set(members)) => Contents::Set { members: members.into_iter().map(Blob).collect() },
+        Some(Value::Hash(fields)) => Contents::Hash {
+            fields: fields.into_iter().map(|(name, value)| (Blob(name), Blob(value))).collect(),
+        },
+    }
 }
 
 fn context(call: &Call<'_>) -> Result<Option<Bytes>, ApiError> {

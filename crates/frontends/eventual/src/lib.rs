@@ -15,7 +15,6 @@ mod api;
 mod backup;
 mod conditions;
 mod keys;
-pub mod messages;
 mod metrics;
 mod openapi;
 mod refusal;

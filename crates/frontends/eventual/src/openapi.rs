@@ -1,8 +1,7 @@
 //! The OpenAPI operations of eventual keyspaces.
 
+use api_types::eventual::{Entry, KeyPage, RingInfo, RowPage, Written};
 use serving::routes::{Operation, Schema};
-
-use crate::messages::{Entry, KeyPage, RingInfo, RowPage, Written};
 
 /// `GET /althing/v1/eventual/{keyspace}`.
 pub(crate) fn show_eventual_ring() -> Operation {

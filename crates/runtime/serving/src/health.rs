@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
+pub use api_types::health::{Condition, Requests, Severity};
 use metrics::Counter;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 /// The health of a member's parts at one moment.
 #[derive(Clone, Debug, Default)]
@@ -16,45 +15,6 @@ pub struct Report {
     pub conditions: Vec<Condition>,
     /// The requests that each service has answered.
     pub requests: Vec<Requests>,
-}
-
-/// Something that needs an operator. It lasts as long as it is reported.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Condition {
-    /// Its kind, in snake case, such as `disk_full`. It is a label of a metric, so it comes from a fixed set.
-    pub name: String,
-    /// How urgent it is.
-    pub severity: Severity,
-    /// The keyspace that it concerns, if it concerns one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub keyspace: Option<String>,
-    /// What is wrong. Every user may read it. Readers add the member's name.
-    pub cause: String,
-    /// What to do about it.
-    pub advice: String,
-}
-
-/// How urgent a condition is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// Clients are served, but may not be for long.
-    Warning,
-    /// Clients are refused, or data is at risk.
-    Critical,
-}
-
-/// The requests that one service has answered since the member started.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-pub struct Requests {
-    /// The service or protocol.
-    pub service: String,
-    /// All of them.
-    pub count: u64,
-    /// Those that failed for the server's reasons: no leader, a timeout, a quota. A client's own mistakes are not counted.
-    pub errors: u64,
-    /// The time that they took, in all.
-    pub seconds: f64,
 }
 
 /// Counts [`Requests`] from any thread.
@@ -80,35 +40,6 @@ impl Report {
                 known.seconds += more.seconds;
             }
             None => self.requests.push(more),
-        }
-    }
-}
-
-impl Condition {
-    /// Clients are served, but may not be for long.
-    pub fn warning(name: &'static str, cause: impl ToString, advice: impl ToString) -> Condition {
-        let (cause, advice) = (cause.to_string(), advice.to_string());
-        Condition { name: name.to_owned(), severity: Severity::Warning, keyspace: None, cause, advice }
-    }
-
-    /// Clients are refused, or data is at risk.
-    pub fn critical(name: &'static str, cause: impl ToString, advice: impl ToString) -> Condition {
-        Condition { severity: Severity::Critical, ..Condition::warning(name, cause, advice) }
-    }
-
-    /// Says which keyspace it concerns, for the metric's label. The cause should name the keyspace too.
-    #[must_use]
-    pub fn in_keyspace(self, keyspace: &str) -> Condition {
-        Condition { keyspace: Some(keyspace.to_owned()), ..self }
-    }
-}
-
-impl Severity {
-    /// As JSON and metrics spell it.
-    pub fn word(self) -> &'static str {
-        match self {
-            Severity::Warning => "warning",
-            Severity::Critical => "critical",
         }
     }
 }

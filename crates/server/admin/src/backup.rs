@@ -1,12 +1,12 @@
-//! Serves `/althing/v1/backup/KEYSPACE`: the export and import of a keyspace of any model. [`client::backup`] has the format.
+//! Serves `/althing/v1/backup/KEYSPACE`: the export and import of a keyspace of any model. [`api_types::backup`] has the format.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_types::backup::{Decoder, Encoder, PATH};
 use bytes::Bytes;
-use client::backup::{Decoder, Encoder, PATH};
 use forwarding::{Forwarder, Target};
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderValue, Request, Response, StatusCode, header};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use client::credentials::{
+use api_types::credentials::{
     DISCARD_PATH, DiscardOldPassword, NewToken, REVOKE_PATH, ROTATE_PATH, RotatePassword, TOKENS_PATH,
     TokenInfo, TokenList, TokenName,
 };

@@ -1,9 +1,9 @@
 //! The OpenAPI operations of keyspaces, placement, RDB files and the doctor.
 
-use client::keyspace::{CreateRequest, KeyspaceInfo, KeyspaceList};
-use client::placement::Placement;
-use client::rdb::Contents;
-use client::reshard::{Progress, ReshardRequest};
+use api_types::keyspace::{CreateRequest, KeyspaceInfo, KeyspaceList};
+use api_types::placement::Placement;
+use api_types::rdb::Contents;
+use api_types::reshard::{Progress, ReshardRequest};
 use serving::routes::{Operation, Schema};
 
 /// `GET /althing/v1/keyspaces`.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::rdb::{Contents, PATH};
+use api_types::rdb::{Contents, PATH};
 use http::{HeaderValue, Request, Response, header};
 use keyspaces::Keyspaces;
 use redis::Import;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::upgrade::{FINALIZE_PATH, GroupVersion, MemberVersions, PATH, UpgradeStatus};
+use api_types::upgrade::{FINALIZE_PATH, GroupVersion, MemberVersions, PATH, UpgradeStatus};
 use http::Request;
 use keyspaces::Keyspaces;
 use service_kit::{Identity, Route, json};

@@ -1,7 +1,7 @@
 //! What the files of running and of stopped members have in common.
 
+use api_types::backup::manifest::{Entry, Manifest};
 use bytes::Bytes;
-use client::backup::manifest::{Entry, Manifest};
 use consensus_dispatch::ProtocolNumber;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use keyspaces::export::Export;

@@ -5,9 +5,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_types::backup::Encoder;
+use api_types::backup::manifest::Manifest;
 use bytes::Bytes;
-use client::backup::Encoder;
-use client::backup::manifest::Manifest;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use keyspaces::export::{Export, Exporter, Request, Shards, Stopped};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use client::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
+use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use futures_util::future::join_all;
 use http::Request;
 use keyspaces::{DEFAULT, Feature, Group, GroupId, Keyspaces, SYSTEM};

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::backup::manifest::{EXPORT_PATH, GAP_HEADER, Manifest, RESTORE_USERS_PATH};
+use api_types::backup::manifest::{EXPORT_PATH, GAP_HEADER, Manifest, RESTORE_USERS_PATH};
 use futures_util::TryStreamExt;
 use http::{Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};

@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use api_types::backup::manifest::{Entry, Manifest};
 use bytes::Bytes;
-use client::backup::manifest::{Entry, Manifest};
 use encryption::Keyring;
 use keyspaces::export::{Export, Exporter, Shards, Stopped};
 use keyspaces::{Catalog, Group, Keyspace, Replica, Survivor};

@@ -2,8 +2,8 @@
 
 use std::io;
 
+use api_types::backup::EVENTUAL_MAGIC;
 use backup::with_checksum;
-use client::backup::EVENTUAL_MAGIC;
 use eventual_store::{Store, Stores};
 use keyspaces::RunningGroup;
 use keyspaces::export::{Export, Exporter, Request, Stopped};

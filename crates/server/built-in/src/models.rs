@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use client::rings::RingStatus;
+use api_types::rings::RingStatus;
 use eventual_store::{Runner, Store, Stores};
 use forwarding::Target;
 use keyspaces::export::Exporter;
@@ -32,8 +32,10 @@ pub fn models() -> Vec<Arc<dyn Model>> {
 
 /// The groups for which `sizes` gives a size and a quota.
 fn replicas(context: &Context, sizes: impl Fn(&RunningGroup) -> Option<(u64, u64)>) -> Vec<ReplicaStatus> {
-    let status =
-        |group: &Arc<RunningGroup>| sizes(group).map(|(size, quota)| ReplicaStatus::of(group, size, quota));
+    let status = |group: &Arc<RunningGroup>| {
+        let (size_bytes, quota_bytes) = sizes(group)?;
+        Some(ReplicaStatus { keyspace: group.keyspace.clone(), shard: group.shard, size_bytes, quota_bytes })
+    };
     context.keyspaces.groups().iter().filter_map(status).collect()
 }
 

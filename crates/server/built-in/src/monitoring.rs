@@ -3,7 +3,7 @@
 use std::sync::{Arc, OnceLock};
 use std::time::UNIX_EPOCH;
 
-use client::groups::GroupStatus;
+use api_types::groups::GroupStatus;
 use dashboard::{Breaker, Figures, Histogram, Replica, RouteFigures};
 use gateway::BreakerState;
 use member::Context;

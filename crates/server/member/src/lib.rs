@@ -22,7 +22,7 @@ mod node_config;
 mod service;
 mod status;
 
-pub use client::member_status::ReplicaStatus;
+pub use api_types::member_status::ReplicaStatus;
 pub use context::Context;
 pub use encrypted_data::check_keys;
 pub use member::{Fault, Member, Stopped};

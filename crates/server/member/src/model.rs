@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use client::rings::RingStatus;
+use api_types::rings::RingStatus;
 use keyspaces::export::Exporter;
 use keyspaces::{RingCheck, Setting};
 use report::failure::Failure;

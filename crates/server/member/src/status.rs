@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-use client::groups::GroupStatus;
-use client::member_status::{MemberStatus, ModelStatus, PATH};
+use api_types::groups::GroupStatus;
+use api_types::member_status::{MemberStatus, ModelStatus, PATH};
 use keyspaces::{DEFAULT, RunningGroup};
 use metrics::HistogramSnapshot;
 use node::Outage;

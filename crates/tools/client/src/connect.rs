@@ -10,9 +10,9 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use api_types::KEYSPACE_METADATA;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use etcd::KEYSPACE_METADATA;
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tokio::sync::OnceCell;
@@ -22,13 +22,13 @@ use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Request, Response, Status, transport};
 
-use super::authority;
 use super::errors::{CallError, Cause, failed_write, is_outage};
 use super::failover::Round;
 use super::proto::pb::auth_client::AuthClient;
 use super::proto::pb::kv_client::KvClient;
 use super::proto::pb::maintenance_client::MaintenanceClient;
 use super::proto::pb::{AuthenticateRequest, StatusRequest};
+use super::{authority, dial};
 use report::failure::Failure;
 
 /// How long a connection may take.
@@ -362,7 +362,7 @@ impl Peer {
 
     /// Connects without logging in.
     pub(super) async fn dial(&self, connection: &Connection) -> Result<transport::Channel, CallError> {
-        let dial = || etcd::connect(&self.address, self.credentials.tls.as_ref(), CONNECT_TIMEOUT);
+        let dial = || dial::connect(&self.address, self.credentials.tls.as_ref(), CONNECT_TIMEOUT);
         connection
             .transport
             .get_or_try_init(dial)
@@ -434,7 +434,7 @@ impl Peer {
         if !error.is_broken_connection {
             return error;
         }
-        let probe = async |tls| match timeout(CONNECT_TIMEOUT, etcd::probe_tls(&self.address, tls)).await {
+        let probe = async |tls| match timeout(CONNECT_TIMEOUT, dial::probe_tls(&self.address, tls)).await {
             Ok(probed) => probed.map_err(|error| CallError::of_connection(&error)),
             Err(elapsed) => Err(CallError::unreachable(elapsed)),
         };

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use api_types::eventual::{Entry, KeyPage, PATH, RingInfo, RowPage, Written};
 use bytes::Bytes;
-use eventual::messages::{Entry, KeyPage, PATH, RingInfo, RowPage, Written};
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
@@ -29,7 +29,7 @@ impl Target {
     /// # Errors
     /// The user is refused, or every member that knows the keyspace says that it cannot serve it.
     pub async fn find(client: &Client) -> Result<Option<Target>, Failure> {
-        let Some(name) = client.keyspace().filter(|name| *name != keyspaces::DEFAULT) else {
+        let Some(name) = client.keyspace().filter(|name| *name != api_types::DEFAULT_KEYSPACE) else {
             return Ok(None);
         };
         let client = client.without_login();

@@ -1,14 +1,14 @@
 //! Examines a member that has no typed status, by its `/metrics`: an earlier release, or etcd.
 
+use api_types::DEFAULT_KEYSPACE;
+use api_types::groups::GroupStatus;
+use api_types::member_status::MemberStatus;
+use api_types::rings::RingStatus;
 use bytes::Bytes;
 use http::Method;
 use http_body_util::BodyExt;
-use keyspaces::DEFAULT;
 
 use crate::connect::Client;
-use crate::groups::GroupStatus;
-use crate::member_status::MemberStatus;
-use crate::rings::RingStatus;
 
 /// The page comes over the client's own connection, so it needs no other port or certificate.
 pub(crate) async fn fetch(client: &Client) -> Option<MemberStatus> {
@@ -50,7 +50,7 @@ fn groups(page: &Page) -> Vec<GroupStatus> {
             |name: &str| page.value_with(&format!("althing_group_{name}"), labels).map(|value| value as u64);
         let number = |name| value(name).unwrap_or_default();
         Some(GroupStatus {
-            keyspace: label(labels, "keyspace").filter(|name| *name != DEFAULT)?.to_owned(),
+            keyspace: label(labels, "keyspace").filter(|name| *name != DEFAULT_KEYSPACE)?.to_owned(),
             shard: label(labels, "shard")?.parse().ok()?,
             has_leader: number("has_leader") > 0,
             is_leader: number("is_leader") > 0,

@@ -1,29 +1,21 @@
 //! A client of a cluster: endpoints, failover and login, for etcd's gRPC API and for the JSON APIs.
 //!
-//! Not here: flags and printing.
+//! Not here: flags and printing, and the messages (`etcd-proto`, `api-types`).
 
 pub mod api;
-pub mod backup;
 mod connect;
-pub mod credentials;
+pub mod dial;
 mod endpoint;
 mod errors;
 pub mod eventual;
 mod failover;
-pub mod groups;
-pub mod keyspace;
 pub mod legacy;
-pub mod member_status;
 pub mod members;
 pub mod placement;
 pub mod proto;
-pub mod rdb;
-pub mod reshard;
-pub mod rings;
 pub mod session;
 pub mod srv;
 mod status;
-pub mod upgrade;
 
 pub use connect::{Channel, Client, Credentials};
 pub use endpoint::{authority, is_secure, is_unix};

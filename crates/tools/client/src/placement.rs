@@ -1,232 +1,25 @@
-//! The JSON of `/althing/v1/placement`: the members' zones and loads, and the steps that the planner has left.
+//! Reads where a cluster's replicas are.
 
+use api_types::placement::{PATH, Placement};
 use http::StatusCode;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-use super::api::ApiFailure;
-use super::connect::Client;
 use report::failure::Failure;
 
-/// The placement. A member's drain is at `PATH/drains/ID`.
-pub const PATH: &str = "/althing/v1/placement";
+use crate::api::ApiFailure;
+use crate::connect::Client;
 
-/// Where replicas are, and where they are to go.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
-pub struct Placement {
-    /// Every member.
-    pub members: Vec<MemberLoad>,
-    /// Of the keyspaces that were created with `--replicas`.
-    pub shards: Vec<PlacedShard>,
-    /// In order; the first may be under way.
-    pub moves: Vec<Move>,
-    /// One for each zone.
-    pub zones: Vec<ZoneLoss>,
-}
-
-/// What one member hosts.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct MemberLoad {
-    /// The member.
-    #[serde(flatten)]
-    pub member: MemberName,
-    /// Its zone, if it has one.
-    pub zone: Option<String>,
-    /// Its part in group 0.
-    pub role: Role,
-    /// Whether it is being drained.
-    pub state: DrainState,
-    /// Its replicas of placed shards.
-    pub replicas: usize,
-    /// The placed shards that it is meant to lead.
-    pub leaders: usize,
-}
-
-/// A member's part in group 0.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[schemars(inline)]
-pub enum Role {
-    /// It votes.
-    Voter,
-    /// It serves clients and hosts replicas, and has no vote only because enough others have one.
-    Standby,
-    /// It was added with `--learner`.
-    Learner,
-}
-
-/// How far the drain of a member has come.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[schemars(inline)]
-pub enum DrainState {
-    /// It takes replicas.
-    Active,
-    /// Its replicas are moving away.
-    Draining,
-    /// It can be removed.
-    Drained,
-}
-
-/// The hosts of one shard.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct PlacedShard {
-    /// Its keyspace.
-    pub keyspace: String,
-    /// Its number, from 0.
-    pub shard: usize,
-    /// The members that have a replica.
-    pub hosts: Vec<MemberName>,
-}
-
-/// One step of the planner. It has no `from` if it only adds, and no `to` if it only removes.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct Move {
-    /// What moves.
-    pub what: Moved,
-    /// The keyspace of the shard.
-    pub keyspace: String,
-    /// The shard, from 0.
-    pub shard: usize,
-    /// The member that gives it up.
-    pub from: Option<MemberName>,
-    /// The member that gets it.
-    pub to: Option<MemberName>,
-}
-
-/// What a step moves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[schemars(inline)]
-pub enum Moved {
-    /// A copy of a shard.
-    Replica,
-    /// In group 0, and with it in the keyspaces that are on every member.
-    Vote,
-    /// The leadership of a shard.
-    Leader,
-}
-
-/// What the loss of a zone would do.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(inline)]
-pub struct ZoneLoss {
-    /// The zone.
-    pub zone: String,
-    /// The keyspaces that would have no quorum without this zone.
-    pub loss_stops: Vec<String>,
-}
-
-/// A member's id and name.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "KeyspaceMember")]
-pub struct MemberName {
-    /// In hexadecimal.
-    pub id: String,
-    /// Empty until it has started once.
-    pub name: String,
-}
-
-impl MemberName {
-    /// The member `id` among `members`.
-    pub fn of(id: types::NodeId, members: &[node::MemberInfo]) -> MemberName {
-        let name = members.iter().find(|member| member.id == id).map(|member| member.name.clone());
-        MemberName { id: format!("{:x}", id.0), name: name.unwrap_or_default() }
+impl Client {
+    /// The placement as the first member that answers knows it, which needs no quorum. `None` from etcd, or from an older version.
+    pub async fn known_placement(&self) -> Option<Placement> {
+        self.api_get(&format!("{PATH}?local=true")).await.ok()
     }
 
-    /// Its name, or its id if it has none yet.
-    pub fn label(&self) -> &str {
-        if self.name.is_empty() { &self.id } else { &self.name }
-    }
-
-    /// Whether it is the member `id`.
-    pub fn is(&self, id: u64) -> bool {
-        u64::from_str_radix(&self.id, 16) == Ok(id)
-    }
-}
-
-impl Role {
-    /// As tables print it.
-    pub fn word(self) -> &'static str {
-        match self {
-            Role::Voter => "voter",
-            Role::Standby => "standby",
-            Role::Learner => "learner",
-        }
-    }
-}
-
-impl DrainState {
-    /// As tables print it.
-    pub fn word(self) -> &'static str {
-        match self {
-            DrainState::Active => "active",
-            DrainState::Draining => "draining",
-            DrainState::Drained => "drained",
-        }
-    }
-}
-
-impl Move {
-    /// What moves, for people.
-    pub fn subject(&self) -> String {
-        match self.what {
-            Moved::Replica => format!("replica of {}/{}", self.keyspace, self.shard),
-            Moved::Vote => format!("vote in {}", self.keyspace),
-            Moved::Leader => format!("leader of {}/{}", self.keyspace, self.shard),
-        }
-    }
-
-    /// Where it comes from and where it goes, for people.
-    pub fn ends(&self) -> [&str; 2] {
-        [&self.from, &self.to].map(|member| member.as_ref().map_or("-", MemberName::label))
-    }
-}
-
-impl Placement {
-    /// As the first member that answers knows it, which needs no quorum. `None` from etcd, or from an older version.
-    pub async fn known(client: &Client) -> Option<Placement> {
-        client.api_get(&format!("{PATH}?local=true")).await.ok()
-    }
-
-    /// With every acknowledged change; with `drained`, as if that member were being drained.
+    /// The placement with every acknowledged change; with `drained`, as if that member were being drained.
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn current(client: &Client, drained: Option<u64>) -> Result<Placement, Failure> {
+    pub async fn placement(&self, drained: Option<u64>) -> Result<Placement, Failure> {
         let query = drained.map(|id| format!("?drain={id:x}")).unwrap_or_default();
-        client.api_get(&format!("{PATH}{query}")).await.map_err(failure)
-    }
-
-    /// Whether there is more to say than who is a member.
-    pub fn is_in_use(&self) -> bool {
-        let is_special = |load: &MemberLoad| {
-            load.zone.is_some() || load.role == Role::Standby || load.state != DrainState::Active
-        };
-        !self.shards.is_empty() || self.members.iter().any(is_special)
-    }
-
-    /// The member with this id.
-    pub fn member(&self, id: u64) -> Option<&MemberLoad> {
-        self.members.iter().find(|load| load.member.is(id))
-    }
-
-    /// `n1 (zone)`, or `n1` if it has no zone.
-    pub fn label_with_zone(&self, member: &MemberName) -> String {
-        let load = self.members.iter().find(|load| load.member.id == member.id);
-        match load.and_then(|load| load.zone.as_ref()) {
-            Some(zone) => format!("{} ({zone})", member.label()),
-            None => member.label().to_owned(),
-        }
-    }
-
-    /// The hosts of a shard; `None` if its keyspace is on every member.
-    pub fn hosts(&self, keyspace: &str, shard: usize) -> Option<&[MemberName]> {
-        let placed = self.shards.iter().find(|placed| placed.keyspace == keyspace && placed.shard == shard);
-        placed.map(|placed| &placed.hosts[..])
+        self.api_get(&format!("{PATH}{query}")).await.map_err(failure)
     }
 }
 

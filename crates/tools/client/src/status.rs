@@ -1,9 +1,13 @@
-//! A member's answer to etcd's `Status` call.
+//! What a member says about itself: its answer to etcd's `Status` call, and its own typed status.
 
+use api_types::member_status::{MemberStatus, PATH};
+use http::StatusCode;
 use report::failure::Failure;
 
+use super::api::ApiFailure;
 use super::connect::Client;
 use super::errors::CallError;
+use super::legacy;
 use super::proto::pb::{self, maintenance_client::MaintenanceClient};
 
 /// How one member is doing.
@@ -51,6 +55,15 @@ impl Client {
             .try_read(async |channel| MaintenanceClient::new(channel).status(pb::StatusRequest {}).await)
             .await?;
         Ok(answer.into())
+    }
+
+    /// The typed status of the first endpoint that answers. That needs no quorum.
+    pub async fn member_status(&self) -> Option<MemberStatus> {
+        match self.api_get(PATH).await {
+            Ok(status) => Some(status),
+            Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => legacy::fetch(self).await,
+            Err(_) => None,
+        }
     }
 }
 

@@ -1,7 +1,7 @@
 //! What is asked: requests of one shape on random keys with random values.
 
 use bytes::Bytes;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use prost::Message;
 use types::Rng;
 

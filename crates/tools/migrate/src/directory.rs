@@ -7,8 +7,8 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use api_types::backup::manifest::{Entry, Manifest};
 use client::Client;
-use client::backup::manifest::{Entry, Manifest};
 use encryption::{FileReader, Keyring};
 use report::failure::{Failure, Outcome};
 use report::output;

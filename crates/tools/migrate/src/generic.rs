@@ -1,15 +1,15 @@
-//! Backups of keyspaces whose model this program does not know. [`client::backup`] has the format.
+//! Backups of keyspaces whose model this program does not know. [`api_types::backup`] has the format.
 
 use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api_types::backup::{Decoder, MAGIC, PATH};
+use api_types::keyspace::{self, KeyspaceInfo};
 use bytes::Bytes;
 use client::Client;
 use client::api::ApiFailure;
-use client::backup::{Decoder, MAGIC, PATH};
-use client::keyspace::{self, KeyspaceInfo};
 use encryption::{FileReader, Keyring};
 use http::{Method, StatusCode};
 use http_body_util::StreamBody;

@@ -6,10 +6,10 @@
 //!
 //! Every step after the check can be repeated, so the same command resumes a restore that has stopped.
 
+use api_types::backup::manifest::Entry;
+use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest};
+use api_types::placement::{DrainState, Role};
 use client::Client;
-use client::backup::manifest::Entry;
-use client::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest};
-use client::placement::{DrainState, Placement, Role};
 use http::Method;
 use keyspaces::{DEFAULT, EVENTUAL, RESTORING_OPTION, SYSTEM};
 use report::failure::Failure;
@@ -165,7 +165,7 @@ async fn check_target(
 /// Refuses keyspaces whose replicas or leader zone this cluster cannot provide, before any is created.
 async fn check_placement(client: &Client, missing: &[&Entry]) -> Result<(), Failure> {
     for entry in missing.iter().filter(|entry| entry.replicas.is_some() || entry.leader_zone.is_some()) {
-        let mut hosts = Placement::current(client, None).await?.members;
+        let mut hosts = client.placement(None).await?.members;
         hosts.retain(|load| load.role != Role::Learner && load.state == DrainState::Active);
         let need = match (entry.replicas, &entry.leader_zone) {
             (Some(replicas), _) if replicas as usize > hosts.len() => format!("{replicas} members"),

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use api_types::backup::manifest::{EXPORT_PATH, Entry, GAP_HEADER, Manifest};
+use api_types::keyspace::{self, KeyspaceInfo, KeyspaceList};
 use bytes::Bytes;
 use client::api::ApiFailure;
-use client::backup::manifest::{EXPORT_PATH, Entry, GAP_HEADER, Manifest};
-use client::keyspace::{self, KeyspaceInfo, KeyspaceList};
 use client::{Cause, Client};
 use encryption::Keyring;
 use http::{HeaderValue, Method, StatusCode};

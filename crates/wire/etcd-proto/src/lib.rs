@@ -3,6 +3,10 @@
 //! `bytes` fields share the memory of the message that they came in.
 #![allow(missing_docs, clippy::all, clippy::unwrap_used)]
 
+mod reply_mode;
+
+pub use reply_mode::ReplyMode;
+
 /// Every service and message of etcd's API, as an encoded `FileDescriptorSet`, with field names as etcd spells them.
 pub const API_DESCRIPTION: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gateway.bin"));
 

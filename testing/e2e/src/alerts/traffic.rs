@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use bytes::Bytes;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::watch_client::WatchClient;
@@ -46,7 +46,7 @@ impl Access {
     /// It takes none.
     pub async fn connect(&self, member: usize) -> anyhow::Result<Channel> {
         let address = format!("127.0.0.1:{}", self.ports[member]);
-        etcd::connect(&address, Some(&self.tls), CONNECT_TIMEOUT)
+        client::dial::connect(&address, Some(&self.tls), CONNECT_TIMEOUT)
             .await
             .context("a member takes no connection")
     }

@@ -30,7 +30,7 @@ impl Channel {
     pub fn new(runtime: Handle, port: u16) -> anyhow::Result<Channel> {
         let endpoint = transport::Endpoint::from_shared(format!("http://127.0.0.1:{port}"))?;
         let channel = runtime.block_on(endpoint.connect())?;
-        Ok(Channel { runtime, channel, api: DescriptorPool::decode(etcd::API_DESCRIPTION)? })
+        Ok(Channel { runtime, channel, api: DescriptorPool::decode(etcd_proto::API_DESCRIPTION)? })
     }
 
     fn rpc(&self, path: &str) -> anyhow::Result<MethodDescriptor> {

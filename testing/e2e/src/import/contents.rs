@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::mvccpb::Event;
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::mvccpb::Event;
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;

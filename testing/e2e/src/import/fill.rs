@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::etcdserverpb::kv_client::KvClient;
-use etcd::proto::etcdserverpb::lease_client::LeaseClient;
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb::kv_client::KvClient;
+use etcd_proto::etcdserverpb::lease_client::LeaseClient;
 use pb::request_op::Request;
 use types::Rng;
 

@@ -3,7 +3,7 @@
 use anyhow::{Context, ensure};
 use cluster::Cluster;
 use cluster::wait::PATIENCE;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
 use pb::kv_client::KvClient;
 use pb::watch_client::WatchClient;

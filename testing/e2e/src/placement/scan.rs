@@ -10,8 +10,8 @@ use cluster::redis::{Connection, Reply};
 use cluster::tools::Althing;
 use cluster::wait::{PATIENCE, eventually};
 use cluster::{Cluster, http};
-use etcd::proto::etcdserverpb::kv_client::KvClient;
-use etcd::proto::etcdserverpb::{PutRequest, RangeRequest};
+use etcd_proto::etcdserverpb::kv_client::KvClient;
+use etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use rand::distr::{Alphanumeric, SampleString};
 use tonic::transport::{Channel, Endpoint};
 

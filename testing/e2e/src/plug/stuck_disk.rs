@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use tokio::runtime::Runtime;
 use workloads::etcd::leader_of_majority;

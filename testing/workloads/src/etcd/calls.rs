@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 use tonic::transport::Channel;
 
@@ -124,7 +124,7 @@ fn found(response: pb::response_op::Response) -> Option<Found> {
     }
 }
 
-fn item(pair: etcd::proto::mvccpb::KeyValue) -> Item {
+fn item(pair: etcd_proto::mvccpb::KeyValue) -> Item {
     Item {
         value: pair.value,
         mod_revision: Some(pair.mod_revision),

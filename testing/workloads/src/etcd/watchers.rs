@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use bytes::Bytes;
 use checker::Change;
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::mvccpb;
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::mvccpb;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 

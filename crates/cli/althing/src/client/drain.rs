@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use api_types::placement::{DrainState, Move, PATH, Placement};
 use client::Client;
-use client::placement::{self, DrainState, Move, PATH, Placement};
+use client::placement;
 use client::proto::pb;
 
 /// The first change of the catalog waits for every member.
@@ -81,7 +82,7 @@ async fn follow(client: &Client, id: u64) -> Result<(), Failure> {
 async fn patiently(client: &Client) -> Result<Placement, Failure> {
     let deadline = Instant::now() + OUTAGE_MAX;
     loop {
-        match Placement::current(client, None).await {
+        match client.placement(None).await {
             Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
             outcome => return outcome,
         }

@@ -9,9 +9,9 @@ use super::drain;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 use crate::table::Table;
+use api_types::placement::{MemberLoad, Placement, Role};
 use client::Client;
 use client::members::{find, members};
-use client::placement::{MemberLoad, Placement, Role};
 use client::proto::pb::{self, cluster_client::ClusterClient};
 
 /// `althing members`.
@@ -95,7 +95,7 @@ pub async fn run(client: &Client, args: &MembersArgs) -> Outcome {
 async fn list(client: &Client) -> Outcome {
     let members = members(client).await?;
     // With `--keyspace`, the members are those of that keyspace's group.
-    let placement = if client.keyspace().is_none() { Placement::known(client).await } else { None };
+    let placement = if client.keyspace().is_none() { client.known_placement().await } else { None };
     let placement = placement.filter(Placement::is_in_use);
     let load = |member: &pb::Member| placement.as_ref()?.member(member.id);
     if client.json {

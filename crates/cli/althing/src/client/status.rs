@@ -9,12 +9,12 @@ use serde_json::json;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, size};
 use crate::table::{Cell, Table};
+use api_types::groups::GroupStatus;
+use api_types::member_status::MemberStatus;
+use api_types::rings::RingStatus;
 use client::Client;
 use client::ServerStatus;
-use client::groups::GroupStatus;
-use client::member_status::MemberStatus;
 use client::members::known_members;
-use client::rings::RingStatus;
 use client::{CallError, Cause};
 
 /// A member's name is not worth a long wait.
@@ -139,7 +139,7 @@ async fn name_of(member: &Client, id: u64) -> Option<String> {
 
 /// What the member says about all its parts; only its release if `--keyspace` asks for one part.
 async fn own_status(member: &Client) -> MemberStatus {
-    let status = MemberStatus::fetch(member).await.unwrap_or_default();
+    let status = member.member_status().await.unwrap_or_default();
     match member.keyspace() {
         Some(_) => MemberStatus { release: status.release, ..MemberStatus::default() },
         None => status,

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use api_types::credentials::{NewToken, REVOKE_PATH, TOKENS_PATH, TokenList, TokenName};
 use clap::{Args, Subcommand};
 use client::Client;
-use client::credentials::{NewToken, REVOKE_PATH, TOKENS_PATH, TokenList, TokenName};
 use http::Method;
 use report::table::Table;
 use serde_json::{Value, json};

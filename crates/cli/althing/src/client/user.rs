@@ -10,8 +10,8 @@ use super::show::{confirm, names};
 use super::{password, role};
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use api_types::credentials::{DISCARD_PATH, DiscardOldPassword, ROTATE_PATH, RotatePassword};
 use client::Client;
-use client::credentials::{DISCARD_PATH, DiscardOldPassword, ROTATE_PATH, RotatePassword};
 use client::proto::pb::{self, auth_client::AuthClient};
 
 /// `althing user`.
@@ -181,7 +181,7 @@ async fn add(client: &Client, name: &str, no_password: bool, source: &PasswordAr
         None if no_password => String::new(),
         None => source.read(name)?,
     };
-    let options = Some(etcd::proto::authpb::UserAddOptions { no_password });
+    let options = Some(etcd_proto::authpb::UserAddOptions { no_password });
     let request = pb::AuthUserAddRequest { name: name.to_owned(), password, options, ..Default::default() };
     client.write(async |channel| AuthClient::new(channel).user_add(request).await).await?;
     confirm(client, json!({ "user": name, "added": true }), format_args!("user {name} added"))

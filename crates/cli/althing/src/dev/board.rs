@@ -11,8 +11,8 @@ use super::nodes::{Death, Nodes, RESTART_DELAY};
 use super::plan::Plan;
 use crate::output::{bad, faint, good};
 use crate::table::{Cell, Table};
+use api_types::keyspace::{CreateRequest, PATH};
 use client::api::ApiFailure;
-use client::keyspace::{CreateRequest, PATH};
 use client::{Cause, Client, ServerStatus};
 
 /// How long a node may take to tell how it is doing.

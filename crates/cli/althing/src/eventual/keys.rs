@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
+use api_types::eventual::{Blob, Contents, Entry, Written};
 use bytes::Bytes;
-use eventual::messages::{Blob, Contents, Entry, Written};
 use report::escape::shell_word;
 use serde_json::json;
 

@@ -18,9 +18,10 @@ use crate::eventual::{EventualOptions, Target};
 use crate::failure::{Failure, Outcome};
 use crate::table::{Cell, Table};
 use crate::{output, protocol};
+use api_types::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
+use api_types::placement::MemberName;
 use client::Client;
-use client::keyspace::{CHANGE_TIMEOUT, CreateRequest, KeyspaceInfo, KeyspaceList, PATH};
-use client::placement::{MemberName, Placement, failure};
+use client::placement::failure;
 
 /// `althing keyspace`.
 #[derive(Debug, Subcommand)]
@@ -231,7 +232,7 @@ async fn show(client: &Client, name: &str) -> Outcome {
             ring.map_or_else(|failure| failure.what().to_owned(), |ring| ring.members_table().to_string());
         return output::line(format_args!("{}\n{members}", lines.join("\n")));
     }
-    let placement = Placement::known(client).await.unwrap_or_default();
+    let placement = client.known_placement().await.unwrap_or_default();
     let labels = |members: &[MemberName]| {
         members.iter().map(|member| placement.label_with_zone(member)).collect::<Vec<_>>().join(", ")
     };

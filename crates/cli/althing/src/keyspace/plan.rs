@@ -5,7 +5,6 @@ use clap::Args;
 use crate::failure::Outcome;
 use crate::output;
 use crate::table::Table;
-use client::placement::Placement;
 use client::{Client, members};
 
 /// `althing keyspace plan`.
@@ -25,7 +24,7 @@ pub async fn run(client: &Client, args: &PlanArgs) -> Outcome {
         Some(member) => Some(members::find(client, member).await?.id),
         None => None,
     };
-    let placement = Placement::current(client, drained).await?;
+    let placement = client.placement(drained).await?;
     if client.json {
         return output::json(&serde_json::json!(placement));
     }

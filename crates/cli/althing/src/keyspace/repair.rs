@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 use std::time::Duration;
 
+use api_types::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use clap::Args;
 use client::Client;
-use client::backup::repair::{PATH, RepairReport, RepairRequest, ShardReport};
 use http::Method;
 
 use super::command::parse_name;

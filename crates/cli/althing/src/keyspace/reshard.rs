@@ -10,11 +10,11 @@ use indicatif::ProgressBar;
 use super::command::parse_name;
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use api_types::keyspace::CHANGE_TIMEOUT;
+use api_types::reshard::{Phase, Progress, ReshardRequest, path_of};
 use client::Client;
 use client::api::ApiFailure;
-use client::keyspace::CHANGE_TIMEOUT;
 use client::placement::failure;
-use client::reshard::{Phase, Progress, ReshardRequest, path_of};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

@@ -1,8 +1,8 @@
 //! `althing keyspace update`.
 
+use api_types::keyspace::{CHANGE_TIMEOUT, KeyspaceInfo, PATH, UpdateRequest};
 use clap::Args;
 use client::Client;
-use client::keyspace::{CHANGE_TIMEOUT, KeyspaceInfo, PATH, UpdateRequest};
 use client::placement::failure;
 use http::Method;
 use keyspaces::QUOTA_OPTION;

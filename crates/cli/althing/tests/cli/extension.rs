@@ -151,8 +151,15 @@ impl Model for RegisterModel {
     fn serve(&self, _: &Context, _: &str, _: Vec<Listener>, _: &mut Tasks) {}
 
     fn status(&self, context: &Context) -> Vec<ReplicaStatus> {
-        let status =
-            |group: &Arc<RunningGroup>| Some(ReplicaStatus::of(group, value(group)?.len() as u64, 0));
+        let status = |group: &Arc<RunningGroup>| {
+            let size_bytes = value(group)?.len() as u64;
+            Some(ReplicaStatus {
+                keyspace: group.keyspace.clone(),
+                shard: group.shard,
+                size_bytes,
+                quota_bytes: 0,
+            })
+        };
         context.keyspaces.groups().iter().filter_map(status).collect()
     }
 

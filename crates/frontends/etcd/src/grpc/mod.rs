@@ -20,6 +20,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use etcd_proto::ReplyMode;
 use http::{Extensions, HeaderMap};
 use kv::Caller;
 use prost::Message;
@@ -44,7 +45,6 @@ use crate::catch_up::hold_request;
 use crate::context::ServerContext;
 use crate::errors;
 use crate::method::Method;
-use crate::reply_mode::ReplyMode;
 
 /// An import takes a revision in one request, and one small range delete at the source makes a revision of any size. This
 /// is half of what a frame between peers may hold.

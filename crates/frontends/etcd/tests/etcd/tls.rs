@@ -19,7 +19,7 @@ use tonic::transport::Channel;
 async fn dial(server: &TestServer, options: Options) -> Result<Channel, tonic::transport::Error> {
     let options = Options { protocols: vec!["h2".into()], ..options };
     let tls = Arc::new(Tls::dialing(options).unwrap());
-    etcd::connect(&format!("localhost:{}", server.address.port()), Some(&tls), PATIENCE).await
+    client::dial::connect(&format!("localhost:{}", server.address.port()), Some(&tls), PATIENCE).await
 }
 
 /// A server that demands certificates of `authority`.
@@ -63,7 +63,7 @@ async fn whoever_shows_no_good_certificate_is_not_served() {
         };
         assert!(refused);
     }
-    let plain = etcd::connect(&server.address.to_string(), None, PATIENCE).await;
+    let plain = client::dial::connect(&server.address.to_string(), None, PATIENCE).await;
     assert!(plain.is_err() || KvClient::new(plain.unwrap()).put(put("k", "v")).await.is_err());
 }
 

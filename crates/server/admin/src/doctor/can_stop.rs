@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use client::groups::GroupStatus;
-use client::rings::RingStatus;
+use api_types::groups::GroupStatus;
+use api_types::rings::RingStatus;
 use keyspaces::DEFAULT;
 
 use super::cluster::{BEHIND_MAX, needed};

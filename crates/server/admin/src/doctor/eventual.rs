@@ -6,7 +6,7 @@ use eventual_store::PARTITIONS;
 
 use super::cluster::QUOTA_USED_MAX;
 use super::facts::{Facts, Finding, Member};
-use client::rings::RingStatus;
+use api_types::rings::RingStatus;
 use report::output::size;
 
 const ABOUT: &str = "keyspace";

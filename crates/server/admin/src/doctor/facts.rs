@@ -2,9 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
+use api_types::member_status::MemberStatus;
+use api_types::placement::Placement;
 use client::CallError;
-use client::member_status::MemberStatus;
-use client::placement::Placement;
 
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub struct Facts {
     /// Zones and hosts; `None` if no member tells them.
     pub placement: Option<Placement>,
     /// The versions; `None` if no member tells them.
-    pub upgrade: Option<client::upgrade::UpgradeStatus>,
+    pub upgrade: Option<api_types::upgrade::UpgradeStatus>,
     /// How many seconds the certificate is good that this client shows, if it shows one.
     pub own_certificate: Option<f64>,
 }

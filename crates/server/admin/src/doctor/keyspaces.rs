@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::can_stop::Votes;
 use super::cluster::{BEHIND_MAX, QUOTA_USED_MAX};
 use super::facts::{Facts, Finding, Member};
-use client::groups::GroupStatus;
-use client::placement::PlacedShard;
+use api_types::groups::GroupStatus;
+use api_types::placement::PlacedShard;
 use report::output::size;
 
 const ABOUT: &str = "keyspace";
@@ -104,7 +104,7 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
 mod tests {
     use super::*;
     use crate::doctor::facts::testing::{change, healthy, says, wrongs};
-    use client::placement::{MemberName, Placement};
+    use api_types::placement::{MemberName, Placement};
 
     fn with_events() -> Facts {
         let mut facts = healthy();

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use etcd::Inspector;
-use etcd::proto::etcdserverpb::StatusResponse;
+use etcd_proto::etcdserverpb::StatusResponse;
 use prost::Message;
 use rpc::{Codec, Method};
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant, SystemTime};
 
 use super::facts::{Member, State};
-use client::member_status::MemberStatus;
+use api_types::member_status::MemberStatus;
 use client::{CallError, Client, ServerStatus, members};
 use futures_util::future::join_all;
 
@@ -57,7 +57,7 @@ async fn ask(member: &Client) -> Result<State, CallError> {
     }
     round_trips.sort_unstable();
     let (started, asked_at) = (Instant::now(), SystemTime::now());
-    let told = MemberStatus::fetch(member).await.unwrap_or_default();
+    let told = member.member_status().await.unwrap_or_default();
     Ok(state(status, round_trips[ROUND_TRIPS / 2], told, asked_at + started.elapsed() / 2))
 }
 

@@ -26,9 +26,8 @@ mod zones;
 use std::path::Path;
 use std::time::Duration;
 
+use api_types::member_status::MemberStatus;
 use client::Client;
-use client::member_status::MemberStatus;
-use client::placement::Placement;
 use report::failure::Failure;
 use serde_json::json;
 
@@ -85,8 +84,8 @@ pub async fn examine(
         election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
         machine,
         has_quorum,
-        upgrade: if has_quorum { client.api_get(client::upgrade::PATH).await.ok() } else { None },
-        placement: if members.is_ok() { Placement::known(client).await } else { None },
+        upgrade: if has_quorum { client.api_get(api_types::upgrade::PATH).await.ok() } else { None },
+        placement: if members.is_ok() { client.known_placement().await } else { None },
         members,
         own_certificate: client.certificate_expires_at().map(facts::seconds_until),
     }))
@@ -98,7 +97,7 @@ pub async fn examine(
 /// No endpoint tells who the members are.
 pub async fn obstacles_to_stopping(client: &Client, id: u64) -> Result<Vec<Obstacle>, Failure> {
     let facts = Facts {
-        placement: Placement::known(client).await,
+        placement: client.known_placement().await,
         members: Ok(members::examine(client).await?),
         heartbeat_interval: Duration::ZERO,
         election_timeout: Duration::ZERO,

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use etcd::Inspector;
-use etcd::proto::etcdserverpb::StatusResponse;
+use etcd_proto::etcdserverpb::StatusResponse;
 use http::Request;
 use keyspaces::Keyspaces;
 use prost::Message;
@@ -18,8 +18,8 @@ use super::facts::{Facts, Finding, Member, State};
 use super::{legacy, machine, members};
 use crate::keyspace::describe_placement;
 use crate::openapi;
+use api_types::member_status::MemberStatus;
 use client::CallError;
-use client::member_status::MemberStatus;
 use futures_util::future::join_all;
 
 const PATH: &str = "/althing/v1/doctor";

@@ -1,6 +1,6 @@
 //! The reminder that an upgrade is not finalized.
 
-use client::upgrade::UpgradeStatus;
+use api_types::upgrade::UpgradeStatus;
 
 use super::facts::Finding;
 
@@ -18,7 +18,7 @@ pub fn reminder(status: &UpgradeStatus) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use client::upgrade::MemberVersions;
+    use api_types::upgrade::MemberVersions;
 
     use super::*;
     use crate::doctor::Verdict;

@@ -3,7 +3,7 @@
 use keyspaces::DEFAULT;
 
 use super::facts::{Facts, Finding};
-use client::placement::{Placement, ZoneLoss};
+use api_types::placement::{Placement, ZoneLoss};
 
 const ABOUT: &str = "zones";
 

@@ -12,7 +12,7 @@ use types::NodeId;
 
 use super::routes::refusal;
 use crate::openapi;
-use client::placement::{
+use api_types::placement::{
     DrainState, MemberLoad, MemberName, Move, Moved, PATH, PlacedShard, Placement, Role, ZoneLoss,
 };
 
@@ -22,6 +22,12 @@ pub struct PlacementRoutes {
     pub host: Host,
     /// What is administered.
     pub keyspaces: Keyspaces,
+}
+
+/// The id and name of the member `id` among `members`.
+pub(super) fn member_name(id: NodeId, members: &[MemberInfo]) -> MemberName {
+    let name = members.iter().find(|member| member.id == id).map(|member| member.name.clone());
+    MemberName { id: format!("{:x}", id.0), name: name.unwrap_or_default() }
 }
 
 impl PlacementRoutes {
@@ -81,7 +87,7 @@ pub fn describe(topology: &Topology, members: &[MemberInfo]) -> Placement {
     let mut shards = Vec::new();
     for keyspace in topology.catalog.keyspaces().iter().filter(|keyspace| keyspace.replicas.is_some()) {
         for (shard, group) in keyspace.groups.iter().enumerate() {
-            let hosts = group.hosts().into_iter().map(|host| MemberName::of(host, members)).collect();
+            let hosts = group.hosts().into_iter().map(|host| member_name(host, members)).collect();
             shards.push(PlacedShard { keyspace: keyspace.name.clone(), shard, hosts });
         }
     }
@@ -106,7 +112,7 @@ fn describe_load(topology: &Topology, load: Load, members: &[MemberInfo]) -> Mem
         true if topology.is_drained(load.member) => DrainState::Drained,
         true => DrainState::Draining,
     };
-    let member = MemberName::of(load.member, members);
+    let member = member_name(load.member, members);
     MemberLoad { member, zone: load.zone, role, state, replicas: load.replicas, leaders: load.leaders }
 }
 
@@ -116,7 +122,7 @@ fn describe_action(action: Action, members: &[MemberInfo]) -> Move {
         Action::Vote { promote, demote } => (Moved::Vote, DEFAULT.to_owned(), 0, demote, promote),
         Action::Leader { keyspace, shard, to, .. } => (Moved::Leader, keyspace, shard, None, Some(to)),
     };
-    let name = |id| MemberName::of(id, members);
+    let name = |id| member_name(id, members);
     Move { what, keyspace, shard, from: from.map(name), to: to.map(name) }
 }
 

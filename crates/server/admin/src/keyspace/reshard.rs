@@ -12,8 +12,8 @@ use serving::routes::{Access, Outcome, handler, path_parameter};
 
 use super::routes::refusal;
 use crate::openapi;
-use client::keyspace::PATH;
-use client::reshard::{Phase, Progress, ReshardRequest};
+use api_types::keyspace::PATH;
+use api_types::reshard::{Phase, Progress, ReshardRequest};
 
 /// The API for resharding.
 pub struct ReshardRoutes {

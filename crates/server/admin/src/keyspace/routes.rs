@@ -20,10 +20,10 @@ use serving::routes::{
 use types::NodeId;
 
 use crate::openapi;
-use client::keyspace::{
+use api_types::keyspace::{
     AddressInfo, CreateRequest, GroupInfo, KeyspaceInfo, KeyspaceList, PATH, UpdateRequest,
 };
-use client::placement::MemberName;
+use api_types::placement::MemberName;
 
 /// The API for keyspaces.
 pub struct KeyspaceRoutes {
@@ -253,7 +253,7 @@ impl KeyspaceRoutes {
     }
 
     fn member(&self, id: NodeId) -> MemberName {
-        MemberName::of(id, &self.host.members())
+        super::placement::member_name(id, &self.host.members())
     }
 }
 

@@ -70,7 +70,7 @@ impl<'a> Holdings<'a> {
 
 #[cfg(test)]
 mod tests {
-    use client::backup::manifest::Manifest;
+    use api_types::backup::manifest::Manifest;
 
     use super::*;
 

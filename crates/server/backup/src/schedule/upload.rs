@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::sync::mpsc;
 
+use api_types::backup::manifest::Manifest;
 use bytes::Bytes;
-use client::backup::manifest::Manifest;
 use encryption::{FileWriter, Keyring};
 use futures_util::TryStreamExt;
 use keyspaces::export::Export;

@@ -2,8 +2,8 @@
 
 use std::collections::HashSet;
 
-use etcd::proto::althingpb::ImportRequest;
-use etcd::proto::mvccpb::{Event, KeyValue, event::EventType};
+use etcd_proto::althingpb::ImportRequest;
+use etcd_proto::mvccpb::{Event, KeyValue, event::EventType};
 use prost::Message;
 
 use report::failure::Failure;

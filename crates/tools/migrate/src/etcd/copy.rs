@@ -11,8 +11,8 @@
 use std::collections::{HashSet, VecDeque};
 
 use bytes::Bytes;
-use etcd::proto::althingpb::ImportRequest;
-use etcd::proto::mvccpb::event::EventType;
+use etcd_proto::althingpb::ImportRequest;
+use etcd_proto::mvccpb::event::EventType;
 
 use super::batch::{BATCH_CHANGES, Batches, delete_event};
 use super::snapshot::{EMPTY_REVISION, Snapshot};

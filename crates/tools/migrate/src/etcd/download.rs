@@ -3,7 +3,7 @@
 use std::fs::File;
 
 use encryption::{FileWriter, Keyring};
-use etcd::proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use etcd_proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
 use indicatif::{ProgressBar, ProgressStyle};
 use tempfile::NamedTempFile;
 

@@ -12,7 +12,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-use etcd::proto::leasepb::Lease;
+use etcd_proto::leasepb::Lease;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::batch::Batches;

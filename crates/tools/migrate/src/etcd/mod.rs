@@ -28,7 +28,7 @@ pub use snapshot::Auth;
 use std::path::Path;
 use std::process::ExitCode;
 
-use client::backup::manifest::Entry;
+use api_types::backup::manifest::Entry;
 use client::{Channel, Client, authority};
 use encryption::Keyring;
 use report::failure::{Failure, Outcome};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tonic::{Code, Response, Status};
 

@@ -6,8 +6,8 @@
 //! Progress is recorded as the permissions of a role, because a key would change the revisions that are being restored.
 
 use client::{Client, refused};
-use etcd::proto::authpb::{Permission, Role, User};
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::authpb::{Permission, Role, User};
+use etcd_proto::etcdserverpb as pb;
 use kv::{AuthTable, ROOT};
 use pb::auth_client::AuthClient;
 use report::failure::Failure;

@@ -16,10 +16,10 @@ use std::path::Path;
 use bbolt::{BboltError, Database, Row};
 use bytes::Bytes;
 use encryption::{FileReader, Keyring};
-use etcd::proto::althingpb::ImportRequest;
-use etcd::proto::authpb::{Role, User};
-use etcd::proto::leasepb::Lease;
-use etcd::proto::mvccpb::{Event, KeyValue, event::EventType};
+use etcd_proto::althingpb::ImportRequest;
+use etcd_proto::authpb::{Role, User};
+use etcd_proto::leasepb::Lease;
+use etcd_proto::mvccpb::{Event, KeyValue, event::EventType};
 use prost::Message;
 use sha2::{Digest, Sha256};
 

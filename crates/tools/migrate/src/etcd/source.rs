@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use encryption::Keyring;
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::leasepb::Lease;
-use etcd::proto::mvccpb::{Event, event::EventType};
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::leasepb::Lease;
+use etcd_proto::mvccpb::{Event, event::EventType};
 use pb::auth_client::AuthClient;
 use pb::lease_client::LeaseClient;
 use pb::watch_client::WatchClient;

@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use encryption::{Cipher, Keyring};
-use etcd::proto::althingpb::ImportRequest;
+use etcd_proto::althingpb::ImportRequest;
 use prost::Message;
 use tokio::sync::oneshot;
 

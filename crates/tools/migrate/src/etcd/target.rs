@@ -3,10 +3,10 @@
 use std::cell::Cell;
 
 use bytes::Bytes;
-use etcd::proto::althingpb::{ImportRequest, history_client::HistoryClient};
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::leasepb::Lease;
-use etcd::proto::mvccpb::KeyValue;
+use etcd_proto::althingpb::{ImportRequest, history_client::HistoryClient};
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::leasepb::Lease;
+use etcd_proto::mvccpb::KeyValue;
 use pb::lease_client::LeaseClient;
 use prost::Message;
 use tonic::{Response, Status};

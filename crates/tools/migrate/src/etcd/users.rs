@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use api_types::backup::manifest::RESTORE_USERS_PATH;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use client::Client;
 use client::api::ApiFailure;
-use client::backup::manifest::RESTORE_USERS_PATH;
-use etcd::proto::authpb::{Permission, Role, User, UserAddOptions};
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::authpb::{Permission, Role, User, UserAddOptions};
+use etcd_proto::etcdserverpb as pb;
 use http::StatusCode;
 use pb::auth_client::AuthClient;
 use report::failure::Failure;

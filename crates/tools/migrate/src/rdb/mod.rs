@@ -19,8 +19,8 @@ pub use source::is_url;
 
 use std::path::Path;
 
+use api_types::rdb::Contents;
 use client::Client;
-use client::rdb::Contents;
 use encryption::Keyring;
 use report::failure::{Failure, Outcome};
 use tonic::async_trait;
@@ -37,7 +37,7 @@ type Target = target::Target<Contents>;
 impl target::Contents for Contents {
     const MODEL: &str = redis_store::MODEL;
     const TITLE: &str = "Redis";
-    const PATH: &str = client::rdb::PATH;
+    const PATH: &str = api_types::rdb::PATH;
     const HOW_TO_EMPTY: &str = "use a new keyspace, or empty it with FLUSHALL and FUNCTION FLUSH";
 
     fn describe(&self) -> Option<String> {

@@ -5,8 +5,8 @@ use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use client::Client;
 use client::proto::pb::{self, auth_client::AuthClient};
-use etcd::proto::althingpb::{ChangeGrantRequest, Grant, grants_client::GrantsClient};
-use etcd::proto::authpb::{Permission, permission::Type};
+use etcd_proto::althingpb::{ChangeGrantRequest, Grant, grants_client::GrantsClient};
+use etcd_proto::authpb::{Permission, permission::Type};
 use kv::Scope;
 use report::failure::Failure;
 

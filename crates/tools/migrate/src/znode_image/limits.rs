@@ -1,8 +1,8 @@
 //! Fits a keyspace's limits to an image, so that its sessions keep their timeouts and its nodes can be written again.
 
+use api_types::keyspace::{CHANGE_TIMEOUT, KeyspaceInfo, PATH, UpdateRequest};
 use client::Client;
 use client::api::ApiFailure;
-use client::keyspace::{CHANGE_TIMEOUT, KeyspaceInfo, PATH, UpdateRequest};
 use http::Method;
 use report::failure::Failure;
 use report::output;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use checker::Revision;
 use checker::watch::Compaction;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use pb::kv_client::KvClient;
 
 use super::{Shared, Wanderer};

@@ -3,8 +3,8 @@
 use clap::Args;
 use client::Client;
 use client::proto::pb::{self, auth_client::AuthClient};
-use etcd::proto::althingpb::{self, grants_client::GrantsClient};
-use etcd::proto::authpb::{self, permission::Type};
+use etcd_proto::althingpb::{self, grants_client::GrantsClient};
+use etcd_proto::authpb::{self, permission::Type};
 use kv::{GrantError, Permission, PermissionKind, Policy, Rule, Scope};
 use tonic::{Code, Response};
 

@@ -1,8 +1,7 @@
-//! The JSON bodies of the API, for the server and for clients.
+//! The JSON bodies of `/althing/v1/eventual`.
 
 use std::collections::BTreeMap;
 
-use anti_entropy::{Record, Value};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -141,22 +140,6 @@ pub struct ReplicaInfo {
     pub rows_to_hand_over: u64,
     /// The size that the quota counts.
     pub size_bytes: u64,
-}
-
-impl Contents {
-    /// What a record holds.
-    pub fn of(record: &Record) -> Contents {
-        match record.value() {
-            None => Contents::None,
-            Some(Value::String(_)) => {
-                Contents::String { values: record.siblings().into_iter().map(Blob).collect() }
-            }
-            Some(Value::Set(members)) => Contents::Set { members: members.into_iter().map(Blob).collect() },
-            Some(Value::Hash(fields)) => Contents::Hash {
-                fields: fields.into_iter().map(|(name, value)| (Blob(name), Blob(value))).collect(),
-            },
-        }
-    }
 }
 
 impl From<Blob> for EncodedBlob {

@@ -1,4 +1,4 @@
-//! A connection for the clients in [`proto`](crate::proto): TCP or a Unix socket, with or without TLS.
+//! Connects to one address: TCP or a Unix socket, with or without TLS.
 
 use std::io;
 use std::pin::Pin;
@@ -45,7 +45,7 @@ pub async fn connect(
 ///
 /// # Errors
 /// The handshake fails, or an alert follows it.
-pub async fn probe_tls(address: &str, tls: &Arc<Tls<ClientConfig>>) -> io::Result<()> {
+pub(crate) async fn probe_tls(address: &str, tls: &Arc<Tls<ClientConfig>>) -> io::Result<()> {
     let mut stream = Dialer { address: address.into(), tls: Some(tls.clone()) }.dial().await?;
     match tokio::time::timeout(ALERT_WAIT, stream.read_u8()).await {
         Ok(Err(alert)) if alert.kind() == io::ErrorKind::InvalidData => Err(alert),

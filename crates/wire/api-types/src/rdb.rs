@@ -1,4 +1,4 @@
-//! What the API and its commands share.
+//! The messages of `/althing/v1/redis`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

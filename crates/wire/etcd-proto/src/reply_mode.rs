@@ -37,7 +37,7 @@ impl ReplyMode {
     }
 
     /// Distinguishes the call from identical ones.
-    pub(crate) fn nonce(self) -> Option<u128> {
+    pub fn nonce(self) -> Option<u128> {
         match self {
             ReplyMode::Local => None,
             ReplyMode::Ordered(nonce) | ReplyMode::Recall(nonce) => Some(nonce),
@@ -48,7 +48,7 @@ impl ReplyMode {
     ///
     /// # Errors
     /// `InvalidArgument` if the mode is unknown.
-    pub(crate) fn read(headers: &HeaderMap) -> Result<ReplyMode, Status> {
+    pub fn read(headers: &HeaderMap) -> Result<ReplyMode, Status> {
         let Some(value) = headers.get(KEY) else { return Ok(ReplyMode::Local) };
         let words = value.to_str().ok().and_then(|text| text.split_once(' '));
         let asked = words.and_then(|(mode, nonce)| {

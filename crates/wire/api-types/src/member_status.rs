@@ -1,15 +1,10 @@
 //! What one member says about itself. That needs no quorum.
 
-use http::StatusCode;
-use keyspaces::RunningGroup;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serving::health::{Condition, Requests};
 
-use crate::api::ApiFailure;
-use crate::connect::Client;
 use crate::groups::GroupStatus;
-use crate::legacy;
+use crate::health::{Condition, Requests};
 use crate::rings::RingStatus;
 
 /// Where it is served.
@@ -87,23 +82,7 @@ pub struct ReplicaStatus {
     pub quota_bytes: u64,
 }
 
-impl ReplicaStatus {
-    /// The status of a consensus group's replica.
-    pub fn of(group: &RunningGroup, size_bytes: u64, quota_bytes: u64) -> ReplicaStatus {
-        ReplicaStatus { keyspace: group.keyspace.clone(), shard: group.shard, size_bytes, quota_bytes }
-    }
-}
-
 impl MemberStatus {
-    /// The status of the first endpoint that tells it.
-    pub async fn fetch(client: &Client) -> Option<MemberStatus> {
-        match client.api_get(PATH).await {
-            Ok(status) => Some(status),
-            Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => legacy::fetch(client).await,
-            Err(_) => None,
-        }
-    }
-
     /// The model of a keyspace that has a replica here.
     pub fn model_of(&self, keyspace: &str) -> Option<&str> {
         let has_it = |model: &&ModelStatus| model.replicas.iter().any(|replica| replica.keyspace == keyspace);

@@ -1,0 +1,25 @@
+//! The routes and messages of Althing's own API, as clients and servers share them.
+//!
+//! The doc comments of the messages are the descriptions in `docs/openapi.json`.
+//!
+//! Not here: I/O, and conversions from a server's types.
+
+pub mod backup;
+pub mod credentials;
+pub mod eventual;
+pub mod groups;
+pub mod health;
+pub mod keyspace;
+pub mod member_status;
+pub mod placement;
+pub mod rdb;
+pub mod reshard;
+pub mod rings;
+pub mod upgrade;
+
+/// The name of the keyspace that every cluster has.
+pub const DEFAULT_KEYSPACE: &str = "default";
+
+/// The header, or gRPC metadata, that sends a request on the client port to a keyspace. The response repeats it, so that a client
+/// can detect a server that ignores it.
+pub const KEYSPACE_METADATA: &str = "althing-keyspace";
