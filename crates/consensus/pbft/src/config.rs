@@ -11,11 +11,11 @@ pub struct Config {
     /// How many slots above the stable checkpoint may be in use: `L` of the paper.
     pub window: u64,
     /// While so many slots are under way, a primary proposes full batches only: a busy group has larger ones, not more.
-    pub under_way_max: u64,
+    pub inflight_slots_max: u64,
     /// Replicas tell each other how far they have executed every so many slots: `K` of the paper.
-    pub checkpoint_every: u64,
+    pub checkpoint_interval: u64,
     /// They digest their whole state, and keep it for who lags, every so many slots.
-    pub state_every: u64,
+    pub snapshot_interval: u64,
     /// A primary may be so many milliseconds ahead of a backup's clock: time must not run away with a liar.
     pub wall_ahead_max_ms: i64,
     /// Who takes part, in the order in which they become primary: everything that is checked asks for it.
@@ -26,13 +26,13 @@ pub struct Config {
 const WINDOW: u64 = 256;
 /// A slot costs each replica a signature of every other, twice, whatever is in it. Without this bound seven replicas on two
 /// processors were so busy with small batches that they took their primaries for dead.
-const UNDER_WAY_MAX: u64 = 4;
+const INFLIGHT_SLOTS_MAX: u64 = 4;
 /// Far more than clocks that anybody looks after are apart, far less than a lease or a session lasts.
 const WALL_AHEAD_MAX_MS: i64 = 10_000;
 
 impl Config {
     /// The same with another group.
-    pub(crate) fn of_group(self, membership: Membership) -> Config {
+    pub(crate) fn with_membership(self, membership: Membership) -> Config {
         let replicas = membership.voters().collect();
         Config { common: consensus::Config { membership, ..self.common }, replicas, ..self }
     }
@@ -48,7 +48,7 @@ impl Config {
     }
 
     /// `f`: how many may lie.
-    pub(crate) fn liars_max(&self) -> usize {
+    pub(crate) fn faulty_max(&self) -> usize {
         FaultModel::Byzantine.liars_max(self.replicas.len() as u64) as usize
     }
 
@@ -59,11 +59,11 @@ impl Config {
 
     /// Any set of this size has an honest replica: `f + 1`.
     pub(crate) fn weak_quorum(&self) -> usize {
-        self.liars_max() + 1
+        self.faulty_max() + 1
     }
 
     /// How many bytes of requests of one replica may wait.
-    pub(crate) fn line_bytes_max(&self) -> u64 {
+    pub(crate) fn queue_bytes_max(&self) -> u64 {
         self.common.inflight_bytes_max.min(self.common.unapplied_bytes_max)
     }
 
@@ -76,13 +76,13 @@ impl Config {
 
 impl From<consensus::Config> for Config {
     fn from(common: consensus::Config) -> Config {
-        let state_every = common.checkpoint_entries.clamp(1, 4 * WINDOW);
-        let window = state_every.min(WINDOW);
+        let snapshot_interval = common.checkpoint_entries.clamp(1, 4 * WINDOW);
+        let window = snapshot_interval.min(WINDOW);
         Config {
             window,
-            under_way_max: common.inflight_messages_max.clamp(1, UNDER_WAY_MAX),
-            checkpoint_every: (window / 4).max(1),
-            state_every,
+            inflight_slots_max: common.inflight_messages_max.clamp(1, INFLIGHT_SLOTS_MAX),
+            checkpoint_interval: (window / 4).max(1),
+            snapshot_interval,
             wall_ahead_max_ms: WALL_AHEAD_MAX_MS,
             replicas: common.membership.voters().collect(),
             common,
@@ -99,11 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn two_quorums_share_an_honest_replica_and_the_honest_are_one() {
+    fn quorums_share_a_correct_replica_and_the_correct_replicas_form_one() {
         for n in 1..=20 {
             let config = of(n);
-            let (n, f) = (n as usize, config.liars_max());
-            assert!(3 * f < n && 3 * (f + 1) >= n, "{n} replicas survive {f} liars, and not one more");
+            let (n, f) = (n as usize, config.faulty_max());
+            assert!(
+                3 * f < n && 3 * (f + 1) >= n,
+                "{n} replicas survive {f} Byzantine ones, and not one more"
+            );
             assert!(2 * config.quorum() - n > f, "{n}");
             assert!(config.quorum() <= n - f, "{n}");
             assert!(config.weak_quorum() > f);
@@ -112,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn every_replica_is_primary_in_its_turn() {
+    fn the_primary_rotates_with_the_view() {
         let config = of(4);
         let primaries: Vec<u64> = (0..5).filter_map(|view| Some(config.primary(view)?.0)).collect();
         assert_eq!(primaries, [1, 2, 3, 4, 1]);

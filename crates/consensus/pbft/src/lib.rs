@@ -43,11 +43,11 @@ mod planted;
 #[macro_use]
 mod wire;
 
-mod cell;
+#[cfg(any(test, feature = "byzantine"))]
+pub mod byzantine;
 mod config;
 mod digest;
-#[cfg(any(test, feature = "liars"))]
-pub mod liars;
+mod log;
 mod message;
 mod pbft;
 mod pool;
@@ -64,7 +64,7 @@ pub use pbft::Pbft;
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use proof::{NewView, ViewChange};
-pub use record::{Memory, Meta, Record, Vote};
+pub use record::{Integrity, Meta, Record, Vote};
 pub use request::{Batch, Named, Request};
 pub use statement::{Certificate, Manifest, Reached, Signed, Stable, Statement};
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use types::{NodeId, Reader, Slot, Wire, WireError};
 
-use crate::statement::is_group;
+use crate::statement::has_enough_signers;
 use crate::{
     Certificate, Config, Digest, Manifest, Named, NewView, Request, Signature, Signed, Stable, Statement,
     ViewChange,
@@ -105,31 +105,32 @@ impl Message {
 
     /// The message, if all signatures in it are what they claim to be. Depends on nothing but its arguments.
     pub(crate) fn checked(self, config: &Config, from: NodeId) -> Option<Message> {
-        let is_good = self.checked || suffers!(config, BelievesEverybody) || self.body.is_sound(config, from);
+        let is_good =
+            self.checked || suffers!(config, SkipsSignatureCheck) || self.body.is_authentic(config, from);
         is_good.then_some(Message { checked: true, ..self })
     }
 }
 
 impl Body {
-    fn is_sound(&self, config: &Config, from: NodeId) -> bool {
+    fn is_authentic(&self, config: &Config, from: NodeId) -> bool {
         match self {
-            Body::Requests(requests) => requests.iter().all(|request| request.is_sound(config)),
+            Body::Requests(requests) => requests.iter().all(|request| request.is_authentic(config)),
             Body::PrePrepare { view, slot, proposal, signature } => {
                 let statement = Statement::Prepare { view: *view, slot: *slot, digest: proposal.digest };
                 let primary = config.primary(*view);
                 primary.is_some_and(|it| statement.is_signed(&config.common.keys, it, signature))
-                    && proposal.is_sound(config)
+                    && proposal.is_authentic(config)
             }
             Body::Votes(votes) => {
                 votes.iter().all(|(statement, it)| statement.is_signed(&config.common.keys, from, it))
             }
-            Body::ViewChange(change) => change.is_proof(config),
-            Body::NewView(new_view) => new_view.is_proof(config),
-            Body::Stable(stable) => stable.is_proof(config),
-            Body::Fetched { named, .. } => named.is_sound(config),
+            Body::ViewChange(change) => change.is_valid(config),
+            Body::NewView(new_view) => new_view.is_valid(config),
+            Body::Stable(stable) => stable.is_valid(config),
+            Body::Fetched { named, .. } => named.is_authentic(config),
             Body::State { manifest, votes } => {
                 let statement = Statement::State { slot: manifest.meta.at, digest: manifest.digest() };
-                is_group(config, votes.iter().map(|vote| vote.by), config.weak_quorum())
+                has_enough_signers(config, votes.iter().map(|vote| vote.by), config.weak_quorum())
                     && votes.iter().all(|it| statement.is_signed(&config.common.keys, it.by, &it.signature))
             }
             Body::Committed(proofs) => proofs.iter().all(|proof| proof.is_committed(config)),

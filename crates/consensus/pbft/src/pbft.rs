@@ -2,16 +2,16 @@
 //!
 //! Each child module implements one part of [`Pbft`], next to the state that only this part needs.
 
-mod ask;
 mod checkpoint;
 mod execute;
 mod invariants;
-mod order;
+mod normal_case;
 mod outbox;
 pub(crate) mod recovery;
-mod state;
+mod snapshot;
+mod state_transfer;
 mod status;
-mod transfer;
+mod submit;
 mod view_change;
 mod writes;
 
@@ -19,25 +19,25 @@ use std::collections::BTreeMap;
 
 use consensus::{
     Action, Capabilities, CheckpointMeta, Consensus, Entry, Event, FaultModel, Input, Out, Protocol,
-    ReadLevel, Recovered, Refusal, Request as Ask, Role, Status as Standing, Token, WriteSeq,
+    ReadLevel, Recovered, Refusal, Request as LocalRequest, Role, Status, Token, WriteSeq,
 };
 use std::hash::Hash;
 use types::{Epoch, Fingerprinter, NodeId, Now, Rng, SessionId, Slot, Time, WallTime};
 
-use self::checkpoint::Word;
+use self::checkpoint::ExecutionReports;
 use self::execute::epoch_of;
-use self::order::FIRST;
+use self::normal_case::MEMBERSHIP_SLOT;
 use self::outbox::Outbox;
-use self::state::States;
+use self::snapshot::Snapshots;
+use self::state_transfer::StateTransfer;
 use self::status::Peers;
-use self::transfer::Fetching;
 use self::view_change::Views;
 use self::writes::Writes;
-use crate::cell::Cells;
+use crate::log::Log;
 use crate::message::Body;
 use crate::pool::Pool;
-use crate::request::{founding, null};
-use crate::{Config, Digest, Memory, Message, Meta, Record};
+use crate::request::{membership_entry, null_entry};
+use crate::{Config, Digest, Integrity, Message, Meta, Record};
 
 /// One replica.
 #[derive(Clone, Debug, Hash)]
@@ -47,7 +47,7 @@ pub struct Pbft {
     /// Durable, once `writes` says so.
     pub(crate) meta: Meta,
     /// What is known of each slot above the last one that is compacted.
-    pub(crate) cells: Cells,
+    pub(crate) log: Log,
     pub(crate) writes: Writes,
 
     // Progress; each at or below the one before it.
@@ -69,13 +69,13 @@ pub struct Pbft {
     /// Reads that wait for a request of this replica to be executed, by its number.
     pub(crate) reads: BTreeMap<u64, Vec<Token>>,
     /// Reads that begin with a later flush.
-    pub(crate) reads_new: Vec<Token>,
+    pub(crate) reads_queued: Vec<Token>,
     /// Which request of this replica holds each command that waits.
-    pub(crate) asked: BTreeMap<(SessionId, u64), u64>,
+    pub(crate) pending_commands: BTreeMap<(SessionId, u64), u64>,
     /// How far everybody has executed.
-    pub(crate) reached: Word,
-    pub(crate) states: States,
-    pub(crate) fetching: Option<Fetching>,
+    pub(crate) execution_reports: ExecutionReports,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) state_transfer: Option<StateTransfer>,
     pub(crate) peers: Peers,
     pub(crate) outbox: Outbox,
     /// What the driver was last told.
@@ -87,13 +87,13 @@ impl Protocol for Pbft {
     type Message = Message;
     type Meta = Meta;
     type Record = Record;
-    type Request = Ask;
+    type Request = LocalRequest;
     type Event = Event;
     type Membership = consensus::Membership;
 
     fn recover(config: Config, seed: u64, disk: Recovered<Pbft>, now: Now, out: &mut Out<Pbft>) -> Pbft {
         let mut pbft = Pbft::restored(config, seed, disk, now);
-        pbft.open_state(out);
+        pbft.open_due_snapshot(out);
         let membership = pbft.config.common.membership.clone();
         pbft.emit(Event::MembershipChanged { at: Slot::ZERO, membership }, WriteSeq::NONE, out);
         pbft.flush(now, out);
@@ -116,23 +116,23 @@ impl Protocol for Pbft {
     }
 
     fn flush(&mut self, now: Now, out: &mut Out<Pbft>) {
-        self.ask_for_read_point(now, out);
-        self.begin_view(now);
+        self.submit_read_request(now, out);
+        self.send_new_view(now);
         self.propose(now);
         self.fetch_missing();
-        self.regain_memory();
+        self.restore_integrity();
         self.compact(out);
-        if let Some((seq, ops)) = self.writes.take(&self.meta, &self.cells, &self.config.common.membership) {
+        if let Some((seq, ops)) = self.writes.take(&self.meta, &self.log, &self.config.common.membership) {
             out.actions.push(Action::Persist { seq, ops });
         }
         self.send_all(out);
         self.execute(out);
-        self.watch_progress(now);
+        self.update_view_timer(now);
         self.announce(out);
     }
 
     fn deadline(&self) -> Option<Time> {
-        [self.peers.status_at, self.suspicion_at(), self.pool_deadline()].into_iter().flatten().min()
+        [self.peers.status_at, self.view_timer_deadline(), self.relay_deadline()].into_iter().flatten().min()
     }
 
     fn digest(&self, into: &mut Fingerprinter) {
@@ -154,14 +154,14 @@ impl Consensus for Pbft {
         extras: &[],
     };
 
-    fn status(&self) -> Standing {
+    fn status(&self) -> Status {
         let (role, view, leader) = self.role();
-        Standing {
+        Status {
             role,
             epoch: epoch_of(view),
             leader,
-            first: self.cells.first,
-            last: self.cells.last(),
+            first: self.log.first,
+            last: self.log.last(),
             durable: self.writes.durable_slot(),
             committed: self.executed,
             applied: self.applied,
@@ -173,11 +173,11 @@ impl Consensus for Pbft {
     /// What is proven to be ordered, or else what a quorum accepted last: that is what a later view begins with.
     fn entry(record: &Record) -> Option<Entry> {
         let proof = record.committed.as_ref().or(record.prepared.as_ref())?;
-        if proof.slot == FIRST {
-            return record.membership.as_ref().map(founding);
+        if proof.slot == MEMBERSHIP_SLOT {
+            return record.membership.as_ref().map(membership_entry);
         }
         if proof.digest == Digest::NULL {
-            return Some(null());
+            return Some(null_entry());
         }
         record.batches.iter().find(|named| named.digest == proof.digest).map(|named| named.batch.entry())
     }
@@ -187,7 +187,7 @@ impl Consensus for Pbft {
     }
 
     fn numbered(incarnation: u64) -> Meta {
-        self::recovery::fresh(incarnation)
+        self::recovery::initial_meta(incarnation)
     }
 
     fn incarnation(&self) -> u64 {
@@ -206,7 +206,7 @@ impl Pbft {
             return;
         }
         // Proofs are long, and sent again and again: those that can tell nothing are not worth checking.
-        if self.has_outgrown(&message.body) {
+        if self.is_obsolete(&message.body) {
             return;
         }
         // Nothing unchecked gets further than this (P8).
@@ -221,7 +221,7 @@ impl Pbft {
             Body::NewView(new_view) => self.on_new_view(now, *new_view),
             Body::Status(status) => {
                 self.on_status(now, from, status);
-                self.open_state(out);
+                self.open_due_snapshot(out);
             }
             Body::Stable(stable) => self.adopt_stable(stable),
             Body::Committed(proofs) => self.on_committed(proofs),
@@ -233,36 +233,36 @@ impl Pbft {
         }
     }
 
-    fn on_request(&mut self, now: Now, request: Ask, out: &mut Out<Pbft>) {
+    fn on_request(&mut self, now: Now, request: LocalRequest, out: &mut Out<Pbft>) {
         match request {
-            Ask::Propose { token, commands } => self.on_propose(now, token, commands, out),
-            Ask::Read { token, level } => self.on_read(token, level, out),
-            Ask::Reconfigure { token, .. } | Ask::TransferLeadership { token, .. } => {
+            LocalRequest::Propose { token, commands } => self.on_propose(now, token, commands, out),
+            LocalRequest::Read { token, level } => self.on_read(token, level, out),
+            LocalRequest::Reconfigure { token, .. } | LocalRequest::TransferLeadership { token, .. } => {
                 self.refuse(token, Refusal::Unsupported, out);
             }
-            Ask::Applied { upto } => self.on_applied(upto, out),
-            Ask::CheckpointDurable { at } => self.durable = self.durable.max(at.min(self.applied)),
-            Ask::ChunkRead { transfer, at, epoch, membership, index, chunk, last } => {
+            LocalRequest::Applied { upto } => self.on_applied(upto, out),
+            LocalRequest::CheckpointDurable { at } => self.durable = self.durable.max(at.min(self.applied)),
+            LocalRequest::ChunkRead { transfer, at, epoch, membership, index, chunk, last } => {
                 let meta = CheckpointMeta { at, epoch, membership };
                 self.on_chunk_read(transfer, meta, (index, chunk, last), out);
             }
-            Ask::ChunkLost { transfer } => self.on_chunk_lost(transfer, out),
-            Ask::ChunkStaged { transfer, index } => self.on_chunk_staged(now, transfer, index, out),
-            Ask::CheckpointInstalled { transfer, installed } => {
+            LocalRequest::ChunkLost { transfer } => self.on_chunk_lost(transfer, out),
+            LocalRequest::ChunkStaged { transfer, index } => self.on_chunk_staged(now, transfer, index, out),
+            LocalRequest::CheckpointInstalled { transfer, installed } => {
                 self.on_checkpoint_installed(transfer, installed);
             }
         }
     }
 
     fn on_timer(&mut self, now: Now) {
-        self.share_requests(now);
-        self.suspect(now);
-        self.tell_status(now);
+        self.relay_overdue_requests(now);
+        self.check_view_timer(now);
+        self.send_status(now);
     }
 
     /// Whether this replica remembers all that it signed, and may sign more (P5).
     pub(crate) fn may_sign(&self) -> bool {
-        self.meta.memory == Memory::Whole
+        self.meta.integrity == Integrity::Intact
     }
 
     /// Whether this replica orders what others ask for.
@@ -273,13 +273,13 @@ impl Pbft {
     }
 
     /// The last slot of the stable checkpoint: the low water mark `h`.
-    pub(crate) fn low(&self) -> Slot {
+    pub(crate) fn low_water_mark(&self) -> Slot {
         self.meta.stable.as_ref().map_or(Slot::ZERO, |stable| stable.slot)
     }
 
     /// Whether a slot lies between the water marks.
     pub(crate) fn is_in_window(&self, slot: Slot) -> bool {
-        slot > self.low() && slot.above(self.low()) <= self.config.window
+        slot > self.low_water_mark() && slot.above(self.low_water_mark()) <= self.config.window
     }
 
     fn role(&self) -> (Role, u64, Option<NodeId>) {
@@ -313,26 +313,19 @@ impl Pbft {
     }
 
     /// A replica that has just been built, before it has told anybody anything.
-    pub(crate) fn built(
-        config: Config,
-        seed: u64,
-        meta: Meta,
-        cells: Cells,
-        at: (Slot, Epoch),
-        now: Now,
-    ) -> Pbft {
+    pub(crate) fn new(config: Config, seed: u64, meta: Meta, log: Log, at: (Slot, Epoch), now: Now) -> Pbft {
         let (at, epoch) = at;
         let mut rng = Rng::keyed(seed, &[config.common.id.0, at.0, now.mono.0, now.wall.0 as u64]);
         Pbft {
-            pool: Pool::new(config.line_bytes_max(), rng.next_u64() >> 1, at),
-            writes: Writes::new(&cells),
-            wall: cells.latest_wall(),
-            reached: Word::new(),
-            states: States::new(rng.next_u64() >> 1),
+            pool: Pool::new(config.queue_bytes_max(), rng.next_u64() >> 1, at),
+            writes: Writes::new(&log),
+            wall: log.latest_wall(),
+            execution_reports: ExecutionReports::new(),
+            snapshots: Snapshots::new(rng.next_u64() >> 1),
             peers: Peers::new(now.mono),
             config,
             meta,
-            cells,
+            log,
             executed: at,
             epoch,
             applied: at,
@@ -340,9 +333,9 @@ impl Pbft {
             next: at.next(),
             views: Views::default(),
             reads: BTreeMap::new(),
-            reads_new: Vec::new(),
-            asked: BTreeMap::new(),
-            fetching: None,
+            reads_queued: Vec::new(),
+            pending_commands: BTreeMap::new(),
+            state_transfer: None,
             outbox: Outbox::default(),
             announced: None,
         }

@@ -44,7 +44,7 @@ types::bank! {
     /// A replica sends COMMIT without a prepared certificate, the proof that a quorum accepted the same batch.
     "B1" CommitsUnprepared,
     /// Signatures are not checked: a Byzantine replica can pose as any other.
-    "B4" BelievesEverybody,
+    "B4" SkipsSignatureCheck,
     /// A proposal leaves before it is durable.
     "GATE" ProposesEarly,
     /// Votes leave before what they rest on is durable.

@@ -14,8 +14,8 @@ use crate::Request;
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Pool {
     /// What one line may hold.
-    line_bytes_max: u64,
-    lines: BTreeMap<NodeId, Line>,
+    queue_bytes_max: u64,
+    queues: BTreeMap<NodeId, Queue>,
     /// Whose line comes first next time.
     turn: NodeId,
     /// The number of this replica's latest request.
@@ -27,15 +27,15 @@ pub(crate) struct Pool {
 }
 
 #[derive(Clone, Debug, Default, Hash)]
-struct Line {
+struct Queue {
     waiting: BTreeMap<u64, Waiting>,
     /// Those that the present primary, if it is this replica, has not proposed.
-    fresh: BTreeSet<u64>,
+    unproposed: BTreeSet<u64>,
     bytes: u64,
     /// The last of them that was executed since the others began to wait for their turn.
     served: Option<u64>,
     /// The one that was first when the view began, until it is executed.
-    owed: Option<u64>,
+    first_in_view: Option<u64>,
 }
 
 #[derive(Clone, Debug, Hash)]
@@ -43,9 +43,9 @@ struct Waiting {
     request: Request,
     since: Time,
     /// Others were told of it, in case the primary does not know it.
-    shared: bool,
+    relayed: bool,
     /// It cannot have been executed before this replica began to remember what was.
-    watched: bool,
+    timed: bool,
 }
 
 /// A request counts for so many slots after what its origin had executed. Long enough for any that is on its way; whoever
@@ -53,10 +53,10 @@ struct Waiting {
 const VALID_SLOTS: u64 = 16_384;
 
 impl Pool {
-    pub fn new(line_bytes_max: u64, latest: u64, known_from: Slot) -> Pool {
+    pub fn new(queue_bytes_max: u64, latest: u64, known_from: Slot) -> Pool {
         Pool {
-            line_bytes_max,
-            lines: BTreeMap::new(),
+            queue_bytes_max,
+            queues: BTreeMap::new(),
             turn: NodeId(0),
             latest,
             executed: BTreeMap::new(),
@@ -65,7 +65,7 @@ impl Pool {
         }
     }
 
-    pub fn number(&mut self) -> u64 {
+    pub fn next_number(&mut self) -> u64 {
         self.latest = self.latest.wrapping_add(1);
         self.latest
     }
@@ -77,7 +77,7 @@ impl Pool {
 
     /// Bytes that the line of `origin` still takes.
     pub fn credit(&self, origin: NodeId) -> u64 {
-        self.line_bytes_max.saturating_sub(self.lines.get(&origin).map_or(0, |line| line.bytes))
+        self.queue_bytes_max.saturating_sub(self.queues.get(&origin).map_or(0, |queue| queue.bytes))
     }
 
     /// Takes a request, unless it was executed, is too old, waits already, or its line is full.
@@ -87,14 +87,14 @@ impl Pool {
         if self.executed_set.contains(&key) || is_stale(&request, executed) || cost > self.credit(key.0) {
             return false;
         }
-        let line = self.lines.entry(request.origin).or_default();
-        if line.waiting.contains_key(&request.number) {
+        let queue = self.queues.entry(request.origin).or_default();
+        if queue.waiting.contains_key(&request.number) {
             return false;
         }
-        line.bytes += cost;
-        line.fresh.insert(request.number);
-        let watched = request.at >= self.known_from;
-        line.waiting.insert(request.number, Waiting { request, since: now, shared: false, watched });
+        queue.bytes += cost;
+        queue.unproposed.insert(request.number);
+        let timed = request.at >= self.known_from;
+        queue.waiting.insert(request.number, Waiting { request, since: now, relayed: false, timed });
         true
     }
 
@@ -112,11 +112,11 @@ impl Pool {
 
     /// Whether what can be taken fills a batch of so many bytes.
     pub fn fills(&self, bytes_max: u64) -> bool {
-        let fresh = self.lines.values().flat_map(|line| {
-            line.fresh.iter().filter_map(|number| Some(line.waiting.get(number)?.request.cost_bytes()))
+        let unproposed = self.queues.values().flat_map(|queue| {
+            queue.unproposed.iter().filter_map(|number| Some(queue.waiting.get(number)?.request.cost_bytes()))
         });
         let mut bytes = 0;
-        fresh.into_iter().any(|cost| {
+        unproposed.into_iter().any(|cost| {
             bytes += cost;
             bytes >= bytes_max
         })
@@ -124,13 +124,13 @@ impl Pool {
 
     fn take_one(&mut self) -> Option<Request> {
         let turn = self.turn;
-        let has_fresh = |line: &Line| !line.fresh.is_empty();
-        let after = self.lines.iter().find(|(origin, line)| **origin > turn && has_fresh(line));
-        let next = after.or_else(|| self.lines.iter().find(|(_, line)| has_fresh(line)));
+        let has_unproposed = |queue: &Queue| !queue.unproposed.is_empty();
+        let after = self.queues.iter().find(|(origin, queue)| **origin > turn && has_unproposed(queue));
+        let next = after.or_else(|| self.queues.iter().find(|(_, queue)| has_unproposed(queue)));
         self.turn = *next?.0;
-        let line = self.lines.get_mut(&self.turn)?;
-        let number = line.fresh.pop_first()?;
-        line.waiting.get(&number).map(|waiting| waiting.request.clone())
+        let queue = self.queues.get_mut(&self.turn)?;
+        let number = queue.unproposed.pop_first()?;
+        queue.waiting.get(&number).map(|waiting| waiting.request.clone())
     }
 
     /// A request was executed.
@@ -139,30 +139,30 @@ impl Pool {
         self.executed.entry(slot).or_default().push(key);
         self.executed_set.insert(key);
         self.remove(key);
-        let served = &mut self.lines.entry(key.0).or_default().served;
+        let served = &mut self.queues.entry(key.0).or_default().served;
         *served = (*served).max(Some(key.1));
     }
 
     /// Where a request was executed, the next one of its line has waited for its turn since now: a primary that has much to
     /// do for somebody is not unfair to them. One that was passed over goes on waiting: the primary does not know it, or leaves it
     /// out.
-    pub fn take_turns(&mut self, now: Time) {
-        for line in self.lines.values_mut() {
-            let Some(served) = line.served.take() else { continue };
-            let next = line.waiting.iter_mut().find(|(_, it)| it.watched);
+    pub fn restart_timers(&mut self, now: Time) {
+        for queue in self.queues.values_mut() {
+            let Some(served) = queue.served.take() else { continue };
+            let next = queue.waiting.iter_mut().find(|(_, it)| it.timed);
             next.filter(|(number, _)| **number > served).into_iter().for_each(|(_, it)| it.since = now);
         }
     }
 
     /// The state was replaced: what was executed up to there is not known. Requests of others that may have been are
     /// forgotten, because their origins look after them; those of `own` are asked for again, which does no harm.
-    pub fn jumped_to(&mut self, slot: Slot, own: NodeId) {
+    pub fn skip_to(&mut self, slot: Slot, own: NodeId) {
         self.known_from = slot;
         self.remove_all(|request| request.at < slot && request.origin != own);
     }
 
     /// Forgets what is too old to matter.
-    pub fn forget(&mut self, executed: Slot) {
+    pub fn prune(&mut self, executed: Slot) {
         while let Some(entry) = self.executed.first_entry()
             && executed.above(*entry.key()) > VALID_SLOTS
         {
@@ -175,60 +175,60 @@ impl Pool {
     }
 
     fn remove_all(&mut self, is_over: impl Fn(&Request) -> bool) {
-        let waiting = self.lines.values().flat_map(|line| line.waiting.values());
+        let waiting = self.queues.values().flat_map(|queue| queue.waiting.values());
         let over = waiting.filter(|it| is_over(&it.request));
         let keys: Vec<_> = over.map(|it| (it.request.origin, it.request.number)).collect();
         keys.into_iter().for_each(|key| self.remove(key));
     }
 
     fn remove(&mut self, (origin, number): (NodeId, u64)) {
-        let Some(line) = self.lines.get_mut(&origin) else { return };
-        if let Some(waiting) = line.waiting.remove(&number) {
-            line.bytes -= waiting.request.cost_bytes();
-            line.fresh.remove(&number);
+        let Some(queue) = self.queues.get_mut(&origin) else { return };
+        if let Some(waiting) = queue.waiting.remove(&number) {
+            queue.bytes -= waiting.request.cost_bytes();
+            queue.unproposed.remove(&number);
         }
-        line.owed = line.owed.filter(|owed| *owed != number);
+        queue.first_in_view = queue.first_in_view.filter(|first_in_view| *first_in_view != number);
     }
 
     /// Whether a line has not had its turn since the view began.
-    pub fn owes_anybody(&self) -> bool {
-        self.lines.values().any(|line| line.owed.is_some())
+    pub fn has_unserved_queue(&self) -> bool {
+        self.queues.values().any(|queue| queue.first_in_view.is_some())
     }
 
     /// A view begins: everything waits anew, and may be proposed anew.
     pub fn begin_view(&mut self, now: Time) {
-        for line in self.lines.values_mut() {
-            line.owed = line.waiting.iter().find(|(_, it)| it.watched).map(|(number, _)| *number);
-            line.fresh = line.waiting.keys().copied().collect();
-            line.waiting.values_mut().for_each(|it| (it.since, it.shared) = (now, false));
+        for queue in self.queues.values_mut() {
+            queue.first_in_view = queue.waiting.iter().find(|(_, it)| it.timed).map(|(number, _)| *number);
+            queue.unproposed = queue.waiting.keys().copied().collect();
+            queue.waiting.values_mut().for_each(|it| (it.since, it.relayed) = (now, false));
         }
     }
 
     /// This was proposed already.
     pub fn note_proposed(&mut self, request: &Request) {
-        if let Some(line) = self.lines.get_mut(&request.origin) {
-            line.fresh.remove(&request.number);
+        if let Some(queue) = self.queues.get_mut(&request.origin) {
+            queue.unproposed.remove(&request.number);
         }
     }
 
     /// Whether this request waits for its execution.
     pub fn is_waiting(&self, origin: NodeId, number: u64) -> bool {
-        self.lines.get(&origin).is_some_and(|line| line.waiting.contains_key(&number))
+        self.queues.get(&origin).is_some_and(|queue| queue.waiting.contains_key(&number))
     }
 
     /// Requests of `origin` that wait for their execution.
     pub fn waiting_of(&self, origin: NodeId) -> Vec<Request> {
-        let line = self.lines.get(&origin).into_iter();
-        line.flat_map(|line| line.waiting.values()).map(|it| it.request.clone()).collect()
+        let queue = self.queues.get(&origin).into_iter();
+        queue.flat_map(|queue| queue.waiting.values()).map(|it| it.request.clone()).collect()
     }
 
     /// Requests that have waited for `timeout` and were not passed on yet; they count as passed on now, and those of
     /// `own` begin to wait anew: only now does everybody know of them.
-    pub fn share(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
+    pub fn take_overdue(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
         let mut due = Vec::new();
-        for it in self.lines.values_mut().flat_map(|line| line.waiting.values_mut()) {
-            if !it.shared && now >= it.since + timeout {
-                it.shared = true;
+        for it in self.queues.values_mut().flat_map(|queue| queue.waiting.values_mut()) {
+            if !it.relayed && now >= it.since + timeout {
+                it.relayed = true;
                 if it.request.origin == own {
                     it.since = now;
                 }
@@ -239,22 +239,23 @@ impl Pool {
     }
 
     /// Requests of `origin` that were passed on and still wait, of about so many bytes: telling of them may have failed.
-    pub fn passed_on_of(&self, origin: NodeId, bytes_max: u64) -> Vec<Request> {
-        let line = self.lines.get(&origin).into_iter();
+    pub fn relayed_of(&self, origin: NodeId, bytes_max: u64) -> Vec<Request> {
+        let queue = self.queues.get(&origin).into_iter();
         let mut bytes = 0;
-        let waiting = line.flat_map(|line| line.waiting.values()).filter(|it| it.shared).take_while(|it| {
-            let has_room = bytes < bytes_max;
-            bytes += it.request.cost_bytes();
-            has_room
-        });
+        let waiting =
+            queue.flat_map(|queue| queue.waiting.values()).filter(|it| it.relayed).take_while(|it| {
+                let has_room = bytes < bytes_max;
+                bytes += it.request.cost_bytes();
+                has_room
+            });
         waiting.map(|it| it.request.clone()).collect()
     }
 
     /// Since when each line's first request has waited for its turn, and whether it was passed on. Who looks after the first of every
     /// line looks after all.
     pub fn heads(&self) -> impl Iterator<Item = (Time, bool)> + '_ {
-        let heads = self.lines.values().filter_map(|line| line.waiting.values().find(|it| it.watched));
-        heads.map(|it| (it.since, it.shared))
+        let heads = self.queues.values().filter_map(|queue| queue.waiting.values().find(|it| it.timed));
+        heads.map(|it| (it.since, it.relayed))
     }
 }
 
@@ -285,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn every_line_has_its_turn_and_keeps_its_order() {
+    fn queues_are_served_round_robin_and_in_order() {
         let mut pool = filled(&[(1, 2), (1, 1), (1, 3), (2, 9), (3, 5)]);
         assert_eq!(taken(&mut pool, 300), [(1, 1), (2, 9), (3, 5)]);
         assert_eq!(taken(&mut pool, 300), [(1, 2), (1, 3)]);
@@ -295,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_line_takes_nothing_more_and_is_in_nobodys_way() {
+    fn a_full_queue_refuses_requests_and_blocks_no_other_queue() {
         let mut pool = filled(&[(1, 1), (1, 2), (1, 3), (1, 4), (1, 5), (1, 6), (1, 7)]);
         assert!(!pool.admit(Time(0), Slot(0), request(1, 8, 0)));
         assert!(pool.admit(Time(0), Slot(0), request(2, 8, 0)));
@@ -304,12 +305,12 @@ mod tests {
     }
 
     #[test]
-    fn what_was_executed_is_not_taken_again_however_late_it_comes() {
+    fn an_executed_request_is_never_admitted_again() {
         let mut pool = filled(&[(1, 1)]);
         pool.note_executed(Slot(5), &request(1, 1, 0));
         assert!(!pool.admit(Time(0), Slot(5), request(1, 1, 0)));
         let later = Slot(6 + VALID_SLOTS);
-        pool.forget(later);
+        pool.prune(later);
         assert!(!pool.admit(Time(0), later, request(1, 1, 0)), "forgotten, and too old");
         assert!(pool.admit(Time(0), later, request(1, 2, later.0)));
     }
@@ -317,44 +318,44 @@ mod tests {
     /// Found by `althing sim --protocol pbft --seed 541012863 --nodes 4 --buggify`: whoever had asked for much took one fair
     /// primary after the other for a liar.
     #[test]
-    fn the_next_of_a_line_waits_since_the_one_before_was_served() {
+    fn a_timer_restarts_when_the_previous_request_is_executed() {
         let mut pool = filled(&[(1, 1), (1, 2), (2, 1)]);
         let since = |pool: &Pool| pool.heads().map(|(since, _)| since.0).collect::<Vec<_>>();
         pool.note_executed(Slot(1), &request(1, 1, 0));
-        pool.take_turns(Time(5));
+        pool.restart_timers(Time(5));
         assert_eq!(since(&pool), [5, 0]);
-        pool.take_turns(Time(7));
+        pool.restart_timers(Time(7));
         assert_eq!(since(&pool), [5, 0], "nobody was served meanwhile");
     }
 
     #[test]
-    fn who_was_passed_over_goes_on_waiting() {
+    fn a_skipped_request_keeps_its_timer() {
         let mut pool = filled(&[(1, 1), (1, 2), (1, 3), (1, 4)]);
         let since = |pool: &Pool| pool.heads().next().map(|(since, _)| since.0);
         [1, 3].into_iter().for_each(|number| pool.note_executed(Slot(number), &request(1, number, 0)));
-        pool.take_turns(Time(5));
+        pool.restart_timers(Time(5));
         assert_eq!(since(&pool), Some(0), "2 is left");
         pool.note_executed(Slot(4), &request(1, 2, 0));
-        pool.take_turns(Time(7));
+        pool.restart_timers(Time(7));
         assert_eq!(since(&pool), Some(7), "4 is next");
     }
 
     #[test]
-    fn a_view_owes_each_line_the_request_that_was_first() {
+    fn a_queue_is_unserved_until_its_first_request_of_the_view_is_executed() {
         let mut pool = filled(&[(1, 1), (1, 2), (2, 1)]);
         pool.begin_view(Time(3));
         pool.note_executed(Slot(1), &request(1, 2, 0));
         pool.note_executed(Slot(1), &request(2, 1, 0));
-        assert!(pool.owes_anybody());
+        assert!(pool.has_unserved_queue());
         pool.note_executed(Slot(2), &request(1, 1, 0));
-        assert!(!pool.owes_anybody());
+        assert!(!pool.has_unserved_queue());
     }
 
     /// Whoever has just installed a state does not know what was executed before: it must not suspect a primary that does.
     #[test]
-    fn nobody_watches_over_what_may_have_been_executed_already() {
+    fn a_request_that_may_have_been_executed_is_not_timed() {
         let mut pool = Pool::new(1000, 0, Slot(0));
-        pool.jumped_to(Slot(50), NodeId(2));
+        pool.skip_to(Slot(50), NodeId(2));
         assert!(pool.admit(Time(0), Slot(50), request(1, 1, 49)));
         assert_eq!(pool.heads().count(), 0);
         assert!(pool.admit(Time(3), Slot(50), request(1, 2, 50)));

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use types::{NodeId, Slot, Wire};
 
-use crate::statement::is_group;
+use crate::statement::has_enough_signers;
 use crate::{Certificate, Config, Digest, Signature, Stable, Statement};
 
 /// What a replica knows when it leaves a view: the `P` set and the stable checkpoint of the paper, §4.4.
@@ -48,7 +48,7 @@ impl ViewChange {
     }
 
     /// The last slot of its stable checkpoint.
-    pub fn low(&self) -> Slot {
+    pub fn low_water_mark(&self) -> Slot {
         self.stable.as_ref().map_or(Slot::ZERO, |stable| stable.slot)
     }
 
@@ -59,12 +59,12 @@ impl ViewChange {
         Statement::ViewChange { view: self.view, digest: Digest::of(&bytes) }
     }
 
-    pub(crate) fn is_proof(&self, config: &Config) -> bool {
-        let low = self.low();
+    pub(crate) fn is_valid(&self, config: &Config) -> bool {
+        let low = self.low_water_mark();
         let is_in_window = |it: &Certificate| it.slot > low && it.slot.above(low) <= config.window;
         config.is_replica(self.by)
             && self.statement().is_signed(&config.common.keys, self.by, &self.signature)
-            && self.stable.as_ref().is_none_or(|stable| stable.is_proof(config))
+            && self.stable.as_ref().is_none_or(|stable| stable.is_valid(config))
             && self.prepared.is_sorted_by(|a, b| a.slot < b.slot)
             && self
                 .prepared
@@ -86,7 +86,7 @@ impl NewView {
     }
 
     /// Its last slot.
-    pub fn low(&self) -> Slot {
+    pub fn low_water_mark(&self) -> Slot {
         self.stable().map_or(Slot::ZERO, |stable| stable.slot)
     }
 
@@ -95,7 +95,12 @@ impl NewView {
     /// computes them from the same proofs, so that nobody has to believe the primary.
     pub fn inherited(&self) -> Vec<(Slot, Digest)> {
         let mut latest: BTreeMap<Slot, (u64, Digest)> = BTreeMap::new();
-        for it in self.changes.iter().flat_map(|change| &change.prepared).filter(|it| it.slot > self.low()) {
+        for it in self
+            .changes
+            .iter()
+            .flat_map(|change| &change.prepared)
+            .filter(|it| it.slot > self.low_water_mark())
+        {
             let known = latest.entry(it.slot).or_insert((it.view, it.digest));
             if known.0 < it.view {
                 *known = (it.view, it.digest);
@@ -103,26 +108,26 @@ impl NewView {
         }
         let last = latest.keys().last().map_or(0, |slot| slot.0);
         let digest = |slot: Slot| latest.get(&slot).map_or(Digest::NULL, |(_, digest)| *digest);
-        (self.low().0 + 1..=last).map(Slot).map(|slot| (slot, digest(slot))).collect()
+        (self.low_water_mark().0 + 1..=last).map(Slot).map(|slot| (slot, digest(slot))).collect()
     }
 
     /// The first slot that the new primary is free to fill.
     pub fn next(&self) -> Slot {
         let prepared = self.changes.iter().flat_map(|change| &change.prepared);
-        prepared.map(|it| it.slot).max().unwrap_or_default().max(self.low()).next()
+        prepared.map(|it| it.slot).max().unwrap_or_default().max(self.low_water_mark()).next()
     }
 
     fn statement(&self) -> Statement {
         Statement::NewView { view: self.view, digest: Digest::of(&self.changes.to_bytes()) }
     }
 
-    pub(crate) fn is_proof(&self, config: &Config) -> bool {
+    pub(crate) fn is_valid(&self, config: &Config) -> bool {
         let signers = self.changes.iter().map(|change| change.by);
-        is_group(config, signers, config.quorum())
+        has_enough_signers(config, signers, config.quorum())
             && config.primary(self.view).is_some_and(|primary| {
                 self.statement().is_signed(&config.common.keys, primary, &self.signature)
             })
-            && self.changes.iter().all(|change| change.view == self.view && change.is_proof(config))
+            && self.changes.iter().all(|change| change.view == self.view && change.is_valid(config))
     }
 }
 

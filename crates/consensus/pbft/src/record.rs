@@ -15,17 +15,17 @@ pub struct Meta {
     /// The latest stable checkpoint that it knows.
     pub stable: Option<Stable>,
     /// Whether it remembers all that it signed.
-    pub memory: Memory,
+    pub integrity: Integrity,
     /// The number of this disk, drawn at random when it was new; never 0 once it is written.
     pub incarnation: u64,
 }
 
 /// Whether a replica remembers all that it signed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum Memory {
+pub enum Integrity {
     /// It does.
     #[default]
-    Whole,
+    Intact,
     /// Records of slots up to this one are lost. It is silent until a stable checkpoint covers them all.
     LostUpTo(Slot),
     /// It may have signed anything: it is silent for ever.
@@ -57,28 +57,28 @@ pub struct Vote {
 }
 
 wire! {
-    Meta { view, active, stable, memory, incarnation }
+    Meta { view, active, stable, integrity, incarnation }
     Record { accepted, prepared, committed, batches, membership }
     Vote { view, digest }
 }
 
-impl Wire for Memory {
+impl Wire for Integrity {
     fn encode(&self, out: &mut Vec<u8>) {
         match self {
-            Memory::Whole => out.push(0),
-            Memory::LostUpTo(slot) => {
+            Integrity::Intact => out.push(0),
+            Integrity::LostUpTo(slot) => {
                 out.push(1);
                 slot.encode(out);
             }
-            Memory::Lost => out.push(2),
+            Integrity::Lost => out.push(2),
         }
     }
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
         match u8::decode(input)? {
-            0 => Ok(Memory::Whole),
-            1 => Ok(Memory::LostUpTo(Slot::decode(input)?)),
-            2 => Ok(Memory::Lost),
-            tag => Err(WireError::Tag { what: "memory", tag }),
+            0 => Ok(Integrity::Intact),
+            1 => Ok(Integrity::LostUpTo(Slot::decode(input)?)),
+            2 => Ok(Integrity::Lost),
+            tag => Err(WireError::Tag { what: "integrity", tag }),
         }
     }
 }

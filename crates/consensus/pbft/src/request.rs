@@ -75,7 +75,7 @@ impl Request {
 
     /// Whether its origin wants it, and speaks only for its own clients: else a liar could use up the numbers of
     /// another's session.
-    pub(crate) fn is_sound(&self, config: &Config) -> bool {
+    pub(crate) fn is_authentic(&self, config: &Config) -> bool {
         let is_own = |command: &Command| command.session.owner() == self.origin;
         let statement = Statement::Request { digest: self.digest() };
         config.is_replica(self.origin)
@@ -104,7 +104,7 @@ impl Batch {
         let commands: Vec<Command> =
             self.requests.iter().flat_map(|request| request.commands.iter().cloned()).collect();
         match commands.is_empty() {
-            true => null(),
+            true => null_entry(),
             false => Entry {
                 kind: EntryKind::Commands,
                 payload: types::Batch { wall: self.wall, commands }.to_bytes(),
@@ -119,18 +119,18 @@ impl Named {
     }
 
     /// Whether the name is right, and everybody in it wants it.
-    pub(crate) fn is_sound(&self, config: &Config) -> bool {
-        self.digest == self.batch.digest() && self.batch.requests.iter().all(|it| it.is_sound(config))
+    pub(crate) fn is_authentic(&self, config: &Config) -> bool {
+        self.digest == self.batch.digest() && self.batch.requests.iter().all(|it| it.is_authentic(config))
     }
 }
 
 /// What the state machine gets for a slot with the null request.
-pub(crate) fn null() -> Entry {
+pub(crate) fn null_entry() -> Entry {
     Entry { kind: EntryKind::Noop, payload: Bytes::new() }
 }
 
 /// What the state machine gets for the first slot, whatever is agreed on there: who takes part.
-pub(crate) fn founding(membership: &Membership) -> Entry {
+pub(crate) fn membership_entry(membership: &Membership) -> Entry {
     Entry { kind: EntryKind::Membership, payload: membership.to_bytes() }
 }
 

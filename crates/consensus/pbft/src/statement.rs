@@ -148,37 +148,41 @@ impl Certificate {
     /// Whether a quorum accepted this batch.
     pub fn is_prepared(&self, config: &Config) -> bool {
         let Certificate { view, slot, digest, .. } = *self;
-        self.is_of(Statement::Prepare { view, slot, digest }, config)
+        self.has_quorum_for(Statement::Prepare { view, slot, digest }, config)
     }
 
     /// Whether a quorum committed to this batch.
     pub fn is_committed(&self, config: &Config) -> bool {
         let Certificate { view, slot, digest, .. } = *self;
-        self.is_of(Statement::Commit { view, slot, digest }, config)
+        self.has_quorum_for(Statement::Commit { view, slot, digest }, config)
     }
 
-    fn is_of(&self, statement: Statement, config: &Config) -> bool {
+    fn has_quorum_for(&self, statement: Statement, config: &Config) -> bool {
         let signers = self.votes.iter().map(|vote| vote.by);
-        is_group(config, signers, config.quorum())
+        has_enough_signers(config, signers, config.quorum())
             && self.votes.iter().all(|it| statement.is_signed(&config.common.keys, it.by, &it.signature))
     }
 }
 
 impl Stable {
     /// Whether it proves what it says.
-    pub fn is_proof(&self, config: &Config) -> bool {
+    pub fn is_valid(&self, config: &Config) -> bool {
         let is_vote = |it: &Reached| {
             it.slot >= self.slot
                 && Statement::Executed { slot: it.slot }.is_signed(&config.common.keys, it.by, &it.signature)
         };
-        is_group(config, self.votes.iter().map(|vote| vote.by), config.quorum())
+        has_enough_signers(config, self.votes.iter().map(|vote| vote.by), config.quorum())
             && self.votes.iter().all(is_vote)
     }
 }
 
 /// Whether these are replicas, each once, in order, and at least so many.
-pub(crate) fn is_group(config: &Config, nodes: impl Iterator<Item = NodeId> + Clone, least: usize) -> bool {
-    nodes.clone().count() >= least
+pub(crate) fn has_enough_signers(
+    config: &Config,
+    nodes: impl Iterator<Item = NodeId> + Clone,
+    threshold: usize,
+) -> bool {
+    nodes.clone().count() >= threshold
         && nodes.clone().is_sorted_by(|a, b| a < b)
         && nodes.into_iter().all(|node| config.is_replica(node))
 }

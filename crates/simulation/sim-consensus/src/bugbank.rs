@@ -72,7 +72,7 @@ mod tests {
     /// Skipping authentication is harmless until a node is Byzantine.
     #[test]
     fn a_bug_that_needs_a_byzantine_node_is_found() {
-        let bug = Bug::named("Pbft(BelievesEverybody)").expect("a bug of the bank");
+        let bug = Bug::named("Pbft(SkipsSignatureCheck)").expect("a bug of the bank");
         let fails = |seed: u64, text: &str, planted| {
             let schedule = Some(text.parse().expect("a schedule"));
             let options = Options { schedule, nodes: Some(4), planted, ..bug.options() };

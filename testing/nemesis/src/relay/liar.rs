@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use consensus::Keys;
-use pbft::{Config, Message, liars};
+use pbft::{Config, Message, byzantine};
 use types::{NodeId, Rng, Wire};
 
 use super::pump::HEADER_LEN;
@@ -50,7 +50,7 @@ impl Liar {
             .and_then(|message| Message::from_bytes(Bytes::copy_from_slice(message)).ok());
         match honest {
             Some(message) => {
-                let said = liars::wild(rng, &self.config, self.to, message.body);
+                let said = byzantine::arbitrary(rng, &self.config, self.to, message.body);
                 let told: Vec<_> = said.into_iter().map(|body| framed(&Message::new(body))).collect();
                 self.lies.fetch_add(u64::from(told != [frame]), Ordering::Relaxed);
                 told

@@ -4,8 +4,8 @@ use consensus::{CommittedEntry, Entry, Event, Out};
 use types::{Epoch, Slot};
 
 use super::Pbft;
-use super::order::FIRST;
-use crate::request::{founding, null};
+use super::normal_case::MEMBERSHIP_SLOT;
+use crate::request::{membership_entry, null_entry};
 use crate::{Batch, Digest, Request};
 
 /// What a view is to everybody else: epochs begin with 1, views with 0.
@@ -19,12 +19,12 @@ impl Pbft {
         let first = self.executed.next();
         let mut entries = Vec::new();
         let mut requests: Vec<(Slot, Vec<Request>)> = Vec::new();
-        while !self.is_held()
-            && let Some((entry, batch)) = self.ordered(self.executed.next())
+        while !self.is_execution_paused()
+            && let Some((entry, batch)) = self.committed_entry(self.executed.next())
         {
             self.executed = self.executed.next();
-            if self.executed.0.is_multiple_of(self.config.state_every) {
-                self.states.open_at(self.executed);
+            if self.executed.0.is_multiple_of(self.config.snapshot_interval) {
+                self.snapshots.open_at(self.executed);
             }
             if let Some(batch) = batch {
                 // The view that a batch was first proposed in is part of it; along the log the latest so far counts, so that
@@ -43,30 +43,30 @@ impl Pbft {
         for (slot, requests) in requests {
             requests.iter().for_each(|request| self.on_request_executed(slot, request, out));
         }
-        self.views.progressed(self.pool.owes_anybody());
-        if self.states.is_opening() {
+        self.views.progressed(self.pool.has_unserved_queue());
+        if self.snapshots.is_opening() {
             self.emit(Event::TakeCheckpoint { at: self.executed }, self.writes.gate(), out);
         }
     }
 
     /// What a slot holds, if that is known and here.
-    fn ordered(&self, slot: Slot) -> Option<(Entry, Option<Batch>)> {
-        let cell = self.cells.get(slot)?;
-        match cell.decided()? {
-            _ if slot == FIRST => Some((founding(&self.config.common.membership), None)),
-            Digest::NULL => Some((null(), None)),
-            digest => cell.batch(digest).map(|batch| (batch.entry(), Some(batch.clone()))),
+    fn committed_entry(&self, slot: Slot) -> Option<(Entry, Option<Batch>)> {
+        let instance = self.log.get(slot)?;
+        match instance.decided()? {
+            _ if slot == MEMBERSHIP_SLOT => Some((membership_entry(&self.config.common.membership), None)),
+            Digest::NULL => Some((null_entry(), None)),
+            digest => instance.batch(digest).map(|batch| (batch.entry(), Some(batch.clone()))),
         }
     }
 
     /// The state machine must stand still while its state is replaced, or until a view of it is open.
-    fn is_held(&self) -> bool {
-        self.is_installing() || self.states.is_opening()
+    fn is_execution_paused(&self) -> bool {
+        self.is_installing() || self.snapshots.is_opening()
     }
 
     pub(crate) fn on_applied(&mut self, upto: Slot, out: &mut Out<Pbft>) {
         self.applied = self.applied.max(upto.min(self.executed));
-        self.open_state(out);
-        self.say_executed();
+        self.open_due_snapshot(out);
+        self.report_executed();
     }
 }

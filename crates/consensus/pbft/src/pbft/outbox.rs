@@ -20,7 +20,7 @@ pub(crate) struct Outbox {
 
 impl Pbft {
     /// Signs a statement and tells everybody. The caller has checked that it may.
-    pub(crate) fn cast(&mut self, statement: Statement) -> Signature {
+    pub(crate) fn broadcast_vote(&mut self, statement: Statement) -> Signature {
         let signature = statement.sign(&self.config.common.keys);
         self.outbox.votes.push((statement, signature));
         signature
@@ -41,7 +41,7 @@ impl Pbft {
             self.send_others(Body::Votes(votes));
         }
         for (mut to, body) in std::mem::take(&mut self.outbox.messages) {
-            let (gated, lane) = manner(&body);
+            let (gated, lane) = send_policy(&body);
             let after = if gated { self.gate_of(&body) } else { WriteSeq::NONE };
             let to = match to.len() {
                 0 => continue,
@@ -65,7 +65,7 @@ impl Pbft {
 
 /// Whether a message rests on what is durable, and what it may queue behind. A proof rests on it too: this replica's own
 /// vote may be among those that it collects, and must not get out that way before it may (P3).
-fn manner(body: &Body) -> (bool, Lane) {
+fn send_policy(body: &Body) -> (bool, Lane) {
     match body {
         Body::Votes(_) | Body::ViewChange(_) | Body::NewView(_) => (true, Lane::Control),
         Body::Stable(_) | Body::Committed(_) | Body::State { .. } => (true, Lane::Control),

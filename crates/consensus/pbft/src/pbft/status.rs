@@ -21,11 +21,11 @@ pub(crate) struct Peers {
     /// When this replica says again where it stands.
     pub status_at: Option<Time>,
     /// When each was last told what it lacks.
-    helped_at: BTreeMap<NodeId, Time>,
+    answered_at: BTreeMap<NodeId, Time>,
     /// Bytes of batches that each was given since the last status.
-    given_bytes: BTreeMap<NodeId, u64>,
+    sent_bytes: BTreeMap<NodeId, u64>,
     /// Slots whose batch was asked for since the last status.
-    asked: BTreeSet<Slot>,
+    fetching: BTreeSet<Slot>,
     /// Counts statuses, so that another peer is asked each time.
     round: u64,
     /// The last slot that a peer says it has executed, if that is ahead.
@@ -33,11 +33,11 @@ pub(crate) struct Peers {
     /// The view that each says it takes part in, if it does in one.
     active: BTreeMap<NodeId, u64>,
     /// What this replica had executed at its last status.
-    pub executed_then: Option<Slot>,
+    pub executed_at_last_status: Option<Slot>,
 }
 
 /// Slots that one answer tells of.
-const SLOTS_TOLD: usize = 256;
+const RETRANSMIT_SLOTS_MAX: usize = 256;
 /// Slots whose batches are asked for at a time.
 const FETCHES_MAX: usize = 64;
 
@@ -51,32 +51,33 @@ impl Peers {
 
 impl Pbft {
     /// Says where this replica stands, if it is time.
-    pub(crate) fn tell_status(&mut self, now: Now) {
+    pub(crate) fn send_status(&mut self, now: Now) {
         if self.peers.status_at.is_some_and(|at| now.mono < at) {
             return;
         }
-        self.pool.forget(self.executed);
+        self.pool.prune(self.executed);
         let (id, pool) = (self.config.common.id, &self.pool);
         self.reads.retain(|number, _| pool.is_waiting(id, *number));
-        self.asked.retain(|_, number| pool.is_waiting(id, *number));
-        let overdue = pool.passed_on_of(id, self.config.common.append_bytes_max);
+        self.pending_commands.retain(|_, number| pool.is_waiting(id, *number));
+        let overdue = pool.relayed_of(id, self.config.common.append_bytes_max);
         if !overdue.is_empty() {
             self.send_others(Body::Requests(overdue));
         }
         self.accept_inherited();
         self.retry_chunk(now);
-        self.peers.asked.clear();
-        self.peers.given_bytes.clear();
+        self.peers.fetching.clear();
+        self.peers.sent_bytes.clear();
         self.peers.round += 1;
-        self.peers.executed_then = Some(self.executed);
+        self.peers.executed_at_last_status = Some(self.executed);
         self.send_others(Body::Status(Status {
             view: self.meta.view,
             active: self.meta.active,
-            stable: self.low(),
+            stable: self.low_water_mark(),
             executed: self.executed,
         }));
         let is_behind = self.peers.ahead.take().is_some_and(|slot| slot > self.executed);
-        let is_busy = is_behind || !self.meta.active || self.views.is_waiting() || self.fetching.is_some();
+        let is_busy =
+            is_behind || !self.meta.active || self.views.is_waiting() || self.state_transfer.is_some();
         let config = &self.config.common;
         let pause = if is_busy { config.heartbeat_interval } else { config.election_timeout };
         self.peers.status_at = (!self.config.others().is_empty()).then(|| now.mono + pause);
@@ -85,12 +86,12 @@ impl Pbft {
     /// Asks for batches that are named in a proposal or a decision, each time another peer.
     pub(crate) fn fetch_missing(&mut self) {
         let missing =
-            self.cells.above(self.executed).filter_map(|(slot, cell)| Some((slot, cell.missing()?)));
-        let is_new = |(slot, _): &(Slot, Digest)| !self.peers.asked.contains(slot);
+            self.log.above(self.executed).filter_map(|(slot, instance)| Some((slot, instance.missing()?)));
+        let is_new = |(slot, _): &(Slot, Digest)| !self.peers.fetching.contains(slot);
         let missing: Vec<(Slot, Digest)> = missing.filter(is_new).take(FETCHES_MAX).collect();
         let others = self.config.others();
         for (slot, digest) in missing {
-            self.peers.asked.insert(slot);
+            self.peers.fetching.insert(slot);
             let turn = (slot.0.wrapping_add(self.peers.round)).checked_rem(others.len() as u64).unwrap_or(0);
             if let Some(peer) = usize::try_from(turn).ok().and_then(|turn| others.get(turn)) {
                 self.send(*peer, Body::Fetch { slot, digest });
@@ -99,11 +100,12 @@ impl Pbft {
     }
 
     pub(crate) fn on_fetched(&mut self, slot: Slot, named: Named) {
-        let Some(cell) = self.cells.at(slot).filter(|cell| cell.missing() == Some(named.digest)) else {
+        let Some(instance) = self.log.at(slot).filter(|instance| instance.missing() == Some(named.digest))
+        else {
             return;
         };
-        cell.keep(named);
-        self.writes.touch(slot);
+        instance.store_batch(named);
+        self.writes.mark_dirty(slot);
         self.advance(slot);
     }
 
@@ -111,11 +113,11 @@ impl Pbft {
     pub(crate) fn on_committed(&mut self, proofs: Vec<Certificate>) {
         for proof in proofs.into_iter().filter(|proof| proof.slot > self.executed) {
             let slot = proof.slot;
-            if self.is_near(slot)
-                && let Some(cell) = self.cells.at(slot).filter(|cell| cell.decided().is_none())
+            if self.is_within_lookahead(slot)
+                && let Some(instance) = self.log.at(slot).filter(|instance| instance.decided().is_none())
             {
-                cell.decide(proof);
-                self.writes.touch(slot);
+                instance.decide(proof);
+                self.writes.mark_dirty(slot);
             }
         }
     }
@@ -128,7 +130,7 @@ impl Pbft {
     pub(crate) fn view_of_others(&self) -> Option<u64> {
         let mut views: Vec<u64> = self.peers.active.values().copied().collect();
         views.sort_unstable_by(|a, b| b.cmp(a));
-        views.get(self.config.liars_max()).copied()
+        views.get(self.config.faulty_max()).copied()
     }
 
     pub(crate) fn on_status(&mut self, now: Now, from: NodeId, status: Status) {
@@ -137,23 +139,23 @@ impl Pbft {
             false => self.peers.active.remove(&from),
         };
         let pause = self.config.common.heartbeat_interval / 2;
-        if self.peers.helped_at.get(&from).is_some_and(|at| now.mono < *at + pause) {
+        if self.peers.answered_at.get(&from).is_some_and(|at| now.mono < *at + pause) {
             return;
         }
-        self.peers.helped_at.insert(from, now.mono);
+        self.peers.answered_at.insert(from, now.mono);
         if status.executed > self.executed {
             self.peers.ahead = Some(status.executed);
             let soon = now.mono + self.config.common.heartbeat_interval;
             self.peers.status_at = self.peers.status_at.map(|at| at.min(soon));
         }
-        self.help_into_view(from, status);
-        self.help_forward(from, status);
+        self.retransmit_view(from, status);
+        self.retransmit_commits(from, status);
         if status.view == self.meta.view && self.meta.active && self.may_sign() {
-            self.repeat_votes(from, status.executed);
+            self.retransmit_votes(from, status.executed);
         }
     }
 
-    fn help_into_view(&mut self, to: NodeId, status: Status) {
+    fn retransmit_view(&mut self, to: NodeId, status: Status) {
         let lacks_view = status.view < self.meta.view || (status.view == self.meta.view && !status.active);
         if !lacks_view {
             return;
@@ -169,7 +171,7 @@ impl Pbft {
     }
 
     /// Tells what is ordered; or, if this replica does not know that any more, where a state is to be had.
-    fn help_forward(&mut self, to: NodeId, status: Status) {
+    fn retransmit_commits(&mut self, to: NodeId, status: Status) {
         if let Some(stable) = self.meta.stable.clone().filter(|stable| stable.slot > status.stable) {
             self.send(to, Body::Stable(stable));
         }
@@ -177,47 +179,52 @@ impl Pbft {
             return;
         }
         let first = status.executed.next();
-        if first < self.cells.first {
-            match self.certified_state() {
+        if first < self.log.first {
+            match self.certified_snapshot() {
                 Some((manifest, votes)) => self.send(to, Body::State { manifest, votes }),
-                None => self.make_state(),
+                None => self.snapshot_on_demand(),
             }
             return;
         }
-        let proofs = self.cells.above(status.executed).map_while(|(_, cell)| cell.record.committed.clone());
-        let proofs: Vec<Certificate> = proofs.take(SLOTS_TOLD).collect();
+        let proofs =
+            self.log.above(status.executed).map_while(|(_, instance)| instance.record.committed.clone());
+        let proofs: Vec<Certificate> = proofs.take(RETRANSMIT_SLOTS_MAX).collect();
         if !proofs.is_empty() {
             self.send(to, Body::Committed(proofs));
         }
     }
 
     /// Says again what this replica has said about the slots that a peer cannot execute yet.
-    fn repeat_votes(&mut self, to: NodeId, executed: Slot) {
+    fn retransmit_votes(&mut self, to: NodeId, executed: Slot) {
         let (id, view) = (self.config.common.id, self.meta.view);
         let (mut votes, mut proposals) = (Vec::new(), Vec::new());
         let mut bytes = 0;
-        for (slot, cell) in self.cells.above(executed.max(self.low())).take(SLOTS_TOLD) {
-            let Some(vote) = cell.record.accepted.filter(|it| it.view == view) else { continue };
+        for (slot, instance) in self.log.above(executed.max(self.low_water_mark())).take(RETRANSMIT_SLOTS_MAX)
+        {
+            let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { continue };
             let prepare = Statement::Prepare { view, slot, digest: vote.digest };
             // What is ordered is proven, and fetched by whoever lacks it.
-            let is_open =
-                |it: &&Named| it.digest == vote.digest && it.batch.view == view && cell.decided().is_none();
-            let proposal = cell.record.batches.iter().find(is_open);
+            let is_open = |it: &&Named| {
+                it.digest == vote.digest && it.batch.view == view && instance.decided().is_none()
+            };
+            let proposal = instance.record.batches.iter().find(is_open);
             if self.is_primary() && bytes < self.config.common.append_bytes_max {
                 proposals
                     .extend(proposal.map(|it| (slot, it.clone(), prepare.sign(&self.config.common.keys))));
                 bytes += proposal.map_or(0, |it| it.batch.cost_bytes());
             }
-            if cell.has_prepared(id, view) {
+            if instance.has_prepare_from(id, view) {
                 votes.push(prepare);
             }
-            if cell.has_committed(id, view) {
+            if instance.has_commit_from(id, view) {
                 votes.push(Statement::Commit { view, slot, digest: vote.digest });
             }
         }
         let mut votes: Vec<_> = votes.into_iter().map(|it| (it, it.sign(&self.config.common.keys))).collect();
-        votes.extend(self.reached.get(&id).map(|it| (Statement::Executed { slot: it.slot }, it.signature)));
-        votes.extend(self.states.latest_of(id));
+        votes.extend(
+            self.execution_reports.get(&id).map(|it| (Statement::Executed { slot: it.slot }, it.signature)),
+        );
+        votes.extend(self.snapshots.latest_of(id));
         for (slot, proposal, signature) in proposals {
             self.send(to, Body::PrePrepare { view, slot, proposal, signature });
         }
@@ -227,11 +234,13 @@ impl Pbft {
     }
 
     pub(crate) fn on_fetch(&mut self, from: NodeId, slot: Slot, digest: Digest) {
-        let cell = self.cells.get(slot);
-        let named = cell.and_then(|cell| cell.record.batches.iter().find(|it| it.digest == digest)).cloned();
-        let given = self.peers.given_bytes.entry(from).or_default();
-        if let Some(named) = named.filter(|_| *given < self.config.common.inflight_bytes_max) {
-            *given += named.batch.cost_bytes();
+        let instance = self.log.get(slot);
+        let named = instance
+            .and_then(|instance| instance.record.batches.iter().find(|it| it.digest == digest))
+            .cloned();
+        let sent = self.peers.sent_bytes.entry(from).or_default();
+        if let Some(named) = named.filter(|_| *sent < self.config.common.inflight_bytes_max) {
+            *sent += named.batch.cost_bytes();
             self.send(from, Body::Fetched { slot, named });
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use types::{NodeId, Now, Slot, Time};
 
 use super::Pbft;
-use crate::cell::Cell;
+use crate::log::Instance;
 use crate::message::Body;
 use crate::record::Vote;
 use crate::{Certificate, NewView, ViewChange};
@@ -40,8 +40,8 @@ const DOUBLINGS_MAX: u32 = 3;
 impl Views {
     /// Something was executed. While the view `owes` anybody a turn, the next one is given as much time: a group that is slower
     /// than its time-out would change views for ever.
-    pub fn progressed(&mut self, owes: bool) {
-        if !owes {
+    pub fn progressed(&mut self, has_unserved_queue: bool) {
+        if !has_unserved_queue {
             self.attempts = 0;
         }
         self.waiting_since = None;
@@ -68,11 +68,12 @@ impl Pbft {
     }
 
     /// Notes whether anything waits for the primary.
-    pub(crate) fn watch_progress(&mut self, now: Now) {
-        self.pool.take_turns(now.mono);
+    pub(crate) fn update_view_timer(&mut self, now: Now) {
+        self.pool.restart_timers(now.mono);
         // What only an earlier view has proposed is nobody's duty any more: if somebody wants it, that is in the pool.
-        let is_of_view = |cell: &Cell| cell.record.accepted.is_some_and(|it| it.view == self.meta.view);
-        let is_open = self.cells.above(self.executed).any(|(_, cell)| is_of_view(cell));
+        let is_of_view =
+            |instance: &Instance| instance.record.accepted.is_some_and(|it| it.view == self.meta.view);
+        let is_open = self.log.above(self.executed).any(|(_, instance)| is_of_view(instance));
         let is_waiting = self.meta.active && (is_open || self.pool.heads().next().is_some());
         match is_waiting {
             true => drop(self.views.waiting_since.get_or_insert(now.mono)),
@@ -81,7 +82,7 @@ impl Pbft {
     }
 
     /// When this replica gives up its primary, unless something happens.
-    pub(crate) fn suspicion_at(&self) -> Option<Time> {
+    pub(crate) fn view_timer_deadline(&self) -> Option<Time> {
         if !self.may_sign() {
             return None;
         }
@@ -94,31 +95,34 @@ impl Pbft {
         since.map(|since| since + self.view_timeout())
     }
 
-    pub(crate) fn suspect(&mut self, now: Now) {
-        if self.suspicion_at().is_some_and(|at| now.mono >= at) {
-            self.leave_for(now, self.meta.view + 1);
+    pub(crate) fn check_view_timer(&mut self, now: Now) {
+        if self.view_timer_deadline().is_some_and(|at| now.mono >= at) {
+            self.start_view_change(now, self.meta.view + 1);
         }
     }
 
     /// Takes part in nothing before `view` any more, and says so with all that it knows.
-    fn leave_for(&mut self, now: Now, view: u64) {
+    fn start_view_change(&mut self, now: Now, view: u64) {
         if !self.may_sign() {
             return;
         }
         self.meta.view = view;
         self.meta.active = false;
-        self.writes.touch_meta();
+        self.writes.mark_meta_dirty();
         self.views.attempts += 1;
         self.views.new_view = None;
         self.views.quorum_since = None;
-        self.say_view_change(now);
+        self.send_view_change(now);
     }
 
     /// Tells everybody what this replica knew when it left: since then it has signed nothing that would add to it.
-    pub(crate) fn say_view_change(&mut self, now: Now) {
+    pub(crate) fn send_view_change(&mut self, now: Now) {
         let view = self.meta.view;
-        let prepared: Vec<Certificate> =
-            self.cells.above(self.low()).filter_map(|(_, cell)| cell.record.prepared.clone()).collect();
+        let prepared: Vec<Certificate> = self
+            .log
+            .above(self.low_water_mark())
+            .filter_map(|(_, instance)| instance.record.prepared.clone())
+            .collect();
         let change = ViewChange::signed(&self.config, view, self.meta.stable.clone(), prepared);
         self.send_others(Body::ViewChange(Box::new(change.clone())));
         self.on_view_change(now, change);
@@ -129,7 +133,7 @@ impl Pbft {
             return;
         }
         self.views.changes.insert(change.by, change);
-        self.join(now);
+        self.join_view_change(now);
         let is_wanted = |it: &&ViewChange| it.view >= self.meta.view;
         let wanted = self.views.changes.values().filter(is_wanted).count();
         if !self.meta.active && wanted >= self.config.quorum() {
@@ -138,7 +142,7 @@ impl Pbft {
     }
 
     /// Whether a message is of a view change, and no news.
-    pub(crate) fn has_outgrown(&self, body: &Body) -> bool {
+    pub(crate) fn is_obsolete(&self, body: &Body) -> bool {
         match body {
             Body::ViewChange(change) => self.views.knows(change),
             Body::NewView(new) => {
@@ -149,21 +153,21 @@ impl Pbft {
     }
 
     /// Follows `f + 1` others: an honest one is among them, so it is no liar's whim.
-    fn join(&mut self, now: Now) {
+    fn join_view_change(&mut self, now: Now) {
         let mut views: Vec<u64> = self.views.changes.values().map(|change| change.view).collect();
         views.sort_unstable_by(|a, b| b.cmp(a));
-        if let Some(view) = views.get(self.config.liars_max()).copied()
+        if let Some(view) = views.get(self.config.faulty_max()).copied()
             && view > self.meta.view
         {
-            self.leave_for(now, view);
+            self.start_view_change(now, view);
         }
     }
 
     /// The next primary begins its view once a quorum has left the ones before.
-    pub(crate) fn begin_view(&mut self, now: Now) {
+    pub(crate) fn send_new_view(&mut self, now: Now) {
         let view = self.meta.view;
-        let is_mine = self.config.primary(view) == Some(self.config.common.id);
-        if self.meta.active || !is_mine || !self.may_sign() {
+        let is_next_primary = self.config.primary(view) == Some(self.config.common.id);
+        if self.meta.active || !is_next_primary || !self.may_sign() {
             return;
         }
         let changes: Vec<ViewChange> =
@@ -171,32 +175,32 @@ impl Pbft {
         if changes.len() >= self.config.quorum() {
             let new_view = NewView::signed(&self.config, view, changes);
             self.send_others(Body::NewView(Box::new(new_view.clone())));
-            self.enter(now, new_view);
+            self.enter_view(now, new_view);
         }
     }
 
     /// Takes one that this replica has not [outgrown](Pbft::has_outgrown).
     pub(crate) fn on_new_view(&mut self, now: Now, new_view: NewView) {
-        if planted!(self, RefusesLaterCheckpoint) && new_view.low() > self.low() {
-            return self.leave_for(now, new_view.view + 1);
+        if planted!(self, RefusesLaterCheckpoint) && new_view.low_water_mark() > self.low_water_mark() {
+            return self.start_view_change(now, new_view.view + 1);
         }
-        self.enter(now, new_view);
+        self.enter_view(now, new_view);
     }
 
-    fn enter(&mut self, now: Now, new_view: NewView) {
+    fn enter_view(&mut self, now: Now, new_view: NewView) {
         self.meta.view = new_view.view;
         self.meta.active = true;
-        self.writes.touch_meta();
+        self.writes.mark_meta_dirty();
         self.views.quorum_since = None;
         self.views.waiting_since = None;
         self.pool.begin_view(now.mono);
         if let Some(stable) = new_view.stable() {
             self.adopt_stable(stable.clone());
         }
-        self.next = new_view.next().max(self.low().next());
+        self.next = new_view.next().max(self.low_water_mark().next());
         self.views.new_view = Some(new_view);
         self.accept_inherited();
-        self.ask_again();
+        self.resubmit();
     }
 
     /// Accepts what the view began with. Repeated, because who lags can take the later slots only later.
@@ -208,7 +212,7 @@ impl Pbft {
             false => new_view.inherited(),
         };
         for (slot, digest) in inherited {
-            if slot > self.low() && self.is_near(slot) {
+            if slot > self.low_water_mark() && self.is_within_lookahead(slot) {
                 self.accept(slot, Vote { view, digest }, None);
                 self.note_inherited(slot, digest);
             }
@@ -217,7 +221,7 @@ impl Pbft {
 
     /// What is in an inherited batch need not be proposed again.
     fn note_inherited(&mut self, slot: Slot, digest: crate::Digest) {
-        let batch = self.cells.get(slot).and_then(|cell| cell.batch(digest));
+        let batch = self.log.get(slot).and_then(|instance| instance.batch(digest));
         batch.into_iter().flat_map(|batch| &batch.requests).for_each(|it| self.pool.note_proposed(it));
     }
 }

@@ -6,8 +6,8 @@ use consensus::{Membership, StoreOp, WriteSeq};
 use types::Slot;
 
 use super::Pbft;
-use super::order::FIRST;
-use crate::cell::Cells;
+use super::normal_case::MEMBERSHIP_SLOT;
+use crate::log::Log;
 use crate::{Meta, Record};
 
 /// What has changed since the last write, and which writes are durable.
@@ -16,8 +16,8 @@ pub(crate) struct Writes {
     issued: WriteSeq,
     durable: WriteSeq,
     /// Records that differ from what was last written.
-    touched: BTreeSet<Slot>,
-    meta_touched: bool,
+    dirty: BTreeSet<Slot>,
+    meta_dirty: bool,
     compact: Option<Slot>,
     /// Cut off a tail that cannot be read.
     cut_tail: bool,
@@ -29,17 +29,17 @@ pub(crate) struct Writes {
 }
 
 impl Writes {
-    pub fn new(cells: &Cells) -> Writes {
-        let last = cells.last();
+    pub fn new(log: &Log) -> Writes {
+        let last = log.last();
         Writes { last, durable_slot: last, ..Writes::default() }
     }
 
-    pub fn touch(&mut self, slot: Slot) {
-        self.touched.insert(slot);
+    pub fn mark_dirty(&mut self, slot: Slot) {
+        self.dirty.insert(slot);
     }
 
-    pub fn touch_meta(&mut self) {
-        self.meta_touched = true;
+    pub fn mark_meta_dirty(&mut self) {
+        self.meta_dirty = true;
     }
 
     pub fn compact_to(&mut self, slot: Slot) {
@@ -75,7 +75,7 @@ impl Writes {
     pub fn take(
         &mut self,
         meta: &Meta,
-        cells: &Cells,
+        log: &Log,
         group: &Membership,
     ) -> Option<(WriteSeq, Vec<StoreOp<Pbft>>)> {
         let mut ops = Vec::new();
@@ -86,19 +86,19 @@ impl Writes {
             self.last = self.last.max(slot);
             ops.push(StoreOp::CompactTo(slot));
         }
-        if std::mem::take(&mut self.meta_touched) {
+        if std::mem::take(&mut self.meta_dirty) {
             ops.push(StoreOp::SetMeta(meta.clone()));
         }
-        for slot in std::mem::take(&mut self.touched) {
-            let Some(cell) = cells.get(slot) else { continue };
+        for slot in std::mem::take(&mut self.dirty) {
+            let Some(instance) = log.get(slot) else { continue };
             // A log has no gaps: slots that nothing is known of yet get an empty record.
             while self.last.next() < slot {
                 self.last = self.last.next();
                 ops.push(StoreOp::Put(self.last, Record::default()));
             }
             self.last = self.last.max(slot);
-            let membership = (slot == FIRST).then(|| group.clone());
-            ops.push(StoreOp::Put(slot, Record { membership, ..cell.record.clone() }));
+            let membership = (slot == MEMBERSHIP_SLOT).then(|| group.clone());
+            ops.push(StoreOp::Put(slot, Record { membership, ..instance.record.clone() }));
         }
         if ops.is_empty() {
             return None;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus::Input;
 use types::{NodeId, Slot, SlotState};
 
-use super::liars;
+use super::byzantine;
 use super::world::{World, command, is_commit};
 use crate::{Body, Config, Signature};
 
@@ -51,7 +51,7 @@ story! {
             world.propose(2, &number.to_string());
             world.deliver_all();
         }
-        assert_eq!([1, 2, 3, 4].map(|id| world.pbft(id).low().0), [4, 4, 4, 0]);
+        assert_eq!([1, 2, 3, 4].map(|id| world.pbft(id).low_water_mark().0), [4, 4, 4, 0]);
         world.crash(1);
         world.heal();
         world.propose(2, "b");
@@ -86,7 +86,7 @@ story! {
     /// The primary orders everything but what node 3 wants.
     nobody_is_left_out_for_long, IgnoresUnfairness, |plant| {
         let mut world = World::with(4, plant);
-        world.liars.insert(1, liars::unfair_to_the_third);
+        world.liars.insert(1, byzantine::censoring_node_3);
         world.propose(3, "left out");
         for number in 0..60 {
             world.propose(2, &number.to_string());
@@ -133,7 +133,7 @@ story! {
 
 story! {
     /// One liar signs for everybody.
-    nobody_speaks_for_another, BelievesEverybody, |plant| {
+    nobody_speaks_for_another, SkipsSignatureCheck, |plant| {
         let mut world = World::with(4, plant);
         world.liars.insert(4, |_, _, _, body| vec![body]);
         let nothing = Signature([0; 64]);

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use consensus::Event;
 use types::{Slot, SlotState};
 
-use super::liars;
+use super::byzantine;
 use super::world::World;
-use crate::{Body, Memory};
+use crate::{Body, Integrity};
 
 fn busy(world: &mut World, asked: u64, commands: u64) {
     for number in 0..commands {
@@ -23,15 +23,15 @@ fn a_checkpoint_is_stable_once_a_quorum_is_there() {
     let mut world = World::new(4);
     (3..=4).for_each(|id| world.isolate(id));
     busy(&mut world, 2, 8);
-    assert_eq!(world.pbft(1).low(), Slot(0), "nothing is even ordered");
+    assert_eq!(world.pbft(1).low_water_mark(), Slot(0), "nothing is even ordered");
     world.heal();
     world.isolate(4);
     world.run_for(Duration::from_secs(10));
     busy(&mut world, 2, 8);
     world.assert_sound();
-    let low = world.pbft(2).low();
+    let low = world.pbft(2).low_water_mark();
     assert!(low > Slot(0) && low.0 <= world.slots_applied(2));
-    assert_eq!(world.pbft(4).low(), Slot(0));
+    assert_eq!(world.pbft(4).low_water_mark(), Slot(0));
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_state_is_to_be_had_although_everybody_restarted() {
     world.isolate(4);
     busy(&mut world, 2, 45);
     // The liar helped them to get this far, and from now on it does not.
-    world.liars.insert(1, liars::silent);
+    world.liars.insert(1, byzantine::silent);
     for id in 2..=3 {
         world.machine(id).state_durable = world.slots_applied(id) as usize;
         world.crash(id);
@@ -100,11 +100,11 @@ fn a_damaged_replica_is_silent_until_all_that_it_may_have_signed_is_history() {
     world.crash(3);
     world.machine(3).disk.log.insert(Slot(6), SlotState::Damaged);
     world.restart(3);
-    let until = match world.pbft(3).meta.memory {
-        Memory::LostUpTo(slot) => slot,
+    let until = match world.pbft(3).meta.integrity {
+        Integrity::LostUpTo(slot) => slot,
         other => panic!("{other:?}"),
     };
-    assert_eq!(until, Slot(world.pbft(3).low().0 + 16), "all that its window held");
+    assert_eq!(until, Slot(world.pbft(3).low_water_mark().0 + 16), "all that its window held");
     let signs = |world: &mut World| {
         world.propose(2, "x");
         let mut signed = false;
@@ -114,11 +114,11 @@ fn a_damaged_replica_is_silent_until_all_that_it_may_have_signed_is_history() {
         }
         signed
     };
-    while world.pbft(1).low() < until {
-        assert!(!signs(&mut world), "at {:?}", world.pbft(1).low());
+    while world.pbft(1).low_water_mark() < until {
+        assert!(!signs(&mut world), "at {:?}", world.pbft(1).low_water_mark());
     }
     world.run_for(Duration::from_secs(2));
-    assert_eq!(world.pbft(3).meta.memory, Memory::Whole);
+    assert_eq!(world.pbft(3).meta.integrity, Integrity::Intact);
     assert!(signs(&mut world));
     world.assert_sound();
 }

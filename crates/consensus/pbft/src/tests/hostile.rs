@@ -6,7 +6,7 @@ use bytes::Bytes;
 use consensus::{Input, Protocol};
 use types::{NodeId, Rng, Slot, Wire};
 
-use super::liars;
+use super::byzantine;
 use super::world::{Envelope, World};
 use crate::{Body, Digest, Message, Pbft, Signature, Statement};
 
@@ -18,7 +18,7 @@ fn conversation() -> Vec<Envelope> {
         match round {
             20 => world.isolate(4),
             70 => world.heal(),
-            80 => drop(world.liars.insert(2, liars::wild)),
+            80 => drop(world.liars.insert(2, byzantine::arbitrary)),
             100 => world.crash(1),
             _ => {}
         }
@@ -107,7 +107,7 @@ fn votes_for_what_is_far_away_are_not_kept() {
             world.step(1, Input::Recv { from: NodeId(4), message });
         }
     }
-    assert!(world.pbft(1).cells.above(Slot(1)).count() <= 32, "two windows of 16");
+    assert!(world.pbft(1).log.above(Slot(1)).count() <= 32, "two windows of 16");
 }
 
 /// A primary fills node 4 with batches that nobody else hears of. The next one finds room there all the same.
@@ -122,7 +122,7 @@ fn proposals_that_go_nowhere_take_no_room_from_the_next_primary() {
         world.propose(1 + number % 4, &"x".repeat(500));
         world.deliver_all();
     }
-    assert_eq!(world.pbft(4).cells.above(Slot(1)).count(), 4, "so much has room");
+    assert_eq!(world.pbft(4).log.above(Slot(1)).count(), 4, "so much has room");
     world.propose(3, "a");
     world.run_for(Duration::from_secs(10));
     world.assert_sound();

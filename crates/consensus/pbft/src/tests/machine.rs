@@ -30,7 +30,7 @@ pub struct Disk {
 
 impl Disk {
     pub fn new(incarnation: u64) -> Disk {
-        let meta = SlotState::Ok(crate::pbft::recovery::fresh(incarnation));
+        let meta = SlotState::Ok(crate::pbft::recovery::initial_meta(incarnation));
         Disk { meta, pending: VecDeque::new(), first: Slot(1), log: BTreeMap::new(), tail_damaged: false }
     }
 

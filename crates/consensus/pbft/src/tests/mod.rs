@@ -1,6 +1,6 @@
 //! What the crate promises, told as stories.
 
-use crate::liars;
+use crate::byzantine;
 
 mod bank;
 mod checkpoints;

@@ -34,7 +34,7 @@ fn what_any_replica_is_asked_for_is_executed_by_all() {
 fn each_round_waits_for_a_quorum() {
     let mut world = World::new(4);
     world.propose(1, "a");
-    let record = |world: &World| world.pbft(2).cells.get(Slot(2)).map(|cell| cell.record.clone());
+    let record = |world: &World| world.pbft(2).log.get(Slot(2)).map(|cell| cell.record.clone());
     world.deliver_only(|it| it.to == 2);
     assert!(
         record(&world).is_some_and(|it| it.accepted.is_some() && it.prepared.is_none()),
@@ -56,7 +56,7 @@ fn slots_are_agreed_on_out_of_order_and_executed_in_order() {
     let first = world.take(|_| true);
     world.propose(1, "second");
     world.deliver_all();
-    assert!(world.pbft(2).cells.get(Slot(3)).is_some_and(|cell| cell.decided().is_some()));
+    assert!(world.pbft(2).log.get(Slot(3)).is_some_and(|cell| cell.decided().is_some()));
     assert_eq!(world.slots_applied(2), 1);
     first.into_iter().for_each(|it| world.deliver(it));
     world.deliver_all();
@@ -103,7 +103,7 @@ fn the_window_is_never_left() {
             }
         }
     }
-    assert_eq!(world.pbft(1).low(), Slot(0));
+    assert_eq!(world.pbft(1).low_water_mark(), Slot(0));
     assert!(world.slots_applied(1) <= 16, "{} slots in a window of 16", world.slots_applied(1));
     world.run_for(Duration::from_secs(10));
     world.assert_sound();
@@ -169,5 +169,5 @@ fn a_busy_group_has_larger_batches_and_not_more_of_them() {
     world.assert_sound();
     assert_eq!(world.applied(3).len(), 41);
     let slots = world.pbft(1).executed.above(before);
-    assert!(slots <= 2 * world.pbft(1).config.under_way_max, "{slots} slots");
+    assert!(slots <= 2 * world.pbft(1).config.inflight_slots_max, "{slots} slots");
 }

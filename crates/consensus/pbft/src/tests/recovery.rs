@@ -6,7 +6,7 @@ use consensus::{Consensus, Role};
 use types::SlotState;
 
 use super::world::World;
-use crate::{Body, Memory};
+use crate::{Body, Integrity};
 
 #[test]
 fn a_whole_group_goes_on_after_a_power_failure() {
@@ -63,7 +63,7 @@ fn who_lost_its_view_signs_nothing_ever_again_and_still_serves_its_clients() {
         world.crash(2);
         loses(&mut world);
         world.restart(2);
-        assert_eq!(world.pbft(2).meta.memory, Memory::Lost);
+        assert_eq!(world.pbft(2).meta.integrity, Integrity::Lost);
         let command = world.propose(2, "b");
         let read = world.read(2);
         let mut signed = 0;
@@ -93,10 +93,10 @@ fn a_damaged_tail_is_damage_too() {
     world.crash(2);
     world.machine(2).disk.tail_damaged = true;
     world.restart(2);
-    assert!(matches!(world.pbft(2).meta.memory, Memory::LostUpTo(_)));
+    assert!(matches!(world.pbft(2).meta.integrity, Integrity::LostUpTo(_)));
     assert!(!world.machines[&2].disk.tail_damaged, "it is cut off");
     // Another restart must not make it forget that it forgot.
     world.crash(2);
     world.restart(2);
-    assert!(matches!(world.pbft(2).meta.memory, Memory::LostUpTo(_)));
+    assert!(matches!(world.pbft(2).meta.integrity, Integrity::LostUpTo(_)));
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use consensus::{Consensus, Input};
 use types::{NodeId, Slot};
 
-use super::liars;
+use super::byzantine;
 use super::world::{World, is_commit};
 use crate::{Body, Digest, Message, NewView};
 
@@ -34,8 +34,8 @@ fn a_primary_that_is_gone_is_replaced_and_nothing_is_lost() {
 #[test]
 fn views_change_until_a_primary_works() {
     let mut world = World::new(7);
-    world.liars.insert(1, liars::silent);
-    world.liars.insert(2, liars::silent);
+    world.liars.insert(1, byzantine::silent);
+    world.liars.insert(2, byzantine::silent);
     world.propose(5, "a");
     world.run_for(Duration::from_secs(20));
     world.assert_sound();
@@ -47,8 +47,8 @@ fn views_change_until_a_primary_works() {
 #[test]
 fn the_view_timeout_stays_while_somebody_is_left_out() {
     let mut world = World::new(7);
-    world.liars.insert(1, liars::unfair_to_the_third);
-    world.liars.insert(2, liars::unfair_to_the_third);
+    world.liars.insert(1, byzantine::censoring_node_3);
+    world.liars.insert(2, byzantine::censoring_node_3);
     world.propose(3, "left out");
     let one_view = world.machines[&4].config.common.election_timeout;
     let mut unfair_view = Vec::new();
@@ -208,11 +208,11 @@ fn a_batch_keeps_its_name_from_view_to_view() {
     world.propose(1, "a");
     world.deliver_only(|it| it.to != 1 && !is_commit(&it.body));
     world.bag.clear();
-    let before = world.pbft(2).cells.get(Slot(2)).and_then(|cell| cell.record.accepted);
+    let before = world.pbft(2).log.get(Slot(2)).and_then(|cell| cell.record.accepted);
     world.crash(1);
     world.pass(Duration::from_secs(10), |_| true);
     world.run_for(Duration::from_secs(3));
-    let after = world.pbft(2).cells.get(Slot(2)).and_then(|cell| cell.decided());
+    let after = world.pbft(2).log.get(Slot(2)).and_then(|cell| cell.decided());
     assert_eq!(before.map(|vote| vote.digest), after);
     assert_ne!(after, Some(Digest::NULL));
 }

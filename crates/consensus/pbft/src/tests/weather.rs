@@ -6,7 +6,7 @@ use std::time::Duration;
 use consensus::{Consensus, Event, Input, Role};
 use types::{Rng, SlotState};
 
-use super::liars;
+use super::byzantine;
 use super::world::{Lie, TWIN, World};
 use crate::Config;
 
@@ -27,7 +27,8 @@ pub fn weather(seed: u64, adjust: impl Fn(&mut Config)) -> Result<(), String> {
     let mut cast = Cast { nodes, damaged: None };
     for _ in 0..(nodes - 1) / 3 {
         let faulty = rng.between(1, nodes);
-        let lies: [Lie; 4] = [liars::silent, liars::equivocating, liars::wild, liars::wild];
+        let lies: [Lie; 4] =
+            [byzantine::silent, byzantine::equivocating, byzantine::arbitrary, byzantine::arbitrary];
         match rng.below(6) {
             0 => cast.damaged = Some(faulty),
             1 if !world.liars.contains_key(&faulty) => world.add_twin(faulty),

@@ -79,7 +79,7 @@ impl World {
             let mut common = consensus::Config::new(NodeId(id), []);
             common.membership = consensus::Membership::of_disks((1..=nodes).map(|node| (NodeId(node), node)));
             let mut config = Config::from(common);
-            (config.window, config.checkpoint_every, config.state_every) = (16, 4, 8);
+            (config.window, config.checkpoint_interval, config.snapshot_interval) = (16, 4, 8);
             adjust(&mut config);
             world.add(id, config);
         }

@@ -20,33 +20,33 @@ use crate::{Digest, Manifest, Signature, Signed, Statement};
 
 /// What replicas say about states, and this replica's own.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct States {
+pub(crate) struct Snapshots {
     /// Of each replica its latest few digests.
-    said: BTreeMap<NodeId, BTreeMap<Slot, (Digest, Signature)>>,
+    digests: BTreeMap<NodeId, BTreeMap<Slot, (Digest, Signature)>>,
     /// Views of the state machine that the driver keeps open, by slot.
-    views: BTreeMap<Slot, View>,
+    open: BTreeMap<Slot, Snapshot>,
     /// The slot after which the state machine stands still until its view is open.
     opening: Option<Slot>,
     last_transfer: u64,
 }
 
 #[derive(Clone, Debug, Hash)]
-struct View {
+struct Snapshot {
     transfer: TransferId,
     /// Grows chunk by chunk.
     manifest: Option<Manifest>,
     /// Of the manifest, once that is complete.
     digest: Option<Digest>,
     /// Who wants which chunk: one at a time each.
-    asked: BTreeMap<NodeId, u64>,
+    requested: BTreeMap<NodeId, u64>,
 }
 
 /// Digests that are remembered of each replica, and views that are open at most.
-const KEPT: usize = 4;
+const SNAPSHOTS_MAX: usize = 4;
 
-impl States {
-    pub fn new(last_transfer: u64) -> States {
-        States { said: BTreeMap::new(), views: BTreeMap::new(), opening: None, last_transfer }
+impl Snapshots {
+    pub fn new(last_transfer: u64) -> Snapshots {
+        Snapshots { digests: BTreeMap::new(), open: BTreeMap::new(), opening: None, last_transfer }
     }
 
     /// A number that this replica never used for a transfer.
@@ -66,56 +66,61 @@ impl States {
     }
 
     /// The state machine was replaced.
-    pub fn jumped(&mut self) {
+    pub fn cancel_opening(&mut self) {
         self.opening = None;
     }
 
     /// The latest state that this replica has a view of, and so many have found the same.
-    fn certified(&self, least: usize) -> Option<(Slot, &View)> {
-        let is_certified = |slot, view: &View| Some(self.voters(slot, view.digest?).count() >= least);
-        let found = self.views.iter().rev().find(|(slot, view)| is_certified(**slot, view) == Some(true));
-        found.map(|(slot, view)| (*slot, view))
+    fn certified(&self, threshold: usize) -> Option<(Slot, &Snapshot)> {
+        let is_certified =
+            |slot, snapshot: &Snapshot| Some(self.voters(slot, snapshot.digest?).count() >= threshold);
+        let found =
+            self.open.iter().rev().find(|(slot, snapshot)| is_certified(**slot, snapshot) == Some(true));
+        found.map(|(slot, snapshot)| (*slot, snapshot))
     }
 
     /// Who says that the state at `slot` has this digest.
     fn voters(&self, slot: Slot, digest: Digest) -> impl Iterator<Item = Signed> + '_ {
-        let voter = move |(by, said): (&NodeId, &BTreeMap<Slot, (Digest, Signature)>)| {
-            let (found, signature) = *said.get(&slot)?;
+        let voter = move |(by, digests): (&NodeId, &BTreeMap<Slot, (Digest, Signature)>)| {
+            let (found, signature) = *digests.get(&slot)?;
             (found == digest).then_some(Signed { by: *by, signature })
         };
-        self.said.iter().filter_map(voter)
+        self.digests.iter().filter_map(voter)
     }
 
     /// The latest digest that this replica has told.
     pub fn latest_of(&self, id: NodeId) -> Option<(Statement, Signature)> {
-        let (slot, (digest, signature)) = self.said.get(&id)?.last_key_value()?;
+        let (slot, (digest, signature)) = self.digests.get(&id)?.last_key_value()?;
         Some((Statement::State { slot: *slot, digest: *digest }, *signature))
     }
 
-    fn view_of(&mut self, transfer: TransferId) -> Option<(Slot, &mut View)> {
-        self.views.iter_mut().find(|(_, view)| view.transfer == transfer).map(|(slot, view)| (*slot, view))
+    fn by_transfer(&mut self, transfer: TransferId) -> Option<(Slot, &mut Snapshot)> {
+        self.open
+            .iter_mut()
+            .find(|(_, snapshot)| snapshot.transfer == transfer)
+            .map(|(slot, snapshot)| (*slot, snapshot))
     }
 }
 
 impl Pbft {
     /// Somebody needs a state, and this replica has none to give.
-    pub(crate) fn make_state(&mut self) {
-        let is_still = self.peers.executed_then == Some(self.executed) && !self.is_installing();
-        if is_still && self.executed > Slot::ZERO && !self.states.views.contains_key(&self.executed) {
-            self.states.open_at(self.executed);
+    pub(crate) fn snapshot_on_demand(&mut self) {
+        let is_idle = self.peers.executed_at_last_status == Some(self.executed) && !self.is_installing();
+        if is_idle && self.executed > Slot::ZERO && !self.snapshots.open.contains_key(&self.executed) {
+            self.snapshots.open_at(self.executed);
         }
     }
 
     /// Opens a view if the state machine stands where one is due.
-    pub(crate) fn open_state(&mut self, out: &mut Out<Pbft>) {
-        let Some(slot) = self.states.opening.filter(|slot| *slot == self.applied) else { return };
-        if !self.states.views.contains_key(&slot) {
-            if self.states.views.len() >= KEPT {
+    pub(crate) fn open_due_snapshot(&mut self, out: &mut Out<Pbft>) {
+        let Some(slot) = self.snapshots.opening.filter(|slot| *slot == self.applied) else { return };
+        if !self.snapshots.open.contains_key(&slot) {
+            if self.snapshots.open.len() >= SNAPSHOTS_MAX {
                 self.close_oldest(out);
             }
-            let transfer = self.states.transfer();
-            let view = View { transfer, manifest: None, digest: None, asked: BTreeMap::new() };
-            self.states.views.insert(slot, view);
+            let transfer = self.snapshots.transfer();
+            let snapshot = Snapshot { transfer, manifest: None, digest: None, requested: BTreeMap::new() };
+            self.snapshots.open.insert(slot, snapshot);
             self.emit(Event::ReadChunk { transfer, index: 0 }, WriteSeq::NONE, out);
         }
     }
@@ -127,86 +132,87 @@ impl Pbft {
         (index, chunk, last): (u64, Bytes, bool),
         out: &mut Out<Pbft>,
     ) {
-        let Some((slot, view)) = self.states.view_of(transfer) else { return };
+        let Some((slot, snapshot)) = self.snapshots.by_transfer(transfer) else { return };
         if meta.at != slot {
             return self.on_chunk_lost(transfer, out);
         }
-        let manifest = view.manifest.get_or_insert(Manifest { meta, chunks: Vec::new() });
-        let is_news = view.digest.is_none() && index == manifest.chunks.len() as u64;
-        if is_news {
+        let manifest = snapshot.manifest.get_or_insert(Manifest { meta, chunks: Vec::new() });
+        let is_new = snapshot.digest.is_none() && index == manifest.chunks.len() as u64;
+        if is_new {
             manifest.chunks.push(Digest::of(&chunk));
-            view.digest = last.then(|| manifest.digest());
+            snapshot.digest = last.then(|| manifest.digest());
         }
-        let digest = view.digest.filter(|_| is_news);
-        let wants = |(peer, asked): (&NodeId, &u64)| (*asked == index).then_some(*peer);
-        let wanted: Vec<NodeId> = view.asked.iter().filter_map(wants).collect();
-        view.asked.retain(|_, asked| *asked != index);
+        let digest = snapshot.digest.filter(|_| is_new);
+        let wants = |(peer, requested): (&NodeId, &u64)| (*requested == index).then_some(*peer);
+        let requesters: Vec<NodeId> = snapshot.requested.iter().filter_map(wants).collect();
+        snapshot.requested.retain(|_, requested| *requested != index);
         // The view is open: the state machine may go on.
-        self.states.opening.take_if(|opening| *opening == slot);
+        self.snapshots.opening.take_if(|opening| *opening == slot);
         match digest {
-            Some(digest) => self.say_state(slot, digest),
-            None if is_news => {
+            Some(digest) => self.report_snapshot(slot, digest),
+            None if is_new => {
                 self.emit(Event::ReadChunk { transfer, index: index + 1 }, WriteSeq::NONE, out);
             }
             None => {}
         }
-        for peer in wanted {
+        for peer in requesters {
             self.send(peer, Body::Chunk { slot, index, chunk: chunk.clone() });
         }
     }
 
     /// The driver has lost a view: the others have theirs, and the state machine goes on.
     pub(crate) fn on_chunk_lost(&mut self, transfer: TransferId, out: &mut Out<Pbft>) {
-        let Some((slot, _)) = self.states.view_of(transfer) else { return };
-        self.states.views.remove(&slot);
-        self.states.opening.take_if(|opening| *opening == slot);
+        let Some((slot, _)) = self.snapshots.by_transfer(transfer) else { return };
+        self.snapshots.open.remove(&slot);
+        self.snapshots.opening.take_if(|opening| *opening == slot);
         self.emit(Event::CloseTransfer { transfer }, WriteSeq::NONE, out);
     }
 
-    fn say_state(&mut self, slot: Slot, digest: Digest) {
+    fn report_snapshot(&mut self, slot: Slot, digest: Digest) {
         if self.may_sign() {
-            let signature = self.cast(Statement::State { slot, digest });
+            let signature = self.broadcast_vote(Statement::State { slot, digest });
             self.on_state_vote(self.config.common.id, slot, digest, signature);
         }
     }
 
     pub(crate) fn on_state_vote(&mut self, by: NodeId, slot: Slot, digest: Digest, signature: Signature) {
-        let said = self.states.said.entry(by).or_default();
-        said.entry(slot).or_insert((digest, signature));
-        if said.len() > KEPT {
-            said.pop_first();
+        let digests = self.snapshots.digests.entry(by).or_default();
+        digests.entry(slot).or_insert((digest, signature));
+        if digests.len() > SNAPSHOTS_MAX {
+            digests.pop_first();
         }
     }
 
     /// The latest state that a peer can be given.
-    pub(crate) fn certified_state(&self) -> Option<(Manifest, Vec<Signed>)> {
-        let (slot, view) = self.states.certified(self.config.weak_quorum())?;
-        Some((view.manifest.clone()?, self.states.voters(slot, view.digest?).collect()))
+    pub(crate) fn certified_snapshot(&self) -> Option<(Manifest, Vec<Signed>)> {
+        let (slot, snapshot) = self.snapshots.certified(self.config.weak_quorum())?;
+        Some((snapshot.manifest.clone()?, self.snapshots.voters(slot, snapshot.digest?).collect()))
     }
 
     /// Where the oldest state stands that a peer may still be given: the certified one before the latest, so that whoever
     /// is fetching it can finish. Closes all before that.
-    pub(crate) fn oldest_state(&mut self, out: &mut Out<Pbft>) -> Option<Slot> {
-        let (latest, _) = self.states.certified(self.config.weak_quorum())?;
-        while self.states.views.range(..latest).count() > 1 {
+    pub(crate) fn close_old_snapshots(&mut self, out: &mut Out<Pbft>) -> Option<Slot> {
+        let (latest, _) = self.snapshots.certified(self.config.weak_quorum())?;
+        while self.snapshots.open.range(..latest).count() > 1 {
             self.close_oldest(out);
         }
-        self.states.views.keys().next().copied()
+        self.snapshots.open.keys().next().copied()
     }
 
     fn close_oldest(&mut self, out: &mut Out<Pbft>) {
-        if let Some((_, view)) = self.states.views.pop_first() {
-            self.emit(Event::CloseTransfer { transfer: view.transfer }, WriteSeq::NONE, out);
+        if let Some((_, snapshot)) = self.snapshots.open.pop_first() {
+            self.emit(Event::CloseTransfer { transfer: snapshot.transfer }, WriteSeq::NONE, out);
         }
     }
 
     pub(crate) fn on_fetch_chunk(&mut self, from: NodeId, (slot, index): (Slot, u64), out: &mut Out<Pbft>) {
-        let Some(view) = self.states.views.get_mut(&slot).filter(|view| view.digest.is_some()) else {
+        let Some(snapshot) = self.snapshots.open.get_mut(&slot).filter(|snapshot| snapshot.digest.is_some())
+        else {
             return;
         };
-        let chunks = view.manifest.as_ref().map_or(0, |manifest| manifest.chunks.len() as u64);
-        let transfer = view.transfer;
-        if index < chunks && view.asked.insert(from, index) != Some(index) {
+        let chunks = snapshot.manifest.as_ref().map_or(0, |manifest| manifest.chunks.len() as u64);
+        let transfer = snapshot.transfer;
+        if index < chunks && snapshot.requested.insert(from, index) != Some(index) {
             self.emit(Event::ReadChunk { transfer, index }, WriteSeq::NONE, out);
         }
     }

@@ -27,7 +27,7 @@ pub fn equivocating(_: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Bo
 }
 
 /// Does everything at once: keeps back, doubles, and says things that are wrong, forged or senseless.
-pub fn wild(rng: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Body> {
+pub fn arbitrary(rng: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Body> {
     match rng.below(12) {
         0 => Vec::new(),
         1 => vec![body.clone(), body],
@@ -35,12 +35,12 @@ pub fn wild(rng: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Body> {
         3 => vec![wrong_digests(rng, config, body)],
         4 => vec![forged(body)],
         5 => {
-            let boast = boast(rng, near(&body));
-            vec![body, boast]
+            let false_claim = false_claim(rng, near(&body));
+            vec![body, false_claim]
         }
         6 => {
-            let senseless = any_statement(rng, near(&body));
-            vec![body, Body::Votes(vec![(senseless, senseless.sign(&config.common.keys))])]
+            let statement = any_statement(rng, near(&body));
+            vec![body, Body::Votes(vec![(statement, statement.sign(&config.common.keys))])]
         }
         _ => vec![body],
     }
@@ -50,14 +50,14 @@ pub fn wild(rng: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Body> {
 fn wrong_digests(rng: &mut Rng, config: &Config, body: Body) -> Body {
     let Body::Votes(votes) = body else { return body };
     let wrong = Digest::of(&rng.next_u64().to_le_bytes());
-    let twist = |statement| match statement {
+    let corrupt = |statement| match statement {
         Statement::Prepare { view, slot, .. } => Statement::Prepare { view, slot, digest: wrong },
         Statement::Commit { view, slot, .. } => Statement::Commit { view, slot, digest: wrong },
         Statement::State { slot, .. } => Statement::State { slot, digest: wrong },
         other => other,
     };
     let signed = |(statement, _)| {
-        let statement: Statement = twist(statement);
+        let statement: Statement = corrupt(statement);
         (statement, statement.sign(&config.common.keys))
     };
     Body::Votes(votes.into_iter().map(signed).collect())
@@ -105,7 +105,7 @@ fn slot_of(statement: &Statement) -> u64 {
 }
 
 /// Knows of slots that do not exist.
-fn boast(rng: &mut Rng, near: u64) -> Body {
+fn false_claim(rng: &mut Rng, near: u64) -> Body {
     let digest = Digest::of(&rng.next_u64().to_le_bytes());
     match rng.below(4) {
         0 | 1 => {
@@ -136,7 +136,7 @@ fn any_statement(rng: &mut Rng, near: u64) -> Statement {
 }
 
 /// As a primary, orders nothing that node 3 asks for.
-pub fn unfair_to_the_third(_: &mut Rng, config: &Config, _: u64, body: Body) -> Vec<Body> {
+pub fn censoring_node_3(_: &mut Rng, config: &Config, _: u64, body: Body) -> Vec<Body> {
     let Body::PrePrepare { view, slot, mut proposal, .. } = body else { return vec![body] };
     proposal.batch.requests.retain(|request| request.origin != NodeId(3));
     let proposal = Named::new(proposal.batch);

@@ -14,15 +14,15 @@ use crate::{Batch, Certificate, Digest, Named, Record, Signature, Signed};
 
 /// The slots above the last one that is compacted.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Cells {
+pub(crate) struct Log {
     /// The first slot that is not compacted.
     pub first: Slot,
-    cells: BTreeMap<Slot, Cell>,
+    instances: BTreeMap<Slot, Instance>,
 }
 
 /// One slot. Of each peer only the latest word counts, so that none can fill the memory (P9).
 #[derive(Clone, Debug, Default, Hash)]
-pub(crate) struct Cell {
+pub(crate) struct Instance {
     /// What is, or will be, durable.
     pub record: Record,
     /// What the proposal counts that was accepted last.
@@ -31,53 +31,58 @@ pub(crate) struct Cell {
     commits: BTreeMap<NodeId, (Vote, Signature)>,
 }
 
-impl Cells {
-    pub fn new(first: Slot) -> Cells {
-        Cells { first, cells: BTreeMap::new() }
+impl Log {
+    pub fn new(first: Slot) -> Log {
+        Log { first, instances: BTreeMap::new() }
     }
 
-    pub fn get(&self, slot: Slot) -> Option<&Cell> {
-        self.cells.get(&slot)
+    pub fn get(&self, slot: Slot) -> Option<&Instance> {
+        self.instances.get(&slot)
     }
 
     /// The cell of a slot that is not compacted.
-    pub fn at(&mut self, slot: Slot) -> Option<&mut Cell> {
-        (slot >= self.first).then(|| self.cells.entry(slot).or_default())
+    pub fn at(&mut self, slot: Slot) -> Option<&mut Instance> {
+        (slot >= self.first).then(|| self.instances.entry(slot).or_default())
     }
 
     pub fn last(&self) -> Slot {
-        self.cells.keys().last().copied().unwrap_or(self.first.prev())
+        self.instances.keys().last().copied().unwrap_or(self.first.prev())
     }
 
-    pub fn above(&self, slot: Slot) -> impl DoubleEndedIterator<Item = (Slot, &Cell)> {
-        self.cells.range((Bound::Excluded(slot), Bound::Unbounded)).map(|(slot, cell)| (*slot, cell))
+    pub fn above(&self, slot: Slot) -> impl DoubleEndedIterator<Item = (Slot, &Instance)> {
+        self.instances
+            .range((Bound::Excluded(slot), Bound::Unbounded))
+            .map(|(slot, instance)| (*slot, instance))
     }
 
     /// What the proposals of a view count that were accepted above a slot.
     pub fn bytes_above(&self, slot: Slot, view: u64) -> u64 {
-        let is_of_view = |cell: &Cell| cell.record.accepted.is_some_and(|vote| vote.view == view);
-        self.above(slot).filter(|(_, cell)| is_of_view(cell)).map(|(_, cell)| cell.bytes).sum()
+        let is_of_view = |instance: &Instance| instance.record.accepted.is_some_and(|vote| vote.view == view);
+        self.above(slot)
+            .filter(|(_, instance)| is_of_view(instance))
+            .map(|(_, instance)| instance.bytes)
+            .sum()
     }
 
     /// The latest time on anything that was proposed.
     pub fn latest_wall(&self) -> WallTime {
-        let batches = self.cells.values().flat_map(|cell| &cell.record.batches);
+        let batches = self.instances.values().flat_map(|instance| &instance.record.batches);
         batches.map(|named| named.batch.wall).max().unwrap_or_default()
     }
 
     pub fn compact_to(&mut self, slot: Slot) {
         self.first = slot.next();
-        self.cells = self.cells.split_off(&self.first);
+        self.instances = self.instances.split_off(&self.first);
     }
 }
 
-impl Cell {
+impl Instance {
     /// What was durable of a slot.
-    pub fn restored(record: Record) -> Cell {
-        let mut cell = Cell { record, ..Cell::default() };
-        let accepted = cell.record.accepted.and_then(|vote| cell.batch(vote.digest));
-        cell.bytes = accepted.map_or(0, Batch::cost_bytes);
-        cell
+    pub fn restored(record: Record) -> Instance {
+        let mut instance = Instance { record, ..Instance::default() };
+        let accepted = instance.record.accepted.and_then(|vote| instance.batch(vote.digest));
+        instance.bytes = accepted.map_or(0, Batch::cost_bytes);
+        instance
     }
 
     /// Takes the word of a replica; a later view replaces an earlier one, and nothing replaces its first word in a view.
@@ -94,22 +99,22 @@ impl Cell {
         }
     }
 
-    pub fn has_prepared(&self, by: NodeId, view: u64) -> bool {
+    pub fn has_prepare_from(&self, by: NodeId, view: u64) -> bool {
         self.prepares.get(&by).is_some_and(|(vote, _)| vote.view == view)
     }
 
-    pub fn has_committed(&self, by: NodeId, view: u64) -> bool {
+    pub fn has_commit_from(&self, by: NodeId, view: u64) -> bool {
         self.commits.get(&by).is_some_and(|(vote, _)| vote.view == view)
     }
 
     /// The proof that `least` replicas accepted the same as this one.
-    pub fn prepared(&self, slot: Slot, vote: Vote, least: usize) -> Option<Certificate> {
-        proof(&self.prepares, slot, vote, least)
+    pub fn prepared(&self, slot: Slot, vote: Vote, threshold: usize) -> Option<Certificate> {
+        proof(&self.prepares, slot, vote, threshold)
     }
 
     /// The proof of what is ordered here, if so many have committed to it in one view, whichever that is.
-    pub fn committed(&self, slot: Slot, least: usize) -> Option<Certificate> {
-        self.commits.values().find_map(|(vote, _)| proof(&self.commits, slot, *vote, least))
+    pub fn committed(&self, slot: Slot, threshold: usize) -> Option<Certificate> {
+        self.commits.values().find_map(|(vote, _)| proof(&self.commits, slot, *vote, threshold))
     }
 
     /// What is ordered here, if that is known.
@@ -138,12 +143,12 @@ impl Cell {
         self.record.accepted = Some(vote);
         self.bytes = proposal.as_ref().map_or(0, |named| named.batch.cost_bytes());
         if let Some(named) = proposal {
-            self.keep(named);
+            self.store_batch(named);
         }
     }
 
     /// Keeps a batch that was proposed here.
-    pub fn keep(&mut self, named: Named) {
+    pub fn store_batch(&mut self, named: Named) {
         if !self.has_batch(named.digest) {
             self.record.batches.push(named);
         }
@@ -160,10 +165,10 @@ fn proof(
     votes: &BTreeMap<NodeId, (Vote, Signature)>,
     slot: Slot,
     vote: Vote,
-    least: usize,
+    threshold: usize,
 ) -> Option<Certificate> {
     let same = votes.iter().filter(|(_, (it, _))| *it == vote);
     let votes: Vec<Signed> = same.map(|(by, (_, it))| Signed { by: *by, signature: *it }).collect();
     let Vote { view, digest } = vote;
-    (votes.len() >= least).then_some(Certificate { view, slot, digest, votes })
+    (votes.len() >= threshold).then_some(Certificate { view, slot, digest, votes })
 }
