@@ -63,10 +63,17 @@ mod tests {
     #[test]
     fn what_was_not_judged_is_open_and_no_promise_was_checked() {
         let judged = |check, verdict| Judgement { check, verdict, why: String::new(), size: 1, seconds: 0.0 };
-        let checks = vec![judged("C1", "undecided"), judged("C5", "holds"), judged("C9", "violated")];
+        let checks = vec![
+            judged("revisions", "undecided"),
+            judged("watches", "holds"),
+            judged("replicas", "violated"),
+        ];
         let report = Report { checks, ..Report::default() };
         let campaign = campaign(&Begun::now(), &report, &[]);
-        assert_eq!(campaign.open().map(|failed| &*failed.promise).collect::<Vec<_>>(), ["C1", "C9"]);
-        assert_eq!(campaign.promises, ["C5", "C9", "every node recovers"]);
+        assert_eq!(
+            campaign.open().map(|failed| &*failed.promise).collect::<Vec<_>>(),
+            ["revisions", "replicas"]
+        );
+        assert_eq!(campaign.promises, ["replicas", "watches", "every node recovers"]);
     }
 }

@@ -274,8 +274,8 @@ mod tests {
                 Judgement { check, verdict: "undecided", why: String::new(), size: 1, seconds: 0.0 };
             Report { checks: vec![judgement], ..Report::default() }.verdict()
         };
-        assert_eq!(verdict("C2 linearizable by group of keys"), "good");
-        assert_eq!(verdict("C1 strictly serializable in revision order"), "undecided");
+        assert_eq!(verdict("linearizable by group of keys"), "good");
+        assert_eq!(verdict("strictly serializable in revision order"), "undecided");
     }
 
     #[test]

@@ -20,7 +20,7 @@ const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
 const TIMED_OUT: &str = "etcdserver: request timed out";
 
 impl Proxy {
-    /// Has one replica order something, and returns what `f + 1` say that came of it (Q1, Q2).
+    /// Submits a command to one replica, once, and returns the result that `f + 1` replicas report.
     ///
     /// # Errors
     /// What they refuse alike, or that the outcome is unknown.

@@ -9,12 +9,12 @@
 //! Among `f + 1` replicas there is an honest one, so what they say alike is what the log says. Reads are ordered like writes: a
 //! replica that answers them alone could answer with the past.
 //!
-//! - Q1  No answer and no event reaches a client that fewer than `f + 1` replicas have given alike.
-//! - Q2  A command is handed to one replica, once. If that one does not answer, or is not borne out by the others, its outcome is
-//!   unknown, as after any lost connection, and another replica is asked first from then on.
-//! - Q3  Events come in the order of their revisions, and none is left out.
+//! - A reply or an event reaches a client only after `f + 1` replicas have sent the same one.
+//! - A command is submitted to one replica, once. If that replica does not answer, or the others do not confirm its answer, the outcome is
+//!   unknown, as after any lost connection. Later commands go to another replica.
+//! - Events come in revision order, and none is left out.
 //!
-//! Not here: who may be a client. A replica that lies can write as any client can.
+//! Not here: who may be a client. A Byzantine replica can write as any client can.
 
 mod agreement;
 mod answer;

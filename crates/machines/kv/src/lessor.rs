@@ -84,7 +84,7 @@ impl Lessor {
     }
 
     /// Gives a lease its full time again and returns that in seconds; `None` if it is unknown or has run out
-    /// (L2), for which etcd's API answers a TTL of 0.
+    /// (`NoRenewalAfterExpiry`), for which etcd's API answers a TTL of 0.
     pub fn renew(&mut self, id: LeaseId, now: Time) -> Option<i64> {
         let lease = self.leases.get(&id).copied().filter(|lease| now < lease.expires_at)?;
         self.granted(now, id, lease.ttl_seconds);

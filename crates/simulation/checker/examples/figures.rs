@@ -15,8 +15,8 @@ use common::{Recipe, World};
 
 fn main() {
     println!(
-        "{:>10} {:>5} {:>8} {:>8} {:>9} {:>9} {:>9}  verdicts",
-        "operations", "keys", "clients", "unknown", "C1 ms", "C2 ms", "C10 ms"
+        "{:>10} {:>5} {:>8} {:>8} {:>15} {:>15} {:>15}  verdicts",
+        "operations", "keys", "clients", "unknown", "revisions ms", "linearizable ms", "durability ms"
     );
     for operations in [10_000, 100_000] {
         for (keys, clients) in [(1, 8), (1, 32), (10, 16), (10, 64), (1_000, 64)] {
@@ -41,13 +41,13 @@ fn measure(recipe: Recipe) {
     let Recipe { operations, keys, clients, unknown_ppm, .. } = recipe;
     let (history, store) = World::run(1, recipe, Store::default());
     let last = FinalState { revision: store.revision, items: store.items().collect() };
-    let (c1, first) = timed(&history, check_revisions);
-    let (c2, second) = timed(&history, |history| check_linearizable(history, STEPS_DEFAULT));
-    let (c10, third) = timed(&history, |history| check_ledger(history, &last));
+    let (revisions, first) = timed(&history, check_revisions);
+    let (linearizable, second) = timed(&history, |history| check_linearizable(history, STEPS_DEFAULT));
+    let (durability, third) = timed(&history, |history| check_ledger(history, &last));
     let verdicts = [first, second, third].map(|verdict| verdict.to_string()).join(", ");
     let percent = f64::from(unknown_ppm) / 10_000.0;
     println!(
-        "{operations:>10} {keys:>5} {clients:>8} {percent:>7}% {c1:>9.1} {c2:>9.1} {c10:>9.1}  {verdicts}"
+        "{operations:>10} {keys:>5} {clients:>8} {percent:>7}% {revisions:>15.1} {linearizable:>15.1} {durability:>15.1}  {verdicts}"
     );
 }
 

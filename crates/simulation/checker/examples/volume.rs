@@ -1,4 +1,4 @@
-//! How long C1, C2 and C4 take over histories of real size: `cargo run --release -p checker --example volume -- 1000000`.
+//! How long the checkers take on histories of real size: `cargo run --release -p checker --example volume -- 1000000`.
 
 #![allow(clippy::disallowed_types, clippy::disallowed_methods, reason = "this program measures time")]
 
@@ -12,7 +12,7 @@ use checker::{
 };
 use common::{Recipe, World, lists};
 
-/// Keys of a history, so that C2 can take them one by one.
+/// Keys of a history, so that the linearizability checker can take them one by one.
 const KEYS: u64 = 1_000;
 const CLIENTS: u64 = 64;
 const OPERATIONS_DEFAULT: u64 = 1_000_000;
@@ -24,13 +24,13 @@ fn main() {
         "{operations} operations of {CLIENTS} clients on {KEYS} keys; transactions of up to 4 actions on lists"
     );
     let history = World::history(1, recipe(operations, 0));
-    timed("C1, single steps", || check_revisions(&history));
-    timed("C2, single steps", || check_linearizable(&history, STEPS_DEFAULT));
-    timed("C4, single steps", || check_history_cycles(&history));
+    timed("revisions, single steps", || check_revisions(&history));
+    timed("linearizable, single steps", || check_linearizable(&history, STEPS_DEFAULT));
+    timed("cycles, single steps", || check_history_cycles(&history));
     drop(history);
     let history = World::history(2, recipe(operations, 300_000));
-    timed("C1, three in ten transactions", || check_revisions(&history));
-    timed("C4, three in ten transactions", || check_history_cycles(&history));
+    timed("revisions, three in ten transactions", || check_revisions(&history));
+    timed("cycles, three in ten transactions", || check_history_cycles(&history));
     drop(history);
     // A list is read whole, so that each stays short: there are as many as there are hundreds of transactions.
     let recipe = lists::Recipe {
@@ -43,7 +43,7 @@ fn main() {
         register_ppm: 0,
     };
     let transactions = lists::transactions(3, &recipe);
-    timed("C4, transactions on lists", || check_cycles(&transactions));
+    timed("cycles, transactions on lists", || check_cycles(&transactions));
 }
 
 fn recipe(operations: u64, txn_ppm: u32) -> Recipe {

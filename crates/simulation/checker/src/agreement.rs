@@ -2,15 +2,15 @@
 //!
 //! ```text
 //!   slot      1   2   3   4
-//!   node a   x1  x2  x3  x4     same slot, same entry (A2); same slot, same state (A3)
-//!   node b   x1  x2  x3         each node's slots have no holes (A1)
+//!   node a   x1  x2  x3  x4     same slot, same entry; same slot, same state
+//!   node b   x1  x2  x3         each node's slots have no gaps
 //!   node c   checkpoint@3  x4   a checkpoint or a restart may move a node to any slot
 //! ```
 //!
-//! Promises:
-//! - A1  a node executes slot after slot, without skipping one;
-//! - A2  what is executed at a slot is the same on every node, for ever: across restarts too;
-//! - A3  the state after a slot is the same on every node.
+//! Rules:
+//! - A node executes slot after slot, without skipping one.
+//! - Every node executes the same entry at a slot, also across restarts.
+//! - The state after a slot is the same on every node.
 //!
 //! Fed after every step of a run, so that the first disagreement stops it at its cause.
 
@@ -44,7 +44,7 @@ impl Agreement {
     /// `node` executed the entry with `digest` at `slot`.
     ///
     /// # Errors
-    /// A1 or A2 is broken.
+    /// The node skipped a slot, or another entry was executed at this slot before.
     pub fn applied(&mut self, node: NodeId, slot: Slot, digest: u128) -> Result<(), Violation> {
         let last = self.applied.entry(node).or_default();
         if slot != last.next() {
@@ -66,7 +66,7 @@ impl Agreement {
     /// The state of `node` after `slot` has `digest`.
     ///
     /// # Errors
-    /// A3 is broken.
+    /// Another state was reported for this slot before.
     pub fn state(&mut self, node: NodeId, slot: Slot, digest: u128) -> Result<(), Violation> {
         agree(&mut self.states, "replicas differ in state", node, slot, digest)
     }

@@ -1,4 +1,4 @@
-//! C4: do the dependencies between transactions, as reads reveal them, run in a circle?
+//! The cycle checker: finds cycles in the dependencies between transactions that their reads reveal.
 //!
 //! ```text
 //!   T1 appends 1 to x   ──ww──▶   T3 appends 2 to x      [1, 2] was read: T3 wrote after T1
@@ -7,17 +7,17 @@
 //!   T2 returns          ──time──▶ T4 is invoked          and so do a client's own transactions, one after another
 //! ```
 //!
-//! A history that fits one order of transactions, real time included, has no circle; one circle refutes it, and
-//! its edges say what went wrong. The mildest explanation is reported first:
+//! A history that fits one order of transactions, real time included, has no cycle. One cycle refutes it, and its edges say what
+//! went wrong. Anomalies have Adya's names, and are reported in this order, the mildest first:
 //!
-//! - E1  a transaction disagrees with its own earlier actions; it sees what nobody wrote, what was aborted (G1a,
-//!   or a *dirty update* if somebody then wrote on top of it) or what its writer replaced itself (G1b);
-//! - E2  lists hold an element twice, or two reads of a list are not prefixes of each other;
-//! - E3  two transactions replace the same version of a key (*lost update*);
-//! - E4  a circle of writes (G0); of writes and reads that saw them (G1c); with one read that missed a write
-//!   (G-single); with several (G2);
-//! - E5  the same with a client's own order (`-process`) or with real time (`-realtime`);
-//! - E6  the versions of a register, as far as they are known, run in a circle.
+//! 1. A transaction disagrees with its own earlier actions. Or it reads a value that was never written, that was aborted (G1a, or a
+//!    *dirty update* if it was then overwritten), or that its writer replaced itself (G1b).
+//! 2. A list holds an element twice, or neither of two reads of a list is a prefix of the other.
+//! 3. Two transactions replace the same version of a key (*lost update*).
+//! 4. A cycle of writes (G0); of writes and reads that saw them (G1c); with one read that missed a write (G-single); or with
+//!    several (G2).
+//! 5. The same with a client's own order (`-process`) or with real time (`-realtime`).
+//! 6. The known order of a register's versions has a cycle.
 //!
 //! The order of a list's versions is read off the list. That of a register is pieced together: the initial state
 //! is first, a transaction replaces what it read, known revisions ascend, and what is over before something else

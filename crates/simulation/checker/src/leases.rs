@@ -1,4 +1,4 @@
-//! C6, first half: does a lease live as long as its client was told, and end as one?
+//! The lease checker: a lease lives as long as its client was told, and its keys are deleted together.
 //!
 //! ```text
 //!   client    ├─keep alive─┤ ttl 10 s
@@ -7,12 +7,12 @@
 //! ```
 //!
 //! Rules:
-//! - K1  no key of a lease vanishes before the time to live is over, counted from when the last request that was
-//!   answered was *sent*, less the clock error; unless a client deleted the key or revoked the lease;
-//! - K2  when a lease ends, all its keys go at one revision;
-//! - K3  after an answered revocation nothing is attached to the lease, up to the revision of the answer and beyond;
-//! - K4  a key that belongs to no lease is only deleted by clients;
-//! - K5  what is over is over: no keepalive sent after the end was seen succeeds, and no key is attached later.
+//! - No key of a lease vanishes before the TTL is over, unless a client deleted the key or revoked the lease. The TTL counts from when
+//!   the last answered request was *sent*, less the clock error.
+//! - When a lease ends, all its keys are deleted at one revision.
+//! - After an acknowledged revocation no key is attached to the lease, at the revision of the reply or later.
+//! - A key that belongs to no lease is deleted only by clients.
+//! - Once a lease was seen to end, no keep-alive that is sent later succeeds, and no key is attached to it.
 //!
 //! The server may count from when it received the request, which is later, on a clock that errs by no more than the
 //! bound. Nothing is said about how late a lease may end.

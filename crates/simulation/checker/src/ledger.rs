@@ -1,4 +1,4 @@
-//! C10: after all faults are healed, is everything there that was acknowledged, once, and nothing else?
+//! The durability checker: after all faults are healed, the store holds every acknowledged write once, and nothing that was not written.
 //!
 //! ```text
 //!   acknowledged   put a (2)   put b (3)   delete a (5)       every one of these
@@ -7,12 +7,12 @@
 //! ```
 //!
 //! Rules:
-//! - D1  an acknowledged write stands in the store's changes at its revision, whole and once;
-//! - D2  every change was asked for by a write that was not refused, and an unanswered write happens at most once;
-//! - D3  the final state is not older than any acknowledged write, of the store or of any key;
-//! - D4  the changes, replayed, are the final state to the last version number.
+//! - An acknowledged write appears in the store's changes at its revision, whole and once.
+//! - Every change was requested by a write that was not refused, and an unanswered write takes effect at most once.
+//! - The final state is not older than any acknowledged write, of the store or of any key.
+//! - Replaying the changes gives exactly the final state, version numbers included.
 //!
-//! D1 and D4 need [`History::changes`]; D4 needs them up to the end. The final state is read when all is healed
+//! The first and last rules need [`History::changes`], the last one up to the end. The final state is read when all is healed
 //! and quiet. This checker asks less than [`check_revisions`](crate::check_revisions) and needs no reads: it is
 //! for durability alone, also of histories too large or too poor for the others.
 
@@ -118,7 +118,7 @@ impl<'h> Ledger<'h> {
         }
     }
 
-    /// D1 and D2.
+    /// Checks that the store's changes hold each acknowledged write, and only what was requested.
     fn check_changes(&self, history: &History) -> Result<(), Box<Violation>> {
         if !history.changes.is_sorted_by_key(|change| change.revision) {
             let found = "a change after one of a higher revision".to_owned();
@@ -167,7 +167,7 @@ impl<'h> Ledger<'h> {
         }
     }
 
-    /// D2 for a revision that no acknowledged write claims.
+    /// Checks that unanswered writes explain a revision that no acknowledged write claims.
     fn check_unanswered(
         &self,
         revision: Revision,
@@ -190,7 +190,7 @@ impl<'h> Ledger<'h> {
         broken("phantom write", expected, found, put.map(|put| put.op))
     }
 
-    /// D3, and D2 for what is left.
+    /// Checks that the final state is recent enough, and holds only what was written.
     fn check_final(&self, last: &FinalState) -> Result<(), Box<Violation>> {
         if let Some((revision, (op, _))) = self.acked.last_key_value()
             && *revision > last.revision
@@ -226,7 +226,7 @@ impl<'h> Ledger<'h> {
             .try_for_each(|(key, newest)| self.check_newest(key, newest, items.get(key).copied()))
     }
 
-    /// D3 for one key: `newest` is the last acknowledged write to it.
+    /// Checks that one key's final state is not older than `newest`, the last acknowledged write to it.
     fn check_newest(
         &self,
         key: &Bytes,
@@ -251,7 +251,7 @@ impl<'h> Ledger<'h> {
     }
 }
 
-/// D4.
+/// Checks that replaying the changes gives the final state.
 fn check_replay(history: &History, last: &FinalState) -> Result<(), Box<Violation>> {
     if history.changes.last().map(|change| change.revision) != Some(last.revision) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! C2, linearizability: searches for one order of all operations, each between its invocation and its return, in which a
+//! The linearizability checker: searches for one order of all operations, each between its invocation and its return, in which a
 //! [`Model`] gives the recorded answers. It needs no revisions.
 //!
 //! ```text
@@ -7,18 +7,19 @@
 //!
 //! The search is that of Wing and Gong with Lowe's memory of configurations, as in porcupine: extend an order by
 //! any operation that no other operation must precede, step back when nothing fits, and never visit the same
-//! (set of operations, state) twice. Some things keep it near-linear on histories of real stores; L2 and L5
-//! belong to the key-value model:
+//! (set of operations, state) twice. These heuristics keep it near-linear on histories of real stores:
 //!
-//! - L1  a read that fits is taken at once: it changes nothing, so taking it later gains nothing;
-//! - L2  a value may not be overwritten before everyone who saw it has been placed, as it never comes back
-//!   (values are unique; one that is written twice is exempt);
-//! - L3  orders in which known revisions ascend are tried before all others; revisions decide nothing;
-//! - L4  unanswered writes are tried only when the likeliest does not fit, and those that differ in nothing visible
-//!   only in order of invocation;
-//! - L5  a value is written with the version and revisions that those saw who saw it;
-//! - L6  two operations without a common key are tried in one order only;
-//! - L7  after a dead end, choices that touch none of its keys are passed over.
+//! - A read that fits is taken at once: it changes nothing, so taking it later gains nothing.
+//! - Orders in which known revisions ascend are tried before all others. Revisions never decide the verdict.
+//! - Unanswered writes are tried only when the likeliest write does not fit. Those that differ in nothing visible are tried only in
+//!   order of invocation.
+//! - Two operations without a common key are tried in one order only.
+//! - After a dead end, choices that touch none of its keys are skipped.
+//!
+//! The key-value model adds two, for values that are written only once:
+//!
+//! - A value may not be overwritten before every operation that saw it has been placed, as it never comes back.
+//! - A value must be written with the version and revisions that its readers saw.
 //!
 //! # Source
 //! Wing and Gong, "Testing and Verifying Concurrent Objects" (1993); Lowe, "Testing for Linearizability" (2017);

@@ -1,4 +1,4 @@
-//! C11: does one member ever answer from an older state than it did before, restarts included?
+//! The monotonic-read checker: a member never answers from an older state than it did before, even after a restart.
 //!
 //! The other checkers allow a serializable read to be stale, and do not know which member answered it.
 

@@ -1,4 +1,4 @@
-//! C9: are all replicas the same, and if not, which one differs, and from where on?
+//! The replica checker: finds out whether all replicas are equal, and if not, which one diverged and where.
 //!
 //! ```text
 //!   slot        7    8    9   10
@@ -7,9 +7,8 @@
 //!   node c     d7   x8   x9        ◀─ differs from the majority since slot 8
 //! ```
 //!
-//! Promises:
-//! - V1  whoever digests its state after a slot, or its keys at a revision, gets what everybody else gets there;
-//! - V2  and what it got itself before it was restarted.
+//! All replicas must get the same digest of their state after a slot, or of their keys at a revision. That includes a replica's own
+//! digests from before a restart.
 //!
 //! [`Agreement`](crate::Agreement) stops a simulation at the first difference; this one takes digests of any
 //! origin, in any order, after the fact, and tells who is to be blamed.

@@ -1,4 +1,4 @@
-//! C1: does the store's own order of revisions explain everything, and does it respect real time?
+//! The revision checker: the store's own order of revisions must explain every reply, and respect real time.
 //!
 //! ```text
 //!   revision   2        3        4        5
@@ -8,13 +8,13 @@
 //! ```
 //!
 //! Rules:
-//! - S1  every revision is made by exactly one write, and no write makes two;
-//! - S2  replayed in order of revisions, the store answers what was answered, at every revision;
-//! - S3  who returned before another was invoked has no higher place in that order;
-//! - S4  what a watcher saw at a revision is what changed there;
-//! - S5  a serializable read shows the exact state at its revision, and nothing that was not yet asked for.
+//! - Every revision is made by exactly one write, and no write makes two.
+//! - Replaying the operations in revision order gives the recorded replies.
+//! - An operation that returned before another was invoked is not later in that order.
+//! - What a watcher saw at a revision is what changed there.
+//! - A serializable read shows the exact state at its revision, and no write that was not yet invoked.
 //!
-//! S1 to S3 together are strict serializability, with the store's revisions as the witness. One sort, one replay
+//! The first three are strict serializability, with the store's revisions as the witness. One sort, one replay
 //! and one sweep: O(n log n), where [`check_linearizable`](crate::check_linearizable) must search. Only gaps that
 //! nobody saw into are searched for; a watcher's [`changes`](History::changes) leave little to search.
 

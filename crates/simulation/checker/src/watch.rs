@@ -1,4 +1,4 @@
-//! C5: does every watch tell the history, whole and in order, and nothing else?
+//! The watch checker: every watch delivers its part of the history, whole and in order, and nothing else.
 //!
 //! ```text
 //!   the store's changes    2    3    4    5    6    7         replayed: with versions and previous values
@@ -6,20 +6,19 @@
 //!   … resumed from 6                           ├────k▶        each stream is the exact slice of what it asked for
 //! ```
 //!
-//! The promises of etcd's API guarantees, and those that its robustness tests hold it to:
-//! - W1  ordered: revisions never fall;
-//! - W2  unique: no event comes twice;
-//! - W3  reliable: no event is left out between two that came;
-//! - W4  atomic: the events of one revision come together;
-//! - W5  resumable: a watch from a revision begins with the first event there;
-//! - W6  bookmarkable: after a progress notification nothing comes that is not newer, and nothing was missing;
-//! - W7  filter: only what was asked for comes, and nothing from before the start;
-//! - W8  previous values are those of the history;
-//! - W9  and so are the values themselves, with versions and creation.
+//! The rules come from etcd's API guarantees and its robustness tests:
+//! - `Ordered`: revisions never decrease.
+//! - `Unique`: no event comes twice.
+//! - `Reliable`: no event is left out between two that came.
+//! - `Atomic`: the events of one revision come together.
+//! - `Resumable`: a watch from a revision begins with the first event there.
+//! - `Bookmarkable`: a progress notification comes after all events up to its revision, and only newer ones follow.
+//! - `Filtered`: only requested events come, and none from before the start.
+//! - `Faithful`: values, previous values, versions and creation revisions are those of the history.
 //!
-//! Together: what a stream delivered equals the slice of the history from its start to the last revision that it
-//! told of. Who asks for what is compacted is told so, with the revision up to which it is (W10): the only end of a
-//! stream after which a watcher may go on elsewhere.
+//! Together: what a stream delivered equals the slice of the history from its start to the last revision that it reported. A watch
+//! that asks for compacted revisions is cancelled with the compaction's revision. That is the only end of a stream after which a
+//! watcher may skip revisions.
 //!
 //! Linear in the number of events, and in the slice of history between the first and the last.
 //!

@@ -36,12 +36,12 @@ fn no_good_history_is_rejected() {
     }
 }
 
-/// A bug may stay unseen in a run, or show in revisions only, or only in the final state, which C10 alone sees.
+/// A bug may stay unseen in a run, or show in revisions only, or only in the final state, which `check_ledger` alone sees.
 /// But what values show, revisions show too.
 #[test]
 fn stores_with_bugs_are_caught() {
     const RUNS: u64 = 200;
-    println!("{:<24} {:>6} {:>12} {:>12} {:>14}", "bug", "runs", "C1 rejects", "C2 rejects", "C10 rejects");
+    println!("{:<24} {:>6} {:>12} {:>12} {:>14}", "bug", "runs", "revisions", "linearizable", "durability");
     for bug in Bug::ALL {
         let mut caught = [0; 3];
         for seed in 0..RUNS {
@@ -56,7 +56,10 @@ fn stores_with_bugs_are_caught() {
                 "seed {seed}"
             );
             let [by_revisions, by_values, by_ledger] = verdicts.map(|verdict| verdict.violated());
-            assert!(by_revisions || !by_values, "{bug:?}, seed {seed}: C1 misses what C2 sees");
+            assert!(
+                by_revisions || !by_values,
+                "{bug:?}, seed {seed}: only the linearizability checker rejects it"
+            );
             let rejects = [by_revisions, by_values, by_ledger];
             caught.iter_mut().zip(rejects).for_each(|(count, rejected)| *count += u32::from(rejected));
         }
@@ -71,8 +74,8 @@ fn stores_with_bugs_are_caught() {
 /// bugs. By design they differ in what they can see:
 ///
 /// - all accept good histories;
-/// - C1 sees whatever C2 or C4 sees, as it asks that the store's own order explain everything;
-/// - C2 sees whatever C4 sees without revisions, as a circle of dependencies rules out every order.
+/// - The revision checker rejects whatever the other two do, as it demands that the store's own order explain everything.
+/// - The linearizability checker rejects whatever the cycle checker does without revisions, as a cycle rules out every order.
 #[test]
 fn three_checkers_agree() {
     const HISTORIES: u64 = 10_000;
@@ -96,11 +99,12 @@ fn three_checkers_agree() {
         assert!(by_values || !by_blind_cycles, "{}", report());
         seen[usize::from(by_revisions) + 2 * usize::from(by_values) + 4 * usize::from(by_cycles)] += 1;
     }
-    let [holds, c1, _, c1_c2, _, c1_c4, _, all] = seen;
+    let [holds, alone, _, with_values, _, with_cycles, _, all] = seen;
     println!(
-        "of {HISTORIES} histories {holds} hold; rejected by C1 alone {c1}, C1 and C2 {c1_c2}, C1 and C4 {c1_c4}, all {all}"
+        "of {HISTORIES} histories {holds} hold; rejected by revisions alone {alone}, \
+         also by linearizability {with_values}, also by cycles {with_cycles}, by all {all}"
     );
-    assert!(holds > 4_000 && all > 1_000 && c1_c2 > 100 && c1_c4 > 50, "{seen:?}");
+    assert!(holds > 4_000 && all > 1_000 && with_values > 100 && with_cycles > 50, "{seen:?}");
 }
 
 /// A history and whether it is certainly good: one in two.

@@ -43,7 +43,10 @@ fn the_revision_checker_is_the_definition() {
         assert_eq!(verdict.violated(), !explained, "seed {seed}: {verdict}");
         counts[usize::from(explained)] += 1;
     }
-    println!("C1 agrees with the definition on {} bad and {} good histories", counts[0], counts[1]);
+    println!(
+        "check_revisions agrees with the definition on {} bad and {} good histories",
+        counts[0], counts[1]
+    );
     assert!(counts.iter().all(|count| *count > 400), "{counts:?}");
 }
 
@@ -58,11 +61,14 @@ fn the_linearizability_checker_is_the_definition() {
         assert_eq!(verdict.violated(), !explained, "seed {seed}: {verdict}");
         counts[usize::from(explained)] += 1;
     }
-    println!("C2 agrees with the definition on {} bad and {} good histories", counts[0], counts[1]);
+    println!(
+        "check_linearizable agrees with the definition on {} bad and {} good histories",
+        counts[0], counts[1]
+    );
     assert!(counts.iter().all(|count| *count > 400), "{counts:?}");
 }
 
-/// C4 need not see everything, but what it rejects no order explains.
+/// The cycle checker need not see everything, but what it rejects no order explains.
 #[test]
 fn the_cycle_checker_rejects_nothing_that_some_order_explains() {
     let mut counts = [[0; 2]; 2];
@@ -77,7 +83,10 @@ fn the_cycle_checker_rejects_nothing_that_some_order_explains() {
                 u32::from(verdict.violated() != explained);
         }
     }
-    println!("C4 sees {} of the bad histories with revisions, {} without", counts[1][0], counts[0][0]);
+    println!(
+        "check_history_cycles sees {} of the bad histories with revisions, {} without",
+        counts[1][0], counts[0][0]
+    );
     assert!(counts[1][0] > 350 && counts[0][0] > 200, "{counts:?}");
 }
 

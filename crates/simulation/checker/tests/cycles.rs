@@ -1,4 +1,4 @@
-//! C4 on its own kind of evidence: it is the definition on lists, and no mutant of good transactions gets through.
+//! The cycle checker on transactions: it agrees with the definition on lists, and no mutant of good transactions passes.
 //!
 //! `cargo test -p checker --test cycles -- --nocapture` prints the tables.
 
@@ -42,7 +42,10 @@ fn on_lists_the_cycle_checker_is_the_definition() {
         assert_eq!(verdict.violated(), !explained, "seed {seed}: {verdict}");
         counts[usize::from(explained)] += 1;
     }
-    println!("C4 agrees with the definition on {} bad and {} good histories of lists", counts[0], counts[1]);
+    println!(
+        "check_cycles agrees with the definition on {} bad and {} good histories of lists",
+        counts[0], counts[1]
+    );
     assert!(counts.iter().all(|count| *count > 800), "{counts:?}");
 }
 
@@ -59,7 +62,7 @@ fn on_registers_it_rejects_nothing_that_some_order_explains() {
         bad += u32::from(!explained);
         rejected += u32::from(verdict.violated());
     }
-    println!("C4 rejects {rejected} of {bad} bad histories of registers");
+    println!("check_cycles rejects {rejected} of {bad} bad histories of registers");
     assert!(bad > 400 && rejected * 10 > bad * 9, "{rejected} of {bad}");
 }
 

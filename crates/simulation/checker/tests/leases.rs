@@ -1,4 +1,4 @@
-//! C6 and C9: no good history is rejected, no mutant gets through, and the odd replica is named.
+//! The lease, fencing and replica checkers: no good history is rejected, no mutant passes, and the diverged replica is named.
 //!
 //! `cargo test -p checker --test leases -- --nocapture` prints the tables.
 

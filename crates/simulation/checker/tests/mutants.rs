@@ -23,13 +23,16 @@ struct Row {
 fn every_mutant_is_rejected() {
     let histories: Vec<History> =
         (0..HISTORIES).map(|seed| World::history(seed, Recipe::drawn(seed))).collect();
-    println!("{:<34} {:>8} {:>6} {:>12} {:>12}", "mutation", "mutants", "C1", "C2", "C4");
+    println!(
+        "{:<34} {:>8} {:>9} {:>12} {:>12}",
+        "mutation", "mutants", "revisions", "linearizable", "cycles"
+    );
     for operator in OPERATORS {
         let row = judge_all(operator, &histories);
         let need = |must: bool| if must { "     " } else { " (may)" };
         let (by_values, by_cycles) = (need(operator.by_values), need(operator.by_cycles));
         println!(
-            "{:<34} {:>8} {:>6} {:>6}{by_values:<6} {:>6}{by_cycles:<6}",
+            "{:<34} {:>8} {:>9} {:>6}{by_values:<6} {:>6}{by_cycles:<6}",
             operator.name, row.mutants, row.by_revisions, row.by_values, row.by_cycles
         );
         assert!(
@@ -47,7 +50,7 @@ fn judge_all(operator: &Operator, histories: &[History]) -> Row {
         let Some(mutant) = (operator.spoil)(good, &mut Rng::keyed(seed, &[3])) else { continue };
         let (revisions, values) = (check_revisions(&mutant), check_linearizable(&mutant, STEPS_DEFAULT));
         let cycles = check_history_cycles(&mutant);
-        let verdicts = format!("C1 {revisions}; C2 {values}; C4 {cycles}");
+        let verdicts = format!("revisions: {revisions}; linearizable: {values}; cycles: {cycles}");
         let what = || format!("{} of seed {seed}: {verdicts}\n{}", operator.name, text(&mutant));
         assert!(revisions.violated(), "{}", what());
         assert!(values.violated() || !operator.by_values, "{}", what());

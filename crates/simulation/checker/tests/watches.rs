@@ -1,4 +1,4 @@
-//! C5: no good watch is rejected, no mutant gets through.
+//! The watch checker: no good watch is rejected, no mutant gets through.
 //!
 //! `cargo test -p checker --test watches -- --nocapture` prints the table.
 

@@ -1,16 +1,16 @@
 //! Cluster-wide safety invariants, checked as the run proceeds.
 //!
-//! - O1  At most one leader per epoch.
-//! - O2  Agreement: whoever reports a committed entry of a slot reports the same one, in slot order, no gaps.
-//! - O3  Committed means durable: when a slot is first reported, its entry is durable on a quorum.
-//! - O4  A leader holds everything that was committed in earlier epochs. Not where replicas may be Byzantine: there a view begins with
-//!   what a quorum proves, whatever its leader holds, and O2 judges that.
-//! - O5  A state machine is never ahead of what is durable in the log below it.
-//! - O6  Replicas that have applied the same slots have the same state.
-//! - O7  Storage gives back what was synced (see [`Shadow`]).
-//! - O8  What a client was told is committed.
-//! - O9  A log lets go only of what the state machine holds durably.
-//! - O10 A member never serves clients from an older state than it did before, whatever became of its process or its disk.
+//! - `ElectionSafety`: an epoch has at most one leader.
+//! - `StateMachineSafety`: all replicas report the same committed entry for a slot, in slot order and without gaps.
+//! - `CommittedIsDurable`: when a slot is first reported as committed, its entry is durable on a quorum.
+//! - `LeaderCompleteness`: a leader holds everything that was committed in earlier epochs. This is not checked under BFT, where a view
+//!   begins with what a quorum proves, whatever its leader holds.
+//! - `StateBehindLog`: a state machine is never ahead of its durable log.
+//! - `ReplicasConverge`: replicas that have applied the same slots have the same state.
+//! - `SyncedDataSurvives`: storage gives back what was synced (see [`Shadow`]).
+//! - `AcknowledgedIsCommitted`: every outcome that a client was told is committed.
+//! - `CompactionBehindState`: a log discards only what the state machine holds durably.
+//! - `MonotonicReads`: a member never serves clients from an older state than before, even after a restart or the loss of its disk.
 //!
 //! What is compared is entries, never records or epochs: replicas may hold one agreed entry by different ballots. What a
 //! quorum is follows from the faults that the protocol survives.
@@ -61,9 +61,9 @@ pub(crate) struct Oracle {
     committed: Vec<(Entry, Epoch)>,
     /// What a durable record says.
     entry_of: EntryOf,
-    /// C9: states by slot, events by revision.
+    /// Digests to compare between replicas: states by slot, events by revision.
     replicas: Replicas,
-    /// C11: the newest slot that each member has served from.
+    /// The newest slot that each member has served from.
     served: MonotonicReads,
     /// What watchers were told of each revision by the first replica that came there.
     events: BTreeMap<Revision, RevisionEvents>,
@@ -121,7 +121,7 @@ impl Oracle {
         self.leaders.len() as u64
     }
 
-    /// Looks at a node after a batch (O1, O4).
+    /// Looks at a node after a batch (`ElectionSafety`, `LeaderCompleteness`).
     pub(crate) fn observe(&mut self, node: NodeId, status: &Status) -> Result<(), Violation> {
         if status.role != Role::Leader || !self.judges(node) {
             return Ok(());
@@ -152,7 +152,7 @@ impl Oracle {
         })
     }
 
-    /// A node reports committed entries (O2, O3, O5).
+    /// A node reports committed entries (`StateMachineSafety`, `CommittedIsDurable`, `StateBehindLog`).
     pub(crate) fn commit(
         &mut self,
         node: NodeId,
@@ -247,7 +247,7 @@ impl Oracle {
         shadow.holds(slot).flatten().is_some_and(|record| (self.entry_of)(record).is_none())
     }
 
-    /// A client was told the outcome of what stands at `slot` (O8).
+    /// A client was told the outcome of what stands at `slot` (`AcknowledgedIsCommitted`).
     pub(crate) fn acknowledge(&self, slot: Slot) -> Result<(), Violation> {
         if slot <= self.committed_last() {
             return Ok(());
@@ -257,7 +257,7 @@ impl Oracle {
         Err(Violation { check: "committed before acknowledged", detail })
     }
 
-    /// A node answers clients from its state at `applied` (O10).
+    /// A node answers clients from its state at `applied` (`MonotonicReads`).
     pub(crate) fn serves(&mut self, node: NodeId, applied: Slot) -> Result<(), Violation> {
         match self.served.report(node, Point::Slot(applied)).violation() {
             Some(violation) if self.judges(node) => {
@@ -267,12 +267,12 @@ impl Oracle {
         }
     }
 
-    /// A node's state after a slot (O6).
+    /// A node's state after a slot (`ReplicasConverge`).
     pub(crate) fn state(&mut self, node: NodeId, slot: Slot, digest: u128) -> Result<(), Violation> {
         self.compare(node, Point::Slot(slot), digest)
     }
 
-    /// What a node's state machine says to watchers of a revision (O6).
+    /// What a node's state machine says to watchers of a revision (`ReplicasConverge`).
     pub(crate) fn told(&mut self, node: NodeId, events: &RevisionEvents) -> Result<(), Violation> {
         if self.judges(node) {
             self.events.entry(events.revision).or_insert_with(|| events.clone());
@@ -299,7 +299,7 @@ impl Oracle {
         }
     }
 
-    /// The node's disk said that everything so far is durable (O9).
+    /// The node's disk said that everything so far is durable (`CompactionBehindState`).
     pub(crate) fn synced(&mut self, node: NodeId) -> Result<(), Violation> {
         let Some(shadow) = self.shadows.get_mut(&node) else { return Ok(()) };
         shadow.sync();
@@ -344,7 +344,7 @@ impl Oracle {
         self.shadows.get(&node).is_some_and(|shadow| shadow.forgot)
     }
 
-    /// The node started again and found this (O7).
+    /// The node started again and found this (`SyncedDataSurvives`).
     pub(crate) fn recovered(
         &mut self,
         node: NodeId,

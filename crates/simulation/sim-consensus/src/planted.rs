@@ -40,9 +40,9 @@ pub enum SimulatorBug {
 /// A rule of the contract that the simulated driver can break.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DriverBug {
-    /// Messages leave before the write that they name is durable (C1).
+    /// Messages leave before the write that they name is durable.
     EarlySends,
-    /// Events are handed out before the write that they name is durable (C1).
+    /// Events are handed out before the write that they name is durable.
     EarlyEvents,
     /// A checkpoint is called durable without making the state durable.
     EarlyCheckpoint,

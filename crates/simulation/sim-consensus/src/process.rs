@@ -6,7 +6,7 @@
 //!    Durable, Applied …)                    └─▶ ReadLog ──▶ disk queue
 //! ```
 //!
-//! It follows the contract C1–C10 of the `consensus` crate, as the real driver does; only time, the network and
+//! It follows the contract of the `protocol` crate, as the real driver does; only time, the network and
 //! the disk are made up. A crash can fall between any two of these arrows.
 
 mod apply;
@@ -305,7 +305,7 @@ impl<P: Consensus> Process<P> {
         now(self.clock, shared.now(), self.wall_skew_ms)
     }
 
-    /// One batch: `step*`, then `flush` (contract C6).
+    /// One batch: `step*`, then `flush`.
     fn batch(&mut self, shared: &mut Shared) -> Result<(), Stop> {
         self.batch_due = false;
         let now = self.now(shared);
@@ -382,7 +382,7 @@ impl<P: Consensus> Process<P> {
         self.start_disk(shared)
     }
 
-    /// Lets something through its gate, or keeps it there (contract C1).
+    /// Lets something through its gate, or keeps it there.
     fn admit(&mut self, after: WriteSeq, held: Held<P>, shared: &mut Shared) -> Result<(), Stop> {
         match self.gates.admit(after, held) {
             Some(free) => self.release(free, shared),
@@ -416,7 +416,7 @@ impl<P: Consensus> Process<P> {
         }
     }
 
-    /// Ends a step: checks the core's invariants, shows its status to the oracle (contract C10), and only then sets the timer,
+    /// Ends a step: checks the core's invariants, shows its status to the oracle, and only then sets the timer,
     /// because a twin that fails the check is crashed instead.
     pub(crate) fn finish_step(&mut self, shared: &mut Shared) -> Result<(), Stop> {
         self.inspect(shared);

@@ -288,7 +288,10 @@ mod tests {
         damaged.records[1] = SlotState::Damaged;
         assert!(shadow().recovered(&damaged, Harm::Rot).is_ok());
         assert!(shadow().recovered(&damaged, Harm::None).is_err(), "nothing had rotted");
-        assert!(shadow().recovered(&found(&["a"]), Harm::Rot).is_err(), "bug bank A2");
+        assert!(
+            shadow().recovered(&found(&["a"]), Harm::Rot).is_err(),
+            "damage must not pass for a shorter log"
+        );
     }
 
     #[test]

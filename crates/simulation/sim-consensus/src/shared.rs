@@ -69,7 +69,7 @@ pub(crate) enum Work {
 /// Why a node stops in the middle of what it does.
 #[derive(Debug)]
 pub(crate) enum Stop {
-    /// It dies here: at its crash point, or because its disk (contract C3) or its state engine failed.
+    /// It dies here: at its crash point, or because its disk or its state engine failed.
     Crash(&'static str),
     /// A promise is broken, and the whole run is over.
     Violation(Violation),

@@ -5,7 +5,7 @@
 //!     ▲─────────────────────────────────────────────────────────────────────────────────────────────────────┘
 //! ```
 //!
-//! What was heard is judged when the run is over (C5, `checker::watch`), against the history of a replica of the core.
+//! What was heard is judged when the run is over (`checker::watch`), against the history of a replica of the core.
 
 use bytes::Bytes;
 use checker::watch::{Compaction, Event, Heard, Keys, Message, Timeline, Watch, WatchRequest, WatchStream};

@@ -273,7 +273,7 @@ impl Generator {
         delete.into()
     }
 
-    /// D35.
+    /// Avoids difference D35 of `docs/services/etcd.md`: leases and `prev_kv` in transactions while authentication is on.
     fn put_in_txn(&mut self) -> Value {
         let mut put = self.put();
         if let Some(put) = put.as_object_mut().filter(|_| self.is_guarded) {
@@ -282,7 +282,7 @@ impl Generator {
         put
     }
 
-    /// D2.
+    /// Avoids difference D2 of `docs/services/etcd.md`: open-ended deletes in a transaction.
     fn delete_upto(&mut self) -> Value {
         let mut delete = self.delete();
         if let Some(delete) =

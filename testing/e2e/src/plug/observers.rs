@@ -1,6 +1,6 @@
 //! What a member answers from its own state, before a kill and from the first moment after its restart.
 //!
-//! One client per member asks without pause and never moves to another member. No answer may be older than an earlier one (C11).
+//! One client per member asks without pause and never moves to another member. No answer may be older than an earlier one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -8,9 +8,9 @@
 //! There is one weather a direction: what n1 sends to n2 may be delayed while what n2 sends to n1 is not. Peers
 //! send on connections that they dialed, so the direction of a connection is that of its frames.
 //!
-//! - T1  Without weather every byte passes, in order.
-//! - T2  Weather acts on connections that are open, from the next frame on, and on new ones.
-//! - T3  When one side closes, so does the other, unless half-open connections are what is asked for.
+//! - Without faults every byte passes, in order.
+//! - A fault acts on open connections from their next frame on, and on new ones.
+//! - When one side closes, so does the other, unless half-open connections are what is asked for.
 
 use std::collections::BTreeMap;
 use std::io;

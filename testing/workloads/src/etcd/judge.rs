@@ -54,34 +54,34 @@ const C2_STEPS_MIN: u64 = 2_000_000;
 /// Enough for a history in which nearly everything is answered.
 const C2_STEPS_PER_OPERATION: u64 = 10;
 
-/// The one check that is a search, and may end without an answer: C1 decides more than it does.
-const C2: &str = "C2 linearizable by group of keys";
+/// The one check that is a search, and may end without an answer: the revision checker decides more cases.
+const LINEARIZABLE: &str = "linearizable by group of keys";
 
-/// Longer histories are not searched: C1 judges them, and more strictly.
-const C2_OPERATIONS_MAX: usize = 2_000_000;
+/// Longer histories are not searched: the revision checker covers them, and more strictly.
+const SEARCH_OPERATIONS_MAX: usize = 2_000_000;
 
 const CHECKS: &[Check] = &[
-    Check { name: "C1 strictly serializable in revision order", size: operations, judge: revisions },
-    Check { name: C2, size: operations, judge: linearizable },
-    Check { name: "C4 no circles among reads and writes", size: operations, judge: registers },
+    Check { name: "strictly serializable in revision order", size: operations, judge: revisions },
+    Check { name: LINEARIZABLE, size: operations, judge: linearizable },
+    Check { name: "no cycles among reads and writes", size: operations, judge: registers },
     Check {
-        name: "C4 no circles among transactions on lists",
+        name: "no cycles among transactions on lists",
         size: |evidence| evidence.lists.list.len(),
         judge: |evidence| checker::check_cycles(&evidence.lists),
     },
-    Check { name: "C5 watches tell the history", size: events, judge: watches },
+    Check { name: "watches tell the history", size: events, judge: watches },
     Check {
-        name: "C6 leases live as long as promised",
+        name: "leases live as long as promised",
         size: |evidence| evidence.leases.calls.len(),
         judge: leases,
     },
     Check {
-        name: "C6 fencing tokens keep old holders out",
+        name: "fencing tokens keep old holders out",
         size: |evidence| evidence.fences.holds.len() + evidence.fences.writes.len(),
         judge: |evidence| checker::check_fences(&evidence.fences),
     },
-    Check { name: "C9 replicas are equal", size: |evidence| evidence.replicas.len(), judge: replicas },
-    Check { name: "C10 everything acknowledged is there", size: operations, judge: ledger },
+    Check { name: "replicas are equal", size: |evidence| evidence.replicas.len(), judge: replicas },
+    Check { name: "everything acknowledged is there", size: operations, judge: ledger },
 ];
 
 /// What one checker said.
@@ -102,7 +102,7 @@ pub struct Judgement {
 impl Judgement {
     /// Whether somebody has to know more before anything can be called good.
     pub fn is_open(&self) -> bool {
-        self.verdict == "undecided" && self.check != C2
+        self.verdict == "undecided" && self.check != LINEARIZABLE
     }
 
     /// Whether a promise is broken.
@@ -161,8 +161,10 @@ fn registers(evidence: &Evidence) -> Verdict {
 fn linearizable(evidence: &Evidence) -> Verdict {
     let history = &evidence.history;
     let count = history.operations().len();
-    if count > C2_OPERATIONS_MAX {
-        return undecided(format!("{count} operations are more than the {C2_OPERATIONS_MAX} it searches"));
+    if count > SEARCH_OPERATIONS_MAX {
+        return undecided(format!(
+            "{count} operations are more than the {SEARCH_OPERATIONS_MAX} it searches"
+        ));
     }
     let steps = C2_STEPS_MIN + C2_STEPS_PER_OPERATION * count as u64;
     if_complete(evidence, || checker::check_linearizable(history, steps))

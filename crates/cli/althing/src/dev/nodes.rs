@@ -1,9 +1,9 @@
 //! The processes of a development cluster: start, notice a death, start again, stop.
 //!
-//! Promises:
-//! - D1  no child outlives this process: each stops when its standard input ends, and only we hold the other end;
-//! - D2  a stop is orderly: a child gets [`STOP_TIMEOUT`] to end by itself, then it is killed;
-//! - D3  Ctrl-C reaches only us: every child is in a process group of its own.
+//! Guarantees:
+//! - no child outlives this process: each stops when its standard input ends, and only we hold the other end;
+//! - a stop is orderly: a child gets [`STOP_TIMEOUT`] to end by itself, then it is killed;
+//! - Ctrl-C reaches only us: every child is in a process group of its own.
 
 use std::fs::File;
 use std::io;

@@ -1,4 +1,4 @@
-//! E1 within one transaction: it must agree with what it read and wrote itself.
+//! Internal consistency: a transaction must agree with what it read and wrote itself.
 
 use std::collections::BTreeMap;
 

@@ -27,7 +27,7 @@ impl<'t> Lists<'t> {
     /// Gathers what `txns` say about lists.
     ///
     /// # Errors
-    /// E1 or E2 is broken, or an element is appended twice.
+    /// A read is impossible by itself or conflicts with another read of its list, or an element is appended twice.
     pub fn new(txns: &'t Transactions) -> Result<Lists<'t>, Verdict> {
         let writers = Writers::new(txns, |action| match action {
             Action::Append { key, value } => Some((*key, *value)),
@@ -82,7 +82,7 @@ impl<'t> Lists<'t> {
         self.writers.seen(txns, read.txn, (read.key, read.values[at]), on_top)
     }
 
-    /// E2: what one transaction appended stands as it appended it. If others come between, that is a circle.
+    /// One transaction's appends must appear in its own order. Appends of others between them are reported later, as a cycle.
     fn check_own_order(
         &self,
         txns: &Transactions,

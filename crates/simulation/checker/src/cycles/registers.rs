@@ -43,7 +43,7 @@ impl<'t> Registers<'t> {
     /// Gathers what `txns` say about registers.
     ///
     /// # Errors
-    /// E1 or E3 is broken, or a value is written twice.
+    /// A read is impossible by itself, an update is lost, or a value is written twice.
     pub fn new(txns: &'t Transactions) -> Result<Registers<'t>, Verdict> {
         let writers = Writers::new(txns, |action| match action {
             Action::Write { key, value, .. } => Some((*key, *value)),
@@ -142,7 +142,7 @@ impl<'t> Registers<'t> {
         }
     }
 
-    /// E3.
+    /// No two transactions may replace the same version of a key.
     fn check_lost_updates(&self) -> Result<(), Violation> {
         let committed = |touch: &&Touch| self.txns.list[touch.txn as usize].ended == Ended::Committed;
         let updates = self.touches.iter().filter(committed).filter(|touch| touch.left.is_some());
@@ -177,7 +177,7 @@ impl<'t> Registers<'t> {
         }
     }
 
-    /// Adds what registers say about the order of the transactions that `happened`. Returns E6, if it is broken.
+    /// Adds the dependencies that registers imply between the transactions that `happened`. Reports a cycle among versions, if any.
     pub fn add_edges(&self, happened: &[bool], edges: &mut Edges) -> Option<Violation> {
         let mut circle = None;
         for touches in self.touches.chunk_by(|a, b| a.key == b.key) {

@@ -123,7 +123,7 @@ fn cycle(steps: &[Step], last: usize) -> Option<Vec<Step>> {
     Some(cycle.iter().map(|edge| steps[edge.key as usize]).collect())
 }
 
-/// E6 in words.
+/// Describes a cycle in the order of a register's versions.
 pub(super) fn circle(
     txns: &Transactions,
     key: Key,

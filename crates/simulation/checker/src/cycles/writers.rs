@@ -97,7 +97,7 @@ impl Writers {
         }
     }
 
-    /// E1: another transaction must not see a write that its own transaction replaced.
+    /// Another transaction must not see a write that its own transaction replaced.
     ///
     /// # Errors
     /// G1b.

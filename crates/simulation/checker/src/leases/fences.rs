@@ -1,4 +1,4 @@
-//! C6, second half: is a lock as exclusive as its fence makes it?
+//! The fencing checker: fencing tokens keep earlier holders of a lock out.
 //!
 //! ```text
 //!   client a  ├─lock─┤ token 5 ....pause..................... write with 5 ✗ refused
@@ -9,10 +9,10 @@
 //! its token (the revision that created the lock's key): whoever is protected refuses tokens older than it has seen.
 //!
 //! Rules:
-//! - F1  no two holds of a lock have the same token, and who was granted it before another asked has the older one;
-//! - F2  after a write with a newer token was accepted, none with an older one is: in the order of acceptance, if it
-//!   is known, and in real time;
-//! - F3  in the store's own order, no two clients hold a lock at once.
+//! - No two holds of a lock have the same token. A hold that was granted before another was requested has the older token.
+//! - After a write with a newer token was accepted, none with an older one is: in the order of acceptance, if it is known, and in
+//!   real time.
+//! - In the store's own order, no two clients hold a lock at once.
 
 use bytes::Bytes;
 use trace::OpId;
@@ -95,7 +95,7 @@ pub fn check_fences(history: &FenceHistory) -> Verdict {
     }
 }
 
-/// F1 and F3 for the holds of one lock, by token.
+/// Checks that the holds of one lock, sorted by token, have distinct tokens that follow real time, and do not overlap.
 fn check_holds(holds: &[&Hold]) -> Result<(), Box<Violation>> {
     let lock = Text(&holds[0].lock);
     if let Some(pair) = holds.windows(2).find(|pair| pair[0].token == pair[1].token) {
@@ -123,7 +123,7 @@ fn check_holds(holds: &[&Hold]) -> Result<(), Box<Violation>> {
     }
 }
 
-/// F2 for the accepted writes under one lock.
+/// Checks that no write under one lock was accepted after one with a newer token.
 fn check_writes(writes: &[&GuardedWrite]) -> Result<(), Box<Violation>> {
     const RULE: &str = "old fencing token accepted";
     let lock = Text(&writes[0].lock);

@@ -112,7 +112,7 @@ impl<'h> Judge<'h> {
         Some(lease)
     }
 
-    /// K1 and K2: `lease` lost keys that no client deleted.
+    /// `lease` lost keys that no client deleted: checks that this was not early, and took all its keys at one revision.
     fn end(&mut self, lease: LeaseId, end: End) -> Judged {
         if let Some(left) = self.keys.get(&lease).and_then(BTreeSet::first) {
             let expected = format!("all keys of lease {lease} deleted at revision {}", end.revision);
@@ -147,7 +147,7 @@ impl<'h> Judge<'h> {
         }
     }
 
-    /// K3.
+    /// Checks that no key outlives an acknowledged revocation of its lease.
     fn check_revocations(&self) -> Judged {
         for call in &self.history.calls {
             let LeaseOutcome::Revoked { revision: Some(revision) } = call.outcome else { continue };
@@ -164,7 +164,7 @@ impl<'h> Judge<'h> {
         Ok(())
     }
 
-    /// K5 for requests.
+    /// Checks that no request succeeded for a lease that had been seen to end.
     fn check_ends(&self) -> Judged {
         for (lease, end) in &self.ends {
             let Some(seen) = end.seen else { continue };

@@ -47,7 +47,7 @@ fn broken(history: &LeaseHistory) -> &'static str {
 }
 
 #[test]
-fn k1_a_lease_lives_as_long_as_was_promised() {
+fn a_lease_lives_as_long_as_was_promised() {
     assert_eq!(check_leases(&history(150)), Verdict::Holds);
     assert_eq!(
         check_leases(&history(149)).to_string(),
@@ -74,7 +74,7 @@ fn a_lost_keepalive_promises_nothing_and_a_revocation_ends_it() {
 }
 
 #[test]
-fn k2_all_keys_go_at_one_revision() {
+fn all_keys_go_at_one_revision() {
     let mut parts = history(200);
     parts.changes[3].revision = 5;
     assert_eq!(broken(&parts), "lease ended in parts");
@@ -85,7 +85,7 @@ fn k2_all_keys_go_at_one_revision() {
 }
 
 #[test]
-fn k3_nothing_outlives_a_revocation() {
+fn nothing_outlives_a_revocation() {
     let mut revoked = history(60);
     revoked.calls.push(call(3, LeaseRequest::Revoke, 55, LeaseOutcome::Revoked { revision: Some(4) }));
     assert_eq!(check_leases(&revoked), Verdict::Holds);
@@ -94,7 +94,7 @@ fn k3_nothing_outlives_a_revocation() {
 }
 
 #[test]
-fn k4_and_k5_who_deletes_and_what_is_over() {
+fn only_clients_delete_unleased_keys_and_an_ended_lease_stays_ended() {
     let mut vanished = history(200);
     vanished.changes.push(change(5, "c", Effect::Vanished, 210));
     assert_eq!(broken(&vanished), "key vanished without a lease");
@@ -140,7 +140,7 @@ fn rule(verdict: &Verdict) -> &'static str {
 }
 
 #[test]
-fn f1_and_f3_tokens_grow_and_holds_do_not_overlap() {
+fn tokens_grow_and_holds_do_not_overlap() {
     let held = |first: (Revision, Option<Revision>), second| {
         fenced(vec![hold(1, 5, 0, first), hold(2, second, 10, (9, None))], vec![])
     };
@@ -153,7 +153,7 @@ fn f1_and_f3_tokens_grow_and_holds_do_not_overlap() {
 
 /// The lock without a fence that a pause breaks: the first holder writes after the second.
 #[test]
-fn f2_an_old_token_is_refused_once_a_newer_one_was_accepted() {
+fn an_old_token_is_refused_once_a_newer_one_was_accepted() {
     let late = |outcome| {
         let writes = vec![write(1, 8, 20, WriteOutcome::Accepted(None)), write(2, 5, 30, outcome)];
         fenced(vec![], writes)

@@ -15,7 +15,7 @@ pub(super) struct KvModel<'h> {
     store: Store,
     /// The applied operations, each with the store's mark before it.
     applied: Vec<(usize, usize)>,
-    /// By value: how many answers that show it are not applied yet (L2).
+    /// By value: how many answers that show it are not applied yet.
     sightings: Vec<u32>,
 }
 
@@ -121,7 +121,7 @@ impl<'h> KvModel<'h> {
         KvModel { lowered, plan, store, applied: Vec::new(), sightings }
     }
 
-    /// L2: whether a value has just been overwritten that somebody still has to see.
+    /// Whether a value has just been overwritten that an operation still has to see.
     fn overwrites_unseen(&self, mark: usize) -> bool {
         self.store
             .changed_since(mark)
@@ -129,7 +129,7 @@ impl<'h> KvModel<'h> {
             .any(|(_, before)| self.sightings.get(before.value as usize).is_some_and(|left| *left > 0))
     }
 
-    /// L5: whether what has just been written is what those saw who saw it.
+    /// Whether the values just written have the versions and revisions that their readers saw.
     fn is_as_seen(&self, mark: usize) -> bool {
         self.store.changed_since(mark).iter().all(|(key, _)| {
             let slot = self.store.slot(*key);
@@ -160,13 +160,13 @@ impl<'h> KvModel<'h> {
 struct Plan {
     /// By op: the revision of what it writes, [`UNKNOWN`] if nobody saw it.
     revisions: Vec<Revision>,
-    /// By op: an unanswered op that must take effect before it (L4).
+    /// By op: an unanswered op that must take effect before it.
     twins: Vec<Option<usize>>,
     /// By op: the values that its answer shows.
     seen: Vec<Vec<Value>>,
-    /// By value: how many answers show it; 0 also if L2 does not hold for it.
+    /// By value: how many answers show it; 0 also if the value is not unique, and so may come back after it is overwritten.
     sightings: Vec<u32>,
-    /// By value: an item of those that show it, if values are unique (L5).
+    /// By value: an item of those that show it, if values are unique.
     shown: Vec<Option<LowItem>>,
 }
 

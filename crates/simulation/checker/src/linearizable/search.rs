@@ -9,7 +9,7 @@
 //! that is called after it. Placing an op takes its entries out of the list, stepping back puts them in again.
 //!
 //! Two ops without a common key can change places. So only ops are tried that touch a key of the fence's op, or
-//! of another such op (L6); and a dead end is not blamed on choices that touch none of its keys (L7).
+//! of another such op; and a dead end is not blamed on choices that touch none of its keys.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ pub(super) struct Search<'a, M> {
     ops: &'a [ModelOp],
     steps: u64,
     steps_max: u64,
-    /// Whether only orders are tried in which known positions ascend (L3).
+    /// Whether only orders are tried in which known positions ascend.
     ascending: bool,
     list: List,
     /// By op: its call's entry in the list; 0 if it is not answered.
@@ -158,7 +158,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.deepest = None;
     }
 
-    /// Starts a new place in the order: takes every read that fits (L1), then tries what most likely comes next.
+    /// Starts a new place in the order: takes every read that fits, then tries what most likely comes next.
     fn open(&mut self, digest: u128) {
         let trail_len = self.trail.len();
         while self.place_a_read() {}
@@ -175,7 +175,7 @@ impl<'a, M: Model> Search<'a, M> {
         });
     }
 
-    /// Gives up the place that was opened last, and all before it that are not to blame (L7). False if none is
+    /// Gives up the place that was opened last, and all before it that are not to blame. False if none is
     /// left.
     fn step_back(&mut self) -> bool {
         let Some(frame) = self.frames.last() else { return false };
@@ -211,7 +211,7 @@ impl<'a, M: Model> Search<'a, M> {
         fits.inspect(|op| self.place(*op)).is_some()
     }
 
-    /// The write with the lowest known position, else any answered one, that may come next (L3).
+    /// The write with the lowest known position, else any answered one, that may come next.
     fn likeliest(&self) -> Option<Candidate> {
         let keys = self.connected(false);
         let ops = self.ops;
@@ -223,7 +223,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Lists all writes that may come next, if that is not done yet: behind the likeliest. If positions led here,
-    /// an unanswered write is more likely than an answered one of a higher position (L4).
+    /// an unanswered write is more likely than an answered one of a higher position.
     fn list_candidates(&mut self) {
         let Some(frame) = self.frames.last().filter(|frame| !frame.listed) else { return };
         let first = self.candidates.get(frame.candidates_start).copied();
@@ -249,7 +249,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// The unanswered writes that may come next: the first of several interchangeable ones (L4).
+    /// The unanswered writes that may come next: the first of several interchangeable ones.
     fn unanswered_now(&self) -> impl Iterator<Item = usize> + '_ {
         let fence = self.list.fence().and_then(|op| self.ops[op].returned).unwrap_or(0);
         let invoked = self.unanswered.partition_point(|op| self.ops[*op].invoked <= fence);
@@ -258,7 +258,7 @@ impl<'a, M: Model> Search<'a, M> {
         self.unanswered[..invoked].iter().copied().filter(is_next)
     }
 
-    /// The keys of the fence's op, and of all that may come before it and are connected with it by keys (L6).
+    /// The keys of the fence's op, and of all that may come before it and are connected with it by keys.
     fn connected(&self, unanswered: bool) -> Keys {
         let mut keys = self.list.fence().map_or(0, |op| self.keys[op]);
         loop {

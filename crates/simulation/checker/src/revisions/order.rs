@@ -1,4 +1,4 @@
-//! Real time (S3, and the second half of S5): one sweep over the places.
+//! Checks in one sweep that revision order respects real time, and that no serializable read sees a write before its invocation.
 //!
 //! A place is twice the distance from the start, and one more for reads: `0 reads, 2 write, 3 reads, 4 write, …`.
 //! Reads at one revision share a place, as their order among themselves says nothing.
@@ -27,7 +27,7 @@ fn place(start: Revision, revision: Revision, writes: bool) -> usize {
     2 * above + usize::from(!writes)
 }
 
-/// Checks S3 for every op whose place is known.
+/// Checks that no operation with a known place is ordered after one that was invoked after it returned.
 pub(super) fn check_real_time(plan: &Plan<'_>) -> Result<Returns, Violation> {
     check_futures(plan)?;
     let ops = &plan.lowered.ops;

@@ -1,4 +1,4 @@
-//! Which operation stands at which revision, as far as answers and watchers tell (S1).
+//! Assigns operations to revisions, as far as replies and watchers tell. Each revision must come from exactly one write.
 
 use trace::OpId;
 
@@ -26,7 +26,7 @@ impl<'a> Plan<'a> {
     /// Puts every op in its place.
     ///
     /// # Errors
-    /// A broken S1, or what is missing to decide.
+    /// Writes and revisions do not match one to one, or evidence is missing to decide.
     pub fn new(lowered: &'a Lowered<'a>, start: Revision) -> Result<Plan<'a>, Verdict> {
         if let Some(value) = lowered.repeated {
             let value = lowered.value(value);

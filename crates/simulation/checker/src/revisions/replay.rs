@@ -1,4 +1,4 @@
-//! The replay (S2, S4), with a search for writes that nobody answered and nobody saw.
+//! Replays operations in revision order against the replies and watch events. Searches for writes that were neither answered nor seen.
 //!
 //! At a revision without a known writer, every spare write that fits is a choice. When the replay fails later,
 //! it comes back to the latest choice that could have mattered: one that touches a key of the failure, or that

@@ -103,7 +103,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// W7.
+    /// Checks that `group` holds only requested events (`Filtered`).
     fn check_asked_for(&self, group: &[Event]) -> Judged {
         let revision = group[0].revision;
         if let Some(start) = self.start.filter(|start| revision < *start) {
@@ -119,7 +119,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// W1, W2, W4 and W6: where `group` stands among what came before.
+    /// Checks that `group` is newer than all earlier events and progress notifications, and does not continue a split revision.
     fn check_place(&self, message: &[Event], group: &[Event]) -> Judged {
         let revision = group[0].revision;
         let behind = |known: Option<Revision>| known.filter(|known| revision <= *known);
@@ -151,7 +151,7 @@ impl<'a> Judge<'a> {
             || message.iter().filter(same).count() > 1
     }
 
-    /// W3, W4, W5, W8 and W9: whether `group` is the next revision of the history, and all of it.
+    /// Checks that `group` is the next revision of the history, complete and with the right values.
     fn check_group(&self, heard: &Heard, group: &[Event]) -> Judged {
         let revision = group[0].revision;
         if let Some(due) = self.due(revision) {
@@ -227,7 +227,7 @@ impl<'a> Judge<'a> {
         self.broken("wrong previous value (prev_kv)", expected, told(&event.previous))
     }
 
-    /// W6.
+    /// Checks that a progress notification follows all events up to its revision (`Bookmarkable`).
     fn hear_progress(&mut self, revision: Revision) -> Judged {
         if revision > self.timeline.last() {
             let expected = format!("progress up to revision {}, the store's last", self.timeline.last());
@@ -259,7 +259,7 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// W10.
+    /// Checks that a cancellation for compaction matches a real compaction.
     fn hear_compacted(&mut self, heard: &Heard, revision: Revision) -> Judged {
         self.compacted = Some(revision);
         if !self.timeline.compacted(heard.at, |compacted| compacted == revision) {

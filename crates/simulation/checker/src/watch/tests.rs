@@ -77,7 +77,7 @@ fn a_watch_from_now_begins_after_its_creation() {
 }
 
 #[test]
-fn w1_to_w5_order_repetition_omission_and_halves() {
+fn reordered_repeated_missing_and_split_events_are_rejected() {
     assert_eq!(broken([events([2]), events([4]), events([3])]), "watch events out of order (ordered)");
     assert_eq!(broken([events([2]), events([2])]), "watch event repeated (unique)");
     assert_eq!(broken([events([2, 4])]), "watch event left out (reliable)");
@@ -93,7 +93,7 @@ fn w1_to_w5_order_repetition_omission_and_halves() {
 }
 
 #[test]
-fn w6_progress_is_a_promise() {
+fn a_progress_notification_covers_all_earlier_events() {
     let verdict = judge([events([2]), Message::Progress(3), events([3])]);
     assert_eq!(
         verdict.to_string(),
@@ -104,7 +104,7 @@ fn w6_progress_is_a_promise() {
 }
 
 #[test]
-fn w7_to_w9_what_was_not_asked_for_or_is_not_true() {
+fn unrequested_and_false_events_are_rejected() {
     let edited = |edit: fn(&mut Event)| match events([2]) {
         Message::Events { revision, mut events } => {
             edit(&mut events[0]);
@@ -139,7 +139,7 @@ fn previous_values_may_be_missing_only_where_they_are_compacted() {
 }
 
 #[test]
-fn w10_who_lost_something_to_a_compaction_is_told() {
+fn a_compacted_watch_is_told_the_compacted_revision() {
     let mut timeline = timeline();
     timeline.compactions.push(Compaction { revision: 4, asked: Time(1) });
     let told = |revision| {

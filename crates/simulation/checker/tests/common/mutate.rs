@@ -12,9 +12,9 @@ use super::view::{Read, View, Write};
 /// One way to spoil a history.
 pub struct Operator {
     pub name: &'static str,
-    /// Whether values alone show it; otherwise only revisions do, and only C1 is bound to reject it.
+    /// Whether values alone show it; otherwise only revisions do, and only the revision checker is bound to reject it.
     pub by_values: bool,
-    /// Whether C4 is bound to reject it: a dependency between transactions shows it, not only a version, a count, a
+    /// Whether the cycle checker must reject it: a dependency between transactions shows it, not only a version, a count, a
     /// deletion or the bare order of revisions.
     pub by_cycles: bool,
     pub spoil: fn(&History, &mut Rng) -> Option<History>,

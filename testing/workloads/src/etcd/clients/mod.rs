@@ -1,12 +1,12 @@
 //! Clients beside the load, each kind for one checker: what they see is evidence that reads and writes do not give.
 //!
 //! ```text
-//!   load (e2e)  gets, puts, transactions ──▶ C1 C2 C4 C10        watchers of everything: the changes, in order
-//!   lists       transactions that append ──▶ C4                                   │
-//!   watches     streams that break off ────▶ C5 ◀──────────────────────────────────┤
-//!   leases      granted, kept, left ───────▶ C6 ◀──────────────────────────────────┤
-//!   locks       holders that oversleep ────▶ C6 ◀──────────────────────────────────┘
-//!   replicas    serializable reads of all ─▶ C9
+//!   load (e2e)  gets, puts, transactions ──▶ revisions, linearizability, cycles, durability
+//!   lists       transactions that append ──▶ cycles
+//!   watches     streams that break off ────▶ watches ◀──┬── watchers of everything: the changes, in order
+//!   leases      granted, kept, left ───────▶ leases ◀───┤
+//!   locks       holders that oversleep ────▶ fencing ◀──┘
+//!   replicas    serializable reads of all ─▶ replicas
 //!   compactor   takes the past away from all of them
 //! ```
 //!
