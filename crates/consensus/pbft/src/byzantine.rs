@@ -1,15 +1,18 @@
-//! What liars do to messages on their way out, for tests. They sign with their own keys, and only with those.
+//! Byzantine behaviours for tests and the nemesis.
+//!
+//! Each public function takes a message that a correct replica is about to send to replica `to`, and returns the messages to send
+//! instead. It can sign only with the sender's own key.
 
 use types::{NodeId, Rng, Slot, WallTime};
 
 use crate::{Batch, Body, Certificate, Config, Digest, Named, Signature, Signed, Statement};
 
-/// Says nothing at all.
+/// Drops every message.
 pub fn silent(_: &mut Rng, _: &Config, _: u64, _: Body) -> Vec<Body> {
     Vec::new()
 }
 
-/// Proposes something else to replicas with an odd number, and votes accordingly.
+/// As primary, sends replicas with an odd id a different, validly signed proposal for the same slot.
 pub fn equivocating(_: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Body> {
     if to.is_multiple_of(2) {
         return vec![body];
@@ -26,7 +29,7 @@ pub fn equivocating(_: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Bo
     }]
 }
 
-/// Does everything at once: keeps back, doubles, and says things that are wrong, forged or senseless.
+/// At random: drops, duplicates or forges the message, equivocates, or adds false claims and votes.
 pub fn arbitrary(rng: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Body> {
     match rng.below(12) {
         0 => Vec::new(),
@@ -46,7 +49,7 @@ pub fn arbitrary(rng: &mut Rng, config: &Config, to: u64, body: Body) -> Vec<Bod
     }
 }
 
-/// Votes for batches that do not exist.
+/// Replaces the digests in votes with one that matches no batch or state, and signs them again.
 fn wrong_digests(rng: &mut Rng, config: &Config, body: Body) -> Body {
     let Body::Votes(votes) = body else { return body };
     let wrong = Digest::of(&rng.next_u64().to_le_bytes());
@@ -63,7 +66,7 @@ fn wrong_digests(rng: &mut Rng, config: &Config, body: Body) -> Body {
     Body::Votes(votes.into_iter().map(signed).collect())
 }
 
-/// Signatures that nobody made.
+/// Alters a message so that its signatures no longer verify.
 fn forged(body: Body) -> Body {
     let forge = |signature: Signature| Signature(signature.0.map(|byte| byte ^ 1));
     match body {
@@ -86,7 +89,7 @@ fn forged(body: Body) -> Body {
     }
 }
 
-/// The slot that a message is about, if it is about one.
+/// The slot that a message is about, or 0. False claims use slots near it, so that they fall inside the receiver's window.
 fn near(body: &Body) -> u64 {
     match body {
         Body::PrePrepare { slot, .. } => slot.0,
@@ -104,7 +107,7 @@ fn slot_of(statement: &Statement) -> u64 {
     }
 }
 
-/// Knows of slots that do not exist.
+/// A forged commit certificate, a fetch of a batch that does not exist, or an invented status.
 fn false_claim(rng: &mut Rng, near: u64) -> Body {
     let digest = Digest::of(&rng.next_u64().to_le_bytes());
     match rng.below(4) {
@@ -123,6 +126,7 @@ fn false_claim(rng: &mut Rng, near: u64) -> Body {
     }
 }
 
+/// A vote or checkpoint report with a random view, slot and digest.
 fn any_statement(rng: &mut Rng, near: u64) -> Statement {
     let slot = Slot(if rng.chance_ppm(100_000) { u64::MAX } else { near + rng.below(60) });
     let digest = Digest::of(&rng.next_u64().to_le_bytes());
@@ -135,7 +139,7 @@ fn any_statement(rng: &mut Rng, near: u64) -> Statement {
     }
 }
 
-/// As a primary, orders nothing that node 3 asks for.
+/// As primary, removes node 3's requests from every proposal.
 pub fn censoring_node_3(_: &mut Rng, config: &Config, _: u64, body: Body) -> Vec<Body> {
     let Body::PrePrepare { view, slot, mut proposal, .. } = body else { return vec![body] };
     proposal.batch.requests.retain(|request| request.origin != NodeId(3));

@@ -1,73 +1,73 @@
-//! What a replica is told, and who makes a quorum.
+//! A replica's configuration, and the quorum sizes and primaries that follow from it.
 
 use consensus::{FaultModel, Membership};
 use types::NodeId;
 
-/// Identity, group, time-outs, windows and keys of one replica. But for `common.id` and `common.keys` the same at every replica.
+/// One replica's settings. Except for `common.id` and `common.keys`, they must be equal at all replicas.
 #[derive(Clone, Debug, Hash)]
 pub struct Config {
-    /// What every protocol is told. Who takes part is fixed: the voters of `membership`, in the order of their ids.
+    /// The settings that all protocols share. The replicas are the voters of `membership`, and never change.
     pub common: consensus::Config,
-    /// How many slots above the stable checkpoint may be in use: `L` of the paper.
+    /// The distance between the low and high water marks, in slots: `L` in the paper.
     pub window: u64,
-    /// While so many slots are under way, a primary proposes full batches only: a busy group has larger ones, not more.
+    /// Once this many slots are proposed and not yet executed, the primary proposes only full batches.
     pub inflight_slots_max: u64,
-    /// Replicas tell each other how far they have executed every so many slots: `K` of the paper.
+    /// Replicas report their execution progress every this many slots: `K` in the paper.
     pub checkpoint_interval: u64,
-    /// They digest their whole state, and keep it for who lags, every so many slots.
+    /// Replicas take and digest a snapshot of their state every this many slots.
     pub snapshot_interval: u64,
-    /// A primary may be so many milliseconds ahead of a backup's clock: time must not run away with a liar.
+    /// How far a proposal's timestamp may be ahead of a backup's clock. This stops a Byzantine primary from moving time far ahead.
     pub wall_ahead_max_ms: i64,
-    /// Who takes part, in the order in which they become primary: everything that is checked asks for it.
+    /// The voters in id order, which is the order in which they become primary. Cached, because every signature check needs it.
     replicas: Vec<NodeId>,
 }
 
-/// The window is as large as the batches in it are worth keeping in memory.
+/// The largest window. It bounds memory, because the batches of all slots in the window are kept there.
 const WINDOW: u64 = 256;
-/// A slot costs each replica a signature of every other, twice, whatever is in it. Without this bound seven replicas on two
-/// processors were so busy with small batches that they took their primaries for dead.
+/// Each slot costs a replica two signature checks per peer, whatever the size of its batch. Without this limit, a busy group spends so
+/// much time on small batches that backups time out on a correct primary.
 const INFLIGHT_SLOTS_MAX: u64 = 4;
-/// Far more than clocks that anybody looks after are apart, far less than a lease or a session lasts.
+/// Well above the skew of synchronised clocks.
 const WALL_AHEAD_MAX_MS: i64 = 10_000;
 
 impl Config {
-    /// The same with another group.
+    /// Returns this configuration with another set of replicas.
     pub(crate) fn with_membership(self, membership: Membership) -> Config {
         let replicas = membership.voters().collect();
         Config { common: consensus::Config { membership, ..self.common }, replicas, ..self }
     }
 
-    /// Whether a node takes part.
+    /// Whether `node` is one of the replicas.
     pub(crate) fn is_replica(&self, node: NodeId) -> bool {
         self.replicas.contains(&node)
     }
 
-    /// Everybody else.
+    /// All replicas except this one.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         self.replicas.iter().copied().filter(|node| *node != self.common.id).collect()
     }
 
-    /// `f`: how many may lie.
+    /// How many replicas may be faulty: `f`.
     pub(crate) fn faulty_max(&self) -> usize {
         FaultModel::Byzantine.liars_max(self.replicas.len() as u64) as usize
     }
 
-    /// Any two sets of this size share an honest replica, and the honest ones alone are one: `2f + 1` of `3f + 1`.
+    /// `2f + 1` of `3f + 1`. Any two quorums share a correct replica, and the correct replicas alone form a quorum.
     pub(crate) fn quorum(&self) -> usize {
         FaultModel::Byzantine.quorum(self.replicas.len() as u64) as usize
     }
 
-    /// Any set of this size has an honest replica: `f + 1`.
+    /// `f + 1`: any set of this size contains a correct replica.
     pub(crate) fn weak_quorum(&self) -> usize {
         self.faulty_max() + 1
     }
 
-    /// How many bytes of requests of one replica may wait.
+    /// The quota for one replica's pending requests.
     pub(crate) fn queue_bytes_max(&self) -> u64 {
         self.common.inflight_bytes_max.min(self.common.unapplied_bytes_max)
     }
 
-    /// The primary of a view: each replica in its turn.
+    /// The primary of `view`, by round robin. `None` if there are no replicas.
     pub(crate) fn primary(&self, view: u64) -> Option<NodeId> {
         let turn = view.checked_rem(self.replicas.len() as u64)?;
         self.replicas.get(usize::try_from(turn).ok()?).copied()

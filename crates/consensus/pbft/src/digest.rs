@@ -1,16 +1,16 @@
-//! What names a value where the value itself is not sent: SHA-256.
+//! SHA-256 digests, which stand for batches, requests and states in votes and certificates.
 
 use std::fmt;
 
 use sha2::{Digest as _, Sha256};
 use types::{Reader, Wire, WireError};
 
-/// The SHA-256 of a value's wire form. Nobody can make two values with the same one.
+/// The SHA-256 of a value's wire form. Its collision resistance makes a vote for a digest a vote for one value.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// Names the null request, which fills a slot that nothing is known to have been ordered in.
+    /// Stands for the null request: the no-op with which a view change fills slots in which nothing was prepared.
     pub const NULL: Digest = Digest([0; 32]);
 
     /// The digest of bytes.

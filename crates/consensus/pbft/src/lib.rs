@@ -1,42 +1,58 @@
 //! Practical Byzantine Fault Tolerance: `3f + 1` replicas agree although `f` of them are Byzantine, with no I/O.
 //!
 //! ```text
-//!            ┌── PRE-PREPARE ─▶ PREPARE ══▶ COMMIT ══▶ executed, in order
+//!            ┌── PRE-PREPARE ─▶ PREPARE ══▶ COMMIT ══▶ executed, in order            ══▶ is all-to-all
 //!   view v ──┤
-//!            └── the primary fails ─▶ VIEW-CHANGE ══▶ NEW-VIEW ══▶ view v + 1, under the next replica
+//!            └── the primary fails ─▶ VIEW-CHANGE ══▶ NEW-VIEW ══▶ view v + 1, with the next replica as primary
 //! ```
 //!
-//! Promises, quoted by number in comments, asserted by `check_invariants` where one replica can see them. *Honest* is who
-//! runs this code on a disk that keeps what it confirmed:
+//! Terms follow Castro and Liskov (OSDI 1999), except that the paper's sequence number is a *slot* here. A *correct* replica runs this
+//! code on a disk that keeps what it confirmed. A *quorum* is `2f + 1` replicas, and a *weak quorum* is `f + 1`.
 //!
-//! - P1  An honest replica accepts at most one proposal for a slot in a view, whatever happens to it.
-//! - P2  It commits only to what it can prove that a quorum accepted; every later view begins with what was committed.
-//! - P3  Nothing that it signs about slots or views leaves before all that it rests on is durable.
-//! - P4  The state machine gets every slot once, in order, ordered by a quorum, and durable here.
-//! - P5  A replica that lost durable memory signs nothing that its memory could matter to.
-//! - P6  A state from a peer is installed only if `f + 1` replicas signed its digest, and every chunk fits.
-//! - P7  A read point is above everything that anybody had executed when the read was asked for.
-//! - P8  Nothing in a message counts before its signatures are checked; who relays it does not matter.
-//! - P9  What one liar can make an honest replica keep, or send, is bounded, and takes nobody else's share.
-//! - P10 If `f` replicas at most are faulty and messages arrive in the end, every request of an honest replica is executed.
+//! # Invariants
 //!
-//! One file per story, each reached from `Pbft::step` or `Pbft::flush`:
+//! Those that one replica can see are asserted by its handlers and in `pbft/invariants.rs`. The simulator checks the others.
 //!
-//! | file | story |
+//! - `OneProposalPerView`: a correct replica accepts at most one proposal for a slot in a view, even across restarts.
+//! - `OnlyPrimaryProposes`: it proposes only as the primary of its view.
+//! - `VotesInCurrentView`: it accepts proposals and votes only in its current view, and stops once it has sent VIEW-CHANGE.
+//! - `WithinWaterMarks`: it proposes and votes only in slots between its low and high water marks.
+//! - `PreparedBeforeCommit`: it sends COMMIT only with a prepared certificate in its log, so every later view keeps what was committed.
+//! - `DecidedOnce`: it never replaces a slot's commit certificate.
+//! - `ViewNeverFalls`: its view never decreases.
+//! - `DurableBeforeSend`: a signed message about slots or views leaves only after all earlier writes are durable.
+//! - `ApplyInOrder`: the state machine gets each slot once and in order, after it is committed and locally durable.
+//! - `CompactionBehindCheckpoint`: only slots below both the stable checkpoint and the durable state are discarded.
+//! - `SnapshotAtFixedSlot`: execution pauses while a snapshot is being opened, so all replicas digest the same state.
+//! - `BoundedSnapshots`: the driver never has to keep more than a fixed number of snapshots open.
+//! - `CertifiedStateTransfer`: a peer's state is installed only if `f + 1` replicas signed its digest and every chunk matches.
+//! - `CheckpointMovesForward`: an installed state is ahead of everything that the replica has executed.
+//! - `DamagedReplicaAbstains`: a replica that lost durable state signs nothing that could contradict what it lost.
+//! - `ReadsAreOrdered`: a linearizable read sees everything that any replica had executed when the read began.
+//! - `VerifiedBeforeUse`: a message has no effect before its signatures are verified, whichever peer relays it.
+//! - `PerReplicaQuota`: what one Byzantine replica can make another store or send is bounded by a quota of its own.
+//! - `EventualExecution`: with at most `f` faults and eventual delivery, every request of a correct replica is executed.
+//!
+//! # Files
+//!
+//! `pbft.rs` holds the replica and routes its inputs. The handlers are in `pbft/`:
+//!
+//! | file | subject |
 //! |---|---|
-//! | `ask`, `pool` | from a client's wish to a request, and who watches over it |
-//! | `order`, `cell` | the three rounds of the normal case, and what is known of each slot |
-//! | `execute` | handing out what is ordered |
-//! | `view_change`, `proof` | leaving a primary, and the proofs that the next one begins with |
-//! | `checkpoint` | how far everybody is, and what can be forgotten |
-//! | `state`, `transfer` | digesting one's state, and taking one from peers |
-//! | `status` | telling those who lack something |
-//! | `recovery` | restart and damage |
-//! | `statement`, `keys`, `digest` | what is signed, and how |
-//! | `request`, `message`, `record`, `writes`, `outbox` | what is ordered, sent and kept, and in which order |
+//! | `submit` | turning clients' commands and reads into requests, and getting them to the primary |
+//! | `normal_case` | PRE-PREPARE, PREPARE and COMMIT |
+//! | `execute` | handing committed slots to the state machine |
+//! | `view_change` | replacing a primary |
+//! | `checkpoint` | stable checkpoints, the water marks and log compaction |
+//! | `snapshot`, `state_transfer` | digesting and serving the state, and fetching it from peers |
+//! | `status` | retransmission |
+//! | `recovery` | restart, also with a damaged disk |
+//! | `writes`, `outbox` | batching writes and messages, and holding messages until writes are durable |
 //!
-//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), what commands mean
-//! (`kv`).
+//! The other files hold data: `log` and `pool` (slots and pending requests in memory), `request`, `message` and `proof` (what is sent),
+//! `statement` and `digest` (what is signed), and `record` (what is stored).
+//!
+//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), what commands mean (`kv`).
 
 #[macro_use]
 mod planted;

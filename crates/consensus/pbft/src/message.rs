@@ -1,4 +1,6 @@
-//! What replicas say to each other, and what of it can be checked without knowing anything else.
+//! The messages between replicas, their wire form, and the verification of their signatures.
+//!
+//! Simulator traces show the `Debug` form of a message, so the names of its types and fields are part of the trace format.
 
 use bytes::Bytes;
 use types::{NodeId, Reader, Slot, Wire, WireError};
@@ -9,20 +11,21 @@ use crate::{
     ViewChange,
 };
 
-/// One message. Whether it has been checked is not part of what travels.
+/// A message between replicas.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Message {
-    /// What it says.
+    /// The content.
     pub body: Body,
+    /// Whether the signatures have been verified. It is never encoded, so a peer cannot set it.
     checked: bool,
 }
 
-/// What a message says.
+/// The content of a message.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Body {
-    /// Order this.
+    /// Signed requests for the primary to order. Backups keep them too, to notice a primary that leaves them out.
     Requests(Vec<Request>),
-    /// The primary's proposal for a slot: the only message with the batch itself.
+    /// PRE-PREPARE: the primary's proposal for a slot. It carries the batch; votes carry only the digest.
     PrePrepare {
         /// Its view.
         view: u64,
@@ -30,26 +33,26 @@ pub enum Body {
         slot: Slot,
         /// The batch.
         proposal: Named,
-        /// The primary's, under [`Statement::Prepare`].
+        /// The primary's signature on [`Statement::Prepare`].
         signature: Signature,
     },
-    /// What the sender has to say about slots: PREPARE, COMMIT and CHECKPOINT of the paper.
+    /// The sender's own signed statements: the paper's PREPARE, COMMIT and CHECKPOINT messages, batched.
     Votes(Vec<(Statement, Signature)>),
-    /// The sender leaves its view.
+    /// VIEW-CHANGE: a replica has stopped voting in earlier views, and asks for a new one.
     ViewChange(Box<ViewChange>),
-    /// A view begins.
+    /// NEW-VIEW: the new primary starts its view.
     NewView(Box<NewView>),
-    /// Where the sender stands. Whoever is ahead tells it what it lacks.
+    /// The sender's progress. A peer that is ahead answers with what the sender lacks.
     Status(Status),
     /// Proof of a stable checkpoint.
     Stable(Stable),
-    /// Proofs of what is ordered in some slots.
+    /// Commit certificates, for a replica that lags.
     Committed(Vec<Certificate>),
-    /// Asks for a batch by its name.
+    /// Asks for a batch by its digest.
     Fetch {
         /// A slot that it was proposed for.
         slot: Slot,
-        /// Of the batch.
+        /// The batch's digest.
         digest: Digest,
     },
     /// Answers [`Body::Fetch`].
@@ -59,59 +62,64 @@ pub enum Body {
         /// The batch.
         named: Named,
     },
-    /// The sender's log does not reach back far enough for the receiver; here is what a whole state consists of.
+    /// Offers a snapshot, because the sender has compacted slots that the receiver needs.
     State {
-        /// The state.
+        /// The snapshot's position and chunk digests.
         manifest: Manifest,
-        /// Who found the same, under [`Statement::State`].
+        /// At least `f + 1` signatures on the manifest's [`Statement::State`].
         votes: Vec<Signed>,
     },
-    /// Asks for a part of a state.
+    /// Asks for one chunk of a snapshot.
     FetchChunk {
-        /// Where the state stands.
+        /// The last slot that the snapshot includes.
         slot: Slot,
-        /// Which part, from 0.
+        /// The chunk's number, from 0.
         index: u64,
     },
     /// Answers [`Body::FetchChunk`].
     Chunk {
-        /// Where the state stands.
+        /// The last slot that the snapshot includes.
         slot: Slot,
-        /// Which part.
+        /// The chunk's number.
         index: u64,
         /// Its bytes.
         chunk: Bytes,
     },
 }
 
-/// Where a replica stands.
+/// A replica's progress. It is not signed, so the receiver never relies on it for safety.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Status {
     /// Its view.
     pub view: u64,
-    /// Whether that has begun.
+    /// False while it waits for that view's NEW-VIEW.
     pub active: bool,
-    /// Its stable checkpoint.
+    /// The slot of its stable checkpoint.
     pub stable: Slot,
-    /// The last slot that it can execute.
+    /// The last slot that it has executed.
     pub executed: Slot,
 }
 
 impl Message {
-    /// A message that nobody has checked.
+    /// Wraps `body` in a message that is not verified yet.
     pub fn new(body: Body) -> Message {
         Message { body, checked: false }
     }
 
-    /// The message, if all signatures in it are what they claim to be. Depends on nothing but its arguments.
+    /// Returns the message, marked as verified, if all its signatures and certificates are valid.
+    ///
+    /// This reads no replica state, so a driver may call it on any thread. A marked message is not verified again.
     pub(crate) fn checked(self, config: &Config, from: NodeId) -> Option<Message> {
-        let is_good =
-            self.checked || suffers!(config, SkipsSignatureCheck) || self.body.is_authentic(config, from);
-        is_good.then_some(Message { checked: true, ..self })
+        let is_verified = self.checked || self.body.is_authentic(config, from);
+        planted!(is_verified = skips_signature_check(config));
+        is_verified.then_some(Message { checked: true, ..self })
     }
 }
 
 impl Body {
+    /// Verifies signatures and certificates. `from` matters only for votes, whose signer must be the sender.
+    ///
+    /// Unsigned messages pass. Of those only a chunk carries data, and the receiver checks it against a certified manifest.
     fn is_authentic(&self, config: &Config, from: NodeId) -> bool {
         match self {
             Body::Requests(requests) => requests.iter().all(|request| request.is_authentic(config)),

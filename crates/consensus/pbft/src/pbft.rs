@@ -1,6 +1,7 @@
-//! One replica: its state, and which handler takes which input.
+//! The replica: its state, and the routing of each input to its handler.
 //!
-//! Each child module implements one part of [`Pbft`], next to the state that only this part needs.
+//! `step` only changes memory and queues work. `flush` turns that work into one write, messages and events. Each child module implements
+//! one part of [`Pbft`], next to the state that only this part needs.
 
 mod checkpoint;
 mod execute;
@@ -22,7 +23,7 @@ use consensus::{
     ReadLevel, Recovered, Refusal, Request as LocalRequest, Role, Status, Token, WriteSeq,
 };
 use std::hash::Hash;
-use types::{Epoch, Fingerprinter, NodeId, Now, Rng, SessionId, Slot, Time, WallTime};
+use types::{BrokenInvariant, Epoch, Fingerprinter, NodeId, Now, Rng, SessionId, Slot, Time, WallTime};
 
 use self::checkpoint::ExecutionReports;
 use self::execute::epoch_of;
@@ -44,41 +45,41 @@ use crate::{Config, Digest, Integrity, Message, Meta, Record};
 pub struct Pbft {
     pub(crate) config: Config,
 
-    /// Durable, once `writes` says so.
+    /// The view, the stable checkpoint and the rest of the meta record. The copy on disk may lag.
     pub(crate) meta: Meta,
-    /// What is known of each slot above the last one that is compacted.
+    /// The record and the received votes of each slot that is not compacted.
     pub(crate) log: Log,
     pub(crate) writes: Writes,
 
-    // Progress; each at or below the one before it.
-    /// Last slot handed to the state machine: everything up to it is ordered.
+    // Progress: durable <= applied <= executed.
+    /// Last slot handed to the state machine. All slots up to it are committed.
     pub(crate) executed: Slot,
     /// The epoch of that slot.
     pub(crate) epoch: Epoch,
-    /// The latest time on anything executed, as far as the log goes back.
+    /// The latest timestamp of any batch that was executed, or found in the log at start.
     pub(crate) wall: WallTime,
     /// Last slot that the state machine has applied.
     pub(crate) applied: Slot,
     /// Last slot that the state machine holds durably.
     pub(crate) durable: Slot,
 
-    /// Where the next batch goes, if this replica is the primary.
+    /// The slot of the next proposal, if this replica is the primary.
     pub(crate) next: Slot,
     pub(crate) views: Views,
     pub(crate) pool: Pool,
-    /// Reads that wait for a request of this replica to be executed, by its number.
+    /// Linearizable reads, by the number of the empty request whose execution they wait for.
     pub(crate) reads: BTreeMap<u64, Vec<Token>>,
-    /// Reads that begin with a later flush.
+    /// Linearizable reads for which no request has been submitted yet.
     pub(crate) reads_queued: Vec<Token>,
-    /// Which request of this replica holds each command that waits.
+    /// For each pending command (session and number), the number of this replica's request that carries it.
     pub(crate) pending_commands: BTreeMap<(SessionId, u64), u64>,
-    /// How far everybody has executed.
+    /// Each replica's latest report of its execution progress.
     pub(crate) execution_reports: ExecutionReports,
     pub(crate) snapshots: Snapshots,
     pub(crate) state_transfer: Option<StateTransfer>,
     pub(crate) peers: Peers,
     pub(crate) outbox: Outbox,
-    /// What the driver was last told.
+    /// The role, view and leader that the driver was last told.
     announced: Option<(Role, u64, Option<NodeId>)>,
 }
 
@@ -109,7 +110,7 @@ impl Protocol for Pbft {
             Input::Recv { from, message } => self.receive(now, from, message, out),
             Input::Timer => self.on_timer(now),
             Input::Durable { upto } => self.writes.durable(upto),
-            // Nothing is read back from the log, and nothing depends on a connection.
+            // The whole log is in memory, so nothing is read back. Failures are detected by timers, not by connections.
             Input::LogRead { .. } | Input::Unreachable { .. } => {}
             Input::Request(request) => self.on_request(now, request, out),
         }
@@ -139,8 +140,13 @@ impl Protocol for Pbft {
         self.hash(into);
     }
 
-    fn check_invariants(&self) -> Result<(), types::BrokenInvariant> {
-        self.check().map_err(|detail| types::BrokenInvariant::new("ReplicaState", format_args!("{detail}")))
+    fn check_invariants(&self) -> Result<(), BrokenInvariant> {
+        self.check_state()
+    }
+
+    fn check_all_invariants(&self) -> Result<(), BrokenInvariant> {
+        self.check_state()?;
+        self.check_log()
     }
 }
 
@@ -170,7 +176,7 @@ impl Consensus for Pbft {
         }
     }
 
-    /// What is proven to be ordered, or else what a quorum accepted last: that is what a later view begins with.
+    /// The committed entry, or else the last prepared one, which a view change would carry over.
     fn entry(record: &Record) -> Option<Entry> {
         let proof = record.committed.as_ref().or(record.prepared.as_ref())?;
         if proof.slot == MEMBERSHIP_SLOT {
@@ -194,27 +200,28 @@ impl Consensus for Pbft {
         self.meta.incarnation
     }
 
-    /// Replicas know each other by their keys, from the beginning.
+    /// PBFT needs no bootstrap round: replicas are configured with each other's keys.
     fn is_founded(&self) -> bool {
         true
     }
 }
 
 impl Pbft {
+    /// Verifies a peer's message and passes it to its handler.
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Pbft>) {
         if from == self.config.common.id || !self.config.is_replica(from) {
             return;
         }
-        // Proofs are long, and sent again and again: those that can tell nothing are not worth checking.
+        // View-change messages are large and often retransmitted, so drop obsolete ones before paying for their signatures.
         if self.is_obsolete(&message.body) {
             return;
         }
-        // Nothing unchecked gets further than this (P8).
+        // No handler sees an unverified message (`VerifiedBeforeUse`).
         let Some(message) = message.checked(&self.config, from) else { return };
         match message.body {
             Body::Requests(requests) => self.on_requests(now, requests),
             Body::PrePrepare { view, slot, proposal, signature } => {
-                self.on_pre_prepare(now, (view, slot), proposal, signature);
+                self.on_pre_prepare(now, view, slot, proposal, signature);
             }
             Body::Votes(votes) => self.on_votes(from, &votes),
             Body::ViewChange(change) => self.on_view_change(now, *change),
@@ -228,11 +235,12 @@ impl Pbft {
             Body::Fetch { slot, digest } => self.on_fetch(from, slot, digest),
             Body::Fetched { slot, named } => self.on_fetched(slot, named),
             Body::State { manifest, votes: _ } => self.on_state(now, from, manifest),
-            Body::FetchChunk { slot, index } => self.on_fetch_chunk(from, (slot, index), out),
-            Body::Chunk { slot, index, chunk } => self.on_chunk((slot, index), chunk, out),
+            Body::FetchChunk { slot, index } => self.on_fetch_chunk(from, slot, index, out),
+            Body::Chunk { slot, index, chunk } => self.on_chunk(slot, index, chunk, out),
         }
     }
 
+    /// Routes a request from the local driver.
     fn on_request(&mut self, now: Now, request: LocalRequest, out: &mut Out<Pbft>) {
         match request {
             LocalRequest::Propose { token, commands } => self.on_propose(now, token, commands, out),
@@ -244,7 +252,7 @@ impl Pbft {
             LocalRequest::CheckpointDurable { at } => self.durable = self.durable.max(at.min(self.applied)),
             LocalRequest::ChunkRead { transfer, at, epoch, membership, index, chunk, last } => {
                 let meta = CheckpointMeta { at, epoch, membership };
-                self.on_chunk_read(transfer, meta, (index, chunk, last), out);
+                self.on_chunk_read(transfer, meta, index, chunk, last, out);
             }
             LocalRequest::ChunkLost { transfer } => self.on_chunk_lost(transfer, out),
             LocalRequest::ChunkStaged { transfer, index } => self.on_chunk_staged(now, transfer, index, out),
@@ -260,12 +268,12 @@ impl Pbft {
         self.send_status(now);
     }
 
-    /// Whether this replica remembers all that it signed, and may sign more (P5).
+    /// Whether this replica may sign votes and view changes. After losing records it may not, as it could contradict itself.
     pub(crate) fn may_sign(&self) -> bool {
         self.meta.integrity == Integrity::Intact
     }
 
-    /// Whether this replica orders what others ask for.
+    /// Whether this replica is the primary of an active view, and may propose.
     pub(crate) fn is_primary(&self) -> bool {
         self.meta.active
             && self.may_sign()
@@ -277,13 +285,14 @@ impl Pbft {
         self.meta.stable.as_ref().map_or(Slot::ZERO, |stable| stable.slot)
     }
 
-    /// Whether a slot lies between the water marks.
+    /// Whether a slot is between the water marks: `h < slot <= h + L`.
     pub(crate) fn is_in_window(&self, slot: Slot) -> bool {
         slot > self.low_water_mark() && slot.above(self.low_water_mark()) <= self.config.window
     }
 
+    /// The role, view and leader to report to the driver.
     fn role(&self) -> (Role, u64, Option<NodeId>) {
-        // Who left alone is served by whoever leads the others.
+        // A replica that started a view change alone still serves clients through the others' primary, so it reports that one.
         let view = if self.meta.active { Some(self.meta.view) } else { self.view_of_others() };
         let leader = view.and_then(|view| self.config.primary(view));
         let role = match () {
@@ -295,6 +304,7 @@ impl Pbft {
         (role, self.meta.view, leader)
     }
 
+    /// Tells the driver if the role, view or leader has changed.
     fn announce(&mut self, out: &mut Out<Pbft>) {
         let current = self.role();
         if self.announced != Some(current) {
@@ -312,7 +322,7 @@ impl Pbft {
         self.emit(Event::Refused { token, refusal }, WriteSeq::NONE, out);
     }
 
-    /// A replica that has just been built, before it has told anybody anything.
+    /// Assembles a replica from its durable state. `at` is the slot and epoch that the state machine has applied.
     pub(crate) fn new(config: Config, seed: u64, meta: Meta, log: Log, at: (Slot, Epoch), now: Now) -> Pbft {
         let (at, epoch) = at;
         let mut rng = Rng::keyed(seed, &[config.common.id.0, at.0, now.mono.0, now.wall.0 as u64]);

@@ -1,33 +1,30 @@
 //! Known historical bugs that a test can plant, to prove that its checker notices them.
+//!
+//! A handler contains only one-line `planted!` hooks, and is correct when read without them. The faulty code is in `hooks`.
 
-/// Whether who has this configuration suffers from a bug: the constant `false` unless the feature is on.
-macro_rules! suffers {
-    ($config:expr, $bug:ident) => {{
-        #[cfg(feature = "planted")]
-        let planted = $config.common.planted == Some(crate::Planted::$bug.id());
-        #[cfg(not(feature = "planted"))]
-        let planted = false;
-        planted
-    }};
-}
+#[cfg(feature = "planted")]
+pub(crate) mod hooks;
 
-/// Whether this replica suffers from a bug.
+/// Calls a function of `hooks`. Without the feature `planted`, it expands to nothing.
+///
+/// - `planted!(value = hook(args))` passes `value` as the hook's last argument, and rebinds it to the result.
+/// - `planted!(return if hook(args))` leaves the handler if the hook has handled the input.
 macro_rules! planted {
-    ($pbft:expr, $bug:ident) => {
-        suffers!($pbft.config, $bug)
+    (return if $hook:ident($($argument:expr),+)) => {
+        #[cfg(feature = "planted")]
+        if crate::planted::hooks::$hook($($argument),+) {
+            return;
+        }
     };
-}
-
-/// A gate, or none where this replica suffers from a bug that opens it early.
-macro_rules! gated {
-    ($pbft:expr, $bug:ident, $gate:expr) => {
-        if planted!($pbft, $bug) { consensus::WriteSeq::NONE } else { $gate }
+    ($value:ident = $hook:ident($($argument:expr),+)) => {
+        #[cfg(feature = "planted")]
+        let $value = crate::planted::hooks::$hook($($argument),+, $value);
     };
 }
 
 #[cfg(feature = "planted")]
 types::bank! {
-    /// A new view begins without what was prepared before it (concord-bft PR #50, raijin #8).
+    /// A new view drops the batches that were prepared in earlier views (concord-bft PR #50, raijin #8).
     "B1" DropsPrepared,
     /// A replica refuses a new view whose stable checkpoint is later than its own, and asks for the next one, for ever
     /// (Hyperledger Fabric PR #1111).
@@ -35,22 +32,22 @@ types::bank! {
     /// One replica answers a read without ordering it (the paper's read-only optimisation is not live, arXiv 2107.11144; without
     /// its quorum it is not even safe).
     "B3" ReadsUnordered,
-    /// Nobody watches over single requests: a primary may leave out whom it likes, as long as it orders something
+    /// Backups time only overall progress, so a primary can censor some requests as long as it orders others
     /// (Aardvark, NSDI'09).
     "B4" IgnoresUnfairness,
-    /// What was accepted is not durable, so that a restarted replica accepts something else in the same view
+    /// An accepted proposal is not durable, so a restarted replica accepts another in the same view
     /// (asonnino/hotstuff, `core.rs`).
     "B5" ForgetsAccepted,
     /// A replica sends COMMIT without a prepared certificate, the proof that a quorum accepted the same batch.
     "B1" CommitsUnprepared,
     /// Signatures are not checked: a Byzantine replica can pose as any other.
     "B4" SkipsSignatureCheck,
-    /// A proposal leaves before it is durable.
+    /// A PRE-PREPARE is sent before it is durable.
     "GATE" ProposesEarly,
-    /// Votes leave before what they rest on is durable.
+    /// Votes are sent before the records that they depend on are durable.
     "GATE" VotesEarly,
-    /// A replica says that it left a view before that is durable.
+    /// A VIEW-CHANGE is sent before the new view number is durable.
     "GATE" LeavesViewEarly,
-    /// Damaged records are taken for a shorter log ("Protocol-Aware Recovery", FAST'18).
+    /// Damaged records are treated as a shorter log ("Protocol-Aware Recovery", FAST'18).
     "A2" DamageIsForgotten,
 }

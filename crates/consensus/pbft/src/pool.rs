@@ -1,55 +1,60 @@
-//! Requests that are not executed yet: what a primary orders next, and what everybody watches over.
+//! The pool of pending requests. The primary fills batches from it, and backups use its timers to detect a primary that censors.
 //!
-//! Each replica's requests wait in a line of their own, and a batch takes from every line in turn: a liar that asks for a
-//! lot fills its own line, and nobody waits behind it (P9).
+//! Each origin replica has its own queue with its own quota, and batches take from the queues round-robin. A Byzantine replica that
+//! floods the group therefore fills only its own queue, and cannot starve the others (`PerReplicaQuota`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use types::{NodeId, Slot, Time};
+use types::{BrokenInvariant, NodeId, Slot, Time, ensure_invariant};
 
 use crate::Request;
 
-/// Lines of requests, and the memory of what was executed.
+/// The queues of pending requests, and the ids of recently executed ones.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Pool {
-    /// What one line may hold.
+    /// The quota of each queue.
     queue_bytes_max: u64,
     queues: BTreeMap<NodeId, Queue>,
-    /// Whose line comes first next time.
+    /// The origin whose queue was taken from last.
     turn: NodeId,
     /// The number of this replica's latest request.
     latest: u64,
-    /// What was executed since `known_from`, by slot, so that nobody can make us order it again.
+    /// The origin and number of each request executed after `known_from`, by slot. A replay of one of them is refused.
     executed: BTreeMap<Slot, Vec<(NodeId, u64)>>,
+    /// The same ids, for lookup.
     executed_set: BTreeSet<(NodeId, u64)>,
+    /// Which requests were executed up to this slot is not known.
     known_from: Slot,
 }
 
+/// One origin's pending requests, by number.
 #[derive(Clone, Debug, Default, Hash)]
 struct Queue {
     waiting: BTreeMap<u64, Waiting>,
-    /// Those that the present primary, if it is this replica, has not proposed.
+    /// The requests that this replica, if it is the primary, has yet to propose in this view.
     unproposed: BTreeSet<u64>,
     bytes: u64,
-    /// The last of them that was executed since the others began to wait for their turn.
+    /// The highest number that was executed since the last call of [`Pool::restart_timers`].
     served: Option<u64>,
-    /// The one that was first when the view began, until it is executed.
+    /// The request that headed the queue when the view began, until it leaves the queue.
     first_in_view: Option<u64>,
 }
 
 #[derive(Clone, Debug, Hash)]
 struct Waiting {
     request: Request,
+    /// When its timer started.
     since: Time,
-    /// Others were told of it, in case the primary does not know it.
+    /// It was overdue and has been relayed, in case the primary never received it.
     relayed: bool,
-    /// It cannot have been executed before this replica began to remember what was.
+    /// Whether it counts towards the view-change timer. A request from before `known_from` does not: it may have been executed already,
+    /// and a correct primary would then never propose it.
     timed: bool,
 }
 
-/// A request counts for so many slots after what its origin had executed. Long enough for any that is on its way; whoever
-/// wants it later asks again.
+/// A request expires this many slots after its `at`, so executed ids need to be kept only that long. Commands that are still wanted are
+/// submitted again in a new request.
 const VALID_SLOTS: u64 = 16_384;
 
 impl Pool {
@@ -65,22 +70,37 @@ impl Pool {
         }
     }
 
+    /// Allocates the number of this replica's next request.
     pub fn next_number(&mut self) -> u64 {
         self.latest = self.latest.wrapping_add(1);
         self.latest
     }
 
-    /// What [`number`](Pool::number) returned last.
+    /// What [`next_number`](Pool::next_number) returned last.
     pub fn last_number(&self) -> u64 {
         self.latest
     }
 
-    /// Bytes that the line of `origin` still takes.
+    /// The free space in `origin`'s queue, in bytes.
     pub fn credit(&self, origin: NodeId) -> u64 {
         self.queue_bytes_max.saturating_sub(self.queues.get(&origin).map_or(0, |queue| queue.bytes))
     }
 
-    /// Takes a request, unless it was executed, is too old, waits already, or its line is full.
+    /// Checks that no queue exceeds its quota.
+    pub fn check(&self) -> Result<(), BrokenInvariant> {
+        let max = self.queue_bytes_max;
+        for (origin, queue) in &self.queues {
+            ensure_invariant!(
+                queue.bytes <= max,
+                PerReplicaQuota,
+                "{origin:?} has {} bytes pending, of {max}",
+                queue.bytes
+            );
+        }
+        Ok(())
+    }
+
+    /// Adds a request, unless it was executed, has expired, is pending already, or exceeds its queue's quota. Returns whether it did.
     pub fn admit(&mut self, now: Time, executed: Slot, request: Request) -> bool {
         let key = (request.origin, request.number);
         let cost = request.cost_bytes();
@@ -98,7 +118,7 @@ impl Pool {
         true
     }
 
-    /// Requests for a batch of so many bytes, or a single one: one of each line in turn.
+    /// Picks unproposed requests round-robin until they reach `bytes_max`. They stay in the pool until they are executed.
     pub fn take(&mut self, bytes_max: u64) -> Vec<Request> {
         let (mut requests, mut bytes) = (Vec::new(), 0);
         while bytes < bytes_max
@@ -110,7 +130,7 @@ impl Pool {
         requests
     }
 
-    /// Whether what can be taken fills a batch of so many bytes.
+    /// Whether the unproposed requests add up to at least `bytes_max`.
     pub fn fills(&self, bytes_max: u64) -> bool {
         let unproposed = self.queues.values().flat_map(|queue| {
             queue.unproposed.iter().filter_map(|number| Some(queue.waiting.get(number)?.request.cost_bytes()))
@@ -133,7 +153,7 @@ impl Pool {
         queue.waiting.get(&number).map(|waiting| waiting.request.clone())
     }
 
-    /// A request was executed.
+    /// Removes an executed request, and remembers its id to refuse replays.
     pub fn note_executed(&mut self, slot: Slot, request: &Request) {
         let key = (request.origin, request.number);
         self.executed.entry(slot).or_default().push(key);
@@ -143,9 +163,10 @@ impl Pool {
         *served = (*served).max(Some(key.1));
     }
 
-    /// Where a request was executed, the next one of its line has waited for its turn since now: a primary that has much to
-    /// do for somebody is not unfair to them. One that was passed over goes on waiting: the primary does not know it, or leaves it
-    /// out.
+    /// Restarts the timer at the head of each queue from which an earlier request was just executed. Otherwise a long queue would make a
+    /// fair primary look faulty.
+    ///
+    /// If a later request was executed instead, the head's timer keeps running: the primary has skipped it or never received it.
     pub fn restart_timers(&mut self, now: Time) {
         for queue in self.queues.values_mut() {
             let Some(served) = queue.served.take() else { continue };
@@ -154,14 +175,16 @@ impl Pool {
         }
     }
 
-    /// The state was replaced: what was executed up to there is not known. Requests of others that may have been are
-    /// forgotten, because their origins look after them; those of `own` are asked for again, which does no harm.
+    /// Notes that it is unknown which requests were executed up to `slot`, after a restart or a state transfer.
+    ///
+    /// Other replicas' requests from before `slot` are dropped, because their origins resend them if necessary. Those of `own` stay: the
+    /// session table keeps their commands from taking effect twice.
     pub fn skip_to(&mut self, slot: Slot, own: NodeId) {
         self.known_from = slot;
         self.remove_all(|request| request.at < slot && request.origin != own);
     }
 
-    /// Forgets what is too old to matter.
+    /// Drops expired requests, and the executed ids that only an expired request could have.
     pub fn prune(&mut self, executed: Slot) {
         while let Some(entry) = self.executed.first_entry()
             && executed.above(*entry.key()) > VALID_SLOTS
@@ -190,12 +213,12 @@ impl Pool {
         queue.first_in_view = queue.first_in_view.filter(|first_in_view| *first_in_view != number);
     }
 
-    /// Whether a line has not had its turn since the view began.
+    /// Whether some queue still holds the request that headed it when the view began.
     pub fn has_unserved_queue(&self) -> bool {
         self.queues.values().any(|queue| queue.first_in_view.is_some())
     }
 
-    /// A view begins: everything waits anew, and may be proposed anew.
+    /// Starts a new view: restarts all timers, and marks every pending request as unproposed and not relayed.
     pub fn begin_view(&mut self, now: Time) {
         for queue in self.queues.values_mut() {
             queue.first_in_view = queue.waiting.iter().find(|(_, it)| it.timed).map(|(number, _)| *number);
@@ -204,26 +227,27 @@ impl Pool {
         }
     }
 
-    /// This was proposed already.
+    /// Keeps a request from being proposed again in this view.
     pub fn note_proposed(&mut self, request: &Request) {
         if let Some(queue) = self.queues.get_mut(&request.origin) {
             queue.unproposed.remove(&request.number);
         }
     }
 
-    /// Whether this request waits for its execution.
+    /// Whether this request is pending.
     pub fn is_waiting(&self, origin: NodeId, number: u64) -> bool {
         self.queues.get(&origin).is_some_and(|queue| queue.waiting.contains_key(&number))
     }
 
-    /// Requests of `origin` that wait for their execution.
+    /// The pending requests of `origin`.
     pub fn waiting_of(&self, origin: NodeId) -> Vec<Request> {
         let queue = self.queues.get(&origin).into_iter();
         queue.flat_map(|queue| queue.waiting.values()).map(|it| it.request.clone()).collect()
     }
 
-    /// Requests that have waited for `timeout` and were not passed on yet; they count as passed on now, and those of
-    /// `own` begin to wait anew: only now does everybody know of them.
+    /// Returns the requests that have waited for `timeout` and were not relayed yet, and marks them as relayed.
+    ///
+    /// The timers of `own`'s requests restart, because the other backups only now learn of them and start theirs.
     pub fn take_overdue(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
         let mut due = Vec::new();
         for it in self.queues.values_mut().flat_map(|queue| queue.waiting.values_mut()) {
@@ -238,7 +262,7 @@ impl Pool {
         due
     }
 
-    /// Requests of `origin` that were passed on and still wait, of about so many bytes: telling of them may have failed.
+    /// Up to about `bytes_max` of `origin`'s requests that were relayed and are still pending. The relay may have been lost.
     pub fn relayed_of(&self, origin: NodeId, bytes_max: u64) -> Vec<Request> {
         let queue = self.queues.get(&origin).into_iter();
         let mut bytes = 0;
@@ -251,8 +275,8 @@ impl Pool {
         waiting.map(|it| it.request.clone()).collect()
     }
 
-    /// Since when each line's first request has waited for its turn, and whether it was passed on. Who looks after the first of every
-    /// line looks after all.
+    /// For the first timed request of each queue: when its timer started, and whether it was relayed. Timing the heads suffices, because
+    /// every pending request becomes one eventually.
     pub fn heads(&self) -> impl Iterator<Item = (Time, bool)> + '_ {
         let heads = self.queues.values().filter_map(|queue| queue.waiting.values().find(|it| it.timed));
         heads.map(|it| (it.since, it.relayed))
@@ -315,8 +339,7 @@ mod tests {
         assert!(pool.admit(Time(0), later, request(1, 2, later.0)));
     }
 
-    /// Found by `althing sim --protocol pbft --seed 541012863 --nodes 4 --buggify`: whoever had asked for much took one fair
-    /// primary after the other for a liar.
+    /// A replica with a long queue must not suspect a fair primary.
     #[test]
     fn a_timer_restarts_when_the_previous_request_is_executed() {
         let mut pool = filled(&[(1, 1), (1, 2), (2, 1)]);
@@ -351,7 +374,7 @@ mod tests {
         assert!(!pool.has_unserved_queue());
     }
 
-    /// Whoever has just installed a state does not know what was executed before: it must not suspect a primary that does.
+    /// After a state transfer a replica does not know which requests were executed. It must not suspect a primary that does.
     #[test]
     fn a_request_that_may_have_been_executed_is_not_timed() {
         let mut pool = Pool::new(1000, 0, Slot(0));

@@ -1,4 +1,6 @@
-//! The two messages of a view change: proofs that anybody can check, whoever passes them on.
+//! The VIEW-CHANGE and NEW-VIEW messages, their validation, and the computation of what a new view inherits.
+//!
+//! Both messages carry all the signatures that they depend on, so any replica can verify them, whichever peer relays them.
 
 use std::collections::BTreeMap;
 
@@ -7,34 +9,34 @@ use types::{NodeId, Slot, Wire};
 use crate::statement::has_enough_signers;
 use crate::{Certificate, Config, Digest, Signature, Stable, Statement};
 
-/// What a replica knows when it leaves a view: the `P` set and the stable checkpoint of the paper, §4.4.
+/// VIEW-CHANGE: a replica's stable checkpoint and its prepared certificates, the set `P` of the paper (§4.4).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ViewChange {
-    /// Who leaves.
+    /// The replica that signed it.
     pub by: NodeId,
-    /// The view that it wants.
+    /// The view that it asks for.
     pub view: u64,
     /// Its stable checkpoint; `None` for the beginning of the log.
     pub stable: Option<Stable>,
-    /// What is prepared above that, by slot: for each the latest.
+    /// The latest prepared certificate of each slot above the stable checkpoint, in slot order.
     pub prepared: Vec<Certificate>,
-    /// Under [`Statement::ViewChange`].
+    /// Its signature on [`Statement::ViewChange`].
     pub signature: Signature,
 }
 
-/// Why a view may begin: a quorum has left the ones before.
+/// NEW-VIEW: the proof that a quorum has left all earlier views.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NewView {
     /// The view.
     pub view: u64,
-    /// By id.
+    /// A quorum's VIEW-CHANGE messages for this view, sorted by signer: the set `V` of the paper.
     pub changes: Vec<ViewChange>,
-    /// Its primary's, under [`Statement::NewView`].
+    /// The new primary's signature on [`Statement::NewView`].
     pub signature: Signature,
 }
 
 impl ViewChange {
-    /// Signs what this replica knows.
+    /// Creates and signs this replica's VIEW-CHANGE.
     pub(crate) fn signed(
         config: &Config,
         view: u64,
@@ -59,6 +61,8 @@ impl ViewChange {
         Statement::ViewChange { view: self.view, digest: Digest::of(&bytes) }
     }
 
+    /// Verifies the signature and all certificates. Each must be from an earlier view and within the sender's water marks, which bounds
+    /// the size of the message and the number of slots that a new view inherits.
     pub(crate) fn is_valid(&self, config: &Config) -> bool {
         let low = self.low_water_mark();
         let is_in_window = |it: &Certificate| it.slot > low && it.slot.above(low) <= config.window;
@@ -80,19 +84,20 @@ impl NewView {
         new_view
     }
 
-    /// The latest stable checkpoint that anybody brought; `None` for the beginning of the log.
+    /// The latest stable checkpoint in any of the VIEW-CHANGE messages; `None` for the beginning of the log.
     pub fn stable(&self) -> Option<&Stable> {
         self.changes.iter().filter_map(|change| change.stable.as_ref()).max_by_key(|stable| stable.slot)
     }
 
-    /// Its last slot.
+    /// The slot of that checkpoint: `min-s` in the paper.
     pub fn low_water_mark(&self) -> Slot {
         self.stable().map_or(Slot::ZERO, |stable| stable.slot)
     }
 
-    /// What the view begins with: for each slot from the stable checkpoint to the last that anybody prepared, what was
-    /// prepared in the latest view, and the null request where nothing was. The sets `O` and `N` of the paper: everybody
-    /// computes them from the same proofs, so that nobody has to believe the primary.
+    /// The proposals that the view starts with: the set `O` of the paper.
+    ///
+    /// Each slot from the stable checkpoint to the last prepared slot gets the digest that was prepared in the highest view, or the null
+    /// request if none was. Every replica computes this itself, so the primary cannot misreport it.
     pub fn inherited(&self) -> Vec<(Slot, Digest)> {
         let mut latest: BTreeMap<Slot, (u64, Digest)> = BTreeMap::new();
         for it in self

@@ -1,58 +1,58 @@
-//! What is durable: the meta record, and one record per slot.
+//! What a replica stores on disk: the meta record, and one record per slot.
 
 use consensus::Membership;
 use types::{Reader, Slot, Wire, WireError};
 
 use crate::{Certificate, Digest, Named, Stable};
 
-/// Which view a replica is in, and how much of its memory it still has.
+/// The durable state that belongs to no slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
-    /// It takes part in nothing before this view.
+    /// The current view. The replica no longer votes in earlier ones.
     pub view: u64,
-    /// The view has begun here; else it has only been asked for.
+    /// True in normal operation. False from sending VIEW-CHANGE for `view` until accepting a NEW-VIEW.
     pub active: bool,
     /// The latest stable checkpoint that it knows.
     pub stable: Option<Stable>,
-    /// Whether it remembers all that it signed.
+    /// Whether it has lost records of what it signed.
     pub integrity: Integrity,
-    /// The number of this disk, drawn at random when it was new; never 0 once it is written.
+    /// This disk's identity, drawn at random when it was new. A stored one is never 0.
     pub incarnation: u64,
 }
 
-/// Whether a replica remembers all that it signed.
+/// Whether a replica has lost records of what it signed. One that has must not vote, because it could contradict itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Integrity {
-    /// It does.
+    /// Nothing is lost.
     #[default]
     Intact,
-    /// Records of slots up to this one are lost. It is silent until a stable checkpoint covers them all.
+    /// Records up to this slot may be lost. The replica abstains until it has applied them and a stable checkpoint covers them.
     LostUpTo(Slot),
-    /// It may have signed anything: it is silent for ever.
+    /// The meta record is lost, so the replica does not know which views it has left. It abstains for ever.
     Lost,
 }
 
-/// What a replica knows of one slot.
+/// The durable state of one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Record {
     /// The view of the latest proposal that it accepted, and the digest. It accepts no other in that view.
     pub accepted: Option<Vote>,
-    /// The latest proof that a quorum accepted something.
+    /// The prepared certificate with the highest view. A VIEW-CHANGE reports it.
     pub prepared: Option<Certificate>,
-    /// The proof of what is ordered here, once there is one.
+    /// The commit certificate, once there is one.
     pub committed: Option<Certificate>,
-    /// The batches that were accepted here; once that is known, only the one that is ordered.
+    /// The batches that were accepted or fetched for this slot. Once the slot is decided, only the committed one.
     pub batches: Vec<Named>,
-    /// Who takes part: only in the first slot, so that a log says by itself what that one holds.
+    /// The membership. Only the first slot has it, so that this slot's entry can be rebuilt from the log alone.
     pub membership: Option<Membership>,
 }
 
-/// One digest in one view.
+/// What a PREPARE or COMMIT for a slot votes for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Vote {
     /// The view.
     pub view: u64,
-    /// Of the batch.
+    /// The batch's digest.
     pub digest: Digest,
 }
 

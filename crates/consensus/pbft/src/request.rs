@@ -1,8 +1,10 @@
-//! What is ordered: requests of replicas on behalf of their clients, and batches of them.
+//! Requests and batches: the units that the protocol orders.
 //!
 //! ```text
 //!   commands ──a replica signs──▶ Request ──the primary collects──▶ Batch ──digest──▶ votes
 //! ```
+//!
+//! Clients hold no keys. The replica that a client talks to signs for it, and plays the paper's client.
 
 use bytes::Bytes;
 use consensus::{Entry, EntryKind, Membership};
@@ -10,46 +12,46 @@ use types::{Command, NodeId, Slot, WallTime, Wire};
 
 use crate::{Config, Digest, Signature, Statement};
 
-/// Commands that one replica wants ordered; none if it only wants to know where the log ends (P7).
+/// Commands that one replica wants ordered. A request without commands obtains a read point for linearizable reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
-    /// The replica.
+    /// The replica that created and signed the request.
     pub origin: NodeId,
-    /// Counts the requests of one run of that replica, from a random start.
+    /// Its sequence number at the origin. Each process starts at a random number, so that a restart does not reuse any.
     pub number: u64,
-    /// What it had executed when it asked; an old request is not taken again.
+    /// The last slot that the origin had executed. A request expires a fixed number of slots later, which limits replays.
     pub at: Slot,
-    /// In this order. Their sessions are the origin's own.
+    /// The commands, in execution order. All belong to sessions of the origin.
     pub commands: Vec<Command>,
-    /// The origin's, under [`Statement::Request`].
+    /// The origin's signature on [`Statement::Request`].
     pub signature: Signature,
 }
 
-/// What one slot orders.
+/// The requests that one slot holds.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Batch {
     /// The view in which it was first proposed.
     pub view: u64,
-    /// The clock of that view's primary.
+    /// The timestamp that this view's primary gave it.
     pub wall: WallTime,
-    /// In this order.
+    /// The requests, in execution order.
     pub requests: Vec<Request>,
 }
 
-/// A batch and its name.
+/// A batch together with its digest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Named {
-    /// Of the batch.
+    /// The batch's digest.
     pub digest: Digest,
     /// The batch.
     pub batch: Batch,
 }
 
-/// Bytes that a request is taken to cost besides its commands.
+/// The fixed cost of a request, so that empty requests count against quotas too.
 const REQUEST_OVERHEAD_BYTES: u64 = 128;
 
 impl Request {
-    /// A request of this replica, signed.
+    /// Creates and signs a request of this replica.
     pub(crate) fn signed(config: &Config, number: u64, at: Slot, commands: Vec<Command>) -> Request {
         let signature = Signature([0; 64]);
         let mut request = Request { origin: config.common.id, number, at, commands, signature };
@@ -57,7 +59,7 @@ impl Request {
         request
     }
 
-    /// Names everything but the signature.
+    /// The digest of all fields except the signature.
     pub fn digest(&self) -> Digest {
         let mut bytes = Vec::with_capacity(usize::try_from(self.cost_bytes()).unwrap_or(0));
         self.origin.encode(&mut bytes);
@@ -67,14 +69,14 @@ impl Request {
         Digest::of(&bytes)
     }
 
-    /// What it counts in quotas and batches.
+    /// The request's size, as quotas and batch limits count it.
     pub(crate) fn cost_bytes(&self) -> u64 {
         let commands: u64 = self.commands.iter().map(|command| command.encoded_len() as u64).sum();
         commands + REQUEST_OVERHEAD_BYTES
     }
 
-    /// Whether its origin wants it, and speaks only for its own clients: else a liar could use up the numbers of
-    /// another's session.
+    /// Whether the origin signed the request and owns all its sessions. Without the second check, a Byzantine replica could use up the
+    /// command numbers of another replica's session.
     pub(crate) fn is_authentic(&self, config: &Config) -> bool {
         let is_own = |command: &Command| command.session.owner() == self.origin;
         let statement = Statement::Request { digest: self.digest() };
@@ -85,7 +87,7 @@ impl Request {
 }
 
 impl Batch {
-    /// Names the batch: requests count by their digests.
+    /// The digest of the view, the timestamp and the requests' digests.
     pub fn digest(&self) -> Digest {
         let mut bytes = Vec::new();
         self.view.encode(&mut bytes);
@@ -94,12 +96,12 @@ impl Batch {
         Digest::of(&bytes)
     }
 
-    /// What it counts in quotas.
+    /// The batch's size, as quotas count it.
     pub(crate) fn cost_bytes(&self) -> u64 {
         self.requests.iter().map(Request::cost_bytes).sum()
     }
 
-    /// What the state machine gets: the same at every replica, whatever view it was committed in.
+    /// The entry for the state machine. It is the same at every replica, in whichever view the batch committed there.
     pub(crate) fn entry(&self) -> Entry {
         let commands: Vec<Command> =
             self.requests.iter().flat_map(|request| request.commands.iter().cloned()).collect();
@@ -118,18 +120,18 @@ impl Named {
         Named { digest: batch.digest(), batch }
     }
 
-    /// Whether the name is right, and everybody in it wants it.
+    /// Whether the digest matches the batch, and every request in it is authentic.
     pub(crate) fn is_authentic(&self, config: &Config) -> bool {
         self.digest == self.batch.digest() && self.batch.requests.iter().all(|it| it.is_authentic(config))
     }
 }
 
-/// What the state machine gets for a slot with the null request.
+/// The entry for a slot without commands.
 pub(crate) fn null_entry() -> Entry {
     Entry { kind: EntryKind::Noop, payload: Bytes::new() }
 }
 
-/// What the state machine gets for the first slot, whatever is agreed on there: who takes part.
+/// The entry for the first slot: the configured membership, whichever batch was committed there.
 pub(crate) fn membership_entry(membership: &Membership) -> Entry {
     Entry { kind: EntryKind::Membership, payload: membership.to_bytes() }
 }

@@ -1,76 +1,76 @@
-//! What replicas sign, and collections of signatures that prove something to anybody.
+//! The statements that replicas sign, and the certificates: sets of signatures that any replica can verify.
 
 use consensus::CheckpointMeta;
 use types::{NodeId, Reader, Slot, Wire, WireError};
 
 use crate::{Config, Digest, Keys, Signature};
 
-/// Everything that a replica ever signs. One form for all, so that a signature on one can never pass for another.
+/// Everything that a replica ever signs. Each kind is encoded with its own tag, so a signature on one cannot pass for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Statement {
-    /// "I accepted this as the proposal of `view` for `slot`, and no other." The primary says it by proposing.
+    /// The signer accepted this batch for `slot` in `view`, and will accept no other. A PRE-PREPARE carries the primary's.
     Prepare {
-        /// In which view.
+        /// The view of the proposal.
         view: u64,
-        /// For which slot.
+        /// The slot of the proposal.
         slot: Slot,
-        /// Of the batch.
+        /// The batch's digest.
         digest: Digest,
     },
-    /// "A quorum has prepared this, and I keep the proof."
+    /// The signer has a durable prepared certificate for this batch.
     Commit {
-        /// In which view.
+        /// The view of the proposal.
         view: u64,
-        /// For which slot.
+        /// The slot of the proposal.
         slot: Slot,
-        /// Of the batch.
+        /// The batch's digest.
         digest: Digest,
     },
-    /// "I have executed everything up to `slot`."
+    /// The signer has executed all slots up to `slot`.
     Executed {
         /// The last slot.
         slot: Slot,
     },
-    /// "After `slot` my state has this digest."
+    /// The signer's state after `slot` has this digest.
     State {
-        /// The last slot whose effect it holds.
+        /// The last slot that the state includes.
         slot: Slot,
-        /// Of the [`Manifest`].
+        /// The digest of the state's [`Manifest`].
         digest: Digest,
     },
-    /// "Order this."
+    /// The signer wants this request ordered.
     Request {
-        /// Of the request.
+        /// The request's digest.
         digest: Digest,
     },
-    /// "I take part in nothing before `view` any more."
+    /// The signer no longer votes in views before `view`.
     ViewChange {
-        /// The view that shall begin.
+        /// The view that it asks for.
         view: u64,
-        /// Of all that the message proves.
+        /// The digest of the certificates that the message carries.
         digest: Digest,
     },
-    /// "`view` begins like this."
+    /// The signer, as primary, starts `view` from these VIEW-CHANGE messages.
     NewView {
         /// The view that begins.
         view: u64,
-        /// Of all that the message proves.
+        /// The digest of the certificates that the message carries.
         digest: Digest,
     },
 }
 
-/// Begins everything that is signed, so that a key used elsewhere too signs nothing for us.
+/// A domain separator that prefixes all signed bytes, so that a signature made for another purpose is never valid here.
 const DOMAIN: &[u8] = b"althing pbft 1\n";
-/// Whatever is signed is no longer than this.
+/// An upper bound on the length of the signed bytes, for preallocation.
 const TEXT_BYTES: usize = 96;
 
 impl Statement {
-    /// Signs it.
+    /// Signs the statement with this replica's key.
     pub fn sign(&self, keys: &Keys) -> Signature {
         keys.sign(&self.text())
     }
 
-    /// Whether `by` has signed it.
+    /// Whether `signature` is `by`'s signature on the statement.
     pub fn is_signed(&self, keys: &Keys, by: NodeId, signature: &Signature) -> bool {
         keys.verify(by, &self.text(), signature)
     }
@@ -83,7 +83,7 @@ impl Statement {
     }
 }
 
-/// One replica's signature under a statement that is known.
+/// One replica's signature in a certificate. The certificate says which statement it signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Signed {
     /// Who signed.
@@ -92,30 +92,30 @@ pub struct Signed {
     pub signature: Signature,
 }
 
-/// Proof that a quorum said the same of a slot in one view.
+/// A quorum's signatures on the same digest, slot and view.
 ///
-/// Of [`Statement::Prepare`]: no other batch can be committed there in that view. Of [`Statement::Commit`]: this is what the
-/// slot holds, in every view.
+/// On [`Statement::Prepare`] it is a *prepared certificate*: no other batch can commit in that slot and view. On [`Statement::Commit`]
+/// it is a *commit certificate*: the slot holds this batch in every view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Certificate {
     /// The view.
     pub view: u64,
     /// The slot.
     pub slot: Slot,
-    /// Of the batch.
+    /// The batch's digest.
     pub digest: Digest,
-    /// Who signed, by id.
+    /// The signatures, sorted by signer.
     pub votes: Vec<Signed>,
 }
 
-/// How far one replica has executed, by its own word.
+/// One replica's signed report of its execution progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Reached {
-    /// Who.
+    /// The replica.
     pub by: NodeId,
-    /// Of its [`Statement::Executed`].
+    /// The last slot that it has executed.
     pub slot: Slot,
-    /// Under it.
+    /// Its signature on [`Statement::Executed`].
     pub signature: Signature,
 }
 
@@ -124,34 +124,34 @@ pub struct Reached {
 pub struct Stable {
     /// The slot.
     pub slot: Slot,
-    /// Who has reached it, or a later one; by id.
+    /// Reports of that slot or a later one, sorted by signer.
     pub votes: Vec<Reached>,
 }
 
-/// What a state consists of. Its digest names the whole state.
+/// The description of a snapshot. Its digest covers every chunk, so each chunk can be verified as it arrives.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Manifest {
-    /// Where the state stands.
+    /// The snapshot's slot, epoch and membership.
     pub meta: CheckpointMeta,
-    /// Of each chunk, in order.
+    /// The digest of each chunk, in order.
     pub chunks: Vec<Digest>,
 }
 
 impl Manifest {
-    /// Names the state.
+    /// The digest that replicas sign in [`Statement::State`].
     pub fn digest(&self) -> Digest {
         Digest::of(&self.to_bytes())
     }
 }
 
 impl Certificate {
-    /// Whether a quorum accepted this batch.
+    /// Whether this is a valid prepared certificate.
     pub fn is_prepared(&self, config: &Config) -> bool {
         let Certificate { view, slot, digest, .. } = *self;
         self.has_quorum_for(Statement::Prepare { view, slot, digest }, config)
     }
 
-    /// Whether a quorum committed to this batch.
+    /// Whether this is a valid commit certificate.
     pub fn is_committed(&self, config: &Config) -> bool {
         let Certificate { view, slot, digest, .. } = *self;
         self.has_quorum_for(Statement::Commit { view, slot, digest }, config)
@@ -165,7 +165,7 @@ impl Certificate {
 }
 
 impl Stable {
-    /// Whether it proves what it says.
+    /// Whether a quorum of replicas signed reports of this slot or a later one.
     pub fn is_valid(&self, config: &Config) -> bool {
         let is_vote = |it: &Reached| {
             it.slot >= self.slot
@@ -176,7 +176,7 @@ impl Stable {
     }
 }
 
-/// Whether these are replicas, each once, in order, and at least so many.
+/// Whether `nodes` are at least `threshold` replicas in strictly ascending order. The order rules out counting a signer twice.
 pub(crate) fn has_enough_signers(
     config: &Config,
     nodes: impl Iterator<Item = NodeId> + Clone,

@@ -1,28 +1,28 @@
-//! Stable checkpoints: how far everybody has come, how far the window reaches, and what can be forgotten.
+//! Stable checkpoints, which move the water marks, and log compaction.
 //!
 //! ```text
-//!   every `checkpoint_every` slots:  Executed ══▶ a quorum: stable, the window moves on     (here)
-//!   every `state_every` slots:       a view of the state ──▶ digest ══▶ f + 1: certified     (`state`)
+//!   every `checkpoint_interval` slots:  Executed ══▶ a quorum: the checkpoint is stable        (this file)
+//!   every `snapshot_interval` slots:    State digest ══▶ f + 1 equal: the snapshot is certified  (`snapshot`)
 //! ```
 //!
-//! The paper makes one message of the two. Apart, the window never waits for a large state to be digested, nor for a digest
-//! that a power failure has taken from everybody: who has executed a slot can always say so again, but the state of then
-//! cannot be had back.
+//! The paper's CHECKPOINT message (§4.3) carries both the slot and the digest. Here they are separate, so that the window never waits
+//! for a large state to be digested. It also could not wait safely: after a power failure of all replicas, each can report its progress
+//! again, but none can digest a state that it has already moved past.
 
 use std::collections::BTreeMap;
 
 use consensus::Out;
-use types::{NodeId, Slot};
+use types::{NodeId, Slot, assert_invariant};
 
 use super::Pbft;
 use crate::statement::Reached;
 use crate::{Integrity, Signature, Stable, Statement};
 
-/// The latest word of each replica about how far it is.
+/// Each replica's latest signed report of its execution progress.
 pub(crate) type ExecutionReports = BTreeMap<NodeId, Reached>;
 
 impl Pbft {
-    /// Says how far this replica is, if that is news.
+    /// Broadcasts the last multiple of `checkpoint_interval` that this replica has applied, unless it has reported that already.
     pub(crate) fn report_executed(&mut self) {
         let id = self.config.common.id;
         let slot = Slot(self.applied.0 - self.applied.0 % self.config.checkpoint_interval);
@@ -33,6 +33,7 @@ impl Pbft {
         }
     }
 
+    /// Records a replica's progress, and adopts the highest slot that a quorum has reached as the stable checkpoint.
     pub(crate) fn on_executed(&mut self, by: NodeId, slot: Slot, signature: Signature) {
         if self.execution_reports.get(&by).is_some_and(|it| it.slot >= slot) {
             return;
@@ -40,13 +41,13 @@ impl Pbft {
         self.execution_reports.insert(by, Reached { by, slot, signature });
         let mut slots: Vec<Slot> = self.execution_reports.values().map(|it| it.slot).collect();
         slots.sort_unstable_by(|a, b| b.cmp(a));
-        // What the least of a quorum has reached, all of them have.
+        // The slots are in descending order, so a whole quorum has reached this one.
         let Some(slot) = slots.get(self.config.quorum() - 1).copied() else { return };
         let votes = self.execution_reports.values().filter(|it| it.slot >= slot).copied().collect();
         self.adopt_stable(Stable { slot, votes });
     }
 
-    /// A quorum has executed everything up to there: the window moves on.
+    /// Adopts a later stable checkpoint, which moves the water marks.
     pub(crate) fn adopt_stable(&mut self, stable: Stable) {
         if stable.slot <= self.low_water_mark() {
             return;
@@ -54,12 +55,13 @@ impl Pbft {
         self.next = self.next.max(stable.slot.next());
         self.meta.stable = Some(stable);
         self.writes.mark_meta_dirty();
-        // Some slots may just have come into the window.
+        // Slots that have just entered the window may be ready for our votes.
         let slots: Vec<Slot> = self.log.above(self.low_water_mark()).map(|(slot, _)| slot).collect();
         slots.into_iter().for_each(|slot| self.advance(slot));
     }
 
-    /// Whoever lost records may sign again once all slots that they can have been of are history everywhere, and here (P5).
+    /// Lets a replica that lost records vote again, once it has applied all slots that they could cover and a stable checkpoint is past
+    /// them. It never votes on those slots again, so it cannot contradict itself.
     pub(crate) fn restore_integrity(&mut self) {
         if let Integrity::LostUpTo(slot) = self.meta.integrity
             && self.low_water_mark() >= slot
@@ -71,10 +73,21 @@ impl Pbft {
         }
     }
 
-    /// Forgets slots that are in every state that a peer may be given, and in this replica's own durable one.
+    /// Discards the slots that are covered by all of: the oldest snapshot that peers can fetch, the stable checkpoint, and the state
+    /// machine's durable state. Lagging peers, view changes and a restart need the log after each, respectively.
     pub(crate) fn compact(&mut self, out: &mut Out<Pbft>) {
         let Some(oldest) = self.close_old_snapshots(out) else { return };
-        let upto = oldest.min(self.low_water_mark()).min(self.durable);
+        self.compact_to(oldest.min(self.low_water_mark()).min(self.durable));
+    }
+
+    /// Discards the slots up to and including `upto`, in memory and on disk.
+    pub(crate) fn compact_to(&mut self, upto: Slot) {
+        let (low, durable) = (self.low_water_mark(), self.durable);
+        assert_invariant!(
+            upto <= low && upto <= durable,
+            CompactionBehindCheckpoint,
+            "compacting to {upto:?} with stable checkpoint {low:?} and durable state {durable:?}"
+        );
         if upto >= self.log.first {
             self.log.compact_to(upto);
             self.writes.compact_to(upto);

@@ -1,21 +1,27 @@
-//! Handing what is ordered to the state machine: in slot order, without gaps, each slot once (P4).
+//! Hands committed slots to the state machine: in order, without gaps, and each once (`ApplyInOrder`).
 
 use consensus::{CommittedEntry, Entry, Event, Out};
-use types::{Epoch, Slot};
+use types::{Epoch, Slot, assert_invariant};
 
 use super::Pbft;
 use super::normal_case::MEMBERSHIP_SLOT;
 use crate::request::{membership_entry, null_entry};
 use crate::{Batch, Digest, Request};
 
-/// What a view is to everybody else: epochs begin with 1, views with 0.
+/// The epoch that drivers see for a view. Epochs start at 1, and views at 0.
 pub(crate) fn epoch_of(view: u64) -> Epoch {
     Epoch::of(view.saturating_add(1))
 }
 
 impl Pbft {
-    /// Hands out everything that is ordered and here, up to the next slot at which the state is digested.
+    /// Hands over every slot that is decided and whose batch is stored. Stops at a gap, or after a slot that is due for a snapshot.
     pub(crate) fn execute(&mut self, out: &mut Out<Pbft>) {
+        assert_invariant!(
+            self.writes.is_clean(),
+            ApplyInOrder,
+            "executing before these changes are written: {:?}",
+            self.writes
+        );
         let first = self.executed.next();
         let mut entries = Vec::new();
         let mut requests: Vec<(Slot, Vec<Request>)> = Vec::new();
@@ -27,8 +33,8 @@ impl Pbft {
                 self.snapshots.open_at(self.executed);
             }
             if let Some(batch) = batch {
-                // The view that a batch was first proposed in is part of it; along the log the latest so far counts, so that
-                // epochs never decrease. Both are the same at every replica.
+                // An entry's epoch must be equal at all replicas, so it comes from the view in the batch, not from the view in which the
+                // batch committed here. Taking the maximum keeps epochs from decreasing along the log.
                 self.epoch = self.epoch.max(epoch_of(batch.view));
                 self.wall = self.wall.max(batch.wall);
                 requests.push((self.executed, batch.requests));
@@ -49,7 +55,7 @@ impl Pbft {
         }
     }
 
-    /// What a slot holds, if that is known and here.
+    /// The entry and batch of a slot, if it is decided and its batch is stored.
     fn committed_entry(&self, slot: Slot) -> Option<(Entry, Option<Batch>)> {
         let instance = self.log.get(slot)?;
         match instance.decided()? {
@@ -59,11 +65,12 @@ impl Pbft {
         }
     }
 
-    /// The state machine must stand still while its state is replaced, or until a view of it is open.
+    /// Execution pauses while the state is being replaced, and while a snapshot is being opened.
     fn is_execution_paused(&self) -> bool {
         self.is_installing() || self.snapshots.is_opening()
     }
 
+    /// Notes the state machine's progress, which may make a snapshot or a checkpoint report due.
     pub(crate) fn on_applied(&mut self, upto: Slot, out: &mut Out<Pbft>) {
         self.applied = self.applied.max(upto.min(self.executed));
         self.open_due_snapshot(out);

@@ -1,13 +1,13 @@
-//! The normal case: the primary proposes, and three rounds later everybody knows what a slot holds.
+//! Normal-case operation: the primary proposes a batch for a slot, and two rounds of votes commit it.
 //!
 //! ```text
-//!   primary   ── PRE-PREPARE ──▶ PREPARE ══▶ COMMIT ══▶ decided      a quorum in each round; ══▶ everybody to everybody
+//!   primary ── PRE-PREPARE ──▶ PREPARE ══▶ COMMIT ══▶ decided      ══▶ is all-to-all, and needs a quorum
 //! ```
 //!
 //! # Source
 //! Castro and Liskov, "Practical Byzantine Fault Tolerance" (OSDI 1999), §4.2.
 
-use types::{NodeId, Now, Slot, WallTime};
+use types::{NodeId, Now, Slot, WallTime, assert_invariant};
 
 use super::Pbft;
 use crate::log::Instance;
@@ -15,11 +15,12 @@ use crate::message::Body;
 use crate::record::Vote;
 use crate::{Batch, Named, Signature, Statement};
 
-/// The slot that tells the state machine who takes part: whatever is agreed on there, so that no primary can lie about it.
+/// The first slot gives the state machine the membership. Each replica takes that from its own configuration, so a Byzantine primary
+/// cannot falsify it. The batch that is agreed for this slot must be empty.
 pub(crate) const MEMBERSHIP_SLOT: Slot = Slot(1);
 
 impl Pbft {
-    /// Orders what others ask for, as far as the window allows.
+    /// As primary, proposes batches of pending requests while the window and the quotas allow.
     pub(crate) fn propose(&mut self, now: Now) {
         while self.is_primary()
             && self.is_in_window(self.next)
@@ -27,7 +28,7 @@ impl Pbft {
             && self.has_room()
             && self.may_start_batch()
         {
-            // A later view may have ordered something there, and this replica has not heard of that view yet.
+            // A later view, which this replica has not heard of yet, may have committed the slot already.
             if self.log.get(self.next).is_some_and(|instance| instance.decided().is_some()) {
                 self.next = self.next.next();
                 continue;
@@ -44,34 +45,45 @@ impl Pbft {
         }
     }
 
-    /// Whether few slots are under way, or the next batch is full anyway.
+    /// Whether few slots are in flight, or a full batch is ready. Under load this makes batches larger instead of more numerous.
     fn may_start_batch(&self) -> bool {
         self.next.above(self.executed) <= self.config.inflight_slots_max
             || self.pool.fills(self.config.common.entry_bytes_max)
     }
 
-    /// Whether there is room for another batch that is not executed yet. Every primary has its own share, so that a liar
-    /// fills neither the memory nor what the next one needs (P9).
+    /// Whether the unexecuted batches of this view are within their quota.
+    ///
+    /// The quota is per view, so a Byzantine primary can neither exhaust memory nor use up its successor's share.
     fn has_room(&self) -> bool {
         self.log.bytes_above(self.executed, self.meta.view) < self.config.common.unapplied_bytes_max
     }
 
-    /// The time for the next proposal: not before that of any other that this replica knows, so that time goes on although
-    /// the last primary's clock was ahead. With a liar among the primaries only the state machine can see to that.
+    /// The timestamp for the next proposal: the wall clock, but no earlier than any executed or accepted batch.
+    ///
+    /// Time thus does not go back after a primary whose clock was ahead. A Byzantine primary can still propose an earlier timestamp;
+    /// only the state machine can guard against that.
     fn next_timestamp(&self, now: Now) -> WallTime {
         let accepted = |instance: &Instance| Some(instance.batch(instance.record.accepted?.digest)?.wall);
         let open = self.log.above(self.executed).filter_map(|(_, instance)| accepted(instance)).max();
         now.wall.max(self.wall).max(open.unwrap_or(self.wall))
     }
 
-    /// Whether a proposal's time is not too far ahead. What is ordered already has that time too.
+    /// Whether a proposal's timestamp is not too far ahead of the local clock. One that the log has already reached is always allowed.
     fn is_timely(&self, now: Now, wall: WallTime) -> bool {
         wall <= self.wall || wall.0.saturating_sub(now.wall.0) <= self.config.wall_ahead_max_ms
     }
 
+    /// Broadcasts the PRE-PREPARE for `slot`, and accepts it locally.
     fn propose_in(&mut self, slot: Slot, proposal: Named) {
+        assert_invariant!(
+            self.is_primary(),
+            OnlyPrimaryProposes,
+            "proposing {slot:?} as a backup of view {}",
+            self.meta.view
+        );
+        self.assert_may_vote(slot);
         let vote = Vote { view: self.meta.view, digest: proposal.digest };
-        // Proposing is preparing: the primary's signature counts as its PREPARE.
+        // The signature on the PRE-PREPARE doubles as the primary's PREPARE.
         let statement = Statement::Prepare { view: vote.view, slot, digest: vote.digest };
         let signature = statement.sign(&self.config.common.keys);
         let id = self.config.common.id;
@@ -82,10 +94,14 @@ impl Pbft {
         self.accept(slot, vote, Some(proposal));
     }
 
+    /// Handles PRE-PREPARE: accepts a proposal of the current view that is within the water marks and the quota.
+    ///
+    /// Anything else is dropped. A correct primary retransmits a proposal that merely came too early.
     pub(crate) fn on_pre_prepare(
         &mut self,
         now: Now,
-        (view, slot): (u64, Slot),
+        view: u64,
+        slot: Slot,
         proposal: Named,
         signature: Signature,
     ) {
@@ -105,11 +121,18 @@ impl Pbft {
         }
     }
 
-    /// Takes the one proposal of a view for a slot (P1).
+    /// Accepts a proposal, unless one was already accepted for this slot and view. Ignoring the second one is what defeats an
+    /// equivocating primary (`OneProposalPerView`).
     pub(crate) fn accept(&mut self, slot: Slot, vote: Vote, proposal: Option<Named>) {
+        let (view, active) = (self.meta.view, self.meta.active);
+        assert_invariant!(
+            active && vote.view == view,
+            VotesInCurrentView,
+            "accepting {vote:?} for {slot:?} in view {view}, active: {active}"
+        );
         let Some(instance) = self.log.at(slot) else { return };
         let is_later = instance.record.accepted.is_none_or(|it| it.view < vote.view);
-        // Something else than what is ordered can only be proposed if more lie than may.
+        // A proposal can contradict a commit certificate if the primary is Byzantine. It never gets our vote.
         let is_possible = instance.decided().is_none_or(|it| it == vote.digest);
         if !is_later || !is_possible {
             return;
@@ -119,6 +142,7 @@ impl Pbft {
         self.advance(slot);
     }
 
+    /// Handles a peer's PREPAREs, COMMITs and checkpoint reports. Votes of any view are kept, as they may arrive before its NEW-VIEW.
     pub(crate) fn on_votes(&mut self, from: NodeId, votes: &[(Statement, Signature)]) {
         for (statement, signature) in votes {
             match *statement {
@@ -139,7 +163,7 @@ impl Pbft {
         }
     }
 
-    /// Lets a slot hear something.
+    /// Updates a slot's instance and advances it, unless the slot is compacted or too far ahead.
     pub(crate) fn with_instance(&mut self, slot: Slot, update: impl FnOnce(&mut Instance)) {
         if self.is_within_lookahead(slot)
             && let Some(instance) = self.log.at(slot)
@@ -149,13 +173,13 @@ impl Pbft {
         }
     }
 
-    /// Whether a slot is near enough to what this replica has executed to keep anything of it: whoever lags further behind
-    /// gets a state first.
+    /// Whether a slot is at most two windows ahead of execution. Messages about later slots are dropped, so that a Byzantine peer cannot
+    /// fill memory with them. A replica that lags further catches up first.
     pub(crate) fn is_within_lookahead(&self, slot: Slot) -> bool {
         slot.above(self.executed) <= 2 * self.config.window
     }
 
-    /// Says and concludes what can be said and concluded about a slot now.
+    /// Sends whichever votes are now due for a slot, and decides it if possible. A replica that may not vote still learns decisions.
     pub(crate) fn advance(&mut self, slot: Slot) {
         if self.meta.active && self.may_sign() && self.is_in_window(slot) {
             self.send_prepare(slot);
@@ -164,8 +188,10 @@ impl Pbft {
         self.decide(slot);
     }
 
-    /// PREPARE: this is the proposal that I accepted, and I have the batch.
+    /// Sends PREPARE for the accepted proposal, once. It waits for the batch itself, so that a prepared batch can always be fetched from
+    /// a correct replica.
     fn send_prepare(&mut self, slot: Slot) {
+        self.assert_may_vote(slot);
         let (id, view) = (self.config.common.id, self.meta.view);
         let Some(instance) = self.log.get(slot) else { return };
         let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { return };
@@ -178,27 +204,56 @@ impl Pbft {
         }
     }
 
-    /// COMMIT: a quorum accepted the same, and the proof of it is in my log (P2).
+    /// Sends COMMIT, once, after a quorum has sent matching PREPAREs.
+    ///
+    /// The prepared certificate is written first. A restarted replica could otherwise omit it from a VIEW-CHANGE, and the next view
+    /// could lose a committed batch (`PreparedBeforeCommit`).
     fn send_commit(&mut self, slot: Slot) {
+        self.assert_may_vote(slot);
         let (id, view) = (self.config.common.id, self.meta.view);
-        let threshold = if planted!(self, CommitsUnprepared) { 1 } else { self.config.quorum() };
+        let quorum = self.config.quorum();
+        planted!(quorum = commits_unprepared(&self.config));
         let Some(instance) = self.log.at(slot) else { return };
         let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { return };
         if instance.has_commit_from(id, view) || !instance.has_prepare_from(id, view) {
             return;
         }
-        if instance.record.prepared.as_ref().is_none_or(|it| it.view < view) {
-            let Some(proof) = instance.prepared(slot, vote, threshold) else { return };
+        // After a restart the certificate may be on disk already, while the PREPAREs are gone.
+        if !instance.is_prepared_in(view, quorum) {
+            let Some(proof) = instance.prepared(slot, vote, quorum) else { return };
             instance.record.prepared = Some(proof);
             self.writes.mark_dirty(slot);
         }
+        assert_invariant!(
+            instance.is_prepared_in(view, self.config.quorum()),
+            PreparedBeforeCommit,
+            "COMMIT for {slot:?} in view {view} with {} PREPAREs",
+            instance.record.prepared.as_ref().map_or(0, |it| it.votes.len())
+        );
         let signature = self.broadcast_vote(Statement::Commit { view, slot, digest: vote.digest });
         if let Some(instance) = self.log.at(slot) {
             instance.note_commit(id, vote, signature);
         }
     }
 
-    /// A quorum has committed: this is what the slot holds, whatever happens to the view.
+    /// The precondition of signing a PRE-PREPARE, PREPARE or COMMIT for `slot`.
+    fn assert_may_vote(&self, slot: Slot) {
+        let (view, low) = (self.meta.view, self.low_water_mark());
+        self.assert_may_sign();
+        assert_invariant!(
+            self.meta.active,
+            VotesInCurrentView,
+            "voting on {slot:?} during the change to view {view}"
+        );
+        assert_invariant!(
+            self.is_in_window(slot),
+            WithinWaterMarks,
+            "voting on {slot:?} with low water mark {low:?} and window {}",
+            self.config.window
+        );
+    }
+
+    /// Stores a commit certificate once a quorum has sent matching COMMITs. No view change can alter the slot after that.
     fn decide(&mut self, slot: Slot) {
         let quorum = self.config.quorum();
         let Some(instance) = self.log.at(slot).filter(|instance| instance.decided().is_none()) else {

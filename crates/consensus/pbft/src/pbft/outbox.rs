@@ -1,26 +1,27 @@
-//! What leaves with the next flush, and what it waits for.
+//! Collects outgoing messages until the next flush, and decides which write each must wait for.
 //!
-//! Whatever a replica signs about slots and views rests on everything it has written so far. So there is one gate for
-//! all of it: the latest write (P3). Questions, and answers that promise nothing, wait for nothing.
+//! A signed message about slots or views may depend on anything written so far, so all of them wait for the latest write
+//! (`DurableBeforeSend`). Otherwise a replica could crash, forget a vote that it had sent, and then send a conflicting one.
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use types::NodeId;
+use types::{NodeId, assert_invariant};
 
 use super::Pbft;
 use crate::message::Body;
 use crate::{Message, Signature, Statement};
 
-/// What leaves with the next flush.
+/// The messages for the next flush.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Outbox {
-    /// For everybody, in one message.
+    /// Statements for all peers, which travel in one message.
     votes: Vec<(Statement, Signature)>,
     messages: Vec<(Vec<NodeId>, Body)>,
 }
 
 impl Pbft {
-    /// Signs a statement and tells everybody. The caller has checked that it may.
+    /// Signs a statement and queues it for all peers.
     pub(crate) fn broadcast_vote(&mut self, statement: Statement) -> Signature {
+        self.assert_may_sign();
         let signature = statement.sign(&self.config.common.keys);
         self.outbox.votes.push((statement, signature));
         signature
@@ -34,15 +35,22 @@ impl Pbft {
         self.outbox.messages.push((self.config.others(), body));
     }
 
-    /// Hands everything to the driver.
+    /// Hands all queued messages to the driver, each with the write that it waits for.
     pub(crate) fn send_all(&mut self, out: &mut Out<Pbft>) {
+        assert_invariant!(
+            self.writes.is_clean(),
+            DurableBeforeSend,
+            "sending before these changes are written: {:?}",
+            self.writes
+        );
         let votes = std::mem::take(&mut self.outbox.votes);
         if !votes.is_empty() {
             self.send_others(Body::Votes(votes));
         }
         for (mut to, body) in std::mem::take(&mut self.outbox.messages) {
             let (gated, lane) = send_policy(&body);
-            let after = if gated { self.gate_of(&body) } else { WriteSeq::NONE };
+            let after = if gated { self.writes.gate() } else { WriteSeq::NONE };
+            planted!(after = sends_early(&self.config, &body));
             let to = match to.len() {
                 0 => continue,
                 1 => Dest::Node(to.remove(0)),
@@ -51,20 +59,11 @@ impl Pbft {
             out.actions.push(Action::Send { to, message: Message::new(body), after, lane });
         }
     }
-
-    fn gate_of(&self, body: &Body) -> WriteSeq {
-        let gate = self.writes.gate();
-        match body {
-            Body::PrePrepare { .. } => gated!(self, ProposesEarly, gate),
-            Body::ViewChange(_) => gated!(self, LeavesViewEarly, gate),
-            Body::Votes(_) => gated!(self, VotesEarly, gate),
-            _ => gate,
-        }
-    }
 }
 
-/// Whether a message rests on what is durable, and what it may queue behind. A proof rests on it too: this replica's own
-/// vote may be among those that it collects, and must not get out that way before it may (P3).
+/// Returns whether a message must wait for the latest write, and its lane.
+///
+/// Certificates wait too: one may contain this replica's own vote, which must not leak before its write is durable.
 fn send_policy(body: &Body) -> (bool, Lane) {
     match body {
         Body::Votes(_) | Body::ViewChange(_) | Body::NewView(_) => (true, Lane::Control),

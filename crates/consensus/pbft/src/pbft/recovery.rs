@@ -1,21 +1,22 @@
-//! Restart: what the disk still holds, and what a replica may do that lost something.
+//! Restart: rebuilds a replica from its disk, and decides whether it may still vote.
 //!
 //! ```text
-//!   disk ──▶ whole ──▶ goes on in its view, and says again what it said
-//!        ├─▶ records lost ──▶ silent until a stable checkpoint covers every slot that they can have been of
-//!        └─▶ view lost ──▶ silent for ever: it learns, and serves its clients
+//!   disk ──▶ intact ──▶ continues in its view, and repeats its votes
+//!        ├─▶ slot records lost ──▶ abstains until a stable checkpoint covers every slot that it could have voted on
+//!        └─▶ meta record lost ──▶ abstains for ever
 //! ```
 //!
-//! Why this is enough is argued in `docs/internals/protocols/pbft.md`.
+//! A replica that abstains still executes committed slots and serves its clients. `docs/internals/protocols/pbft.md` explains why these
+//! rules are safe.
 
 use consensus::Recovered;
 use types::{Now, Rng, Slot, SlotState};
 
 use super::Pbft;
 use crate::log::{Instance, Log};
-use crate::{Config, Integrity, Meta, Record};
+use crate::{Config, Integrity, Meta};
 
-/// A disk on which nothing stands yet: the first view has begun by itself.
+/// The meta record of a new disk. View 0 is active from the start, without a NEW-VIEW.
 pub(crate) fn initial_meta(incarnation: u64) -> Meta {
     Meta { active: true, incarnation, ..Meta::default() }
 }
@@ -37,26 +38,27 @@ impl Pbft {
             let Some(instance) = log.at(slot) else { continue };
             match state {
                 SlotState::Ok(record) => {
-                    let accepted = record.accepted.filter(|_| !suffers!(&config, ForgetsAccepted));
-                    *instance = Instance::restored(Record { accepted, ..record });
+                    planted!(record = forgets_accepted(&config));
+                    *instance = Instance::restored(record);
                 }
                 SlotState::Missing => {}
                 SlotState::Damaged => damaged.push(slot),
             }
         }
-        // A replica that lost its view has at least been in those that its records are of.
+        // Even if the meta record is lost, the replica has reached every view in which it accepted a proposal.
         let latest =
             log.above(Slot::ZERO).filter_map(|(_, instance)| Some(instance.record.accepted?.view)).max();
         meta.view = meta.view.max(latest.unwrap_or(0));
         let is_lost = damaged.last().is_some_and(|slot| *slot > low) || disk.tail_damaged;
-        let has_lost = is_lost && !suffers!(&config, DamageIsForgotten);
-        if has_lost && meta.integrity != Integrity::Lost {
-            // It signed nothing above the window that it knew durably.
+        planted!(is_lost = damage_is_forgotten(&config));
+        if is_lost && meta.integrity != Integrity::Lost {
+            // It cannot have voted above the high water mark of its durable stable checkpoint.
             meta.integrity = Integrity::LostUpTo(Slot(low.0.saturating_add(config.window)));
         }
         let mut pbft = Pbft::new(config, seed, meta, log, disk.applied, now);
         if !damaged.is_empty() || disk.tail_damaged || is_fresh {
-            // What was lost is written down before anything else is.
+            // The loss is recorded in the same write that replaces the damaged records, and ahead of them. Otherwise a second restart
+            // would find a clean log and vote again.
             pbft.writes.mark_meta_dirty();
             damaged.into_iter().for_each(|slot| pbft.writes.mark_dirty(slot));
         }
@@ -67,7 +69,7 @@ impl Pbft {
         pbft
     }
 
-    /// Goes on where this replica was.
+    /// Restores the volatile state, and repeats the votes or the VIEW-CHANGE that peers may have missed.
     fn resume(&mut self, now: Now) {
         let view = self.meta.view;
         let is_of_view = |instance: &Instance| instance.record.accepted.is_some_and(|it| it.view == view);
@@ -90,7 +92,7 @@ impl Pbft {
         }
     }
 
-    /// Which requests were executed, as far back as the log tells.
+    /// Tells the pool which requests were executed, as far back as the log has their batches.
     fn restore_executed_requests(&mut self) {
         let mut slot = self.applied;
         while let Some(instance) = self.log.get(slot)
@@ -104,7 +106,10 @@ impl Pbft {
     }
 }
 
-/// The meta record; if it is gone, or of another disk than the group knows, this replica may have signed anything.
+/// Returns the meta record to start from.
+///
+/// The replica is marked as `Lost` if the record is damaged, is missing from a disk that was in use, or belongs to a disk other than the
+/// one in the membership. In each case it may have signed messages that it knows nothing about.
 fn trusted_meta(config: &Config, meta: SlotState<Meta>, is_fresh: bool, seed: u64) -> Meta {
     let is_missing = meta == SlotState::Missing;
     let meta = match meta.ok() {

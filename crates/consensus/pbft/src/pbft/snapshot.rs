@@ -1,31 +1,34 @@
-//! This replica's states at the agreed slots: digested for everybody to compare, and kept for who lags.
+//! Takes snapshots of the state machine at agreed slots, digests them, and serves their chunks to lagging peers.
 //!
 //! ```text
-//!   Committed up to `state_every` ─▶ Applied ─▶ ReadChunk 0: a view ─▶ execution goes on ─▶ all chunks ─▶ Manifest ─▶ digest
+//!   execution pauses ─▶ Applied ─▶ ReadChunk 0 opens the snapshot ─▶ execution resumes ─▶ all chunks ─▶ Manifest ─▶ signed digest
 //! ```
 //!
-//! The state machine stands still from the slot until the view is open, so that all replicas look at the same state. A
-//! driver must cut it into the same chunks everywhere. Views do not survive a restart. So whoever is asked for a state, and
-//! has none to give, digests the one that it has, if nothing moves: then the others stand there too.
+//! A snapshot is a read-only view that the driver keeps open under a `TransferId`. Execution pauses until it is open, so that all
+//! replicas digest the state of the same slot. Drivers must also split equal states into equal chunks. A snapshot is *certified* once
+//! `f + 1` replicas have signed its digest.
+//!
+//! Snapshots do not survive a restart. If a peer needs one and none is certified, each replica that is idle takes one at its current
+//! slot. Idle replicas are at the same slot, so their digests match.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Event, Out, TransferId, WriteSeq};
-use types::{NodeId, Slot};
+use types::{BrokenInvariant, NodeId, Slot, assert_invariant, ensure_invariant};
 
 use super::Pbft;
 use crate::message::Body;
 use crate::{Digest, Manifest, Signature, Signed, Statement};
 
-/// What replicas say about states, and this replica's own.
+/// This replica's open snapshots, and the digests that replicas have signed for theirs.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Snapshots {
-    /// Of each replica its latest few digests.
+    /// Each replica's latest few signed digests, by slot.
     digests: BTreeMap<NodeId, BTreeMap<Slot, (Digest, Signature)>>,
-    /// Views of the state machine that the driver keeps open, by slot.
+    /// The snapshots that the driver keeps open, by slot.
     open: BTreeMap<Slot, Snapshot>,
-    /// The slot after which the state machine stands still until its view is open.
+    /// The slot at which execution is paused until its snapshot is open.
     opening: Option<Slot>,
     last_transfer: u64,
 }
@@ -35,13 +38,13 @@ struct Snapshot {
     transfer: TransferId,
     /// Grows chunk by chunk.
     manifest: Option<Manifest>,
-    /// Of the manifest, once that is complete.
+    /// The manifest's digest, once all chunks are read.
     digest: Option<Digest>,
-    /// Who wants which chunk: one at a time each.
+    /// The chunk that each peer is waiting for: at most one per peer.
     requested: BTreeMap<NodeId, u64>,
 }
 
-/// Digests that are remembered of each replica, and views that are open at most.
+/// The limit on open snapshots, and on the digests kept for each replica.
 const SNAPSHOTS_MAX: usize = 4;
 
 impl Snapshots {
@@ -49,28 +52,40 @@ impl Snapshots {
         Snapshots { digests: BTreeMap::new(), open: BTreeMap::new(), opening: None, last_transfer }
     }
 
-    /// A number that this replica never used for a transfer.
+    /// Allocates a new transfer id.
     pub fn transfer(&mut self) -> TransferId {
         self.last_transfer += 1;
         TransferId(self.last_transfer)
     }
 
-    /// Whether the state machine must stand still now.
+    /// Whether execution is paused for a snapshot.
     pub fn is_opening(&self) -> bool {
         self.opening.is_some()
     }
 
-    /// Stops execution after this slot.
+    /// Checks that execution has not passed the slot of a snapshot that is being opened.
+    pub fn check(&self, executed: Slot) -> Result<(), BrokenInvariant> {
+        if let Some(slot) = self.opening {
+            ensure_invariant!(
+                slot == executed,
+                SnapshotAtFixedSlot,
+                "opening a snapshot of {slot:?} after executing {executed:?}"
+            );
+        }
+        Ok(())
+    }
+
+    /// Pauses execution after `slot` until a snapshot of it is open.
     pub fn open_at(&mut self, slot: Slot) {
         self.opening = Some(slot);
     }
 
-    /// The state machine was replaced.
+    /// Gives up the snapshot that is being opened, because a state transfer has replaced the state.
     pub fn cancel_opening(&mut self) {
         self.opening = None;
     }
 
-    /// The latest state that this replica has a view of, and so many have found the same.
+    /// The latest open snapshot whose digest at least `threshold` replicas have signed.
     fn certified(&self, threshold: usize) -> Option<(Slot, &Snapshot)> {
         let is_certified =
             |slot, snapshot: &Snapshot| Some(self.voters(slot, snapshot.digest?).count() >= threshold);
@@ -79,7 +94,7 @@ impl Snapshots {
         found.map(|(slot, snapshot)| (*slot, snapshot))
     }
 
-    /// Who says that the state at `slot` has this digest.
+    /// The signatures for this digest at `slot`.
     fn voters(&self, slot: Slot, digest: Digest) -> impl Iterator<Item = Signed> + '_ {
         let voter = move |(by, digests): (&NodeId, &BTreeMap<Slot, (Digest, Signature)>)| {
             let (found, signature) = *digests.get(&slot)?;
@@ -88,7 +103,7 @@ impl Snapshots {
         self.digests.iter().filter_map(voter)
     }
 
-    /// The latest digest that this replica has told.
+    /// The latest digest that replica `id` has signed, as a vote to retransmit.
     pub fn latest_of(&self, id: NodeId) -> Option<(Statement, Signature)> {
         let (slot, (digest, signature)) = self.digests.get(&id)?.last_key_value()?;
         Some((Statement::State { slot: *slot, digest: *digest }, *signature))
@@ -103,7 +118,8 @@ impl Snapshots {
 }
 
 impl Pbft {
-    /// Somebody needs a state, and this replica has none to give.
+    /// Takes an unscheduled snapshot for a peer that needs one, if nothing was executed since the last status. A busy group reaches its
+    /// next scheduled snapshot anyway.
     pub(crate) fn snapshot_on_demand(&mut self) {
         let is_idle = self.peers.executed_at_last_status == Some(self.executed) && !self.is_installing();
         if is_idle && self.executed > Slot::ZERO && !self.snapshots.open.contains_key(&self.executed) {
@@ -111,13 +127,19 @@ impl Pbft {
         }
     }
 
-    /// Opens a view if the state machine stands where one is due.
+    /// Asks the driver to open the due snapshot, once the state machine has applied its slot.
     pub(crate) fn open_due_snapshot(&mut self, out: &mut Out<Pbft>) {
         let Some(slot) = self.snapshots.opening.filter(|slot| *slot == self.applied) else { return };
         if !self.snapshots.open.contains_key(&slot) {
             if self.snapshots.open.len() >= SNAPSHOTS_MAX {
                 self.close_oldest(out);
             }
+            let count = self.snapshots.open.len();
+            assert_invariant!(
+                count < SNAPSHOTS_MAX,
+                BoundedSnapshots,
+                "opening {slot:?} while {count} snapshots are open"
+            );
             let transfer = self.snapshots.transfer();
             let snapshot = Snapshot { transfer, manifest: None, digest: None, requested: BTreeMap::new() };
             self.snapshots.open.insert(slot, snapshot);
@@ -125,11 +147,15 @@ impl Pbft {
         }
     }
 
+    /// Handles a chunk that the driver has read: adds it to an incomplete manifest, and sends it to the peers that asked for it. After
+    /// the last chunk, it signs and broadcasts the manifest's digest.
     pub(crate) fn on_chunk_read(
         &mut self,
         transfer: TransferId,
         meta: CheckpointMeta,
-        (index, chunk, last): (u64, Bytes, bool),
+        index: u64,
+        chunk: Bytes,
+        last: bool,
         out: &mut Out<Pbft>,
     ) {
         let Some((slot, snapshot)) = self.snapshots.by_transfer(transfer) else { return };
@@ -146,7 +172,7 @@ impl Pbft {
         let wants = |(peer, requested): (&NodeId, &u64)| (*requested == index).then_some(*peer);
         let requesters: Vec<NodeId> = snapshot.requested.iter().filter_map(wants).collect();
         snapshot.requested.retain(|_, requested| *requested != index);
-        // The view is open: the state machine may go on.
+        // The driver has opened the snapshot, so execution can resume.
         self.snapshots.opening.take_if(|opening| *opening == slot);
         match digest {
             Some(digest) => self.report_snapshot(slot, digest),
@@ -160,7 +186,7 @@ impl Pbft {
         }
     }
 
-    /// The driver has lost a view: the others have theirs, and the state machine goes on.
+    /// Drops a snapshot that the driver can no longer read, and resumes execution. Peers can fetch it from other replicas.
     pub(crate) fn on_chunk_lost(&mut self, transfer: TransferId, out: &mut Out<Pbft>) {
         let Some((slot, _)) = self.snapshots.by_transfer(transfer) else { return };
         self.snapshots.open.remove(&slot);
@@ -175,6 +201,7 @@ impl Pbft {
         }
     }
 
+    /// Records a replica's signed digest. Only its first one for a slot counts, and only its latest few slots are kept.
     pub(crate) fn on_state_vote(&mut self, by: NodeId, slot: Slot, digest: Digest, signature: Signature) {
         let digests = self.snapshots.digests.entry(by).or_default();
         digests.entry(slot).or_insert((digest, signature));
@@ -183,14 +210,15 @@ impl Pbft {
         }
     }
 
-    /// The latest state that a peer can be given.
+    /// The manifest and signatures of the latest certified snapshot.
     pub(crate) fn certified_snapshot(&self) -> Option<(Manifest, Vec<Signed>)> {
         let (slot, snapshot) = self.snapshots.certified(self.config.weak_quorum())?;
         Some((snapshot.manifest.clone()?, self.snapshots.voters(slot, snapshot.digest?).collect()))
     }
 
-    /// Where the oldest state stands that a peer may still be given: the certified one before the latest, so that whoever
-    /// is fetching it can finish. Closes all before that.
+    /// Closes old snapshots, and returns the slot of the oldest that stays open. `None` if no snapshot is certified.
+    ///
+    /// One snapshot before the latest certified one stays open, so that a peer that is fetching it can finish.
     pub(crate) fn close_old_snapshots(&mut self, out: &mut Out<Pbft>) -> Option<Slot> {
         let (latest, _) = self.snapshots.certified(self.config.weak_quorum())?;
         while self.snapshots.open.range(..latest).count() > 1 {
@@ -205,7 +233,8 @@ impl Pbft {
         }
     }
 
-    pub(crate) fn on_fetch_chunk(&mut self, from: NodeId, (slot, index): (Slot, u64), out: &mut Out<Pbft>) {
+    /// Asks the driver for the chunk that a peer wants, unless the peer is already waiting for that chunk.
+    pub(crate) fn on_fetch_chunk(&mut self, from: NodeId, slot: Slot, index: u64, out: &mut Out<Pbft>) {
         let Some(snapshot) = self.snapshots.open.get_mut(&slot).filter(|snapshot| snapshot.digest.is_some())
         else {
             return;

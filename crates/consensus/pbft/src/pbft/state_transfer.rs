@@ -1,46 +1,71 @@
-//! Taking a state from peers, chunk by chunk, none of which is trusted before its digest fits (P6).
+//! State transfer: fetches a snapshot from peers when they have compacted the slots that this replica needs.
 //!
 //! ```text
-//!   State{manifest, f + 1 signatures} ─▶ FetchChunk ─▶ Chunk ─digest fits─▶ StageChunk ─▶ … ─▶ InstallCheckpoint
+//!   State (manifest, f + 1 signatures) ─▶ FetchChunk ─▶ Chunk ─digest matches─▶ StageChunk ─▶ … ─▶ InstallCheckpoint
 //! ```
+//!
+//! At least one signer of the manifest is correct, and each chunk is checked against the manifest before the driver sees it. Chunks can
+//! therefore come from any peer (`CertifiedStateTransfer`).
 
 use bytes::Bytes;
 use consensus::{Event, Out, TransferId, WriteSeq};
-use types::{NodeId, Now, Slot, Time};
+use types::{BrokenInvariant, NodeId, Now, Slot, Time, assert_invariant, ensure_invariant};
 
 use super::Pbft;
 use crate::message::Body;
 use crate::{Digest, Manifest};
 
-/// A state on its way here.
+/// A state transfer in progress. It fetches one chunk at a time.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct StateTransfer {
     manifest: Manifest,
     transfer: TransferId,
-    /// Who is asked now.
+    /// The peer that is currently asked for chunks.
     from: NodeId,
-    /// Chunks that are staged.
+    /// How many chunks the driver has stored, which is also the index of the next one.
     staged: u64,
-    /// The next one is being staged.
+    /// The driver is storing the next chunk.
     staging: bool,
-    /// All chunks are staged: they take the place of the state machine now.
+    /// All chunks are stored, and the driver is replacing the state with them.
     installing: bool,
     requested_at: Time,
     /// When the last chunk was staged.
     progress_at: Time,
 }
 
+impl StateTransfer {
+    /// Checks that an installation has all chunks, and is ahead of `executed`.
+    pub fn check(&self, executed: Slot) -> Result<(), BrokenInvariant> {
+        if self.installing {
+            let (at, staged, chunks) =
+                (self.manifest.meta.at, self.staged, self.manifest.chunks.len() as u64);
+            ensure_invariant!(
+                staged >= chunks,
+                CertifiedStateTransfer,
+                "installing {at:?} with {staged} of {chunks} chunks"
+            );
+            ensure_invariant!(
+                at > executed,
+                CheckpointMovesForward,
+                "installing {at:?} after executing {executed:?}"
+            );
+        }
+        Ok(())
+    }
+}
+
 impl Pbft {
-    /// A peer offers a state: take it if it is ahead of what this replica can execute.
+    /// Handles the offer of a certified snapshot: starts to fetch it if it is ahead of this replica's execution.
     pub(crate) fn on_state(&mut self, now: Now, from: NodeId, manifest: Manifest) {
-        // One that gets nowhere makes room for a later one.
+        // A stalled transfer gives way to a later snapshot, because all peers may have closed the old one.
         let is_stuck = |current: &StateTransfer| {
             !current.installing
                 && manifest.meta.at > current.manifest.meta.at
                 && now.mono >= current.progress_at + self.config.common.election_timeout
         };
         let is_free = self.state_transfer.as_ref().is_none_or(is_stuck);
-        // Whoever offers it says first how far the window has moved.
+        // The snapshot must not be above the high water mark. A peer sends its stable checkpoint before the offer, which moves that
+        // mark.
         let is_useful = manifest.meta.at > self.executed
             && manifest.meta.at.above(self.low_water_mark()) <= self.config.window;
         if !is_free || !is_useful || manifest.chunks.is_empty() {
@@ -68,7 +93,7 @@ impl Pbft {
         self.send(from, body);
     }
 
-    /// Asks somebody else if a chunk does not come.
+    /// Asks the next peer if a chunk is overdue, so that a Byzantine peer cannot stall the transfer.
     pub(crate) fn retry_chunk(&mut self, now: Now) {
         let others = self.config.others();
         let timeout = self.config.common.heartbeat_interval * 2;
@@ -80,7 +105,8 @@ impl Pbft {
         }
     }
 
-    pub(crate) fn on_chunk(&mut self, (slot, index): (Slot, u64), chunk: Bytes, out: &mut Out<Pbft>) {
+    /// Passes a chunk to the driver if it is the next one and its digest matches the manifest.
+    pub(crate) fn on_chunk(&mut self, slot: Slot, index: u64, chunk: Bytes, out: &mut Out<Pbft>) {
         let Some(current) = &mut self.state_transfer else { return };
         let expected = usize::try_from(index).ok().and_then(|index| current.manifest.chunks.get(index));
         let is_next = current.manifest.meta.at == slot
@@ -94,6 +120,7 @@ impl Pbft {
         }
     }
 
+    /// Requests the next chunk, or after the last one asks the driver to install the snapshot.
     pub(crate) fn on_chunk_staged(
         &mut self,
         now: Now,
@@ -115,13 +142,13 @@ impl Pbft {
             return self.request_chunk(now);
         }
         if current.manifest.meta.at <= self.executed {
-            // The log was faster.
+            // Execution has passed the snapshot meanwhile. Installing it would move the state backwards.
             self.state_transfer = None;
             return;
         }
         current.installing = true;
         let meta = current.manifest.meta.clone();
-        // Nothing handed out earlier may come after this.
+        // Committed entries may still be waiting for a write. The same gate keeps them from being applied after the installation.
         self.emit(Event::InstallCheckpoint { transfer, meta }, self.writes.gate(), out);
     }
 
@@ -130,6 +157,7 @@ impl Pbft {
         self.state_transfer.as_ref().is_some_and(|current| current.installing)
     }
 
+    /// Continues from the snapshot's slot. If the installation failed, the transfer is dropped, and a later offer starts a new one.
     pub(crate) fn on_checkpoint_installed(&mut self, transfer: TransferId, installed: bool) {
         let Some(current) =
             self.state_transfer.take_if(|current| current.transfer == transfer && current.installing)
@@ -140,19 +168,21 @@ impl Pbft {
             return;
         }
         let at = current.manifest.meta.at;
+        assert_invariant!(
+            at > self.executed,
+            CheckpointMovesForward,
+            "installed {at:?} after executing {:?}",
+            self.executed
+        );
         self.epoch = current.manifest.meta.epoch;
         (self.executed, self.applied, self.durable) = (at, at, at);
         self.snapshots.cancel_opening();
         self.pool.skip_to(at, self.config.common.id);
-        // The requests that these waited for may have been jumped over.
+        // The requests that these reads waited for may be inside the snapshot, so submit new ones.
         self.reads_queued.extend(std::mem::take(&mut self.reads).into_values().flatten());
         self.next = self.next.max(at.next());
-        // Above the stable checkpoint it still matters what this replica has signed.
-        let upto = at.min(self.low_water_mark());
-        if upto >= self.log.first {
-            self.log.compact_to(upto);
-            self.writes.compact_to(upto);
-        }
+        // Records above the stable checkpoint stay: a VIEW-CHANGE must still report their prepared certificates.
+        self.compact_to(at.min(self.low_water_mark()));
         self.report_executed();
     }
 }

@@ -1,44 +1,45 @@
-//! Whoever lacks something says where it stands, and is told what it lacks: the one remedy for everything that gets lost.
+//! Retransmission: each replica periodically broadcasts its progress, and peers answer with whatever it lacks.
 //!
 //! ```text
-//!   Status ══▶ who is ahead: NewView or ViewChange, Stable, Committed or State, its votes, its proposals
-//!                                                           └─▶ Fetch ─▶ Fetched
+//!   Status ══▶ each peer: NewView or ViewChange; Stable; Committed or State; its own votes and proposals
+//!   a digest without its batch ─▶ Fetch ─▶ Fetched
 //! ```
 //!
-//! Every replica says it often while anything is under way, and seldom while nothing is.
+//! Consensus messages are not acknowledged, so this is how any lost one is made up for. A replica sends its status every heartbeat
+//! interval while it has work pending or lags, and every election timeout otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{NodeId, Now, Slot, Time};
+use types::{NodeId, Now, Slot, Time, assert_invariant};
 
 use super::Pbft;
 use crate::message::{Body, Status};
 use crate::{Certificate, Digest, Named, Statement};
 
-/// What is asked of peers, and done for them.
+/// The status timer, what peers have reported, and the limits on answering them.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Peers {
-    /// When this replica says again where it stands.
+    /// When the next status is due. `None` in a group of one.
     pub status_at: Option<Time>,
-    /// When each was last told what it lacks.
+    /// When each peer's status was last answered.
     answered_at: BTreeMap<NodeId, Time>,
-    /// Bytes of batches that each was given since the last status.
+    /// Bytes of batches sent to each peer in answer to fetches, since this replica's last status.
     sent_bytes: BTreeMap<NodeId, u64>,
     /// Slots whose batch was asked for since the last status.
     fetching: BTreeSet<Slot>,
-    /// Counts statuses, so that another peer is asked each time.
+    /// Counts statuses, so that a repeated fetch goes to another peer.
     round: u64,
-    /// The last slot that a peer says it has executed, if that is ahead.
+    /// A slot beyond ours that a peer claims to have executed. It only makes statuses more frequent, so a false claim is harmless.
     ahead: Option<Slot>,
-    /// The view that each says it takes part in, if it does in one.
+    /// The view of each peer that reports an active one.
     active: BTreeMap<NodeId, u64>,
     /// What this replica had executed at its last status.
     pub executed_at_last_status: Option<Slot>,
 }
 
-/// Slots that one answer tells of.
+/// How many slots one answer to a status covers.
 const RETRANSMIT_SLOTS_MAX: usize = 256;
-/// Slots whose batches are asked for at a time.
+/// How many batches one flush asks for.
 const FETCHES_MAX: usize = 64;
 
 impl Peers {
@@ -47,10 +48,11 @@ impl Peers {
     }
 }
 
-// ---- who lacks something
+// ---- Asking for what is missing
 
 impl Pbft {
-    /// Says where this replica stands, if it is time.
+    /// Broadcasts this replica's status when it is due, and does the other periodic work: expires requests, resends its own overdue
+    /// ones, and retries fetches.
     pub(crate) fn send_status(&mut self, now: Now) {
         if self.peers.status_at.is_some_and(|at| now.mono < at) {
             return;
@@ -83,7 +85,7 @@ impl Pbft {
         self.peers.status_at = (!self.config.others().is_empty()).then(|| now.mono + pause);
     }
 
-    /// Asks for batches that are named in a proposal or a decision, each time another peer.
+    /// Asks for the batches of which only the digest is known, from a NEW-VIEW or a commit certificate. Each retry asks another peer.
     pub(crate) fn fetch_missing(&mut self) {
         let missing =
             self.log.above(self.executed).filter_map(|(slot, instance)| Some((slot, instance.missing()?)));
@@ -99,6 +101,7 @@ impl Pbft {
         }
     }
 
+    /// Stores a fetched batch, if it is the one that the slot lacks. The replica may then be able to send its PREPARE.
     pub(crate) fn on_fetched(&mut self, slot: Slot, named: Named) {
         let Some(instance) = self.log.at(slot).filter(|instance| instance.missing() == Some(named.digest))
         else {
@@ -109,7 +112,7 @@ impl Pbft {
         self.advance(slot);
     }
 
-    /// Somebody proves what is ordered.
+    /// Decides slots from verified commit certificates, without having seen the votes.
     pub(crate) fn on_committed(&mut self, proofs: Vec<Certificate>) {
         for proof in proofs.into_iter().filter(|proof| proof.slot > self.executed) {
             let slot = proof.slot;
@@ -123,16 +126,17 @@ impl Pbft {
     }
 }
 
-// ---- who can help
+// ---- Answering peers
 
 impl Pbft {
-    /// The latest view in which an honest replica takes part, as far as `f + 1` say so.
+    /// The highest view that `f + 1` peers report to be active in or beyond. Byzantine peers alone cannot raise it.
     pub(crate) fn view_of_others(&self) -> Option<u64> {
         let mut views: Vec<u64> = self.peers.active.values().copied().collect();
         views.sort_unstable_by(|a, b| b.cmp(a));
         views.get(self.config.faulty_max()).copied()
     }
 
+    /// Answers a peer's status with what it lacks. Answers are rate-limited for each peer, because a small status can cause large ones.
     pub(crate) fn on_status(&mut self, now: Now, from: NodeId, status: Status) {
         match status.active {
             true => self.peers.active.insert(from, status.view),
@@ -155,6 +159,7 @@ impl Pbft {
         }
     }
 
+    /// Sends the NEW-VIEW to a peer that has not entered this view, or this replica's VIEW-CHANGE if it holds no NEW-VIEW.
     fn retransmit_view(&mut self, to: NodeId, status: Status) {
         let lacks_view = status.view < self.meta.view || (status.view == self.meta.view && !status.active);
         if !lacks_view {
@@ -170,7 +175,7 @@ impl Pbft {
         body.into_iter().for_each(|body| self.send(to, body));
     }
 
-    /// Tells what is ordered; or, if this replica does not know that any more, where a state is to be had.
+    /// Sends the stable checkpoint and commit certificates that a peer lacks. If those slots are compacted, offers a snapshot.
     fn retransmit_commits(&mut self, to: NodeId, status: Status) {
         if let Some(stable) = self.meta.stable.clone().filter(|stable| stable.slot > status.stable) {
             self.send(to, Body::Stable(stable));
@@ -194,16 +199,23 @@ impl Pbft {
         }
     }
 
-    /// Says again what this replica has said about the slots that a peer cannot execute yet.
+    /// Resends this replica's votes for the slots that a peer has not executed, and its latest checkpoint reports. The primary also
+    /// resends its proposals.
     fn retransmit_votes(&mut self, to: NodeId, executed: Slot) {
         let (id, view) = (self.config.common.id, self.meta.view);
+        self.assert_may_sign();
+        assert_invariant!(
+            self.meta.active,
+            VotesInCurrentView,
+            "resending votes during the change to view {view}"
+        );
         let (mut votes, mut proposals) = (Vec::new(), Vec::new());
         let mut bytes = 0;
         for (slot, instance) in self.log.above(executed.max(self.low_water_mark())).take(RETRANSMIT_SLOTS_MAX)
         {
             let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { continue };
             let prepare = Statement::Prepare { view, slot, digest: vote.digest };
-            // What is ordered is proven, and fetched by whoever lacks it.
+            // A decided slot needs no PRE-PREPARE: the peer gets its commit certificate, and fetches the batch.
             let is_open = |it: &&Named| {
                 it.digest == vote.digest && it.batch.view == view && instance.decided().is_none()
             };
@@ -233,6 +245,7 @@ impl Pbft {
         }
     }
 
+    /// Sends a batch to a peer that asks for it, within that peer's quota for this status period.
     pub(crate) fn on_fetch(&mut self, from: NodeId, slot: Slot, digest: Digest) {
         let instance = self.log.get(slot);
         let named = instance

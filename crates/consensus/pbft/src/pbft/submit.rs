@@ -1,9 +1,11 @@
-//! From a client's wish to a request in the log: at the replica that was asked, and at those that watch over it.
+//! Turns local clients' commands and reads into signed requests, and gets requests to the primary.
 //!
 //! ```text
-//!   commands, reads ──flush──▶ Request ──▶ primary ──▶ a batch
-//!                                 └─ not executed for a while ──▶ everybody ──▶ primary ──▶ … or another view
+//!   commands, reads ──▶ Request ──▶ primary ──▶ a batch
+//!                          └─ overdue ──▶ all replicas ──▶ each forwards it to the primary ──▶ executed, or a view change
 //! ```
+//!
+//! This is the client's part of the paper (§4.1), played by the replica that the client talks to.
 
 use consensus::{Event, Out, ReadLevel, Refusal, Token, WriteSeq};
 use types::{Command, Now, Slot, Time};
@@ -12,10 +14,13 @@ use super::Pbft;
 use crate::Request;
 use crate::message::Body;
 
-/// Requests of a replica for read points that wait at a time; reads that come meanwhile share the next one.
+/// How many read requests a replica may have in flight. Reads that arrive meanwhile share the next one.
 const INFLIGHT_READS_MAX: usize = 4;
 
 impl Pbft {
+    /// Submits local commands as one request, or refuses them if this replica's queue is full.
+    ///
+    /// Commands of another replica's session are refused too, because peers would reject the request.
     pub(crate) fn on_propose(&mut self, now: Now, token: Token, commands: Vec<Command>, out: &mut Out<Pbft>) {
         let id = self.config.common.id;
         let is_own = |command: &Command| command.session.owner() == id;
@@ -35,27 +40,28 @@ impl Pbft {
         }
     }
 
-    /// What of these does not wait already. Whoever asks again asks for nothing new, and another request would only take a slot
-    /// from others: where there is much to do, everybody asks again.
+    /// Drops the commands that are already in a pending request. Clients retry most under load, when duplicates would cost most.
     fn without_pending(&self, mut commands: Vec<Command>) -> Vec<Command> {
         let is_pending = |it: &Command| {
             let request = self.pending_commands.get(&(it.session, it.number));
             request.is_some_and(|number| self.pool.is_waiting(self.config.common.id, *number))
         };
-        // What opens a session goes with every request that needs it.
+        // Command 0 opens a session. It stays with any command that is left, but is not submitted alone.
         commands.retain(|it| it.number == 0 || !is_pending(it));
         if commands.iter().all(|it| it.number == 0) { Vec::new() } else { commands }
     }
 
-    /// A read's point is where a request of ours, made after the read was asked for, ends up in the log (P7).
+    /// Answers a local read at once, and queues a linearizable one.
+    ///
+    /// A linearizable read is served at the slot of an empty request that is created after the read began. That slot is above everything
+    /// that any replica had executed by then (`ReadsAreOrdered`).
     pub(crate) fn on_read(&mut self, token: Token, level: ReadLevel, out: &mut Out<Pbft>) {
+        planted!(return if reads_unordered(self, token, level, out));
         match level {
             ReadLevel::Local => {
                 self.emit(Event::ReadReady { token, at: self.applied }, WriteSeq::NONE, out);
             }
-            ReadLevel::ReadIndex if planted!(self, ReadsUnordered) => {
-                self.emit(Event::ReadReady { token, at: self.executed }, WriteSeq::NONE, out);
-            }
+
             ReadLevel::ReadIndex if self.config.is_replica(self.config.common.id) => {
                 self.reads_queued.push(token)
             }
@@ -63,7 +69,7 @@ impl Pbft {
         }
     }
 
-    /// One request serves all reads that wait for one.
+    /// Submits one empty request for all queued reads.
     pub(crate) fn submit_read_request(&mut self, now: Now, out: &mut Out<Pbft>) {
         if self.reads_queued.is_empty() || self.reads.len() >= INFLIGHT_READS_MAX {
             return;
@@ -76,7 +82,7 @@ impl Pbft {
         }
     }
 
-    /// Wants something ordered. Returns whether there is room for it.
+    /// Signs a request, adds it to the pool and forwards it. Returns false if this replica's queue has no room.
     fn submit(&mut self, now: Now, commands: Vec<Command>) -> bool {
         let number = self.pool.next_number();
         let request = Request::signed(&self.config, number, self.executed, commands);
@@ -87,7 +93,7 @@ impl Pbft {
         true
     }
 
-    /// Sends requests to whoever orders them; while that is nobody, to everybody.
+    /// Sends requests to the primary, or to all replicas during a view change.
     fn forward(&mut self, requests: Vec<Request>) {
         let primary = self.config.primary(self.meta.view).filter(|_| self.meta.active);
         match primary {
@@ -98,19 +104,23 @@ impl Pbft {
         }
     }
 
-    /// A view has begun: its primary may not know what we want.
+    /// Sends this replica's pending requests to a new primary, which may never have seen them.
     pub(crate) fn resubmit(&mut self) {
         let own = self.pool.waiting_of(self.config.common.id);
         self.forward(own);
     }
 
+    /// Adds a peer's requests to the pool, which silently drops duplicates and whatever exceeds the origin's quota.
     pub(crate) fn on_requests(&mut self, now: Now, requests: Vec<Request>) {
         for request in requests {
             self.pool.admit(now.mono, self.executed, request);
         }
     }
 
-    /// Whoever waits for long tells everybody; and everybody tells the primary, which then has no excuse.
+    /// Relays the requests that have waited for half the view timeout.
+    ///
+    /// This replica's own go to all replicas, so that they start timers too. Those of others go to the primary: a Byzantine origin could
+    /// otherwise send a request to the backups alone, and make them depose a correct primary.
     pub(crate) fn relay_overdue_requests(&mut self, now: Now) {
         let id = self.config.common.id;
         let timeout = self.view_timeout() / 2;
@@ -122,13 +132,13 @@ impl Pbft {
         self.forward(theirs);
     }
 
-    /// When a request has to be passed on.
+    /// When the next request becomes overdue.
     pub(crate) fn relay_deadline(&self) -> Option<Time> {
         let timeout = self.view_timeout() / 2;
         self.pool.heads().filter(|(_, relayed)| !relayed).map(|(since, _)| since + timeout).min()
     }
 
-    /// A request was executed: it answers the reads that waited for it.
+    /// Removes an executed request from the pool, and answers the local reads that waited for it.
     pub(crate) fn on_request_executed(&mut self, slot: Slot, request: &Request, out: &mut Out<Pbft>) {
         self.pool.note_executed(slot, request);
         if request.origin == self.config.common.id {

@@ -1,8 +1,8 @@
-//! Leaving a primary that does not do its work, and beginning anew under the next.
+//! View changes: detecting a faulty primary, and starting the next view with every batch that may have committed.
 //!
 //! ```text
-//!   something waits too long ─▶ ViewChange ══▶ a quorum left ─▶ the next primary: NewView ══▶ everybody checks, and begins
-//!        f + 1 others left ───────┘                 └─ it says nothing for twice as long ─▶ the view after that
+//!   the timer expires ──────────▶ VIEW-CHANGE ══▶ a quorum ─▶ the next primary's NEW-VIEW ─▶ backups verify it and enter
+//!   f + 1 ask for later views ──────┘                └─ no NEW-VIEW within the doubled timeout ─▶ the view after that
 //! ```
 //!
 //! # Source
@@ -11,35 +11,37 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use types::{NodeId, Now, Slot, Time};
+use types::{NodeId, Now, Slot, Time, assert_invariant};
 
 use super::Pbft;
 use crate::log::Instance;
 use crate::message::Body;
 use crate::record::Vote;
-use crate::{Certificate, NewView, ViewChange};
+use crate::{Certificate, Digest, NewView, ViewChange};
 
-/// Who wants which view, and how long it is waited for.
+/// The received view-change messages, and the view-change timer.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Views {
-    /// The latest of each replica.
+    /// Each replica's VIEW-CHANGE with the highest view.
     changes: BTreeMap<NodeId, ViewChange>,
-    /// Why the present view began, for those who missed it; lost by a restart.
+    /// The current view's NEW-VIEW, kept for peers that missed it. It is not stored on disk.
     pub new_view: Option<NewView>,
-    /// Views that were left since one was fair.
+    /// View changes since the last view that served every queue. Each doubles the timeout.
     attempts: u32,
-    /// Since when something waits without anything being executed.
-    waiting_since: Option<Time>,
-    /// Since when a quorum wants the view that has not begun.
+    /// Since when work has been pending without any slot being executed.
+    pub waiting_since: Option<Time>,
+    /// During a view change: since when a quorum has asked for this view or a later one.
     quorum_since: Option<Time>,
 }
 
-/// The view timeout doubles so many times at most.
+/// How often the view timeout doubles at most.
 const DOUBLINGS_MAX: u32 = 3;
 
 impl Views {
-    /// Something was executed. While the view `owes` anybody a turn, the next one is given as much time: a group that is slower
-    /// than its time-out would change views for ever.
+    /// Resets the progress timer after a slot was executed.
+    ///
+    /// The backoff is reset only once the view has served every queue. If any progress reset it, a group that needs longer than the base
+    /// timeout to serve all queues would change views for ever.
     pub fn progressed(&mut self, has_unserved_queue: bool) {
         if !has_unserved_queue {
             self.attempts = 0;
@@ -55,22 +57,22 @@ impl Views {
         self.changes.get(&node)
     }
 
-    /// Whether this or a later one of the same replica is known.
+    /// Whether its signer's VIEW-CHANGE for this view or a later one is already known.
     fn knows(&self, change: &ViewChange) -> bool {
         self.change_of(change.by).is_some_and(|known| known.view >= change.view)
     }
 }
 
 impl Pbft {
-    /// How long a primary may take; longer after every failure, so that one view lasts long enough in the end.
+    /// How long to wait for the primary. It doubles with each failed view, so that a slow but correct primary gets enough time.
     pub(crate) fn view_timeout(&self) -> Duration {
         self.config.common.election_timeout * 2u32.pow(self.views.attempts.min(DOUBLINGS_MAX))
     }
 
-    /// Notes whether anything waits for the primary.
+    /// Runs the progress timer while requests or accepted proposals wait for execution, and stops it otherwise.
     pub(crate) fn update_view_timer(&mut self, now: Now) {
         self.pool.restart_timers(now.mono);
-        // What only an earlier view has proposed is nobody's duty any more: if somebody wants it, that is in the pool.
+        // Proposals of earlier views do not count against this primary. Their requests, if still pending, are timed in the pool.
         let is_of_view =
             |instance: &Instance| instance.record.accepted.is_some_and(|it| it.view == self.meta.view);
         let is_open = self.log.above(self.executed).any(|(_, instance)| is_of_view(instance));
@@ -81,28 +83,38 @@ impl Pbft {
         }
     }
 
-    /// When this replica gives up its primary, unless something happens.
+    /// When this replica starts a view change, unless there is progress first.
+    ///
+    /// During a view change the timer starts only once a quorum has joined, so an isolated replica does not race through views.
     pub(crate) fn view_timer_deadline(&self) -> Option<Time> {
         if !self.may_sign() {
             return None;
         }
         let since = match self.meta.active {
             false => self.views.quorum_since,
-            true if planted!(self, IgnoresUnfairness) => self.views.waiting_since,
-            // Not only that something is executed: also that nobody is left out.
+            // Overall progress is not enough: a primary could execute some requests and censor the others.
             true => self.pool.heads().map(|(since, _)| since).chain(self.views.waiting_since).min(),
         };
+        planted!(since = ignores_unfairness(self));
         since.map(|since| since + self.view_timeout())
     }
 
+    /// Moves to the next view if the timer has expired.
     pub(crate) fn check_view_timer(&mut self, now: Now) {
         if self.view_timer_deadline().is_some_and(|at| now.mono >= at) {
-            self.start_view_change(now, self.meta.view + 1);
+            self.start_view_change(now, self.meta.view.saturating_add(1));
         }
     }
 
-    /// Takes part in nothing before `view` any more, and says so with all that it knows.
-    fn start_view_change(&mut self, now: Now, view: u64) {
+    /// Stops voting in views before `view`, and sends VIEW-CHANGE. A replica that lost records stays where it is, because its
+    /// VIEW-CHANGE could omit a prepared certificate.
+    pub(crate) fn start_view_change(&mut self, now: Now, view: u64) {
+        assert_invariant!(
+            view >= self.meta.view,
+            ViewNeverFalls,
+            "changing from view {} to view {view}",
+            self.meta.view
+        );
         if !self.may_sign() {
             return;
         }
@@ -115,9 +127,17 @@ impl Pbft {
         self.send_view_change(now);
     }
 
-    /// Tells everybody what this replica knew when it left: since then it has signed nothing that would add to it.
+    /// Broadcasts VIEW-CHANGE with the stable checkpoint and all prepared certificates above it.
+    ///
+    /// It is safe to repeat after a restart, because the replica has prepared nothing since it left its last view.
     pub(crate) fn send_view_change(&mut self, now: Now) {
         let view = self.meta.view;
+        self.assert_may_sign();
+        assert_invariant!(
+            !self.meta.active,
+            VotesInCurrentView,
+            "sending VIEW-CHANGE while active in view {view}"
+        );
         let prepared: Vec<Certificate> = self
             .log
             .above(self.low_water_mark())
@@ -128,6 +148,7 @@ impl Pbft {
         self.on_view_change(now, change);
     }
 
+    /// Handles VIEW-CHANGE, including this replica's own. Starts the timer for the NEW-VIEW once a quorum has left earlier views.
     pub(crate) fn on_view_change(&mut self, now: Now, change: ViewChange) {
         if self.views.knows(&change) {
             return;
@@ -141,7 +162,7 @@ impl Pbft {
         }
     }
 
-    /// Whether a message is of a view change, and no news.
+    /// Whether `body` is a VIEW-CHANGE that is already known, or a NEW-VIEW for a view that this replica has entered or passed.
     pub(crate) fn is_obsolete(&self, body: &Body) -> bool {
         match body {
             Body::ViewChange(change) => self.views.knows(change),
@@ -152,7 +173,8 @@ impl Pbft {
         }
     }
 
-    /// Follows `f + 1` others: an honest one is among them, so it is no liar's whim.
+    /// Joins a view change once `f + 1` replicas ask for later views. One of them is correct, so Byzantine replicas alone cannot force a
+    /// view change.
     fn join_view_change(&mut self, now: Now) {
         let mut views: Vec<u64> = self.views.changes.values().map(|change| change.view).collect();
         views.sort_unstable_by(|a, b| b.cmp(a));
@@ -163,7 +185,7 @@ impl Pbft {
         }
     }
 
-    /// The next primary begins its view once a quorum has left the ones before.
+    /// As primary of the requested view, broadcasts NEW-VIEW once a quorum has sent VIEW-CHANGE for exactly that view.
     pub(crate) fn send_new_view(&mut self, now: Now) {
         let view = self.meta.view;
         let is_next_primary = self.config.primary(view) == Some(self.config.common.id);
@@ -179,15 +201,25 @@ impl Pbft {
         }
     }
 
-    /// Takes one that this replica has not [outgrown](Pbft::has_outgrown).
+    /// Handles a verified NEW-VIEW that is not [obsolete](Pbft::is_obsolete).
     pub(crate) fn on_new_view(&mut self, now: Now, new_view: NewView) {
-        if planted!(self, RefusesLaterCheckpoint) && new_view.low_water_mark() > self.low_water_mark() {
-            return self.start_view_change(now, new_view.view + 1);
-        }
+        planted!(return if refuses_later_checkpoint(self, now, &new_view));
         self.enter_view(now, new_view);
     }
 
+    /// Starts normal operation in the new view.
+    ///
+    /// Its stable checkpoint is adopted even if this replica has not executed that far. Refusing the view instead could leave the group
+    /// without a quorum; the replica catches up through retransmission or a state transfer.
     fn enter_view(&mut self, now: Now, new_view: NewView) {
+        let (view, active) = (self.meta.view, self.meta.active);
+        // Entering an active view again would let its primary reuse slots.
+        assert_invariant!(
+            new_view.view > view || (new_view.view == view && !active),
+            ViewNeverFalls,
+            "entering view {} from view {view}, active: {active}",
+            new_view.view
+        );
         self.meta.view = new_view.view;
         self.meta.active = true;
         self.writes.mark_meta_dirty();
@@ -203,14 +235,13 @@ impl Pbft {
         self.resubmit();
     }
 
-    /// Accepts what the view began with. Repeated, because who lags can take the later slots only later.
+    /// Accepts the proposals that the view inherited. This is repeated with each status, because a lagging replica can accept the later
+    /// slots only as it catches up.
     pub(crate) fn accept_inherited(&mut self) {
         let Some(new_view) = &self.views.new_view else { return };
         let view = new_view.view;
-        let inherited = match planted!(self, DropsPrepared) {
-            true => new_view.inherited().into_iter().map(|(slot, _)| (slot, crate::Digest::NULL)).collect(),
-            false => new_view.inherited(),
-        };
+        let inherited = new_view.inherited();
+        planted!(inherited = drops_prepared(&self.config));
         for (slot, digest) in inherited {
             if slot > self.low_water_mark() && self.is_within_lookahead(slot) {
                 self.accept(slot, Vote { view, digest }, None);
@@ -219,8 +250,8 @@ impl Pbft {
         }
     }
 
-    /// What is in an inherited batch need not be proposed again.
-    fn note_inherited(&mut self, slot: Slot, digest: crate::Digest) {
+    /// Keeps the requests of an inherited batch from being proposed a second time.
+    fn note_inherited(&mut self, slot: Slot, digest: Digest) {
         let batch = self.log.get(slot).and_then(|instance| instance.batch(digest));
         batch.into_iter().flat_map(|batch| &batch.requests).for_each(|it| self.pool.note_proposed(it));
     }

@@ -1,4 +1,6 @@
-//! The FIFO of durable writes (contract C2, C6): a flush writes the records that have changed, and the meta record.
+//! Tracks which records have changed, turns them into one write per flush, and tracks which writes are durable.
+//!
+//! The driver completes writes in order, so waiting for one write also waits for all earlier ones.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -19,11 +21,11 @@ pub(crate) struct Writes {
     dirty: BTreeSet<Slot>,
     meta_dirty: bool,
     compact: Option<Slot>,
-    /// Cut off a tail that cannot be read.
+    /// Whether the next write truncates a damaged tail.
     cut_tail: bool,
-    /// The last slot that the disk has a record of.
+    /// The last slot on disk once all issued writes complete.
     last: Slot,
-    /// The same for each write under way.
+    /// For each write in flight, the last slot on disk after it.
     ends: VecDeque<(WriteSeq, Slot)>,
     durable_slot: Slot,
 }
@@ -46,16 +48,22 @@ impl Writes {
         self.compact = Some(slot);
     }
 
-    /// What follows the last record cannot be read, and is not needed.
+    /// Makes the next write truncate the unreadable bytes after the last record.
     pub fn cut_tail(&mut self) {
         self.cut_tail = true;
     }
 
-    /// What everything that is said now waits for.
+    /// Whether every change is part of an issued write, so that [`gate`](Writes::gate) covers it.
+    pub fn is_clean(&self) -> bool {
+        self.dirty.is_empty() && !self.meta_dirty
+    }
+
+    /// The write that an output must wait for: the latest one, or none if all are durable.
     pub fn gate(&self) -> WriteSeq {
         if self.issued <= self.durable { WriteSeq::NONE } else { self.issued }
     }
 
+    /// Notes that all writes up to `upto` are durable.
     pub fn durable(&mut self, upto: WriteSeq) {
         self.durable = self.durable.max(upto.min(self.issued));
         while let Some((seq, end)) = self.ends.front().copied()
@@ -71,7 +79,7 @@ impl Writes {
         self.durable_slot
     }
 
-    /// The next write, if anything has changed.
+    /// Builds the next write from everything that is dirty. `None` if nothing is.
     pub fn take(
         &mut self,
         meta: &Meta,
@@ -91,7 +99,7 @@ impl Writes {
         }
         for slot in std::mem::take(&mut self.dirty) {
             let Some(instance) = log.get(slot) else { continue };
-            // A log has no gaps: slots that nothing is known of yet get an empty record.
+            // The log on disk allows no gaps, but slots can arrive out of order. Fill the gap with empty records.
             while self.last.next() < slot {
                 self.last = self.last.next();
                 ops.push(StoreOp::Put(self.last, Record::default()));
