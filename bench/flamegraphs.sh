@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Where three members spend their processor time, kernel included: writes bench/results/flame-*.svg.
+# Where three members spend their processor time, kernel included: writes target/flame-*.svg.
 #
 #   bench/flamegraphs.sh target/dist/althing
 #
@@ -38,7 +38,7 @@ fold() {
 }
 
 profile() {
-    local file=bench/results/flame-$1.svg title=$2
+    local file=target/flame-$1.svg title=$2
     shift 2
     perf record --quiet --freq 499 --call-graph dwarf,32768 --pid "$(pgrep -d, -P $dev)" --output "$work/samples" -- \
         "${load[@]}" "$@" "${pairs[@]}" --duration 5 >/dev/null

@@ -29,8 +29,8 @@ use pb::maintenance_client::MaintenanceClient;
 
 use crate::client::{Client, Load, Report, number};
 use crate::etcd::System;
+use crate::machine;
 use crate::turns::{Extent, by_turns, median};
-use crate::{machine, results_dir};
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -49,9 +49,6 @@ pub struct Flags {
     /// Measure Althing alone: there are no ratios then
     #[arg(long)]
     alone: bool,
-    /// Write the report to bench/results/NAME.md, too
-    #[arg(long, value_name = "NAME")]
-    save: Option<String>,
     #[command(flatten)]
     althing: AlthingArgs,
 }
@@ -155,12 +152,6 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         report.push_str(&rows(&found));
     }
     println!("\n{report}");
-    if let Some(name) = &flags.save {
-        let path = results_dir()?.join(format!("{name}.md"));
-        std::fs::write(&path, format!("# {name}\n\n{report}"))
-            .with_context(|| format!("cannot write {}", path.display()))?;
-        println!("saved as {}", path.display());
-    }
     ensure!(failures.is_empty(), "not everything could be measured:\n{}", failures.join("\n"));
     Ok(())
 }

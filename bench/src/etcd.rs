@@ -5,21 +5,17 @@ mod report;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use anyhow::Context;
 use cluster::tools::{self, Althing, AlthingArgs};
 use cluster::{Cluster, free_ports, http};
 
 use crate::client::{Client, Load};
+use crate::machine;
 use crate::turns::{Extent, by_turns, median};
-use crate::{machine, results_dir};
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
     #[command(flatten)]
     extent: Extent,
-    /// Write the report to bench/results/NAME.md, too
-    #[arg(long, value_name = "NAME")]
-    save: Option<String>,
     /// Send the load with `althing bench`, which is far lighter than the stock client, the etcd-client crate
     #[arg(long)]
     own_client: bool,
@@ -73,9 +69,6 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         &Figures::median(&rounds[1]),
     );
     println!("\n{report}");
-    if let Some(name) = &flags.save {
-        println!("saved as {}", save(name, &report)?.display());
-    }
     Ok(())
 }
 
@@ -121,13 +114,6 @@ pub fn leader(cluster: &Cluster) -> anyhow::Result<usize> {
         }
     }
     anyhow::bail!("nobody leads")
-}
-
-fn save(name: &str, report: &str) -> anyhow::Result<PathBuf> {
-    let path = results_dir()?.join(format!("{name}.md"));
-    std::fs::write(&path, format!("# {name}\n\n{report}"))
-        .with_context(|| format!("cannot write {}", path.display()))?;
-    Ok(path)
 }
 
 impl Figures {

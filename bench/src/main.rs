@@ -70,7 +70,7 @@ enum Bench {
     Zookeeper(zookeeper::Flags),
 }
 
-/// Where reports and plots are kept.
+/// Where the figures of the manual's table are kept.
 fn results_dir() -> anyhow::Result<PathBuf> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("results");
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;

@@ -9,7 +9,6 @@
 //! ```
 
 mod plots;
-mod readme;
 mod report;
 
 use std::fmt;
@@ -20,8 +19,8 @@ use cluster::{Cluster, free_ports};
 use consensus_dispatch::ProtocolName;
 
 use crate::client::{Client, Load};
+use crate::machine;
 use crate::turns::{Extent, by_turns};
-use crate::{machine, results_dir};
 
 #[derive(Debug, clap::Args)]
 pub struct Flags {
@@ -39,9 +38,6 @@ pub struct Flags {
     /// Draw the figures into this folder, as SVG
     #[arg(long, value_name = "DIR")]
     svg: Option<PathBuf>,
-    /// Write the figures and the plots into bench/results
-    #[arg(long)]
-    write: bool,
     #[command(flatten)]
     althing: BinaryArgs,
 }
@@ -98,10 +94,6 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     }
     if let Some(dir) = &flags.svg {
         plots::write(&compared, dir)?;
-    }
-    if flags.write {
-        plots::write(&compared, &results_dir()?)?;
-        readme::write(&report)?;
     }
     Ok(())
 }

@@ -45,11 +45,6 @@ const PLOTS: [Plot; 3] = [
     },
 ];
 
-/// Names of the files and titles of the plots.
-pub fn names() -> impl Iterator<Item = (&'static str, &'static str)> {
-    PLOTS.iter().map(|plot| (plot.file, plot.title))
-}
-
 /// Writes each plot into a file of its own.
 ///
 /// # Errors
