@@ -1,49 +1,55 @@
-//! Multi-Paxos: one ballot for all slots, values accepted out of order and executed in order, with no I/O.
+//! Multi-Paxos without I/O: one ballot covers all slots, and values are accepted out of order but executed in order.
 //!
 //! ```text
 //!   phase 1, once for all slots that are not known to be chosen
-//!     proposer ── Prepare{ballot, first} ──▶ acceptors ── Promise{chosen, accepted} ──▶ the value of the highest ballot
-//!   phase 2, for every slot                                                             for each slot, no-ops in the gaps
-//!     leader   ── Append: accept! ─────────▶ acceptors ── Appended, Accepted ─────────▶ a quorum for a slot: chosen
+//!     proposer ── Prepare{ballot, first} ──▶ acceptors ── Promise{chosen, accepted} ──▶ for each slot, the value with the
+//!   phase 2, for every slot                                                             highest ballot, or a no-op
+//!     leader   ── Append (accept!) ────────▶ acceptors ── Appended, Accepted ─────────▶ a quorum accepted a slot: chosen
 //!
-//!   slots   1 ───────────── chosen ──────── 7 │ 8   9   .   11  12  .   14
-//!           the log: one value for ever       │ accepted in some ballot, with gaps: the window
+//!   slots   1   2   3   4   5 │ 6   7                 │ .   9   10  .   12
+//!           log: chosen       │ log: current ballot   │ window: beyond a gap, or in an older ballot
 //! ```
 //!
-//! Multi-Paxos adds to [`leader_log::Replica`] how a leader is found, and an acceptor that takes slots in any order. Its ballots
-//! are the epochs that are meant there. It keeps the promises that are listed there like this:
+//! [`leader_log::Replica`] does everything that needs only an established leader: replication, reads, membership changes and
+//! checkpoints. This crate adds leader election, and an acceptor that takes slots in any order. The shared layer calls a ballot an
+//! *epoch*, and a chosen slot *committed*.
 //!
-//! - R1  A ballot bears the name of its proposer, and a promise is durable before it is sent: at most one leader a ballot.
-//! - R2  Nothing above what is chosen is ever cut off: a value that was accepted stays until a later ballot replaces it.
-//! - R3  Promise and values are durable before the answer that rests on them.
-//! - R4  The leader proposes all that it inherited again, in its own ballot; so each slot is chosen by a quorum for itself.
-//! - R8  A log says of each slot in which ballot this replica accepted it, and ballots only grow.
-//! - R10 A proposer first asks a quorum whether it misses a leader too, and whoever hears one promises nothing.
-//! - R11 A configuration is proposed only when all below it is chosen, and accepted only behind all below it.
+//! # Invariants
+//! Multi-Paxos maintains the shared layer's invariants as follows:
 //!
-//! And these of its own:
+//! - `ElectionSafety`: a ballot contains its proposer's id and is durable before it is used, so it has at most one leader.
+//! - `DurableBeforeReply`: promises and accepted values are durable before any message reports them.
+//! - `CommitByQuorum`: a new leader proposes every inherited value again in its own ballot, so each slot is chosen by its own quorum.
+//! - `LogEpochsOrdered`: the log records the ballot in which this replica accepted each slot, and its ballot only rises.
+//! - `LeaderStickiness`: a proposer first runs a pre-vote, and an acceptor that hears a leader promises nothing.
+//! - `OneChangeAtATime`: a configuration is proposed only when all earlier slots are chosen, and is never accepted beyond a gap.
 //!
-//! - X1  The value that a leader proposes for a slot is the one of the highest ballot that a quorum has accepted anything in.
-//! - X2  Whoever promises tells what is chosen as well as what is accepted; if it cannot any more, it does not promise.
-//! - X3  A log holds what is chosen, then what was accepted in this replica's own ballot without gaps; all else that it
-//!   accepted is in the window.
+//! It adds these:
 //!
-//! | file | story |
+//! - `HighestBallotWins`: for each slot, a new leader proposes the value with the highest ballot that a quorum has reported.
+//! - `NoGapsAfterPhase1`: a new leader proposes a value or a no-op for every slot up to the last one reported.
+//! - `PromiseIsComplete`: a promise reports chosen as well as accepted values. An acceptor that cannot report them does not promise.
+//! - `AcceptedValueIsKept`: an accepted value is never truncated. Only a later ballot or a checkpoint replaces it.
+//! - `LogInCurrentBallot`: the log holds the chosen values, then those accepted without gaps in the current ballot. All other accepted
+//!   values are in the window.
+//!
+//! # Files
+//! | file | subject |
 //! |---|---|
-//! | `multipaxos` | what Multi-Paxos adds to a replica |
-//! | `pre_vote` | whether a quorum has lost the leader, before any ballot rises |
-//! | `prepare` | phase 1 |
-//! | `accept` | phase 2 at the acceptor: the window |
-//! | `choose` | phase 2 at the leader: slots that are chosen beyond a gap |
-//! | `recovery` | the window after a restart |
-//! | `message`, `record` | what is said, and what is durable |
+//! | `multipaxos` | the replica's state, and the routing of messages to handlers |
+//! | `pre_vote` | checking that a quorum has lost the leader, before any ballot rises |
+//! | `prepare` | phase 1 at the proposer |
+//! | `promise` | phase 1 at the acceptor |
+//! | `accept` | phase 2 at the acceptor, and the window |
+//! | `choose` | phase 2 at the leader: counting slots that were accepted beyond a gap |
+//! | `recovery` | rebuilding the log and the window after a restart |
+//! | `message`, `record` | peer messages, and durable state |
 //!
-//! Not here: all that follows from having a leader (`replica`), sockets, disks and clocks (the drivers), sessions and
-//! retries (`consensus::Submitter`), what commands mean (`kv`).
+//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), the meaning of commands (`kv`).
 //!
 //! # Source
 //! Lamport, "The Part-Time Parliament" (1998) and "Paxos Made Simple" (2001); Chandra, Griesemer and Redstone, "Paxos Made
-//! Live" (2007); Ng, Haridi and Carbone, "Omni-Paxos" (EuroSys'23) for leaders that are connected to a quorum.
+//! Live" (2007); Ng, Haridi and Carbone, "Omni-Paxos" (EuroSys'23) for electing leaders that are connected to a quorum.
 
 mod message;
 mod multipaxos;

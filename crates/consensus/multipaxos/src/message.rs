@@ -1,106 +1,108 @@
-//! How a leader is found, and what an acceptor says of slots beyond a gap.
+//! The messages of the pre-vote and of phase 1, and the acknowledgement of slots accepted beyond a gap.
 //!
 //! ```text
-//!   candidate  ── Canvass ──▶ voter       ── Support ──▶
-//!              ── Prepare ──▶ acceptor    ── Promise ──▶       as often as it takes to tell everything
-//!   acceptor   ── Accepted ──▶ leader
+//!   proposer ── Canvass ──▶ acceptor ── Support ──▶ proposer     pre-vote
+//!   proposer ── Prepare ──▶ acceptor ── Promise ──▶ proposer     repeated until the acceptor has reported every slot
+//!   acceptor ── Accepted ──▶ leader
 //! ```
 //!
-//! Phase 2 is [`Common::Append`] and [`Common::Appended`]. Whoever hears of too low a ballot answers with the one that it has
-//! promised, in a [`Common::HeartbeatAck`]. Any message may be lost, doubled, reordered, old or senseless.
+//! Phase 2 otherwise uses [`Common::Append`] and [`Common::Appended`]. An acceptor that receives a ballot which is too low replies with
+//! its own, in a [`Common::HeartbeatAck`]. Any message may be lost, duplicated, reordered, stale or malformed.
+//!
+//! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its promises,
+//! so it must not count in a quorum.
 
 use consensus::EntryKind;
 use leader_log::{Common, NUMBER_MAX, Record, Stamp, wire_variants};
 use types::{Epoch, Slot};
 
-/// A message from one replica to another. `ballot` is the sender's, except in a pre-vote, where it is the one that the
-/// sender would prepare.
+/// A message from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// "I miss a leader. Do you?" Nobody's ballot changes.
+    /// Pre-vote request: asks whether the receiver has lost the leader too. It changes no ballot.
     Canvass {
-        /// The ballot that would follow.
+        /// The ballot that the proposer would prepare.
         ballot: Epoch,
-        /// The candidate's disk.
+        /// The proposer's incarnation.
         incarnation: u64,
-        /// The first slot that the candidate does not know to be chosen.
+        /// The first slot that the proposer does not know to be chosen.
         first: Slot,
     },
-    /// "I do, and I could tell you everything."
+    /// Grants a pre-vote: the sender hears no leader, and can report every slot that the proposer lacks.
     Support {
-        /// As in `Canvass`.
+        /// The ballot of the `Canvass` that this answers.
         ballot: Epoch,
-        /// The voter's disk.
+        /// The acceptor's incarnation.
         incarnation: u64,
     },
-    /// Phase 1a: "Promise to accept nothing below this ballot, and tell me what you have from `first` on."
+    /// Phase 1a: asks the acceptor to refuse all lower ballots, and to report its values from `first` on.
     Prepare {
-        /// The ballot.
+        /// The proposer's ballot.
         ballot: Epoch,
-        /// The candidate's disk.
+        /// The proposer's incarnation.
         incarnation: u64,
-        /// The leader itself asked the candidate to take over, so that hearing that leader is no reason to refuse.
+        /// Whether this is a leadership transfer. If so, an acceptor promises even though it still hears the old leader.
         told: bool,
-        /// The first slot that the candidate wants to hear of.
+        /// The first slot to report.
         first: Slot,
     },
-    /// Phase 1b: promises, for all slots.
+    /// Phase 1b: a promise for all slots, with as many of the acceptor's values as fit into one message.
     Promise {
-        /// The ballot.
+        /// The promised ballot.
         ballot: Epoch,
-        /// The acceptor's disk.
+        /// The acceptor's incarnation.
         incarnation: u64,
-        /// Everything up to here is chosen.
+        /// The acceptor knows that every slot up to this one is chosen.
         chosen: Slot,
         /// The slot of the first element of `accepted`.
         first: Slot,
-        /// The last slot where anything was accepted. If `accepted` does not reach it, there is more to ask for.
+        /// The last slot at which the acceptor has a value. If `accepted` ends before it, the proposer asks for the rest.
         last: Slot,
-        /// What was accepted slot by slot, with its ballot; 0 where nothing was.
+        /// The values of consecutive slots, each with the ballot in which it was accepted. Ballot 0 marks a slot without a value.
         accepted: Vec<Record>,
     },
-    /// Phase 2b for slots that the log does not reach yet, durably.
+    /// Phase 2b for slots beyond a gap in the acceptor's log: it has durably accepted all of `first..=last`.
     Accepted {
-        /// The ballot.
+        /// The ballot in which they were accepted.
         ballot: Epoch,
-        /// Which of the acceptor's memories speaks.
+        /// The acceptor's disk and process start. The leader discards this acknowledgement if either changes.
         by: Stamp,
-        /// The first slot,
+        /// The first accepted slot.
         first: Slot,
-        /// and the last one, with all between them.
+        /// The last accepted slot.
         last: Slot,
     },
-    /// What every protocol says.
+    /// A message of the shared replication layer.
     Common(Common),
 }
 
 impl Message {
-    /// Whether an honest replica could have sent this.
-    pub(crate) fn is_sensible(&self) -> bool {
-        let (ballot, last) = match self {
+    /// Whether a correct replica could have sent this. Other messages are dropped before any handler sees them.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        let (ballot, highest_slot) = match self {
             Message::Canvass { ballot, first, .. } | Message::Prepare { ballot, first, .. } => {
                 (ballot, first)
             }
             Message::Support { ballot, .. } => (ballot, &Slot::ZERO),
             Message::Promise { ballot, chosen, first, last, accepted, .. } => {
-                let is_of_its_time =
-                    accepted.iter().all(|record| record.epoch <= *ballot && is_whole(record));
-                if !is_of_its_time || chosen > last || first.0 >= NUMBER_MAX {
+                let is_valid = |record: &Record| record.epoch <= *ballot && !is_invalid_configuration(record);
+                if !accepted.iter().all(is_valid) || chosen > last || first.0 >= NUMBER_MAX {
                     return false;
                 }
                 (ballot, last)
             }
             Message::Accepted { ballot, first, last, .. } => (ballot, first.max(last)),
-            Message::Common(_) => return true, // judged where it is taken
+            Message::Common(_) => return true, // the shared layer validates its own messages
         };
-        ballot.number < NUMBER_MAX && last.0 < NUMBER_MAX
+        // The bound leaves room to add to these numbers without overflow.
+        ballot.number < NUMBER_MAX && highest_slot.0 < NUMBER_MAX
     }
 }
 
-/// Every configuration says who votes.
-fn is_whole(record: &Record) -> bool {
+/// Whether `record` is a configuration that cannot be decoded or has no voters.
+fn is_invalid_configuration(record: &Record) -> bool {
     let has_voters = || record.entry.membership().is_some_and(|it| it.voters().next().is_some());
-    record.entry.kind != EntryKind::Membership || has_voters()
+    record.entry.kind == EntryKind::Membership && !has_voters()
 }
 
 wire_variants! { Message + Common:

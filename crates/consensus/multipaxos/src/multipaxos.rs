@@ -1,12 +1,13 @@
-//! One Multi-Paxos replica: what it adds to [`Replica`], and which handler takes which message.
+//! One Multi-Paxos replica: its state, its callbacks for the shared replication layer, and the routing of messages to handlers.
 //!
-//! Each child module implements one part of [`MultiPaxos`], next to the state that only this part needs.
+//! Each child module implements one part of [`MultiPaxos`], and defines the state that only this part needs.
 
 mod accept;
 mod choose;
 mod invariants;
 mod pre_vote;
 mod prepare;
+mod promise;
 mod recovery;
 
 use std::collections::BTreeMap;
@@ -15,39 +16,61 @@ use consensus::{CommittedEntry, Config, Out, Recovered, Role, TransferId};
 use leader_log::{Append, Core, HardState, Record, Replica, planted};
 use types::{Epoch, NodeId, Now, Slot};
 
-use self::accept::Accepted;
-use self::choose::Ahead;
-use self::pre_vote::Campaign;
+use self::accept::AcceptedValue;
+use self::choose::OutOfOrderAcks;
+use self::prepare::Phase1;
+pub(crate) use self::prepare::PromisePart;
+use self::promise::PrepareRequest;
 use crate::record::is_blank;
 use crate::{Message, Meta};
 
-/// One replica: proposer, acceptor and learner.
+/// One replica: proposer, acceptor and learner. It dereferences to its [`Replica`].
 #[derive(Clone, Debug, Hash)]
 pub struct MultiPaxos {
-    /// All that does not depend on how a leader is found. Its epoch is the ballot that this acceptor has promised.
+    /// The shared replication layer. Its `epoch` is the ballot that this acceptor has promised.
     pub(crate) replica: Replica,
-    /// X3: what this acceptor accepted above the end of its log.
-    pub(crate) window: BTreeMap<Slot, Accepted>,
+    /// Accepted values above the end of the log: those beyond a gap, and those of older ballots.
+    pub(crate) window: BTreeMap<Slot, AcceptedValue>,
+    /// This replica's attempt to become the leader.
     pub(crate) campaign: Campaign,
-    /// What this leader knows to be accepted beyond a gap.
-    pub(crate) ahead: Ahead,
+    /// On the leader: the slots that acceptors have acknowledged beyond a gap.
+    pub(crate) out_of_order_acks: OutOfOrderAcks,
+}
+
+/// The progress of a replica's attempt to become the leader.
+#[derive(Clone, Debug, Hash)]
+pub(crate) enum Campaign {
+    /// There is no attempt: the replica leads, follows, or waits for a leader.
+    None,
+    /// It runs a pre-vote. The map holds the acceptors that have granted it, with their incarnations.
+    PreVoting(BTreeMap<NodeId, u64>),
+    /// It runs phase 1.
+    Preparing(Box<Phase1>),
+}
+
+/// The sender of a message.
+#[derive(Clone, Copy, Debug)]
+struct Peer {
+    node: NodeId,
+    /// Identifies its disk. If the configuration records another one, the peer has lost its promises and does not count.
+    incarnation: u64,
 }
 
 leader_log::protocol! { MultiPaxos: "multipaxos", Message, Meta }
 
 impl Core for MultiPaxos {
-    /// A slot may be accepted again in any later ballot.
+    /// Any slot may be accepted again in a later ballot, so a slot's ballot does not identify the entries before it.
     const IS_LOG_ORDERED: bool = false;
 
     fn restored(config: Config, seed: u64, disk: Recovered<MultiPaxos>, now: Now) -> MultiPaxos {
-        MultiPaxos::rebuilt(config, seed, disk, now)
+        MultiPaxos::from_disk(config, seed, disk, now)
     }
 
     fn remembered(meta: &Meta) -> (Epoch, HardState) {
         (meta.promised, meta.hard_state)
     }
 
-    /// R1: a ballot names its proposer. The lowest one has none, whatever number a peer gives itself.
+    /// Only a ballot's proposer may lead in it. No node may lead in ballot 0, which marks gaps, even if it claims the id 0.
     fn may_lead_in(ballot: Epoch, node: NodeId) -> bool {
         ballot.proposer == node && ballot > Epoch::default()
     }
@@ -69,45 +92,47 @@ impl Core for MultiPaxos {
         }
     }
 
+    /// Drops a proposer's or leader's state. In a new ballot, the values that are not known to be chosen also leave the log.
     fn settle(&mut self, is_new: bool) {
         self.campaign = Campaign::None;
-        self.ahead.clear();
+        self.out_of_order_acks.clear();
         if is_new {
-            self.retract();
+            self.move_unchosen_to_window();
         }
     }
 
     fn miss_leader(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        self.pre_vote(now, out);
+        self.start_pre_vote(now, out);
     }
 
+    /// A leadership transfer skips the pre-vote, which would fail because the acceptors still hear the old leader.
     fn take_over(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        self.prepare(now, true, out);
+        self.start_phase1(now, true, out);
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<MultiPaxos>) {
-        if !message.is_sensible() {
+        if !message.is_well_formed() {
             return;
         }
+        let peer = |incarnation| Peer { node: from, incarnation };
         match message {
             Message::Canvass { ballot, incarnation, first } => {
-                self.on_pre_vote(now, (from, incarnation), ballot, first, out);
+                self.on_pre_vote(now, peer(incarnation), ballot, first, out);
             }
-            Message::Support { ballot, incarnation } => {
-                self.on_support(now, (from, incarnation), ballot, out);
-            }
+            Message::Support { ballot, incarnation } => self.on_support(now, peer(incarnation), ballot, out),
             Message::Prepare { ballot, incarnation, told, first } => {
-                self.on_prepare(now, (from, incarnation), (ballot, told), first, out);
+                let request = PrepareRequest { ballot, is_transfer: told, first };
+                self.on_prepare(now, peer(incarnation), request, out);
             }
             Message::Promise { ballot, incarnation, chosen, first, last, accepted }
                 if ballot == self.epoch =>
             {
-                self.on_promise(now, (from, incarnation), (chosen, first, last), accepted, out);
+                self.on_promise(now, peer(incarnation), PromisePart { chosen, first, last, accepted }, out);
             }
             Message::Accepted { ballot, by, first, last } if ballot == self.epoch => {
-                self.on_accepted(now, (from, by), (first, last), out);
+                self.on_accepted(now, from, by, first..=last, out);
             }
-            // Answers in another ballot are too late, and `Common` is taken by `receive_common`.
+            // Replies for another ballot are stale. The shared layer handles `Common` itself.
             Message::Promise { .. } | Message::Accepted { .. } | Message::Common(_) => {}
         }
     }
@@ -120,13 +145,14 @@ impl Core for MultiPaxos {
         is_blank(record)
     }
 
-    /// A chosen value belongs to no ballot: replicas may have accepted it in different ones, and their state machines must
-    /// not differ.
+    /// Hides the ballot from the state machine. Replicas may have accepted the same value in different ballots, and their state
+    /// machines must still be identical.
     fn committed(record: Record) -> CommittedEntry {
         CommittedEntry { epoch: Epoch::default(), entry: record.entry }
     }
 
-    /// R11: a configuration is proposed only when all below it is chosen.
+    /// A configuration is proposed only when all earlier slots are chosen. Paxos never truncates, so a later leader could otherwise
+    /// merge two configurations that do not follow from each other (`OneChangeAtATime`).
     fn may_reconfigure(&self) -> bool {
         self.commit == self.log.last() || planted!(self, ConfiguresUnsettled)
     }
@@ -136,11 +162,12 @@ impl Core for MultiPaxos {
     }
 
     fn on_installed(&mut self, transfer: TransferId, installed: bool, out: &mut Out<MultiPaxos>) {
-        self.install(transfer, installed, out);
+        self.finish_install(transfer, installed, out);
     }
 
     fn advance(&mut self, _now: Now, _out: &mut Out<MultiPaxos>) {
-        self.choose();
+        self.commit_chosen();
+        // Every log write also updates `Meta::chosen`, so that a restart has little to learn again.
         self.writes.carry_meta();
     }
 }

@@ -1,33 +1,97 @@
-//! Known historical bugs that a test can plant, to prove that its checker notices them.
+//! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
+//!
+//! The string before each bug is its row in the bug bank. The functions are hooks: each leaves the correct behaviour unchanged unless
+//! its bug is planted.
+
+use std::collections::BTreeMap;
+
+use consensus::Out;
+use leader_log::{Record, planted};
+use types::{NodeId, Now, Slot};
+
+use crate::MultiPaxos;
+use crate::multipaxos::{Campaign, PromisePart};
+use crate::record::blank;
 
 types::bank! {
-    /// A promise leaves out what is chosen and executed, so that a leader that lags fills these slots anew (Paxi's
-    /// `HandleP1a`).
+    /// A promise omits values that are chosen and executed, so a lagging leader fills those slots again (Paxi's `HandleP1a`).
     "P1" PromiseOmitsChosen,
-    /// A new leader fills no gaps, and does not get beyond the first one (Paxi: "TODO nil gap?").
+    /// A new leader does not fill gaps with no-ops, and stalls at the first one (Paxi: "TODO nil gap?").
     "P2" LeavesGaps,
-    /// An acceptor ignores candidates that lack something that it has executed (Summerset's snapshots).
+    /// An acceptor ignores proposers that lack a value which it has executed (Summerset's snapshots).
     "P3" IgnoresWhoLags,
-    /// An answer that arrives twice counts twice (OmniPaxos's ballot leader election).
+    /// A duplicated promise counts twice (OmniPaxos's ballot leader election).
     "P4" CountsPromisesTwice,
-    /// A new leader takes the first value that it hears of for a slot, not the one of the highest ballot (atlasdb #1504,
+    /// A new leader takes the first value reported for a slot, not the one with the highest ballot (atlasdb #1504,
     /// OCons #21: logs merged without regard to ballots).
     "P7" TakesFirstValue,
-    /// A new leader proposes nothing of what others have accepted.
+    /// A new leader ignores all accepted values that phase 1 has found.
     "P7" IgnoresAccepted,
-    /// A configuration is proposed while values below it are open, so that a later leader may find two that do not follow
-    /// from each other.
+    /// A configuration is proposed before all earlier slots are chosen, so a later leader may merge two configurations that do not
+    /// follow from each other.
     "R11" ConfiguresUnsettled,
-    /// A configuration is accepted by who lacks what stands below it.
+    /// An acceptor accepts a configuration although it lacks earlier slots.
     "R11" AcceptsConfigurationsAhead,
-    /// Values that are unreadable are taken for none ("Protocol-Aware Recovery", FAST'18).
+    /// Unreadable values are treated as never accepted ("Protocol-Aware Recovery", FAST'18).
     "A2" DamageIsBlank,
-    /// A promise leaves before it is durable.
+    /// A promise is sent before it is durable.
     "GATE" PromisesEarly,
-    /// A candidate asks for promises before its ballot is durable.
+    /// A proposer asks for promises before its ballot is durable.
     "GATE" PreparesEarly,
-    /// A candidate counts its own promise before it is durable.
+    /// A proposer counts its own promise before it is durable.
     "GATE" CountsOwnPromiseEarly,
-    /// What was accepted beyond a gap is acknowledged before it is durable.
+    /// A value accepted beyond a gap is acknowledged before it is durable.
     "GATE" AcceptsAheadEarly,
+}
+
+/// Blanks the chosen values of a promise that reports from `first` on.
+pub(crate) fn omit_chosen(paxos: &MultiPaxos, first: Slot, mut accepted: Vec<Record>) -> Vec<Record> {
+    if planted!(paxos, PromiseOmitsChosen) {
+        let chosen_count = paxos.commit.next().above(first) as usize;
+        accepted.iter_mut().take(chosen_count).for_each(|record| *record = blank());
+    }
+    accepted
+}
+
+/// Claims that no chosen slot can be reported.
+pub(crate) fn ignore_lagging_proposer(paxos: &MultiPaxos, first: Slot, can_report: bool) -> bool {
+    can_report && !(planted!(paxos, IgnoresWhoLags) && first <= paxos.commit)
+}
+
+/// Credits a repeated promise to a voter that has not promised.
+pub(crate) fn count_promise_twice(paxos: &mut MultiPaxos, now: Now, from: NodeId, out: &mut Out<MultiPaxos>) {
+    if planted!(paxos, CountsPromisesTwice)
+        && let Campaign::Preparing(phase1) = &mut paxos.campaign
+        && phase1.promised.contains_key(&from)
+    {
+        let membership = paxos.replica.configurations.current();
+        let other = membership.voters().find(|node| !phase1.promised.contains_key(node));
+        phase1.promised.extend(other.map(|node| (node, membership.disk(node).unwrap_or(0))));
+        paxos.count_promises(now, out);
+    }
+}
+
+/// Blanks the values of a promise at slots for which the proposer already has one.
+pub(crate) fn keep_first_value(paxos: &MultiPaxos, mut part: PromisePart) -> PromisePart {
+    if planted!(paxos, TakesFirstValue)
+        && let Campaign::Preparing(phase1) = &paxos.campaign
+    {
+        let reported = (part.first.0..).map(Slot).zip(&mut part.accepted);
+        reported
+            .filter(|(slot, _)| phase1.values.contains_key(slot))
+            .for_each(|(_, record)| *record = blank());
+    }
+    part
+}
+
+/// Drops the values that phase 1 has found.
+pub(crate) fn ignore_accepted(paxos: &MultiPaxos, values: BTreeMap<Slot, Record>) -> BTreeMap<Slot, Record> {
+    if planted!(paxos, IgnoresAccepted) { BTreeMap::new() } else { values }
+}
+
+/// Counts the proposer's own promise as soon as phase 1 starts.
+pub(crate) fn count_own_promise_early(paxos: &mut MultiPaxos, now: Now, out: &mut Out<MultiPaxos>) {
+    if planted!(paxos, CountsOwnPromiseEarly) {
+        paxos.count_own_promise(now, out);
+    }
 }

@@ -1,29 +1,33 @@
-//! What is durable: a promise, and for each slot what was last accepted there.
+//! An acceptor's durable state: the ballot that it has promised, and the value that it last accepted at each slot.
 
 use consensus::Entry;
 use leader_log::{HardState, Record};
 use types::{Epoch, Slot};
 
-/// The promise, and what every replica remembers of itself.
+/// The durable state besides the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
-    /// Nothing is promised or accepted in any ballot below this one. Holds for every slot, also those to come.
+    /// The acceptor refuses every ballot below this one, for all slots.
     pub promised: Epoch,
-    /// Everything up to here was known to be chosen at the latest write. A hint: it may have been more. 0 while a checkpoint
-    /// takes the state machine's place: below it, the log may then hold what was never chosen.
+    /// Every slot up to this one was known to be chosen at the latest write. More may have been chosen since.
+    ///
+    /// It is 0 while a checkpoint is being installed. After a crash at that point, the log below the checkpoint may hold values that
+    /// were never chosen, and recovery must discard them.
     pub chosen: Slot,
-    /// What every protocol keeps.
+    /// The durable state of the shared replication layer.
     pub hard_state: HardState,
 }
 
 types::wire_fields! { Meta { promised, chosen, hard_state } }
 
-/// "Nothing was accepted here": the log on disk and lists in messages have no gaps. No ballot is as low as this one.
+/// The placeholder for a slot at which nothing was accepted: a no-op in ballot 0, which no proposer uses.
+///
+/// It exists because neither the log on disk nor the list in a `Promise` can have gaps.
 pub(crate) fn blank() -> Record {
     Record { epoch: Epoch::default(), entry: Entry::noop() }
 }
 
-/// Whether a record only fills a gap.
+/// Whether `record` is the placeholder that [`blank`] returns.
 pub(crate) fn is_blank(record: &Record) -> bool {
     record.epoch == Epoch::default()
 }

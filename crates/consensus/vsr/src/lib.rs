@@ -1,37 +1,50 @@
-//! Viewstamped Replication: views led in turn, each begun with the best history of a quorum, with no I/O.
+//! Viewstamped Replication without I/O: replicas take turns as primary, and each view starts with the best log of a quorum.
 //!
 //! ```text
-//!            ┌──────────────────── a primary is heard ◀─────────────────────┐
-//!            ▼                                                              │
-//!   normal in view v ──no primary──▶ StartViewChange ──quorum──▶ DoViewChange in view v+1 ──quorum──▶ its primary
-//!                                                                           takes the best history, then leads
+//!          ┌───────────────────────────────── the new primary is heard ◀─────────────────────────────────┐
+//!          ▼                                                                                             │
+//!   normal in view v ──timeout──▶ StartViewChange ──quorum──▶ DoViewChange in view v+1 ──quorum──▶ its primary fetches
+//!                                                                                                  the best log, then leads
 //! ```
 //!
-//! This is the durable variant: what a replica promises is on its disk before anybody hears of it, so that a crash needs no
-//! recovery protocol. VSR adds to [`leader_log::Replica`] how views change, and keeps the promises that are listed there:
+//! This is the durable variant: a replica writes its view and its log to disk before it reports them, so a restart needs no recovery
+//! protocol. [`leader_log::Replica`] does everything that needs only an established primary: replication, reads, membership changes and
+//! checkpoints. This crate adds view changes.
 //!
-//! - R1  A view names its primary, and that one begins it once: it remembers durably that it did.
-//! - R2  A view begins with the best history of a quorum, and from then on only grows. Nothing is cut off but what
-//!   contradicts such a history.
-//! - R3  The view and the history are durable before DoViewChange vouches for them; that a history was taken over whole is
-//!   durable before it is acknowledged.
-//! - R4  Nothing is committed before a quorum has taken over the whole history with which the view began.
-//! - R9  A damaged replica counts in a change of view only if what it lost cannot be more than the others have.
-//! - R10 Who hears a primary does not agree to leave it.
-//!
-//! The paper's words here: a view is an epoch, the op-number a slot, Prepare and PrepareOk are `Append` and `Appended`, and
-//! StartView is the first `Append`s of a view.
-//!
-//! | file | story |
+//! | the paper | here |
 //! |---|---|
-//! | `vsr` | what VSR adds to a replica |
-//! | `view_change` | leaving a view, and joining the next |
-//! | `new_view` | the primary chooses a history, gets it, and leads |
-//! | `state_transfer` | how it gets it |
-//! | `message`, `record` | what is said, and what is durable |
+//! | view, op-number | epoch, slot |
+//! | last normal view | `log_view`, as in TigerBeetle |
+//! | Prepare, PrepareOk | `Append`, `Appended` |
+//! | StartView | the first `Append`s of a view, which say where its *initial log* ends |
 //!
-//! Not here: all that follows from having a primary (`replica`), sockets, disks and clocks (the drivers), the client table
-//! (`consensus::Submitter` and the state machine), what commands mean (`kv`).
+//! # Invariants
+//! VSR maintains the shared layer's invariants as follows:
+//!
+//! - `ElectionSafety`: a view contains its primary's id. The primary durably records that it started the view, and never starts it again.
+//! - `LeaderCompleteness`: a view starts with the best log of a quorum. A replica truncates only entries that such a log lacks.
+//! - `DurableBeforeReply`: the view and the log are durable before DoViewChange reports them. `log_view` is durable before the primary
+//!   leads, and before a backup acknowledges the initial log.
+//! - `CommitByQuorum`: a view commits nothing until a quorum has adopted its whole initial log.
+//! - `DamagedReplicaAbstains`: a damaged replica counts in a view change only if its log was no better than the chosen one.
+//! - `LeaderStickiness`: a replica that hears its primary does not agree to a view change.
+//!
+//! It adds these:
+//!
+//! - `HistoryWithinEpoch`: `log_view` never exceeds the view, and equals it on the primary.
+//! - `LogMatchesLogView`: when a backup sets `log_view`, it holds that view's whole initial log, and no older entries beyond it.
+//!
+//! # Files
+//! | file | subject |
+//! |---|---|
+//! | `vsr` | the replica's state, and the routing of messages to handlers |
+//! | `view_change` | leaving a view and joining the next: StartViewChange and DoViewChange |
+//! | `new_view` | the new primary chooses a log and starts the view; backups adopt that log |
+//! | `state_transfer` | the new primary fetches the entries that it lacks |
+//! | `message`, `record` | peer messages, and durable state |
+//!
+//! Not here: sockets, disks and clocks (the drivers), the client table (`consensus::Submitter` and the state machine), the meaning of
+//! commands (`kv`).
 //!
 //! # Source
 //! Liskov and Cowling, "Viewstamped Replication Revisited" (2012).

@@ -1,13 +1,16 @@
-//! How the next view comes about.
+//! The messages of a view change.
 //!
 //! ```text
-//!   whoever misses the primary   ── StartViewChange ──▶ everybody      ── StartViewChange{agreed} ──▶
-//!   whoever is in the new view   ── DoViewChange ──▶ everybody         (for its primary; the others follow)
-//!   the new primary              ── GetState ──▶ who has more          ── NewState ──▶
+//!   a replica that timed out    ── StartViewChange ──▶ all voters ── StartViewChange{agreed} ──▶ that replica
+//!   a replica in the new view   ── DoViewChange ──▶ all voters       (the primary counts it; the others enter the view)
+//!   the new primary             ── GetState ──▶ the holder of the best log ── NewState ──▶ the new primary
 //! ```
 //!
-//! All else that replicas say to each other is in [`leader_log::Common`]: its first `Append`s of a view are StartView, the later
-//! ones Prepare, `Appended` is PrepareOk. Any of it may be lost, doubled, reordered, old or senseless.
+//! All other messages are in [`leader_log::Common`]. A view's first `Append`s are the paper's StartView, later ones are Prepare, and
+//! `Appended` is PrepareOk. Any message may be lost, duplicated, reordered, stale or malformed.
+//!
+//! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its views and
+//! its log, so it must not count in a quorum.
 
 use leader_log::{Common, NUMBER_MAX, Record, is_sensible_log, wire_variants};
 use types::{Epoch, Slot};
@@ -15,76 +18,78 @@ use types::{Epoch, Slot};
 /// A message from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// "I hear no primary: let this view begin." Nobody's view changes by it.
+    /// The sender hears no primary, and requests a new view or agrees to one. Like a pre-vote, this changes no replica's view.
     StartViewChange {
-        /// The view that is asked for.
+        /// The requested view.
         view: Epoch,
-        /// The sender's disk.
+        /// The sender's incarnation.
         incarnation: u64,
-        /// Answers one that asked: the sender hears no primary either.
+        /// False in the request, true in the reply.
         agreed: bool,
     },
-    /// "I take part in this view, and in none before it any more."
+    /// The sender has durably entered `view`, and takes no further part in earlier views.
     DoViewChange {
-        /// The view.
+        /// The new view.
         view: Epoch,
-        /// The sender's disk.
+        /// The sender's incarnation.
         incarnation: u64,
-        /// The view whose primary asked for the change itself, so that a promise to it binds nobody; else no view.
+        /// In a leadership transfer, the view whose primary started it; leases granted to that primary are void. Otherwise view 0.
         told: Epoch,
-        /// What the sender has.
+        /// A summary of the sender's log.
         history: History,
     },
-    /// "What comes after this in the history that you told me of?" Asked by the primary before it leads.
+    /// The new primary asks for the entries that it lacks of the log that the receiver reported in `DoViewChange`.
     GetState {
-        /// The view to begin.
+        /// The view that is about to start.
         view: Epoch,
-        /// Both logs may agree up to here,
+        /// The last slot at which the two logs may match.
         after: Slot,
-        /// where the asker's has this epoch;
+        /// The view of the primary's entry at `after`.
         after_epoch: Epoch,
-        /// and agree up to here for certain.
+        /// The primary's commit index. The logs certainly match up to here, so the receiver falls back to it if `after` differs.
         commit: Slot,
     },
-    /// Answers `GetState`.
+    /// The reply to `GetState`.
     NewState {
-        /// The view to begin.
+        /// The view that is about to start.
         view: Epoch,
-        /// The slot before the first entry,
+        /// The slot before the first entry.
         prev: Slot,
-        /// and its epoch.
+        /// The view of the sender's entry at `prev`.
         prev_epoch: Epoch,
         /// Consecutive entries.
         entries: Vec<Record>,
     },
-    /// What every protocol says.
+    /// A message of the shared replication layer.
     Common(Common),
 }
 
-/// How good the log of a replica is. The better one has the later `log_view`, and of two with the same the longer one: it
-/// lacks nothing that the other may have helped to commit.
+/// A summary of a replica's log, by which the new primary finds the best one.
+///
+/// The log with the later `log_view` is better; with equal `log_view`s, the longer one is. The better log holds every committed entry
+/// that the other holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History {
-    /// The last view whose history it took over whole.
+    /// The latest view whose whole initial log the replica has adopted.
     pub log_view: Epoch,
-    /// Its last slot, or how far it reached before it was damaged,
+    /// The last slot. For a damaged log, the last slot that it held before the damage.
     pub last: Slot,
-    /// and the epoch there.
+    /// The view of the last readable entry.
     pub last_epoch: Epoch,
-    /// All of it can be read.
+    /// Whether the log is undamaged.
     pub is_whole: bool,
 }
 
 impl History {
-    /// What histories are compared by.
+    /// The key by which logs are compared: greater is better.
     pub(crate) fn rank(&self) -> (Epoch, Slot) {
         (self.log_view, self.last)
     }
 }
 
 impl Message {
-    /// The disk of a sender whose word counts only if it is the member that it says it is.
-    pub(crate) fn claimed_by(&self) -> Option<u64> {
+    /// The sender's incarnation, for messages that count towards a quorum.
+    pub(crate) fn incarnation(&self) -> Option<u64> {
         match self {
             Message::StartViewChange { incarnation, .. } | Message::DoViewChange { incarnation, .. } => {
                 Some(*incarnation)
@@ -93,22 +98,23 @@ impl Message {
         }
     }
 
-    /// Whether an honest replica could have sent this.
-    pub(crate) fn is_sensible(&self) -> bool {
-        let is_view = |view: &Epoch| view.number < NUMBER_MAX;
+    /// Whether a correct replica could have sent this. Other messages are dropped before any handler sees them.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        // The bound leaves room to add to these numbers without overflow.
+        let is_in_range = |view: &Epoch| view.number < NUMBER_MAX;
         match self {
-            Message::StartViewChange { view, .. } => is_view(view),
+            Message::StartViewChange { view, .. } => is_in_range(view),
             Message::DoViewChange { view, told, history, .. } => {
                 let is_past = history.log_view <= *view && history.last_epoch <= *view && told < view;
-                is_view(view) && is_past && history.last.0 < NUMBER_MAX
+                is_in_range(view) && is_past && history.last.0 < NUMBER_MAX
             }
             Message::GetState { view, after, after_epoch, commit } => {
-                is_view(view) && after_epoch <= view && commit <= after && after.0 < NUMBER_MAX
+                is_in_range(view) && after_epoch <= view && commit <= after && after.0 < NUMBER_MAX
             }
             Message::NewState { view, prev, prev_epoch, entries } => {
-                is_view(view) && prev.0 < NUMBER_MAX && is_sensible_log(*prev_epoch, entries, *view)
+                is_in_range(view) && prev.0 < NUMBER_MAX && is_sensible_log(*prev_epoch, entries, *view)
             }
-            Message::Common(_) => true, // judged where it is taken
+            Message::Common(_) => true, // the shared layer validates its own messages
         }
     }
 }

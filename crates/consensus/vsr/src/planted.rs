@@ -1,29 +1,58 @@
-//! Known historical bugs that a test can plant, to prove that its checker notices them.
+//! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
+//!
+//! The string before each bug is its row in the bug bank. The functions are hooks: each leaves the correct behaviour unchanged unless
+//! its bug is planted.
+
+use leader_log::planted;
+use types::{Epoch, Slot};
+
+use crate::{History, Vsr};
 
 types::bank! {
     /// A replica truncates its uncommitted entries before a state transfer, as the paper says, and then joins a view change
     /// (Vanlightly's `VSR.tla`: three view changes lose a committed operation).
     "V1" CutsBeforeAsking,
-    /// A replica that restarts does not know which history it has (the paper's recovery without disks: Michael et al.,
-    /// DISC'17).
+    /// A replica forgets its `log_view` when it restarts (the paper's diskless recovery: Michael et al., DISC'17).
     "V2" ForgetsLogView,
-    /// A primary leads before it is durable that it took over the history (TigerBeetle #2253).
+    /// A primary leads before its `log_view` is durable (TigerBeetle #2253).
     "V3" LeadsEarly,
-    /// A backup acknowledges the history of a view without having noted that it took it over (TigerBeetle #2253).
+    /// A backup acknowledges a view's initial log without updating its `log_view` (TigerBeetle #2253).
     "V3" TakesOverLate,
     /// A backup that adopts a shorter log keeps its own entries beyond it, and later appears more up to date than replicas that
     /// continued that log (found by simulator seed 37272).
     "V3" KeepsRest,
-    /// The new primary begins with its own history, whatever the others have (the kind of mistake that DoViewChange is for).
+    /// The new primary starts the view with its own log, whatever the DoViewChange messages report.
     "V3" BeginsWithItsOwn,
-    /// The longest history wins, whichever view it is from.
+    /// The longest log wins a view change, whatever its `log_view`.
     "V3" ComparesLength,
-    /// The history of the latest view wins, however short.
+    /// Any log with the latest `log_view` wins a view change, however short it is.
     "V3" ComparesView,
-    /// A damaged replica counts in the quorum of a new view, however much it lost ("Protocol-Aware Recovery", FAST'18).
+    /// A damaged replica counts in the quorum of a view change, however much it lost ("Protocol-Aware Recovery", FAST'18).
     "A2" CountsDamaged,
     /// A backup that granted the primary a lease joins a view change before it expires, while lease reads go on.
     "R13" BreaksPromise,
-    /// DoViewChange leaves before the view is durable.
+    /// DoViewChange is sent before the view is durable.
     "GATE" JoinsEarly,
+}
+
+/// Truncates all uncommitted entries before a state transfer.
+pub(crate) fn truncate_before_state_transfer(vsr: &mut Vsr) {
+    if planted!(vsr, CutsBeforeAsking) && vsr.log.last() > vsr.commit {
+        let first = vsr.commit.next();
+        vsr.truncate_from(first);
+    }
+}
+
+/// Stores view 0 in place of the `log_view`.
+pub(crate) fn forget_log_view(vsr: &Vsr, log_view: Epoch) -> Epoch {
+    if planted!(vsr, ForgetsLogView) { Epoch::default() } else { log_view }
+}
+
+/// Ranks a log by only one of its two criteria.
+pub(crate) fn misrank(vsr: &Vsr, history: &History) -> (Epoch, Slot) {
+    match history.rank() {
+        (_, last) if planted!(vsr, ComparesLength) => (Epoch::default(), last),
+        (log_view, _) if planted!(vsr, ComparesView) => (log_view, Slot::ZERO),
+        rank => rank,
+    }
 }

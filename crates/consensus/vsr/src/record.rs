@@ -1,18 +1,18 @@
-//! What is durable besides the log.
+//! A replica's durable state besides the log.
 
 use leader_log::HardState;
 use types::{Epoch, Slot};
 
-/// The views that a replica must not forget, and what every replica remembers of itself.
+/// The meta record, which is written atomically with the log changes of the same flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
-    /// The latest view that it takes part in.
+    /// The latest view that the replica has entered.
     pub view: Epoch,
-    /// The last view whose history it took over whole.
+    /// The latest view whose whole initial log it has adopted: the paper's "last normal view".
     pub log_view: Epoch,
-    /// How far its log reached before records were lost, until it is whole again; else 0.
+    /// While the log is damaged, the last slot that it held before the damage. Otherwise 0.
     pub reach: Slot,
-    /// What every protocol keeps.
+    /// The durable state of the shared replication layer.
     pub hard_state: HardState,
 }
 

@@ -1,6 +1,6 @@
-//! One VSR replica: what it adds to [`Replica`], and which handler takes which message.
+//! One VSR replica: its state, its callbacks for the shared replication layer, and the routing of messages to handlers.
 //!
-//! Each child module implements one part of [`Vsr`], next to the state that only this part needs.
+//! Each child module implements one part of [`Vsr`], and defines the state that only this part needs.
 
 mod invariants;
 mod new_view;
@@ -8,25 +8,26 @@ mod state_transfer;
 mod view_change;
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica, planted};
+use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica};
 use types::{Epoch, NodeId, Now, Slot, SlotState};
 
 use self::new_view::NewView;
+use self::state_transfer::{StateReply, StateRequest};
 use self::view_change::ViewChange;
 use crate::{Message, Meta};
 
-/// One replica. Its epoch is the view, which names its primary.
+/// One replica. It dereferences to its [`Replica`].
 #[derive(Clone, Debug, Hash)]
 pub struct Vsr {
-    /// All that does not depend on how views change.
+    /// The shared replication layer. Its `epoch` is the view: a number, and the id of the view's primary as `proposer`.
     pub(crate) replica: Replica,
-    /// The last view whose history it took over whole; durable before anything rests on it.
+    /// The latest view whose whole initial log this replica has adopted: the paper's "last normal view".
     pub(crate) log_view: Epoch,
-    /// How far its log reached before records were lost; means nothing while it is whole.
-    pub(crate) reach: Slot,
-    /// What it does to get a primary.
+    /// The last slot that the log held before it was damaged. Unused while the log is intact.
+    pub(crate) last_before_damage: Slot,
+    /// This replica's part in a view change.
     pub(crate) change: ViewChange,
-    /// What it knows as the primary of a view that has not begun.
+    /// Its state as the primary of a view that has not started yet.
     pub(crate) new_view: NewView,
 }
 
@@ -34,31 +35,34 @@ leader_log::protocol! { Vsr: "vsr", Message, Meta }
 
 impl Core for Vsr {
     fn restored(config: Config, seed: u64, disk: Recovered<Vsr>, now: Now) -> Vsr {
-        let found = reach(&disk);
+        let last_written = last_written(&disk);
         let (replica, meta) = Replica::restored(config, seed, disk, now);
         let meta = meta.unwrap_or_default();
-        let (log_view, reach) = (meta.log_view, found.max(meta.reach));
-        let change = ViewChange::after_start(replica.config.id, meta.view, log_view);
-        Vsr { replica, log_view, reach, change, new_view: NewView::default() }
+        // An unfinished repair may have truncated the damaged records already. The meta record still says how far they reached.
+        let last_before_damage = last_written.max(meta.reach);
+        let change = ViewChange::after_restart(replica.config.id, meta.view, meta.log_view);
+        Vsr { replica, log_view: meta.log_view, last_before_damage, change, new_view: NewView::default() }
     }
 
     fn remembered(meta: &Meta) -> (Epoch, HardState) {
         (meta.view, meta.hard_state)
     }
 
-    /// R3: nobody has the history of a view that it does not know of.
+    /// A replica enters a view before it adopts that view's log, so a record that says otherwise is corrupt.
     fn is_sensible_meta(meta: &Meta) -> bool {
         meta.log_view <= meta.view
     }
 
-    /// R1: a view names its primary.
+    /// Only the replica that a view names may be its primary.
     fn may_lead_in(view: Epoch, node: NodeId) -> bool {
         view.proposer == node
     }
 
     fn meta(&self) -> Meta {
-        let log_view = if planted!(self, ForgetsLogView) { Epoch::default() } else { self.log_view };
-        let reach = if self.integrity == Integrity::Intact { Slot::ZERO } else { self.reach };
+        let log_view = self.log_view;
+        #[cfg(feature = "planted")]
+        let log_view = crate::planted::forget_log_view(self, log_view);
+        let reach = if self.integrity == Integrity::Intact { Slot::ZERO } else { self.last_before_damage };
         Meta { view: self.epoch, log_view, reach, hard_state: self.hard_state() }
     }
 
@@ -67,70 +71,77 @@ impl Core for Vsr {
     }
 
     fn campaign(&self) -> Role {
-        if self.change.is_asking() {
+        if self.change.is_requesting() {
             Role::PreCandidate
-        } else if self.is_to_begin() {
+        } else if self.is_primary_elect() {
             Role::Candidate
         } else {
             Role::Follower
         }
     }
 
+    /// Abandons a requested view, and any preparation for starting the current one.
     fn settle(&mut self, is_new: bool) {
-        let gave_up = self.leads() && !is_new;
-        self.change.settle(is_new, gave_up);
+        let stepped_down = self.leads() && !is_new;
+        self.change.reset(is_new, stepped_down);
         self.new_view = NewView::default();
     }
 
     fn miss_leader(&mut self, now: Now, out: &mut Out<Vsr>) {
-        self.miss_primary(now, out);
+        self.on_primary_timeout(now, out);
     }
 
-    /// The primary sends this replica into a view of its own: nobody needs to be asked whether it is missed.
+    /// A leadership transfer skips StartViewChange, which would fail because the backups still hear the old primary.
     fn take_over(&mut self, now: Now, out: &mut Out<Vsr>) {
-        let told = self.epoch;
-        self.enter_view(now, self.own_view(), told, out);
+        let transferred_from = self.epoch;
+        self.enter_view(now, self.next_own_view(), transferred_from, out);
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Vsr>) {
-        let is_impostor = message.claimed_by().is_some_and(|disk| self.is_other_disk(from, disk));
-        if is_impostor || !message.is_sensible() {
+        let is_replaced_disk = message.incarnation().is_some_and(|disk| self.is_other_disk(from, disk));
+        if is_replaced_disk || !message.is_well_formed() {
             return;
         }
         match message {
-            Message::StartViewChange { view, agreed, .. } => {
-                self.on_start_view_change(now, from, view, agreed, out);
+            Message::StartViewChange { view, agreed: false, .. } => {
+                self.on_start_view_change(now, from, view, out);
             }
+            Message::StartViewChange { view, agreed: true, .. } => self.on_agreement(now, from, view, out),
             Message::DoViewChange { view, told, history, .. } => {
-                self.on_do_view_change(now, from, (view, told), history, out);
+                self.on_do_view_change(now, from, view, told, history, out);
             }
             Message::GetState { view, after, after_epoch, commit } => {
-                self.on_get_state(now, from, view, (after, after_epoch, commit), out);
+                self.on_get_state(now, from, StateRequest { view, after, after_epoch, commit }, out);
             }
             Message::NewState { view, prev, prev_epoch, entries } => {
-                self.on_new_state(from, view, (prev, prev_epoch), entries);
+                self.on_new_state(from, StateReply { view, prev, prev_epoch, entries });
             }
-            Message::Common(_) => {} // taken by `receive_common`
+            Message::Common(_) => {} // the shared layer handles these itself
         }
     }
 
     fn on_written(&mut self, now: Now, _out: &mut Out<Vsr>) {
-        self.begin_once_durable(now);
+        self.start_view_if_durable(now);
     }
 
     fn on_read_back(&mut self, now: Now, first: Slot, records: Vec<Record>, out: &mut Out<Vsr>) {
-        self.lend_from_disk(now, first, records, out);
+        self.on_state_read(now, first, records, out);
     }
 
     fn advance(&mut self, now: Now, out: &mut Out<Vsr>) {
-        self.note_primary(now, out);
+        if self.leader.is_some() {
+            self.change.finish();
+            self.adopt_initial_log();
+        } else {
+            self.request_view_if_stepped_down(now, out);
+        }
         self.join_view(now, out);
         self.prepare_view(now, out);
     }
 }
 
-/// The last slot that was ever written, as far as the disk can tell.
-fn reach(disk: &Recovered<Vsr>) -> Slot {
+/// The last slot that may ever have been written. If the end of the log is damaged, that could be any slot.
+fn last_written(disk: &Recovered<Vsr>) -> Slot {
     if disk.tail_damaged {
         return Slot(NUMBER_MAX - 1);
     }

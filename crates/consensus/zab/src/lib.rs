@@ -1,48 +1,51 @@
-//! ZAB, ZooKeeper's atomic broadcast: fast leader election, discovery, synchronisation and broadcast, with no I/O.
+//! ZAB, ZooKeeper's atomic broadcast, without I/O: fast leader election, discovery, synchronisation and broadcast.
 //!
 //! ```text
 //!   Looking ──a quorum votes for it──▶ Discovering ──a quorum accepts its epoch──▶ Elected ──epoch durable──▶ Leader
-//!    ▲   ▲                                  │   └── somebody's history is more recent: that one leads the epoch
-//!    │   └──────── nobody leads in time ────┴──────── Accepted ──NEWLEADER──▶ Follower ── no leader heard ──┐
-//!    └──────────────────────────────────────────────────────────────────────────────────────────────────────┘
+//!    ▲   │                                  └── another replica's history is more recent: that replica leads the epoch
+//!    │   └──NEWEPOCH──▶ Accepted ──NEWLEADER──▶ Follower
+//!    └── timeout, in any state but Elected; or the leader loses its quorum
 //! ```
 //!
-//! ZAB adds to [`leader_log::Replica`] how a leader is found and whose history it begins with, and keeps the promises that are
-//! listed there:
-//!
-//! - R1  An epoch is accepted durably, and for one candidate only, before anybody hears of it (Phase 1).
-//! - R2  A leader begins with the most recent history of a quorum: nothing that may be committed is missing.
-//! - R3  `current`, which says whose history this is, is durable with that history or after it, never before (Phase 2).
-//! - R4  Nothing is committed by counting before a quorum holds, durably, the leader's history *and* its epoch as `current`.
-//! - R10 Whoever hears its leader, or waits for one whose epoch it has accepted, answers nobody who looks for one.
-//!
-//! And one of its own:
-//!
-//! - Z1  Primary order: above the history that its leader began with, a log holds a prefix of what that leader proposed, and
-//!   nothing else.
-//!
-//! What the paper's words are here:
+//! [`leader_log::Replica`] does everything that needs only an established leader: broadcast (phase 3), reads, membership changes and
+//! checkpoints. This crate adds phases 0 to 2, which find a leader and its *initial history*: the log with which it starts its epoch.
 //!
 //! | ZAB | here |
 //! |---|---|
-//! | zxid, acceptedEpoch, currentEpoch | [`Zxid`]: epoch and slot; `Replica::epoch`; `Zab::current` |
-//! | election notification, CEPOCH | [`Message::Vote`]: a vote for somebody also says which epoch was accepted |
+//! | zxid | [`Zxid`]: an epoch and a slot |
+//! | acceptedEpoch, currentEpoch | `Replica::epoch`, `Zab::current_epoch` |
+//! | election notification, CEPOCH | [`Message::Vote`], which also carries the voter's accepted epoch |
 //! | NEWEPOCH, ACKEPOCH | [`Message::NewEpoch`], [`Message::AckEpoch`] |
-//! | NEWLEADER and its ACK | the first `Append` that says where the history ends; `Appended` up to there |
+//! | NEWLEADER and its ACK | the first `Append`, which says where the initial history ends; `Appended` up to that slot |
 //! | PROPOSE, ACK, COMMIT | `Append`, `Appended`, `Commit` |
-//! | DIFF, TRUNC, SNAP | entries from where the logs meet; cutting off the rest; chunks of a checkpoint |
-//! | observer | a learner |
+//! | DIFF, TRUNC, SNAP | entries after the last matching slot; truncation; the chunks of a checkpoint |
+//! | observer | learner |
 //!
-//! | file | story |
+//! # Invariants
+//! ZAB maintains the shared layer's invariants as follows:
+//!
+//! - `ElectionSafety`: a replica accepts an epoch from one candidate only, and acknowledges it only once that is durable.
+//! - `LeaderCompleteness`: a leader starts with the most recent history of a quorum, which holds every committed entry.
+//! - `DurableBeforeReply`: currentEpoch is durable before the leader leads, and before a follower acknowledges the initial history.
+//! - `CommitByQuorum`: a leader commits nothing until a quorum durably holds its initial history, with its epoch as currentEpoch.
+//! - `LeaderStickiness`: a replica that hears its leader, or has just accepted a candidate's epoch, ignores other replicas' votes.
+//!
+//! It adds these:
+//!
+//! - `HistoryWithinEpoch`: currentEpoch never exceeds acceptedEpoch, and equals it on the leader.
+//! - `FullHistoryAdopted`: a follower sets currentEpoch only when it holds that epoch's whole initial history.
+//! - `PrimaryOrder`: beyond the initial history, a synchronised log holds only a prefix of the leader's proposals.
+//!
+//! # Files
+//! | file | subject |
 //! |---|---|
-//! | `zab` | what ZAB adds to a replica |
-//! | `election` | Phase 0: whom to follow |
-//! | `discovery` | Phase 1: a new epoch, and the most recent history |
-//! | `synchronisation` | Phase 2: taking over a history |
-//! | `message`, `record` | what is said, and what is durable |
+//! | `zab` | the replica's state, and the routing of messages to handlers |
+//! | `election` | phase 0: choosing a candidate |
+//! | `discovery` | phase 1: establishing a new epoch, and finding the most recent history |
+//! | `synchronisation` | phase 2: adopting the leader's history |
+//! | `message`, `record` | peer messages, and durable state |
 //!
-//! Phase 3, broadcast, is what every protocol does once there is a leader: `replica`. Not here: sockets, disks and
-//! clocks (the drivers), sessions and retries (`consensus::Submitter`), what commands mean (`kv`).
+//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), the meaning of commands (`kv`).
 //!
 //! # Source
 //! Junqueira, Reed and Serafini, "Zab: High-performance broadcast for primary-backup systems", DSN'11; Medeiros,

@@ -1,13 +1,16 @@
-//! How a leader is found, and with whose history it begins.
+//! The messages of leader election and discovery.
 //!
 //! ```text
-//!   looking    ── Vote ──▶ everybody         ── Vote ──▶, a leader's Heartbeat, or silence of those that follow one
-//!   candidate  ── NewEpoch ──▶ voter         ── AckEpoch ──▶
-//!              ── Lead ──▶ whoever has the most recent history      (no answer: it leads)
+//!   a replica without a leader ── Vote ──▶ all voters     a peer without a leader replies with its Vote, the leader with a
+//!                                                         Heartbeat, and a follower not at all
+//!   the elected candidate ── NewEpoch ──▶ all voters ── AckEpoch ──▶ the candidate
+//!   the elected candidate ── Lead ──▶ the replica with the most recent history, if that is another one
 //! ```
 //!
-//! All else that replicas say to each other is in [`leader_log::Common`]. Any of it may be lost, doubled, reordered, old or
-//! senseless.
+//! All other messages are in [`leader_log::Common`]. Any message may be lost, duplicated, reordered, stale or malformed.
+//!
+//! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its epochs and
+//! its history, so it must not count in a quorum.
 
 use leader_log::{Common, NUMBER_MAX, wire_variants};
 use types::{NodeId, Slot};
@@ -15,78 +18,79 @@ use types::{NodeId, Slot};
 /// A message from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// "This is my vote." To the candidate that it is for it is CEPOCH.
+    /// An election notification. It carries the sender's accepted epoch, so it also serves as the paper's CEPOCH.
     Vote {
-        /// The round of the election: ZooKeeper's logical clock.
+        /// The election round: ZooKeeper's logical clock.
         round: u64,
-        /// The voter's disk.
+        /// The voter's incarnation.
         incarnation: u64,
-        /// The vote.
+        /// The vote, and the voter's own standing as a candidate.
         ballot: Ballot,
-        /// Whether the voter wants to know the receiver's vote.
+        /// Whether the receiver should reply with its own vote. False in replies, so that they cause no further replies.
         asks: bool,
     },
-    /// NEWEPOCH: "follow me into this epoch."
+    /// NEWEPOCH: the elected candidate proposes a new epoch.
     NewEpoch {
         /// Later than every epoch that the candidate's voters had accepted.
         epoch: u64,
-        /// The candidate's disk.
+        /// The candidate's incarnation.
         incarnation: u64,
-        /// The leader itself asked the candidate to take over, so that hearing that leader is no reason to refuse.
+        /// Whether this is a leadership transfer. If so, a follower accepts even though it still hears the old leader.
         told: bool,
     },
-    /// ACKEPOCH: the sender takes part in no earlier epoch, and accepts this one from nobody else.
+    /// ACKEPOCH: the sender takes no further part in earlier epochs, and accepts this one from no other candidate.
     AckEpoch {
         /// The accepted epoch.
         epoch: u64,
-        /// The sender's disk.
+        /// The sender's incarnation.
         incarnation: u64,
         /// How recent its history is.
         history: History,
     },
-    /// "A quorum has accepted this epoch, and your history is the most recent: lead it."
+    /// Hands an epoch that a quorum has accepted to the receiver, because its history is the most recent of that quorum.
     Lead {
-        /// The epoch.
+        /// The epoch to lead.
         epoch: u64,
-        /// Who has accepted it: not everybody has the same configuration.
+        /// The replicas that accepted it. The receiver counts them again, since its history may hold a later configuration.
         accepted_by: Vec<Acceptor>,
     },
-    /// What every protocol says.
+    /// A message of the shared replication layer.
     Common(Common),
 }
 
-/// Who has accepted an epoch.
+/// A replica that has accepted an epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Acceptor {
-    /// The replica.
+    /// Its id.
     pub node: NodeId,
-    /// Its disk.
+    /// Its incarnation.
     pub incarnation: u64,
 }
 
-/// A vote, and why others may vote for the voter.
+/// One replica's vote, with the facts by which others rank it as a candidate. This is not a Paxos ballot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Ballot {
     /// The latest epoch that the voter has accepted.
     pub accepted: u64,
     /// How recent its history is.
     pub history: History,
-    /// It can be voted for: it may lead, and hears a quorum.
+    /// Whether the voter is a candidate itself: it may lead, and it hears a quorum.
     pub stands: bool,
-    /// Whom it votes for; nobody as long as it hears of nobody who stands.
+    /// The candidate that it votes for, or `None` if it hears none.
     pub choice: Option<NodeId>,
 }
 
-/// How recent a history is. Of a quorum's histories the greatest lacks nothing that may be committed.
+/// How recent a replica's history is, ordered by `current` and then by `last`. The greatest history of a quorum holds every committed
+/// entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History {
-    /// The latest epoch whose leader's history was taken over.
+    /// The paper's currentEpoch: the latest epoch whose initial history the replica has adopted.
     pub current: u64,
     /// The last entry.
     pub last: Zxid,
 }
 
-/// What ZooKeeper numbers proposals with. Slots go on from epoch to epoch, and are wide enough never to run out.
+/// The id of a proposal. Unlike ZooKeeper's 32-bit counter, the slot continues across epochs and never rolls over.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Zxid {
     /// The epoch of the leader that proposed it.
@@ -96,8 +100,8 @@ pub struct Zxid {
 }
 
 impl Message {
-    /// The disk of a sender whose word counts only if it is the member that it says it is.
-    pub(crate) fn claimed_by(&self) -> Option<u64> {
+    /// The sender's incarnation, for messages that carry one.
+    pub(crate) fn incarnation(&self) -> Option<u64> {
         match self {
             Message::Vote { incarnation, .. }
             | Message::NewEpoch { incarnation, .. }
@@ -106,27 +110,28 @@ impl Message {
         }
     }
 
-    /// Whether an honest replica could have sent this.
-    pub(crate) fn is_sensible(&self) -> bool {
+    /// Whether a correct replica could have sent this. Other messages are dropped before any handler sees them.
+    pub(crate) fn is_well_formed(&self) -> bool {
+        // The bound leaves room to add to these numbers without overflow.
         match self {
             Message::Vote { round, ballot, .. } => {
                 *round < NUMBER_MAX && ballot.history.is_possible(ballot.accepted)
             }
             Message::AckEpoch { epoch, history, .. } => history.is_possible(*epoch),
             Message::NewEpoch { epoch, .. } | Message::Lead { epoch, .. } => *epoch < NUMBER_MAX,
-            Message::Common(_) => true, // judged where it is taken
+            Message::Common(_) => true, // the shared layer validates its own messages
         }
     }
 }
 
 impl History {
-    /// Whether whoever has accepted this epoch can have such a history.
+    /// Whether a replica whose accepted epoch is `accepted` can have this history.
     fn is_possible(&self, accepted: u64) -> bool {
-        accepted < NUMBER_MAX && self.latest() <= accepted && self.last.slot.0 < NUMBER_MAX
+        accepted < NUMBER_MAX && self.latest_epoch() <= accepted && self.last.slot.0 < NUMBER_MAX
     }
 
-    /// The latest epoch in it.
-    pub(crate) fn latest(&self) -> u64 {
+    /// The latest epoch that this history mentions.
+    pub(crate) fn latest_epoch(&self) -> u64 {
         self.current.max(self.last.epoch)
     }
 }

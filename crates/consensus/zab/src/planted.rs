@@ -1,28 +1,73 @@
-//! Known historical bugs that a test can plant, to prove that its checker notices them.
+//! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
+//!
+//! The string before each bug is its row in the bug bank. The functions are hooks: each leaves the correct behaviour unchanged unless
+//! its bug is planted.
+
+use consensus::{Out, WriteSeq};
+use leader_log::{Common, planted};
+use types::Now;
+
+use crate::Zab;
 
 types::bank! {
-    /// The ACK of NEWLEADER leaves before the history is durable (ZOOKEEPER-3911, 4646, 4685).
+    /// The ACK of NEWLEADER is sent before the history is durable (ZOOKEEPER-3911, 4646, 4685).
     "Z1" AcksNewLeaderEarly,
-    /// The current epoch is written before the history that it vouches for (ZOOKEEPER-4643).
+    /// A follower writes currentEpoch before it has that epoch's initial history (ZOOKEEPER-4643).
     "Z2" EpochBeforeHistory,
-    /// What the new leader's history lacks is kept across the election (ZOOKEEPER-2845).
+    /// A follower keeps entries that the new leader's history lacks (ZOOKEEPER-2845).
     "Z3" KeepsTail,
-    /// A history counts as taken over although its last proposal, under way while the follower joined, is missing
+    /// A follower counts as synchronised although it lacks the last proposal, which was in flight while it joined
     /// (ZOOKEEPER-4785; 4394 and 4925).
     "Z4" TakesOverInPart,
-    /// Histories are compared by their last zxid alone, whatever epoch they were taken over in.
+    /// Histories are compared by their last zxid alone, ignoring currentEpoch.
     "Z2" ComparesZxids,
-    /// The accepted epoch is not durable, so that a restart accepts it from another candidate.
+    /// The accepted epoch is not durable, so after a restart the replica accepts it from another candidate.
     "R3" ForgetsAccepted,
     /// A follower accepts the same epoch from a second candidate.
     "R3" AcceptsTwice,
     /// An elected leader keeps its own history, even if a follower's is more recent (Jepsen on Redis-Raft: total loss on
     /// failover).
     "R22" LeadsWithLess,
-    /// Replicas that hear no quorum are voted for, and can never lead (Howard and Abraham 2020; Cloudflare 2020).
+    /// A replica that hears no quorum is a candidate, and attracts votes although it can never lead (Howard and Abraham 2020;
+    /// Cloudflare 2020).
     "R12" StandsUnheard,
-    /// ACKEPOCH leaves before the accepted epoch is durable.
+    /// ACKEPOCH is sent before the accepted epoch is durable.
     "GATE" AcceptsEarly,
-    /// A leader leads before its epoch is durable as the current one.
+    /// A leader leads before its currentEpoch is durable.
     "GATE" LeadsEarly,
+}
+
+/// Acknowledges the initial history that a follower is about to adopt, without waiting for the disk.
+pub(crate) fn acknowledge_early(zab: &Zab, out: &mut Out<Zab>) {
+    if planted!(zab, AcksNewLeaderEarly)
+        && zab.current_epoch < zab.epoch.number
+        && zab.holds_history()
+        && let Some(leader) = zab.leader
+    {
+        let (epoch, by, matched) = (zab.epoch, zab.stamp, zab.following.verified);
+        zab.send_control(leader, Common::Appended { epoch, by, matched }, WriteSeq::NONE, out);
+    }
+}
+
+/// Claims that a follower has the initial history while some or all of it is missing.
+pub(crate) fn synchronise_early(zab: &Zab, has_history: bool) -> bool {
+    let lacks_at_most_one = zab.following.start.is_some_and(|start| zab.log.last().next() >= start);
+    has_history || planted!(zab, EpochBeforeHistory) || (planted!(zab, TakesOverInPart) && lacks_at_most_one)
+}
+
+/// Reports currentEpoch as 0, so that only zxids decide.
+pub(crate) fn hide_current_epoch(zab: &Zab, current: u64) -> u64 {
+    if planted!(zab, ComparesZxids) { 0 } else { current }
+}
+
+/// Stores the history's latest epoch in place of the accepted one.
+pub(crate) fn forget_accepted_epoch(zab: &Zab, accepted: u64) -> u64 {
+    if planted!(zab, ForgetsAccepted) { zab.history().latest_epoch() } else { accepted }
+}
+
+/// Tries to lead before the write of currentEpoch has even been issued.
+pub(crate) fn lead_early(zab: &mut Zab, now: Now) {
+    if planted!(zab, LeadsEarly) {
+        zab.lead_if_durable(now);
+    }
 }

@@ -1,15 +1,15 @@
-//! What is durable besides the log.
+//! A replica's durable state besides the log.
 
 use leader_log::HardState;
 
-/// ZAB's two epochs, and what every replica remembers of itself.
+/// The meta record, which is written atomically with the log changes of the same flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
-    /// The latest epoch that this replica has accepted: it takes part in no earlier one.
+    /// The paper's acceptedEpoch: the replica takes no part in any earlier epoch.
     pub accepted: u64,
-    /// The latest epoch whose leader's history it has taken over; never later than `accepted`.
+    /// The paper's currentEpoch: the latest epoch whose initial history the replica has adopted. Never later than `accepted`.
     pub current: u64,
-    /// What every protocol keeps.
+    /// The durable state of the shared replication layer.
     pub hard_state: HardState,
 }
 

@@ -1,6 +1,6 @@
-//! One ZAB replica: what it adds to [`Replica`], and which handler takes which message.
+//! One ZAB replica: its state, its callbacks for the shared replication layer, and the routing of messages to handlers.
 //!
-//! Each child module implements one part of [`Zab`], next to the state that only this part needs.
+//! Each child module implements one phase of [`Zab`], and defines the state that only this phase needs.
 
 mod discovery;
 mod election;
@@ -8,22 +8,39 @@ mod invariants;
 mod synchronisation;
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Replica, planted};
-use types::{Epoch, NodeId, Now, Slot};
+use leader_log::{Core, HardState, Replica};
+use types::{Epoch, NodeId, Now, Slot, Time};
 
-use self::election::Campaign;
+use self::discovery::Discovery;
+use self::election::{Election, Notification};
 use crate::{Acceptor, Message, Meta};
 
-/// One replica.
+/// One replica. It dereferences to its [`Replica`].
 #[derive(Clone, Debug, Hash)]
 pub struct Zab {
-    /// All that does not depend on how a leader is found. Its epoch is the latest that was accepted.
+    /// The shared replication layer. Its `epoch` is the paper's acceptedEpoch.
     pub(crate) replica: Replica,
-    /// The latest epoch whose leader's history this log follows; durable before anybody relies on it.
-    pub(crate) current: u64,
-    /// The latest round of an election that it took part in. Forgotten when it restarts.
+    /// The paper's currentEpoch: the latest epoch whose initial history this replica has adopted.
+    pub(crate) current_epoch: u64,
+    /// The latest election round that it took part in. It is not durable, and restarts at 0.
     pub(crate) round: u64,
+    /// Its progress towards a new leader.
     pub(crate) campaign: Campaign,
+}
+
+/// A replica's progress towards a new leader.
+#[derive(Clone, Debug, Hash)]
+pub(crate) enum Campaign {
+    /// It takes part in no election: it leads, follows, or has only just lost its leader.
+    None,
+    /// Phase 0: it exchanges votes.
+    Looking(Election),
+    /// Phase 1: it won the election, and waits for a quorum to accept its epoch.
+    Discovering(Discovery),
+    /// A quorum has accepted the epoch, and this replica leads as soon as its currentEpoch is durable.
+    Elected,
+    /// It has accepted the epoch of `candidate`, or handed its own epoch to `candidate`. It expects a leader by `until`.
+    Accepted { candidate: NodeId, until: Time },
 }
 
 leader_log::protocol! { Zab: "zab", Message, Meta }
@@ -31,29 +48,35 @@ leader_log::protocol! { Zab: "zab", Message, Meta }
 impl Core for Zab {
     fn restored(config: Config, seed: u64, disk: Recovered<Zab>, now: Now) -> Zab {
         let (replica, meta) = Replica::restored(config, seed, disk, now);
-        let current = meta.map_or(0, |meta| meta.current);
-        Zab { replica, current, round: 0, campaign: Campaign::None }
+        let current_epoch = meta.map_or(0, |meta| meta.current);
+        Zab { replica, current_epoch, round: 0, campaign: Campaign::None }
     }
 
     fn remembered(meta: &Meta) -> (Epoch, HardState) {
         (Epoch::of(meta.accepted), meta.hard_state)
     }
 
-    /// R3: nobody follows the history of an epoch that it has not accepted.
+    /// A replica accepts an epoch before it adopts that epoch's history, so a record that says otherwise is corrupt.
     fn is_sensible_meta(meta: &Meta) -> bool {
         meta.current <= meta.accepted
     }
 
-    /// Z1: once an epoch's history is taken over, nothing older stands above it.
+    /// Whether this log is consistent with the leader's claim that its initial history ends at `start`. Where the log is known to match
+    /// the leader's, every entry after `start` must be of the leader's epoch. Believing a contradictory claim would break `PrimaryOrder`.
     fn may_begin_after(&self, start: Slot) -> bool {
-        let is_own = |epoch| epoch == self.epoch;
-        self.current < self.epoch.number || self.log.epoch_at(start.next()).is_none_or(is_own)
+        // If the slot after `start` is compacted, check the first one whose epoch is still known.
+        let next = start.next().max(self.log.base());
+        let matches_leader = self.current_epoch == self.epoch.number
+            || self.log.last_epoch() == self.epoch
+            || next <= self.following.verified;
+        !matches_leader || self.log.epoch_at(next).is_none_or(|epoch| epoch == self.epoch)
     }
 
     fn meta(&self) -> Meta {
-        let is_forgotten = planted!(self, ForgetsAccepted);
-        let accepted = if is_forgotten { self.history().latest() } else { self.epoch.number };
-        Meta { accepted, current: self.current, hard_state: self.hard_state() }
+        let accepted = self.epoch.number;
+        #[cfg(feature = "planted")]
+        let accepted = crate::planted::forget_accepted_epoch(self, accepted);
+        Meta { accepted, current: self.current_epoch, hard_state: self.hard_state() }
     }
 
     fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
@@ -62,7 +85,7 @@ impl Core for Zab {
 
     fn campaign(&self) -> Role {
         match self.campaign {
-            Campaign::None | Campaign::Accepted(..) => Role::Follower,
+            Campaign::None | Campaign::Accepted { .. } => Role::Follower,
             Campaign::Looking(_) => Role::PreCandidate,
             Campaign::Discovering(_) | Campaign::Elected => Role::Candidate,
         }
@@ -72,49 +95,54 @@ impl Core for Zab {
         self.campaign = Campaign::None;
     }
 
+    /// The election timer has expired. During an election and discovery, it also paces retransmissions.
     fn miss_leader(&mut self, now: Now, out: &mut Out<Zab>) {
         match self.campaign {
-            Campaign::Looking(_) => self.go_on_looking(now, out),
-            Campaign::Discovering(_) => self.go_on_discovering(now, out),
-            Campaign::Elected => self.draw_deadline(now), // for its disk
-            Campaign::None | Campaign::Accepted(..) => self.look(now, out),
+            Campaign::Looking(_) => self.on_election_tick(now, out),
+            Campaign::Discovering(_) => self.on_discovery_tick(now, out),
+            Campaign::Elected => self.draw_deadline(now), // only our own disk is slow: keep waiting
+            Campaign::None | Campaign::Accepted { .. } => self.start_election(now, out),
         }
     }
 
+    /// A leadership transfer skips the election, which would fail because the followers still hear the old leader.
     fn take_over(&mut self, now: Now, out: &mut Out<Zab>) {
-        self.discover(now, self.epoch.number + 1, true, out);
+        self.start_discovery(now, self.epoch.number + 1, true, out);
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Zab>) {
-        let is_impostor = message.claimed_by().is_some_and(|disk| self.is_other_disk(from, disk));
-        if is_impostor || !message.is_sensible() {
+        let is_replaced_disk = message.incarnation().is_some_and(|disk| self.is_other_disk(from, disk));
+        if is_replaced_disk || !message.is_well_formed() {
             return;
         }
         match message {
-            Message::Vote { round, ballot, asks, .. } => self.on_vote(now, from, (round, asks), ballot, out),
-            Message::NewEpoch { epoch, told, .. } => self.on_new_epoch(now, from, (epoch, told), out),
+            Message::Vote { round, ballot, asks, .. } => {
+                self.on_vote(now, from, Notification { round, ballot, wants_reply: asks }, out);
+            }
+            Message::NewEpoch { epoch, told, .. } => self.on_new_epoch(now, from, epoch, told, out),
             Message::AckEpoch { epoch, incarnation, history } => {
                 self.on_ack_epoch(Acceptor { node: from, incarnation }, epoch, history);
             }
             Message::Lead { epoch, accepted_by } => self.on_lead(from, epoch, &accepted_by),
-            Message::Common(_) => {} // taken by `receive_common`
+            Message::Common(_) => {} // the shared layer handles these itself
         }
     }
 
     fn on_written(&mut self, now: Now, _out: &mut Out<Zab>) {
-        self.establish(now);
+        self.lead_if_durable(now);
     }
 
-    /// Whoever has no leader does not wait before it looks for one: looking disturbs nobody who has one.
     fn advance(&mut self, now: Now, out: &mut Out<Zab>) {
-        self.count_histories(now, out);
-        if planted!(self, LeadsEarly) {
-            self.establish(now);
-        }
-        self.synchronise(out);
-        let is_lost = matches!(self.campaign, Campaign::None) && self.leader.is_none();
-        if is_lost && self.may_campaign() {
-            self.look(now, out);
+        self.try_finish_discovery(now, out);
+        #[cfg(feature = "planted")]
+        crate::planted::lead_early(self, now);
+        #[cfg(feature = "planted")]
+        crate::planted::acknowledge_early(self, out);
+        self.synchronise();
+        // A replica without a leader starts an election at once. That disturbs no working leader, whose followers ignore votes.
+        let is_leaderless = matches!(self.campaign, Campaign::None) && self.leader.is_none();
+        if is_leaderless && self.may_campaign() {
+            self.start_election(now, out);
         }
     }
 }

@@ -26,7 +26,7 @@ fn every_message_is_read_as_it_was_written() {
         Common::ReadAsk { ask: 1 }.into(),
     ] {
         assert_eq!(Message::from_bytes(message.to_bytes()), Ok(message.clone()));
-        assert!(message.is_sensible(), "{message:?}");
+        assert!(message.is_well_formed(), "{message:?}");
     }
 }
 
@@ -43,6 +43,6 @@ fn what_no_acceptor_says_is_senseless() {
         Message::Canvass { ballot: ballot(u64::MAX), incarnation: 7, first: Slot(5) },
         Message::Prepare { ballot: ballot(3), incarnation: 7, told: false, first: Slot(u64::MAX) },
     ] {
-        assert!(!message.is_sensible(), "{message:?}");
+        assert!(!message.is_well_formed(), "{message:?}");
     }
 }

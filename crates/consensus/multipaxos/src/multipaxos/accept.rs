@@ -1,79 +1,113 @@
-//! Phase 2 at the acceptor: slots are accepted in any order.
+//! Phase 2 at the acceptor: accepting slots in any order.
+//!
+//! The log holds a gapless prefix of the slots. Accepted values beyond it wait in the *window*. Both are stored in one log on disk,
+//! where blank records fill the gaps.
 //!
 //! ```text
-//!   log    ... 5 6 7 │        accept 10 ──▶ window, Accepted{10}: the leader may count it
-//!   window           │ . . 10 accept 8  ──▶ log
-//!                             accept 9  ──▶ log, and 10 follows: Appended{10}
+//!   the log ends at 7    accept 10 ──▶ window; reply Accepted{10}, which the leader can count at once
+//!                        accept 8  ──▶ log
+//!                        accept 9  ──▶ log, and 10 moves there from the window; reply Appended{10}
 //! ```
 //!
-//! A leader's append is "accept these values in my ballot", whatever ballots its log shows: what it sends is chosen, or it has
-//! found it in phase 1, or it is new. Nothing has to match before it.
+//! An `Append` means "accept these values in my ballot", whatever ballots its records carry. Unlike in Raft, the preceding slot need not
+//! match: the leader sends only values that are chosen, that won in phase 1, or that are new.
 //!
-//! With another ballot all that is not known to be chosen goes back to the window (X3). It stays durable, and is told to
-//! whoever asks for a promise.
+//! When the ballot changes, all values that are not known to be chosen move back to the window (`LogInCurrentBallot`). They stay on disk,
+//! and later promises report them.
 
 use consensus::{EntryKind, Out, TransferId, WriteSeq};
 use leader_log::{Append, Record, gated, planted};
-use types::{NodeId, Slot};
+use types::{NodeId, Slot, assert_invariant};
 
 use super::MultiPaxos;
 use crate::Message;
 use crate::record::blank;
 
-/// What was accepted at one slot of the window.
+/// One slot of the window.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Accepted {
-    /// The ballot and the value.
+pub(crate) struct AcceptedValue {
+    /// The value, and the ballot in which it was accepted.
     pub record: Record,
-    /// The write that holds it.
+    /// The disk write that makes it durable.
     pub written: WriteSeq,
 }
 
-/// An acceptor takes nothing that is further above its last slot: the disk knows no gaps, and filling them costs a record for
-/// each slot. A leader's windows hold less.
+/// An acceptor ignores a value that lies more slots than this beyond its last one, because it would have to write a blank record for
+/// every slot in between. A leader has fewer entries than this in flight.
 const GAP_MAX: u64 = 10_000;
 
 impl MultiPaxos {
-    /// Phase 2a: accepts what follows `prev`.
-    pub(crate) fn on_accept(&mut self, from: NodeId, append: Append, out: &mut Out<MultiPaxos>) {
+    /// The last slot with an accepted value, in the window or in the log.
+    pub(super) fn last_accepted(&self) -> Slot {
+        self.window.last_key_value().map_or(self.log.last(), |(slot, _)| *slot)
+    }
+
+    /// Handles the leader's `Append` (phase 2a): accepts its entries, and acknowledges them.
+    pub(super) fn on_accept(&mut self, from: NodeId, append: Append, out: &mut Out<MultiPaxos>) {
         let Append { prev, start, commit, entries, .. } = append;
+        let ballot = self.epoch;
+        assert_invariant!(
+            !self.leads(),
+            HandlerMatchesRole,
+            "the leader of {ballot:?} accepts from {from:?}"
+        );
+        assert_invariant!(from == ballot.proposer, ElectionSafety, "accepts from {from:?} in {ballot:?}");
         self.following.start = Some(start);
-        self.connect();
+        // After a restart, values of the current ballot are still in the window.
+        self.extend_log_from_window();
         let end = prev.plus(entries.len() as u64);
         for (slot, record) in (prev.next().0..).map(Slot).zip(entries) {
-            self.accept(slot, Record { epoch: self.epoch, ..record });
+            self.accept(slot, Record { epoch: ballot, ..record });
         }
+        // Every slot of the log is chosen or comes from this leader, so all of it matches the leader's log.
         self.following.verified = self.log.last();
         if prev <= self.log.last() {
             self.following.ack_due = true;
         } else {
-            self.tell_accepted(from, prev.next(), end, out);
-            self.reject(from, prev, self.epoch, out);
+            // There is a gap. Acknowledge what lies beyond it, and reject the append so that the leader resends the missing slots.
+            self.send_accepted(from, prev.next(), end, out);
+            self.reject(from, prev, ballot, out);
         }
         self.learn_commit(commit);
     }
 
+    /// Accepts one value of the current ballot: into the log if it is the next slot, or else into the window.
     fn accept(&mut self, slot: Slot, record: Record) {
-        let is_known = |it: &Accepted| it.record.epoch == record.epoch;
-        if slot <= self.log.last() || self.window.get(&slot).is_some_and(is_known) {
-            return; // chosen, or accepted in this ballot already
+        let previous = self.window.get(&slot).map(|accepted| accepted.record.epoch);
+        let ballot = record.epoch;
+        if slot <= self.log.last() || previous == Some(ballot) {
+            return; // already chosen, or already accepted in this ballot
         }
+        assert_invariant!(
+            previous < Some(ballot),
+            AcceptedValueIsKept,
+            "{ballot:?} replaces {previous:?} at {slot:?}"
+        );
         let is_configuration = record.entry.kind == EntryKind::Membership;
         if !is_configuration {
+            // If we had accepted a configuration at this slot, this value replaces it.
             self.configurations.forget(slot);
         }
         if slot == self.log.last().next() {
             self.window.remove(&slot);
             self.append_record(record);
-            self.connect();
+            self.extend_log_from_window();
         } else if !is_configuration || planted!(self, AcceptsConfigurationsAhead) {
-            self.accept_ahead(slot, record); // R11: a configuration, only behind all below it
+            // A configuration is never accepted beyond a gap. Its new voters could otherwise form a quorum that knows nothing of values
+            // which the old voters chose (`OneChangeAtATime`).
+            self.accept_into_window(slot, record);
         }
     }
 
-    /// Accepts a slot that the log does not reach yet.
-    fn accept_ahead(&mut self, slot: Slot, record: Record) {
-        let last = self.window.last_key_value().map_or(self.log.last(), |(last, _)| *last);
+    /// Stores a value beyond the end of the log, and fills the gap before it on disk with blanks.
+    fn accept_into_window(&mut self, slot: Slot, record: Record) {
+        let log_last = self.log.last();
+        assert_invariant!(
+            slot > log_last,
+            LogInCurrentBallot,
+            "{slot:?} enters the window, log up to {log_last:?}"
+        );
+        let last = self.last_accepted();
         if slot.above(last) > GAP_MAX {
             return;
         }
@@ -85,11 +119,12 @@ impl MultiPaxos {
             self.configurations.append(slot, membership);
         }
         let written = self.writes.put_ahead(slot, record.clone());
-        self.window.insert(slot, Accepted { record, written });
+        self.window.insert(slot, AcceptedValue { record, written });
     }
 
-    /// Phase 2b for what lies beyond a gap, from `first` on, as soon as it is durable.
-    fn tell_accepted(&mut self, leader: NodeId, first: Slot, end: Slot, out: &mut Out<MultiPaxos>) {
+    /// Phase 2b beyond a gap: acknowledges the consecutive slots from `first`, up to at most `end`, that the window holds in the current
+    /// ballot. The message is held until they and the ballot are durable (`DurableBeforeReply`).
+    fn send_accepted(&mut self, leader: NodeId, first: Slot, end: Slot, out: &mut Out<MultiPaxos>) {
         let (ballot, by) = (self.epoch, self.stamp);
         let slots = (first.0..=end.0).map(Slot);
         let accepted = slots.map_while(|slot| self.window.get(&slot).filter(|it| it.record.epoch == ballot));
@@ -102,46 +137,67 @@ impl MultiPaxos {
         }
     }
 
-    /// What was accepted in this ballot and follows the log without a gap belongs to it.
-    pub(crate) fn connect(&mut self) {
+    /// Moves values from the window to the log, as long as they are of the current ballot and follow the log without a gap. They are
+    /// already written, so only memory changes.
+    fn extend_log_from_window(&mut self) {
         while let Some(first) = self.window.first_entry()
             && *first.key() == self.replica.log.last().next()
             && first.get().record.epoch == self.replica.epoch
         {
-            let (slot, Accepted { record, written }) = first.remove_entry();
+            let (slot, AcceptedValue { record, written }) = first.remove_entry();
             self.replica.log.append(record);
             self.replica.writes.reach(slot, written);
         }
     }
 
-    /// X3: what is not known to be chosen goes back to the window.
-    pub(crate) fn retract(&mut self) {
-        let first = self.commit.next();
-        let records = self.log.read(first, self.log.last(), u64::MAX).unwrap_or_default();
-        if records.is_empty() {
+    /// Moves all values above the commit index from the log to the window. The disk does not change.
+    pub(super) fn move_unchosen_to_window(&mut self) {
+        let (commit, last) = (self.commit, self.log.last());
+        if last <= commit {
             return;
         }
+        let first = commit.next();
+        let records = self.log.read(first, last, u64::MAX).unwrap_or_default();
+        let count = records.len() as u64;
+        assert_invariant!(
+            count == last.above(commit),
+            AcceptedValueIsKept,
+            "{count} of {first:?}..={last:?} are in memory"
+        );
         for (slot, record) in (first.0..).map(Slot).zip(records) {
             let written = self.writes.gate_slot(slot);
-            self.window.insert(slot, Accepted { record, written });
+            self.window.insert(slot, AcceptedValue { record, written });
         }
         self.log.truncate_from(first);
-        let end = self.commit;
-        self.writes.retract_to(end);
-        self.following.verified = end;
+        self.writes.retract_to(commit);
+        self.following.verified = commit;
     }
 
-    /// A checkpoint takes the place of the log, on disk too. What was accepted above it has to stay there (R2).
-    pub(crate) fn install(&mut self, transfer: TransferId, installed: bool, out: &mut Out<MultiPaxos>) {
+    /// Handles the end of a checkpoint installation, which succeeded if `installed`.
+    ///
+    /// Installing resets the log on disk. The values accepted above the checkpoint are written again in the same write, because the
+    /// leader may already have counted them (`AcceptedValueIsKept`).
+    pub(super) fn finish_install(
+        &mut self,
+        transfer: TransferId,
+        installed: bool,
+        out: &mut Out<MultiPaxos>,
+    ) {
         let before = self.commit;
-        self.retract();
+        self.move_unchosen_to_window();
         self.on_checkpoint_installed(transfer, installed, out);
-        if self.commit > before {
-            let above = self.window.split_off(&self.replica.commit.next());
+        let commit = self.commit;
+        assert_invariant!(
+            commit >= before,
+            CommittedNeverTruncated,
+            "a checkpoint took commit {before:?} to {commit:?}"
+        );
+        if commit > before {
+            let above = self.window.split_off(&commit.next());
             self.window.clear();
-            above.into_iter().for_each(|(slot, accepted)| self.accept_ahead(slot, accepted.record));
+            above.into_iter().for_each(|(slot, accepted)| self.accept_into_window(slot, accepted.record));
         }
-        self.connect();
+        self.extend_log_from_window();
         self.following.verified = self.log.last();
     }
 }

@@ -1,16 +1,17 @@
-//! Phase 2 at the leader: each slot is chosen by a quorum for itself.
+//! Phase 2 at the leader: a slot is chosen once a quorum has accepted it, and each slot may have a different quorum.
 //!
 //! ```text
 //!              8   9   10
 //!   leader     ✓   ✓   ✓
-//!   n2         ✓   .   ✓      acknowledged up to 8, and 10 by itself
-//!   n3         ✓   ✓   .      acknowledged up to 9
-//!              ───────────    all three are chosen, although nobody but the leader has all three
+//!   n2         ✓   .   ✓      acknowledged its log up to 8, and slot 10 separately
+//!   n3         ✓   ✓   .      acknowledged its log up to 9
+//!              ───────────    all three are chosen, although only the leader has all three
 //! ```
 //!
-//! The shared base counts what each peer has without gaps; this file adds what they have beyond one.
+//! The shared replication layer counts each acceptor's gapless prefix. This file adds the slots that were accepted beyond a gap.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use consensus::Out;
 use leader_log::Stamp;
@@ -18,45 +19,53 @@ use types::{NodeId, Now, Slot, Time};
 
 use super::MultiPaxos;
 
-/// Who has accepted which slots beyond a gap, and by which memory.
-pub(crate) type Ahead = BTreeMap<Slot, BTreeMap<NodeId, Stamp>>;
+/// For each uncommitted slot, the acceptors that acknowledged it beyond a gap. The stamp identifies the disk and the process start
+/// that sent the acknowledgement.
+pub(crate) type OutOfOrderAcks = BTreeMap<Slot, BTreeMap<NodeId, Stamp>>;
 
 impl MultiPaxos {
-    /// Phase 2b for slots beyond a gap.
-    pub(crate) fn on_accepted(
+    /// Handles `Accepted` (phase 2b): records that `from` has durably accepted `slots` in this ballot.
+    pub(super) fn on_accepted(
         &mut self,
         now: Now,
-        (from, by): (NodeId, Stamp),
-        (first, last): (Slot, Slot),
+        from: NodeId,
+        by: Stamp,
+        slots: RangeInclusive<Slot>,
         out: &mut Out<MultiPaxos>,
     ) {
+        // Ignore the message unless it comes from the acceptor's latest known process start.
         if !self.leads() || !self.note_stamp(now, from, by, Time(0), out) {
             return;
         }
+        // Only proposed, uncommitted slots matter. This also bounds the loop, whatever range the peer claims.
+        let (first, last) = slots.into_inner();
         let (first, last) = (first.max(self.commit.next()), last.min(self.log.last()));
         for slot in (first.0..=last.0).map(Slot) {
-            self.ahead.entry(slot).or_default().insert(from, by);
+            self.out_of_order_acks.entry(slot).or_default().insert(from, by);
         }
     }
 
-    /// R4: goes on with what is committed, one slot after the other. At every occasion: while a configuration waits for all below
-    /// it, there may be no other. (Rare delays of the simulator, seed 1391, left a leader waiting for ever.)
-    pub(crate) fn choose(&mut self) {
+    /// Advances the commit index over consecutive chosen slots.
+    ///
+    /// This runs at every flush, not only after `Accepted`. While a configuration waits for all earlier slots to be chosen, the leader
+    /// proposes nothing, so no further acknowledgement might ever arrive to trigger it.
+    pub(super) fn commit_chosen(&mut self) {
         while self.commit < self.log.last() && self.is_chosen(self.commit.next()) {
             let slot = self.commit.next();
             self.commit_to(slot);
         }
-        self.ahead = self.ahead.split_off(&self.replica.commit.next());
+        self.out_of_order_acks = self.out_of_order_acks.split_off(&self.replica.commit.next());
     }
 
-    /// Whether a quorum has durably accepted `slot` in this leader's ballot.
+    /// Whether this replica leads, and a quorum has durably accepted `slot` in its ballot.
     fn is_chosen(&self, slot: Slot) -> bool {
         let Some(leading) = &self.leading else { return false };
-        let told = self.ahead.get(&slot);
+        let acks = self.out_of_order_acks.get(&slot);
         self.is_quorum(|node| match leading.progress.get(&node) {
             _ if node == self.config.id => self.writes.durable_slot() >= slot,
             Some(progress) if self.counts(node, progress) => {
-                let by = told.and_then(|told| told.get(&node));
+                // An acknowledgement from before a restart no longer counts: the disk may have lost the write.
+                let by = acks.and_then(|acks| acks.get(&node));
                 progress.matched >= slot || (by.is_some() && progress.stamp.as_ref() == by)
             }
             _ => false,

@@ -1,95 +1,83 @@
-//! Pre-vote: before a replica asks for promises, it asks whether a quorum has also lost the leader.
+//! Pre-vote: before a replica raises its ballot, it checks that a quorum has lost the leader too.
 //!
 //! ```text
-//!   no leader for [T, 2T) ──▶ Canvass: "do you miss it too?"     nobody's ballot changes
-//!                               └─ a quorum does ──▶ phase 1
+//!   election timeout ──▶ Canvass to all voters ──Support from a quorum──▶ phase 1
 //! ```
 //!
-//! Finding out that a leader is gone is kept apart from ballots: nobody's ballot rises because of a replica that is alone in
-//! its opinion, or that could not reach a quorum. So a leader that is connected to a quorum is left alone, one that is not
-//! steps down, and of those left whoever can reach a quorum finds its support, in whatever shape the network is
-//! (Omni-Paxos §4). What a candidate lacks does not matter: phase 1 brings it.
-
-use std::collections::BTreeMap;
+//! A pre-vote changes no ballot, so a replica that is cut off cannot depose a leader that still reaches a quorum. A leader that loses
+//! its quorum steps down, and then any replica that reaches a quorum can win, however the rest of the network is partitioned
+//! (Omni-Paxos §4). Unlike in Raft, its log need not be up to date: phase 1 brings it the values that it lacks.
 
 use consensus::{Out, WriteSeq};
 use leader_log::Core;
-use types::{Epoch, NodeId, Now, Slot, buggify};
+use types::{Epoch, Now, Slot, assert_invariant, buggify};
 
-use super::MultiPaxos;
-use super::prepare::Preparation;
+use super::{Campaign, MultiPaxos, Peer};
 use crate::Message;
 
-/// What a replica does that does not lead.
-#[derive(Clone, Debug, Hash)]
-pub(crate) enum Campaign {
-    /// It follows, or waits for a leader.
-    None,
-    /// It asks who misses a leader. Who does, and by which disk.
-    PreVoting(BTreeMap<NodeId, u64>),
-    /// Phase 1.
-    Preparing(Box<Preparation>),
-}
-
 impl MultiPaxos {
-    /// The ballot after the one that this replica has promised. It bears its proposer's name, and is durable before anybody
-    /// hears of it, so that it is nobody else's and never used again (R1).
-    pub(crate) fn next_ballot(&self) -> Epoch {
+    /// The ballot that this replica would prepare next. It contains this replica's id, so no other proposer can use it.
+    pub(super) fn next_ballot(&self) -> Epoch {
         Epoch { number: self.epoch.number + 1, proposer: self.config.id }
     }
 
-    /// Nobody has led for a while: asks whether others think so too.
-    pub(crate) fn pre_vote(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
+    /// Starts a pre-vote, after the election timer has expired.
+    pub(super) fn start_pre_vote(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
+        assert_invariant!(
+            !self.leads(),
+            HandlerMatchesRole,
+            "the leader of {:?} starts a pre-vote",
+            self.epoch
+        );
+        // Forget the old leader, abandon any earlier attempt, and restart the timer.
         self.follow(now, self.epoch, None, out);
         let (me, incarnation) = (self.config.id, self.stamp.incarnation);
         self.campaign = Campaign::PreVoting([(me, incarnation)].into());
         let (ballot, first) = (self.next_ballot(), self.commit.next());
         let message = Message::Canvass { ballot, incarnation, first };
         self.ask_voters(message, WriteSeq::NONE, out);
+        // A sole voter is already a quorum.
         self.count_support(now, out);
     }
 
-    pub(crate) fn on_pre_vote(
-        &mut self,
+    /// Handles `Canvass`: grants the pre-vote if this acceptor would promise `ballot` and could report all slots from `first` on.
+    pub(super) fn on_pre_vote(
+        &self,
         now: Now,
-        (from, disk): (NodeId, u64),
+        from: Peer,
         ballot: Epoch,
         first: Slot,
         out: &mut Out<MultiPaxos>,
     ) {
         if ballot <= self.epoch {
-            return self.tell_epoch(from, out); // its ballot would be too low
+            // Send our ballot, or the proposer would retry with one that is too low for ever.
+            return self.tell_epoch(from.node, out);
         }
-        let is_content = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
-        let is_withheld = buggify!(self.config.buggify, "multipaxos.support.withheld");
-        if is_content || is_withheld || !self.may_promise((from, disk), first) {
+        let is_dropped = buggify!(self.config.buggify, "multipaxos.support.withheld");
+        if self.is_bound_to_other_leader(now, from.node) || is_dropped || !self.may_promise(from, first) {
             return;
         }
         let message = Message::Support { ballot, incarnation: self.stamp.incarnation };
-        self.send_control(from, message, WriteSeq::NONE, out);
+        self.send_control(from.node, message, WriteSeq::NONE, out);
     }
 
-    pub(crate) fn on_support(
-        &mut self,
-        now: Now,
-        (from, disk): (NodeId, u64),
-        ballot: Epoch,
-        out: &mut Out<MultiPaxos>,
-    ) {
-        let is_other = self.is_other_disk(from, disk) || ballot != self.next_ballot();
-        if let Campaign::PreVoting(support) = &mut self.campaign
-            && !is_other
-        {
-            support.insert(from, disk);
+    /// Handles `Support`: counts it, unless it is for another ballot or comes from a member whose disk was replaced.
+    pub(super) fn on_support(&mut self, now: Now, from: Peer, ballot: Epoch, out: &mut Out<MultiPaxos>) {
+        if self.is_other_disk(from.node, from.incarnation) || ballot != self.next_ballot() {
+            return;
+        }
+        if let Campaign::PreVoting(granted) = &mut self.campaign {
+            granted.insert(from.node, from.incarnation);
             self.count_support(now, out);
         }
     }
 
+    /// Starts phase 1 if a quorum has granted the pre-vote.
     fn count_support(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        if let Campaign::PreVoting(support) = &self.campaign
-            && self.is_quorum(|node| support.contains_key(&node))
+        if let Campaign::PreVoting(granted) = &self.campaign
+            && self.is_quorum(|node| granted.contains_key(&node))
         {
-            self.prepare(now, false, out);
+            self.start_phase1(now, false, out);
         }
     }
 }

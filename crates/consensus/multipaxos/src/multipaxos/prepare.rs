@@ -1,260 +1,241 @@
-//! Phase 1: one ballot for all slots that the candidate does not know to be chosen.
+//! Phase 1 at the proposer: one ballot for all slots that it does not know to be chosen. The acceptor's side is in `promise`.
 //!
 //! ```text
-//!   slot            8    9    10   11   12
-//!   own             a@3  .    c@2  .    .
-//!   from n2         a@3  b@4  .    .    .        chosen up to 8
-//!   from n3         .    .    d@5  .    e@2
-//!   proposed in 6   a    b    d    -    e        X1: the highest ballot for each slot, a no-op where nobody has anything
+//!   slot                  8    9    10   11   12       a@3: value a, accepted in ballot 3
+//!   own values            a@3  .    c@2  .    .
+//!   reported by n2        a@3  b@4  .    .    .
+//!   reported by n3        .    .    d@5  .    e@2
+//!   proposed in ballot 6  a    b    d    -    e        the highest ballot wins each slot; a no-op fills the gap
 //! ```
 //!
-//! An acceptor that has more to tell than fits into a message is asked again, from the first slot that it has not told of. What
-//! it no longer has in memory it cannot tell; then it does not promise (X2), and stands itself, since it is further. There always is
-//! somebody whom everybody can tell all that it lacks: whoever has learned the most.
+//! An acceptor's values may not fit into one `Promise`. The proposer then sends another `Prepare`, starting at the first slot not yet
+//! reported. The acceptor counts towards the quorum only when it has reported everything.
 //!
-//! Who takes part is itself a value. The promises must be a quorum of the latest configuration that they tell of; see
-//! `docs/internals/protocols/multipaxos.md`, "Membership".
+//! Configurations are values in the log too. The promises must form a quorum of the latest configuration that they report. See
+//! "Membership" in `docs/internals/protocols/multipaxos.md` for why that is safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::{Action, Dest, EntryKind, Lane, Membership, Out, WriteSeq};
-use leader_log::{Core, Record, gated, planted};
-use types::{Epoch, NodeId, Now, Slot, buggify};
+use leader_log::{Core, Integrity, Record, gated, planted};
+use types::{NodeId, Now, Slot, assert_invariant};
 
-use super::MultiPaxos;
-use super::pre_vote::Campaign;
+use super::{Campaign, MultiPaxos, Peer};
 use crate::Message;
 use crate::record::{blank, is_blank};
 
-/// What a candidate knows in phase 1.
+/// A proposer's state during phase 1.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Preparation {
-    /// The leader asked for it.
-    told: bool,
-    /// Who was asked, and the first slot that it has yet to tell of.
+pub(crate) struct Phase1 {
+    /// Whether the old leader asked this replica to take over.
+    is_transfer: bool,
+    /// The acceptors that were sent `Prepare`, each with the first slot of the latest request.
     asked: BTreeMap<NodeId, Slot>,
-    /// Who has promised and told everything, and by which disk.
-    promised: BTreeMap<NodeId, u64>,
-    /// The value of the highest ballot, for each slot above what this replica knows to be chosen.
-    values: BTreeMap<Slot, Record>,
-    /// Everything up to here is chosen.
+    /// The acceptors that have promised and reported all their values, with their incarnations.
+    pub promised: BTreeMap<NodeId, u64>,
+    /// For each slot above this replica's commit index, the reported value with the highest ballot.
+    pub values: BTreeMap<Slot, Record>,
+    /// Some acceptor knows that every slot up to this one is chosen.
     chosen: Slot,
 }
 
-impl Preparation {
-    /// Notes what one acceptor has at a slot.
-    fn hear(&mut self, slot: Slot, record: Record) {
-        let is_later = |known: &Record| known.epoch < record.epoch;
-        if !is_blank(&record) && self.values.get(&slot).is_none_or(is_later) {
+/// The values that one [`Message::Promise`] reports.
+pub(crate) struct PromisePart {
+    /// The acceptor's commit index.
+    pub chosen: Slot,
+    /// The slot of the first element of `accepted`.
+    pub first: Slot,
+    /// The last slot at which the acceptor has a value. It may lie beyond this part.
+    pub last: Slot,
+    /// The values of consecutive slots, with blanks in the gaps.
+    pub accepted: Vec<Record>,
+}
+
+impl Phase1 {
+    /// Keeps `record` if its ballot is the highest reported for `slot` so far (`HighestBallotWins`).
+    fn merge(&mut self, slot: Slot, record: Record) {
+        let is_older = |known: &Record| known.epoch < record.epoch;
+        if !is_blank(&record) && self.values.get(&slot).is_none_or(is_older) {
             self.values.insert(slot, record);
         }
     }
-
-    /// The latest configuration among the values.
-    fn membership(&self) -> Option<Membership> {
-        self.values.values().rev().find_map(|record| record.entry.membership())
-    }
 }
 
-/// The candidate's side.
 impl MultiPaxos {
-    /// Begins phase 1; `told` if the leader asked for it.
-    pub(crate) fn prepare(&mut self, now: Now, told: bool, out: &mut Out<MultiPaxos>) {
-        self.follow(now, self.next_ballot(), None, out);
+    /// Raises the ballot and asks the voters for promises. `is_transfer` says whether the old leader asked for this.
+    pub(super) fn start_phase1(&mut self, now: Now, is_transfer: bool, out: &mut Out<MultiPaxos>) {
+        let (ballot, integrity) = (self.next_ballot(), self.integrity);
+        assert_invariant!(!self.leads(), HandlerMatchesRole, "a leader prepares {ballot:?}");
+        assert_invariant!(
+            integrity == Integrity::Intact,
+            DamagedReplicaAbstains,
+            "prepares {ballot:?} with {integrity:?}"
+        );
+        // Entering the ballot moves all our unchosen values to the window, so the window is our own report.
+        self.follow(now, ballot, None, out);
         let values = self.window.iter().map(|(slot, accepted)| (*slot, accepted.record.clone())).collect();
         let (asked, promised, chosen) = (BTreeMap::new(), BTreeMap::new(), self.commit);
-        self.campaign = Campaign::Preparing(Box::new(Preparation { told, asked, promised, values, chosen }));
-        self.ask_for_promises(out);
-        if planted!(self, CountsOwnPromiseEarly) {
-            self.count_own_promise(now, out);
-        }
+        self.campaign =
+            Campaign::Preparing(Box::new(Phase1 { is_transfer, asked, promised, values, chosen }));
+        self.prepare_unasked_voters(out);
+        #[cfg(feature = "planted")]
+        crate::planted::count_own_promise_early(self, now, out);
     }
 
-    /// The latest configuration that this candidate has heard of: nobody else's quorum decides.
-    fn heard_membership(&self, preparation: &Preparation) -> Membership {
-        preparation.membership().unwrap_or_else(|| Membership::clone(self.configurations.settled()))
+    /// The configuration whose quorum decides phase 1: the latest among the reported values, or else the latest committed one.
+    fn latest_membership(&self, phase1: &Phase1) -> Membership {
+        let reported = phase1.values.values().rev().find_map(|record| record.entry.membership());
+        reported.unwrap_or_else(|| Membership::clone(self.configurations.settled()))
     }
 
-    /// Asks whoever votes and has not been asked.
-    fn ask_for_promises(&mut self, out: &mut Out<MultiPaxos>) {
+    /// Sends `Prepare` to the voters that were not asked yet. A promise may reveal a configuration with further voters.
+    fn prepare_unasked_voters(&mut self, out: &mut Out<MultiPaxos>) {
         let (me, first) = (self.config.id, self.commit.next());
-        let Campaign::Preparing(preparation) = &self.campaign else { return };
-        let membership = self.heard_membership(preparation);
+        let Campaign::Preparing(phase1) = &self.campaign else { return };
+        let membership = self.latest_membership(phase1);
         let voters: BTreeSet<NodeId> =
             membership.voters().chain(membership.outgoing.iter().copied()).collect();
-        let is_new = |node: &NodeId| *node != me && !preparation.asked.contains_key(node);
-        let others: Vec<NodeId> = voters.into_iter().filter(is_new).collect();
-        if !others.is_empty() {
-            self.ask_for_promise(others, first, out);
+        let is_unasked = |node: &NodeId| *node != me && !phase1.asked.contains_key(node);
+        let unasked: Vec<NodeId> = voters.into_iter().filter(is_unasked).collect();
+        if !unasked.is_empty() {
+            self.send_prepare(unasked, first, out);
         }
     }
 
-    /// Phase 1a, once the ballot is durable: a candidate that forgot it could use it again (R1).
-    fn ask_for_promise(&mut self, nodes: Vec<NodeId>, first: Slot, out: &mut Out<MultiPaxos>) {
+    /// Phase 1a. The message is held until the ballot is durable: a proposer that lost its ballot in a crash could use it again, with
+    /// different values (`ElectionSafety`).
+    fn send_prepare(&mut self, nodes: Vec<NodeId>, first: Slot, out: &mut Out<MultiPaxos>) {
         let (ballot, incarnation) = (self.epoch, self.stamp.incarnation);
+        assert_invariant!(
+            ballot.proposer == self.config.id,
+            ElectionSafety,
+            "prepares another node's {ballot:?}"
+        );
         let after = gated!(self, PreparesEarly, self.gate_meta());
-        let Campaign::Preparing(preparation) = &mut self.campaign else { return };
-        preparation.asked.extend(nodes.iter().map(|node| (*node, first)));
-        let message = Message::Prepare { ballot, incarnation, told: preparation.told, first };
+        let Campaign::Preparing(phase1) = &mut self.campaign else { return };
+        phase1.asked.extend(nodes.iter().map(|node| (*node, first)));
+        let message = Message::Prepare { ballot, incarnation, told: phase1.is_transfer, first };
         out.actions.push(Action::Send { to: Dest::Nodes(nodes), message, after, lane: Lane::Control });
     }
 
-    pub(crate) fn on_promise(
-        &mut self,
-        now: Now,
-        (from, disk): (NodeId, u64),
-        (chosen, first, last): (Slot, Slot, Slot),
-        accepted: Vec<Record>,
-        out: &mut Out<MultiPaxos>,
-    ) {
+    /// Handles a `Promise` for the current ballot (phase 1b): merges its values, then asks for the next part or counts the acceptor.
+    pub(super) fn on_promise(&mut self, now: Now, from: Peer, part: PromisePart, out: &mut Out<MultiPaxos>) {
+        #[cfg(feature = "planted")]
+        crate::planted::count_promise_twice(self, now, from.node, out);
+        #[cfg(feature = "planted")]
+        let part = crate::planted::keep_first_value(self, part);
+        let PromisePart { chosen, first, last, accepted } = part;
         let (ballot, commit) = (self.epoch, self.commit);
-        let takes_first = planted!(self, TakesFirstValue);
-        let is_twice = planted!(self, CountsPromisesTwice);
-        let voters = self.replica.configurations.current();
-        let Campaign::Preparing(preparation) = &mut self.campaign else { return };
-        if preparation.promised.contains_key(&from) && is_twice {
-            let more = voters.voters().find(|node| !preparation.promised.contains_key(node));
-            preparation.promised.extend(more.map(|node| (node, voters.disk(node).unwrap_or(0))));
-            return self.count_promises(now, out);
-        }
-        if preparation.promised.contains_key(&from) || preparation.asked.get(&from) != Some(&first) {
-            return; // told already
+        let Campaign::Preparing(phase1) = &mut self.campaign else { return };
+        if phase1.promised.contains_key(&from.node) || phase1.asked.get(&from.node) != Some(&first) {
+            return; // a duplicate, or not the part that we asked for
         }
         let next = first.plus(accepted.len() as u64);
         for (slot, mut record) in (first.0..).map(Slot).zip(accepted) {
             if slot <= chosen && !is_blank(&record) {
-                record.epoch = ballot; // no ballot can have another value
+                // A chosen value is final. With our own ballot it outranks every other report for this slot.
+                record.epoch = ballot;
             }
-            if slot > commit && !(takes_first && preparation.values.contains_key(&slot)) {
-                preparation.hear(slot, record);
+            if slot > commit {
+                phase1.merge(slot, record);
             }
         }
         if next <= last {
-            // There is more to tell; who tells nothing of it has not promised.
-            return if next > first {
-                self.draw_deadline(now); // or a candidate that is told much would begin again for ever
-                self.ask_for_promise(vec![from], next, out)
-            };
+            // The report is incomplete. An empty part made no progress, so asking again would loop.
+            if next > first {
+                // Restart the election timer, or a proposer that lags far would always time out before the last part.
+                self.draw_deadline(now);
+                self.send_prepare(vec![from.node], next, out);
+            }
+            return;
         }
-        preparation.chosen = preparation.chosen.max(chosen.min(next.prev()));
-        preparation.promised.insert(from, disk);
+        phase1.chosen = phase1.chosen.max(chosen.min(next.prev()));
+        phase1.promised.insert(from.node, from.incarnation);
         self.count_promises(now, out);
     }
 
-    /// A candidate's own promise counts once it is durable, like everybody else's.
+    /// Counts the proposer's own promise once it is durable, like that of any other acceptor.
     pub(crate) fn count_own_promise(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        let gate = gated!(self, CountsOwnPromiseEarly, self.writes.gate_meta());
-        let (me, disk, is_durable) = (self.config.id, self.stamp.incarnation, gate == WriteSeq::NONE);
-        if let Campaign::Preparing(preparation) = &mut self.campaign
+        let is_durable = gated!(self, CountsOwnPromiseEarly, self.writes.gate_meta()) == WriteSeq::NONE;
+        let (me, incarnation) = (self.config.id, self.stamp.incarnation);
+        if let Campaign::Preparing(phase1) = &mut self.campaign
             && is_durable
-            && preparation.promised.insert(me, disk).is_none()
+            && phase1.promised.insert(me, incarnation).is_none()
         {
             self.count_promises(now, out);
         }
     }
 
-    fn count_promises(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
-        let Campaign::Preparing(preparation) = &self.campaign else { return };
-        let membership = self.heard_membership(preparation);
-        let is_pinned =
-            |node, disk| !self.founded || membership.disk(node).is_none_or(|pinned| pinned == disk);
-        let has_promised = |node| preparation.promised.get(&node).is_some_and(|disk| is_pinned(node, *disk));
-        if self.quorum_value_of(&membership, has_promised) == Some(true) {
-            self.win(now);
+    /// Becomes the leader if a quorum has promised. Otherwise asks any voters that the latest promise has revealed.
+    pub(crate) fn count_promises(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
+        let Campaign::Preparing(phase1) = &self.campaign else { return };
+        let membership = self.latest_membership(phase1);
+        if self.has_promise_quorum(phase1, &membership) {
+            self.become_leader(now, &membership);
         } else {
-            self.ask_for_promises(out);
+            self.prepare_unasked_voters(out);
         }
     }
 
-    /// X1: proposes what may have been chosen, again and in this ballot, and fills the gaps.
-    fn win(&mut self, now: Now) {
-        let Campaign::Preparing(preparation) = std::mem::replace(&mut self.campaign, Campaign::None) else {
+    /// Whether a quorum of `membership` has promised. Once the group is bootstrapped, a member counts only with the disk that the
+    /// configuration records for it: another disk knows nothing of the values that the member accepted (`VoterDiskPinned`).
+    fn has_promise_quorum(&self, phase1: &Phase1, membership: &Membership) -> bool {
+        let is_known_disk =
+            |node, disk| !self.founded || membership.disk(node).is_none_or(|pinned| pinned == disk);
+        let has_promised = |node| phase1.promised.get(&node).is_some_and(|disk| is_known_disk(node, *disk));
+        self.quorum_value_of(membership, has_promised) == Some(true)
+    }
+
+    /// Ends phase 1, which a quorum of `membership` has answered. Every reported value may have been chosen, so the leader proposes it
+    /// again in its own ballot. It fills the gaps with no-ops, because execution cannot skip a slot.
+    fn become_leader(&mut self, now: Now, membership: &Membership) {
+        let Campaign::Preparing(phase1) = std::mem::replace(&mut self.campaign, Campaign::None) else {
             return;
         };
-        let Preparation { mut values, chosen, .. } = *preparation;
-        if planted!(self, IgnoresAccepted) {
-            values.clear();
-        }
-        let last = values.last_key_value().map_or(Slot::ZERO, |(slot, _)| *slot);
-        let end = last.max(chosen).max(self.commit);
+        let (ballot, commit, last) = (self.epoch, self.commit, self.log.last());
+        let has_quorum = self.has_promise_quorum(&phase1, membership);
+        assert_invariant!(
+            has_quorum,
+            HighestBallotWins,
+            "leads {ballot:?} with promises {:?}",
+            phase1.promised
+        );
+        assert_invariant!(
+            last == commit,
+            LogInCurrentBallot,
+            "phase 1 ends with log {last:?}, commit {commit:?}"
+        );
+
+        let Phase1 { values, chosen, .. } = *phase1;
+        #[cfg(feature = "planted")]
+        let values = crate::planted::ignore_accepted(self, values);
+        let last_reported = values.last_key_value().map_or(Slot::ZERO, |(slot, _)| *slot);
+        let end = last_reported.max(chosen).max(commit);
         self.lead(now, end);
+        // `values` has superseded the window.
         self.window.clear();
-        for slot in (self.commit.next().0..=end.0).map(Slot) {
-            match values.remove(&slot) {
-                Some(record) => self.propose_again(slot, record),
-                None if planted!(self, LeavesGaps) => break,
-                None => self.propose_again(slot, blank()),
-            }
-        }
-        let chosen = chosen.min(self.log.last());
+        self.propose_inherited(values, end);
+        let last = self.log.last();
+        assert_invariant!(last == end, NoGapsAfterPhase1, "proposed up to {last:?}, inherited up to {end:?}");
+
         self.commit_to(chosen);
+        // The inherited values may include a configuration with further members to replicate to.
         self.follow_membership(now);
     }
 
-    fn propose_again(&mut self, slot: Slot, record: Record) {
-        if record.entry.kind != EntryKind::Membership {
-            self.configurations.forget(slot);
+    /// Appends every slot up to `end` in the current ballot: its value from `values`, or a no-op.
+    fn propose_inherited(&mut self, mut values: BTreeMap<Slot, Record>, end: Slot) {
+        for slot in (self.commit.next().0..=end.0).map(Slot) {
+            let entry = match values.remove(&slot) {
+                Some(record) => record.entry,
+                None if planted!(self, LeavesGaps) => break,
+                None => blank().entry,
+            };
+            if entry.kind != EntryKind::Membership {
+                // If we had accepted a configuration at this slot, it has just been replaced.
+                self.configurations.forget(slot);
+            }
+            self.append_own(entry);
         }
-        self.append_own(record.entry);
-    }
-}
-
-/// The acceptor's side.
-impl MultiPaxos {
-    /// Whether this acceptor may promise anything to a candidate that lacks all from `first` on: it remembers what it has
-    /// accepted (R9), and can tell it (X2).
-    pub(crate) fn may_promise(&self, (from, disk): (NodeId, u64), first: Slot) -> bool {
-        let can_tell =
-            first >= self.log.cache_first() && !(planted!(self, IgnoresWhoLags) && first <= self.commit);
-        self.is_sound() && can_tell && !self.is_other_disk(from, disk)
-    }
-
-    pub(crate) fn on_prepare(
-        &mut self,
-        now: Now,
-        (from, disk): (NodeId, u64),
-        (ballot, told): (Epoch, bool),
-        first: Slot,
-        out: &mut Out<MultiPaxos>,
-    ) {
-        if ballot < self.epoch {
-            return self.tell_epoch(from, out);
-        }
-        // R10: whoever hears a leader ignores candidates, so that they cannot disturb it.
-        let is_loyal = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
-        if (is_loyal && !told) || ballot.proposer != from || !self.may_promise((from, disk), first) {
-            return;
-        }
-        if ballot > self.epoch {
-            self.follow(now, ballot, None, out);
-        }
-        if self.leader.is_none() && !buggify!(self.config.buggify, "multipaxos.promise.not_sent") {
-            self.draw_deadline(now);
-            let after = gated!(self, PromisesEarly, self.gate_meta());
-            let (to, message) = (Dest::Node(from), self.promise(first));
-            out.actions.push(Action::Send { to, message, after, lane: Lane::Bulk });
-        }
-    }
-
-    /// Phase 1b: what this acceptor has from `first` on, as much as fits.
-    fn promise(&self, first: Slot) -> Message {
-        let one_by_one = buggify!(self.config.buggify, "multipaxos.promise.tells_one");
-        let bytes_max = if one_by_one { 1 } else { self.config.append_bytes_max };
-        let last = self.window.last_key_value().map_or(self.log.last(), |(slot, _)| *slot);
-        let mut accepted = self.log.read(first, self.log.last(), bytes_max).unwrap_or_default();
-        let mut bytes: u64 = accepted.iter().map(Record::cost_bytes).sum();
-        let mut next = first.plus(accepted.len() as u64);
-        while next > self.log.last() && next <= last && (bytes < bytes_max || accepted.is_empty()) {
-            let record = self.window.get(&next).map_or_else(blank, |accepted| accepted.record.clone());
-            bytes += record.cost_bytes();
-            accepted.push(record);
-            next = next.next();
-        }
-        let chosen = self.commit;
-        if planted!(self, PromiseOmitsChosen) {
-            accepted.iter_mut().take(chosen.next().above(first) as usize).for_each(|it| *it = blank());
-        }
-        let (ballot, incarnation) = (self.epoch, self.stamp.incarnation);
-        Message::Promise { ballot, incarnation, chosen, first, last, accepted }
     }
 }

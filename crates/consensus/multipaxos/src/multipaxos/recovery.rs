@@ -1,18 +1,15 @@
-//! Restart: what was known to be chosen is the log again, and all above it is the window.
+//! Restart: the slots that were known to be chosen become the log again, and the values above them become the window.
 //!
 //! ```text
-//!   disk   ... 4@2 │ 5@2 6@3 │ 7@3  -  9@4  ✗  11@3
-//!          applied │  chosen │ window: 7, 9, 11; a blank; and 10 is damaged: this replica may have forgotten a value
+//!   disk   ... 4@2 │ 5@2 6@3 │ 7@3  blank  9@4  damaged  11@3        7@3: slot 7, accepted in ballot 3
+//!          applied │ chosen  │ the window gets 7, 9 and 11; a value at 10 may have been lost
 //! ```
 //!
-//! Every write says how much was chosen when it was made, so that a restarted replica hands that much to its state machine
-//! at once, proposes little again, and lacks little that others would have to tell it.
+//! Every write records how many slots were chosen at that time ([`Meta::chosen`](crate::Meta::chosen)). A restarted replica can apply
+//! those at once, and needs only the later slots from other acceptors if it runs phase 1.
 //!
-//! What stands below the state machine's slot is what it has applied, unless a checkpoint has taken its place and the crash came
-//! before the log followed: then there may be blanks and values that were never chosen, and nobody may be told of them.
-//!
-//! Nobody promises anything who may have forgotten what it accepted (R9), until a leader has told it all that can have been
-//! chosen: see `leader_log::recovery`, and `docs/internals/protocols/multipaxos.md` for why that is enough here too.
+//! An acceptor that may have lost a value makes no promise until a leader has repaired its log (`DamagedReplicaAbstains`). "Damage" in
+//! `docs/internals/protocols/multipaxos.md` explains why that is enough.
 
 use std::collections::BTreeMap;
 
@@ -20,23 +17,23 @@ use consensus::{Config, Recovered, WriteSeq};
 use leader_log::{Integrity, Record, Replica, Salvage, planted};
 use types::{Now, Slot, SlotState};
 
-use super::MultiPaxos;
-use super::accept::Accepted;
-use super::choose::Ahead;
-use super::pre_vote::Campaign;
+use super::accept::AcceptedValue;
+use super::choose::OutOfOrderAcks;
+use super::{Campaign, MultiPaxos};
 use crate::record::{blank, is_blank};
 
-/// What stands above the state machine's slot.
+/// What the disk holds above the state machine's applied slot.
 #[derive(Default)]
-struct Found {
-    window: BTreeMap<Slot, Accepted>,
-    /// Slots whose value is unreadable.
+struct Unapplied {
+    /// The readable values.
+    window: BTreeMap<Slot, AcceptedValue>,
+    /// The slots whose records are unreadable.
     damaged: Vec<Slot>,
 }
 
 impl MultiPaxos {
-    /// Builds a replica from its disk.
-    pub(crate) fn rebuilt(
+    /// Builds a replica from the contents of its disk.
+    pub(super) fn from_disk(
         config: Config,
         seed: u64,
         mut disk: Recovered<MultiPaxos>,
@@ -44,36 +41,41 @@ impl MultiPaxos {
     ) -> MultiPaxos {
         let (applied, _) = disk.applied;
         let end = disk.first.prev().plus(disk.log.len() as u64);
-        let is_replaced = !matches!(&disk.meta, SlotState::Ok(meta) if meta.chosen > Slot::ZERO);
-        if is_replaced {
-            let below = applied.above(disk.first.prev()) as usize;
-            disk.log.iter_mut().take(below).for_each(|state| *state = SlotState::Missing);
+        // If we crashed between installing a checkpoint and resetting the log, the applied slots of the log may hold blanks and values
+        // that were never chosen. A promise would report them as chosen, so discard them unless the meta record rules this out.
+        let is_prefix_chosen = matches!(&disk.meta, SlotState::Ok(meta) if meta.chosen > Slot::ZERO);
+        if !is_prefix_chosen {
+            let applied_count = applied.above(disk.first.prev()) as usize;
+            disk.log.iter_mut().take(applied_count).for_each(|state| *state = SlotState::Missing);
         }
-        // The state machine knows no ballots: what it has applied is what stands there.
+        // The state machine stores no ballots. Take the applied slot's from the log, or the shared layer would see a mismatch between
+        // the two and discard the log.
         let at = applied.above(disk.first) as usize;
         if let Some(SlotState::Ok(record)) = disk.log.get(at).filter(|_| applied >= disk.first) {
             disk.applied.1 = record.epoch;
         }
         let (mut salvage, above) = Salvage::of_applied(&mut disk);
-        let Found { window, damaged } = sift(applied, above);
-        let is_cut = disk.tail_damaged && end >= applied;
-        let lost = std::mem::take(&mut salvage.lost) || disk.tail_damaged || !damaged.is_empty();
+        let Unapplied { window, damaged } = Unapplied::sort(applied, above);
+        let damaged_tail = (disk.tail_damaged && end >= applied).then_some(end.next());
+        // Clear `salvage.lost`: the shared layer would truncate the log, and with it the readable values after the damage.
+        let is_lost = std::mem::take(&mut salvage.lost) || disk.tail_damaged || !damaged.is_empty();
+        // The shared layer distrusts a meta record whose ballot is lower than `salvage.seen`.
         let latest = window.values().map(|accepted| accepted.record.epoch).max();
         salvage.seen = salvage.seen.max(salvage.log.last_epoch()).max(latest.unwrap_or_default());
         let (replica, meta) = Replica::rebuilt(config, seed, disk, salvage, now);
-        let (campaign, ahead) = (Campaign::None, Ahead::new());
-        let mut paxos = MultiPaxos { replica, window, campaign, ahead };
-        paxos.take_stock();
-        paxos.resume(meta.map_or(applied, |meta| meta.chosen));
-        if lost && !planted!(paxos, DamageIsBlank) {
-            paxos.mend(damaged, is_cut.then_some(end));
+        let (campaign, out_of_order_acks) = (Campaign::None, OutOfOrderAcks::new());
+        let mut paxos = MultiPaxos { replica, window, campaign, out_of_order_acks };
+        paxos.restore_clock_and_configurations();
+        paxos.restore_chosen(meta.map_or(applied, |meta| meta.chosen));
+        if is_lost && !planted!(paxos, DamageIsBlank) {
+            paxos.record_loss(damaged, damaged_tail);
         }
         paxos
     }
 
-    /// What the window says of times and of who takes part.
-    fn take_stock(&mut self) {
-        for (slot, Accepted { record, .. }) in &self.window {
+    /// Gives the shared layer the latest timestamp and the configurations in the window. It has seen only the applied slots.
+    fn restore_clock_and_configurations(&mut self) {
+        for (slot, AcceptedValue { record, .. }) in &self.window {
             self.replica.wall = self.replica.wall.max(record.wall().unwrap_or_default());
             if let Some(membership) = record.entry.membership() {
                 self.replica.configurations.append(*slot, membership);
@@ -81,15 +83,17 @@ impl MultiPaxos {
         }
     }
 
-    /// Goes on from what was known to be chosen, as far as it can be read without a gap. Where ballots decrease (R8) it was
-    /// not known: that stays in the window.
-    fn resume(&mut self, chosen: Slot) {
+    /// Moves the values up to `chosen` from the window to the log, and commits them.
+    ///
+    /// It stops at a gap, and where a ballot is lower than the one before it. Ballots never decrease along the chosen part of a log
+    /// (`LogEpochsOrdered`), so `chosen` cannot be right about such a value, and it stays in the window.
+    fn restore_chosen(&mut self, chosen: Slot) {
         while let Some(first) = self.window.first_entry()
             && *first.key() == self.replica.log.last().next()
             && *first.key() <= chosen
             && first.get().record.epoch >= self.replica.log.last_epoch()
         {
-            let (slot, Accepted { record, written }) = first.remove_entry();
+            let (slot, AcceptedValue { record, written }) = first.remove_entry();
             self.replica.log.append(record);
             self.replica.writes.reach(slot, written);
         }
@@ -98,29 +102,33 @@ impl MultiPaxos {
         self.following.verified = end;
     }
 
-    /// Remembers that something was lost, and blanks it, in one write: a crash in between never leaves a log that looks whole.
-    fn mend(&mut self, damaged: Vec<Slot>, cut: Option<Slot>) {
+    /// Marks the replica as damaged, blanks the `damaged` slots, and truncates from `damaged_tail` on. All three go into one atomic
+    /// write: otherwise a crash could leave a log that has lost values but looks intact.
+    fn record_loss(&mut self, damaged: Vec<Slot>, damaged_tail: Option<Slot>) {
         self.integrity = self.integrity.max(Integrity::LogLost);
         self.save_meta();
         for slot in damaged {
             self.writes.put_ahead(slot, blank());
         }
-        if let Some(end) = cut {
-            self.writes.truncate_from(end.next());
+        if let Some(first) = damaged_tail {
+            self.writes.truncate_from(first);
         }
     }
 }
 
-fn sift(applied: Slot, above: Vec<SlotState<Record>>) -> Found {
-    let mut found = Found::default();
-    for (slot, state) in (applied.next().0..).map(Slot).zip(above) {
-        match state {
-            SlotState::Ok(record) if is_blank(&record) => {}
-            SlotState::Ok(record) => {
-                found.window.insert(slot, Accepted { record, written: WriteSeq::NONE });
+impl Unapplied {
+    /// Sorts the records that follow the slot `applied` into values and damaged slots, and skips the blanks.
+    fn sort(applied: Slot, records: Vec<SlotState<Record>>) -> Unapplied {
+        let mut unapplied = Unapplied::default();
+        for (slot, state) in (applied.next().0..).map(Slot).zip(records) {
+            match state {
+                SlotState::Ok(record) if is_blank(&record) => {}
+                SlotState::Ok(record) => {
+                    unapplied.window.insert(slot, AcceptedValue { record, written: WriteSeq::NONE });
+                }
+                SlotState::Missing | SlotState::Damaged => unapplied.damaged.push(slot),
             }
-            SlotState::Missing | SlotState::Damaged => found.damaged.push(slot),
         }
+        unapplied
     }
-    found
 }

@@ -21,7 +21,7 @@ fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
     for message in one_of_each() {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
-        assert!(message.is_sensible(), "{message:?}");
+        assert!(message.is_well_formed(), "{message:?}");
         for len in 0..bytes.len() {
             assert!(Message::from_bytes(bytes.slice(..len)).is_err(), "{message:?} cut to {len} bytes");
         }
@@ -40,15 +40,16 @@ fn numbers_that_no_honest_replica_reaches_are_senseless() {
     let (view, late) = (Epoch::of(5), Epoch::of(6));
     let joins = |view, log_view, last, last_epoch| {
         let history = History { log_view, last: Slot(last), last_epoch, is_whole: true };
-        Message::DoViewChange { view, incarnation: 1, told: Epoch::default(), history }.is_sensible()
+        Message::DoViewChange { view, incarnation: 1, told: Epoch::default(), history }.is_well_formed()
     };
     assert!(joins(view, view, 3, view));
     assert!(!joins(view, late, 3, view) && !joins(view, view, 3, late), "a history from after the view");
     assert!(!joins(view, view, u64::MAX, view) && !joins(Epoch::of(u64::MAX), view, 3, view));
     let asks = |after, commit| {
-        Message::GetState { view, after: Slot(after), after_epoch: view, commit: Slot(commit) }.is_sensible()
+        Message::GetState { view, after: Slot(after), after_epoch: view, commit: Slot(commit) }
+            .is_well_formed()
     };
     assert!(asks(3, 3) && !asks(3, 4) && !asks(u64::MAX, 4));
     let huge = Message::StartViewChange { view: Epoch::of(u64::MAX), incarnation: 1, agreed: false };
-    assert!(!huge.is_sensible());
+    assert!(!huge.is_well_formed());
 }

@@ -80,11 +80,11 @@ fn what_a_quorum_never_had_is_given_up() {
 #[test]
 fn a_damaged_replica_remembers_how_far_it_reached() {
     let mut cluster = the_only_other_copy_is_damaged(&|_| {});
-    let reach = vsr(&cluster, 3).reach;
+    let reach = vsr(&cluster, 3).last_before_damage;
     assert!(reach > vsr(&cluster, 3).log.last());
     cluster.crash(3);
     cluster.restart(3);
-    assert_eq!(vsr(&cluster, 3).reach, reach);
+    assert_eq!(vsr(&cluster, 3).last_before_damage, reach);
     assert!(!cluster.try_commit("instead", SOON));
     cluster.assert_safe();
 }

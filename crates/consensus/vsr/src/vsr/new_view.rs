@@ -1,111 +1,173 @@
-//! The primary of a new view chooses a history, gets it, and leads.
+//! Starting a view: its primary chooses the best log of a quorum as the view's *initial log*, and the backups adopt it.
 //!
 //! ```text
-//!   DoViewChange from a quorum ──▶ the best history ──here?──▶ log_view = view, durably ──▶ lead
-//!                                        └──no: GetState ──▶ NewState ──▲
+//!   primary:  DoViewChange from a quorum ──▶ has the best log? ──yes──▶ log_view = view, durably ──▶ leads
+//!                                                ▲        └──no──▶ GetState ──▶ NewState ──┐
+//!                                                └─────────────────────────────────────────┘
+//!   backup:   has the whole initial log ──▶ truncates older entries beyond it, log_view = view, durably ──▶ acknowledges
 //! ```
 //!
-//! **Why the best history has everything that is committed.** Let an entry be committed in view *c*: a quorum acknowledged it,
-//! each of them having noted before that it took over the whole history of *c*. One of them, *M*, also vouched for a later
-//! view, and its log still held the entry, because a log loses only what contradicts a history that was chosen like this. The
-//! chosen history has a later log view than *M*'s, and then it began with the entry; or the same, and is at least as long.
+//! **Why the best log holds every committed entry** (`LeaderCompleteness`). Suppose an entry was committed in view *c*. Then a quorum
+//! acknowledged it, each with `log_view` *c*. One of them, *M*, is also in the quorum of this view change. *M* still holds the entry,
+//! because a replica truncates only for a log that was chosen in this way. If the best log has a later `log_view` than *M*'s, that view
+//! started with the entry. If it has the same, both are prefixes of one log, and the best one is at least as long.
 //!
-//! Damage changes nothing in this (R9). A damaged replica says how good its history was before. If the chosen one is no
-//! worse, it would have been chosen all the same had the other been whole.
+//! A damaged replica reports how good its log was before the damage. It counts only if the chosen log is at least that good, since the
+//! choice would then have been the same without the damage (`DamagedReplicaAbstains`).
 //!
 //! # Source
-//! Liskov and Cowling 2012, §4.2. That a log view is durable before anything rests on it is TigerBeetle's repair (#2253).
+//! Liskov and Cowling 2012, §4.2. Making `log_view` durable before acting on it is TigerBeetle's fix (#2253).
 
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
 use leader_log::{Core, gated, planted};
-use types::{Epoch, NodeId, Now, Slot};
+use types::{NodeId, Now, Slot, assert_invariant};
 
 use super::Vsr;
 use crate::History;
 
-/// What a replica knows as the primary of a view that has not begun.
+/// The state of a primary whose view has not started yet.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct NewView {
-    /// What each replica that takes part in the view has.
+    /// The log that each replica has reported in DoViewChange, including this one.
     histories: BTreeMap<NodeId, History>,
-    /// Whom it asked for the rest of its history, and after which slot.
-    pub asked: Option<(NodeId, Slot)>,
-    /// It has the history, and leads as soon as that is durable.
-    is_beginning: bool,
+    /// The latest GetState request: its receiver, and the slot after which it asked for entries.
+    pub requested_state: Option<(NodeId, Slot)>,
+    /// Whether the primary has the best log, and only waits for `log_view` to become durable.
+    is_starting: bool,
 }
 
 impl NewView {
-    pub fn note(&mut self, from: NodeId, history: History) {
+    /// Records the log that `from` has reported.
+    pub fn record(&mut self, from: NodeId, history: History) {
         self.histories.insert(from, history);
     }
 
-    pub fn is_beginning(&self) -> bool {
-        self.is_beginning
+    /// Whether the primary only waits for its disk.
+    pub fn is_starting(&self) -> bool {
+        self.is_starting
     }
 }
 
+/// The primary's side.
 impl Vsr {
-    /// R1: whether this replica is the primary of a view that it has never led.
-    pub(crate) fn is_to_begin(&self) -> bool {
-        let is_primary = self.epoch.proposer == self.config.id && self.leader.is_none();
-        let is_new = self.log_view < self.epoch || self.new_view.is_beginning;
-        is_primary && is_new && self.may_campaign()
+    /// Whether this replica is the primary of the current view, and has yet to start it.
+    ///
+    /// `log_view` shows whether it has started the view before, even across a restart. Starting it twice could assign different entries
+    /// to the same slot and view (`ElectionSafety`).
+    pub(super) fn is_primary_elect(&self) -> bool {
+        let is_named = self.epoch.proposer == self.config.id && self.leader.is_none();
+        let is_unstarted = self.log_view < self.epoch || self.new_view.is_starting;
+        is_named && is_unstarted && self.may_campaign()
     }
 
-    /// Begins the view as soon as it has the best history of a quorum.
-    pub(crate) fn prepare_view(&mut self, now: Now, out: &mut Out<Vsr>) {
-        if !self.is_to_begin() || self.new_view.is_beginning {
+    /// Once a quorum has reported its logs, fetches the best one, and then starts the view with it.
+    pub(super) fn prepare_view(&mut self, now: Now, out: &mut Out<Vsr>) {
+        if !self.is_primary_elect() || self.new_view.is_starting {
             return;
         }
         let Some((holder, best)) = self.best_history() else { return };
-        if self.has(best) || planted!(self, BeginsWithItsOwn) {
-            self.take_as_own();
-            self.begin_once_durable(now);
+        if self.contains(best) || planted!(self, BeginsWithItsOwn) {
+            self.fix_initial_log(best);
+            self.start_view_if_durable(now);
         } else {
-            self.ask_for_state(holder, best, out);
+            self.request_state(holder, best, out);
         }
     }
 
-    /// The best history that can be read, once a quorum has nothing better. The configuration that decides who is a quorum may
-    /// itself come with the history.
+    /// The best undamaged log and its holder, or `None` until a quorum has reported logs that are no better.
+    ///
+    /// Fetched entries may contain a new configuration, so every call counts the quorum again.
     fn best_history(&self) -> Option<(NodeId, History)> {
         let histories = &self.new_view.histories;
-        let rank = |history: &History| match history.rank() {
-            (_, last) if planted!(self, ComparesLength) => (Epoch::default(), last),
-            (log_view, _) if planted!(self, ComparesView) => (log_view, Slot::ZERO),
-            rank => rank,
-        };
-        let whole = histories.iter().filter(|(_, history)| history.is_whole);
-        let (holder, best) = whole.max_by_key(|(node, history)| (rank(history), **node == self.config.id))?;
+        #[cfg(not(feature = "planted"))]
+        let rank = History::rank;
+        #[cfg(feature = "planted")]
+        let rank = |history| crate::planted::misrank(self, history);
+        let undamaged = histories.iter().filter(|(_, history)| history.is_whole);
+        // On a tie, prefer our own log, which needs no transfer.
+        let (holder, best) =
+            undamaged.max_by_key(|(node, history)| (rank(history), **node == self.config.id))?;
         let is_no_better = |history: &History| history.is_whole || history.rank() <= best.rank();
         let counts = |history: &History| is_no_better(history) || planted!(self, CountsDamaged);
-        let is_enough = self.is_quorum(|node| histories.get(&node).is_some_and(counts));
-        is_enough.then_some((*holder, *best))
+        let has_quorum = self.is_quorum(|node| histories.get(&node).is_some_and(counts));
+        has_quorum.then_some((*holder, *best))
     }
 
-    /// Whether this log holds a history: two logs that have the same epoch at a slot agree up to there.
-    fn has(&self, history: History) -> bool {
+    /// Whether this log contains the one that `history` describes. Two logs with the same view at a slot match up to that slot.
+    fn contains(&self, history: History) -> bool {
         let is_committed = history.last <= self.commit;
         is_committed || self.log.epoch_at(history.last) == Some(history.last_epoch)
     }
 
-    /// R3: that it took over the history of its own view is durable before it leads.
-    fn take_as_own(&mut self) {
-        self.log_view = self.epoch;
-        self.new_view.is_beginning = true;
+    /// Makes this log, which contains `best`, the view's initial log, and writes `log_view` to record that.
+    fn fix_initial_log(&mut self, best: History) {
+        let (view, log_view, histories) = (self.epoch, self.log_view, &self.new_view.histories);
+        assert_invariant!(log_view < view, ElectionSafety, "starts {view:?} with log_view {log_view:?}");
+        let is_best = self.is_quorum(|node| histories.get(&node).is_some_and(|it| it.rank() <= best.rank()));
+        assert_invariant!(is_best, LeaderCompleteness, "starts {view:?} with {best:?} out of {histories:?}");
+        assert_invariant!(self.contains(best), LeaderCompleteness, "starts {view:?} without all of {best:?}");
+        self.log_view = view;
+        self.new_view.is_starting = true;
         self.save_meta();
     }
 
-    /// Leads, if all that it rests on is durable.
-    pub(crate) fn begin_once_durable(&mut self, now: Now) {
-        let gate = gated!(self, LeadsEarly, self.writes.gate_meta());
-        if !self.new_view.is_beginning || gate != WriteSeq::NONE {
-            return;
+    /// Starts the view once `log_view` is durable. A primary that led earlier could crash, forget that it did, and start the view again.
+    pub(super) fn start_view_if_durable(&mut self, now: Now) {
+        let is_durable = gated!(self, LeadsEarly, self.writes.gate_meta()) == WriteSeq::NONE;
+        if self.new_view.is_starting && is_durable {
+            self.become_primary(now);
         }
-        self.settle(false); // it may have asked for the next view already
+    }
+
+    fn become_primary(&mut self, now: Now) {
+        let (view, log_view, pending) = (self.epoch, self.log_view, self.writes.gate_meta());
+        assert_invariant!(view.proposer == self.config.id, ElectionSafety, "starts another node's {view:?}");
+        let is_durable = log_view == view && pending == WriteSeq::NONE;
+        assert_invariant!(
+            is_durable,
+            DurableBeforeReply,
+            "leads {view:?} with log_view {log_view:?}, awaiting {pending:?}"
+        );
+        // Clear the view change, including any request for the next view that we have made meanwhile.
+        self.settle(false);
         let start = self.log.last();
         self.lead(now, start);
+    }
+}
+
+/// A backup's side.
+impl Vsr {
+    /// Sets `log_view` once this backup holds the view's whole initial log.
+    ///
+    /// This runs before each flush's write, so the acknowledgement of that log waits for `log_view` too. With an outdated `log_view`, a
+    /// backup's committed entries could lose the next view change to a longer log from an older view.
+    pub(super) fn adopt_initial_log(&mut self) {
+        // Until the primary has said where the initial log ends, we cannot tell whether an acknowledgement would cover it. Send none.
+        self.following.ack_due &= self.following.start.is_some();
+        if !self.holds_history() || self.log_view == self.epoch || planted!(self, TakesOverLate) {
+            return;
+        }
+        self.truncate_stale_suffix();
+        let (view, verified, last) = (self.epoch, self.following.verified, self.log.last());
+        let is_prefix = last == verified || self.log.last_epoch() == view;
+        assert_invariant!(
+            is_prefix,
+            LogMatchesLogView,
+            "adopts {view:?} up to {verified:?}, keeps up to {last:?}"
+        );
+        self.log_view = view;
+        self.save_meta();
+    }
+
+    /// Truncates entries of older views beyond the part that matches the primary's log. Under the new `log_view`, they would make this
+    /// log look longer than logs that hold the view's committed entries (`LogMatchesLogView`).
+    fn truncate_stale_suffix(&mut self) {
+        let first = self.following.verified.next();
+        let is_stale = self.log.epoch_at(first).is_some_and(|view| view < self.epoch);
+        if is_stale && !planted!(self, KeepsRest) {
+            self.truncate_from(first);
+        }
     }
 }

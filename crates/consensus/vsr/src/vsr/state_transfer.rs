@@ -1,111 +1,155 @@
-//! How a new primary gets the history that it has to begin with.
+//! State transfer: a new primary fetches the entries that it lacks from the replica with the best log (the *holder*).
 //!
 //! ```text
-//!   primary ── GetState{after} ──▶ who has the best history ── NewState{entries} ──▶ append, cut off what contradicts ──▶ …
-//!                                        └── compacted: it can only lead itself, and asks for a view of its own
+//!   primary ── GetState{after} ──▶ holder ── NewState{entries} ──▶ primary appends, truncating on a conflict ──▶ repeat
+//!                                    └── the entries are compacted: the holder requests a view that it leads itself
 //! ```
 //!
-//! R2: the primary keeps what it has until it can put something better in its place, entry by entry. The paper lets it cut its
-//! log off when it asks; if it then takes part in another change of view, what it had acknowledged is gone (Vanlightly's
-//! `VSR.tla`). Whoever has lent its history does not change it in the meantime: it follows nobody in this view yet.
+//! The primary truncates an entry only when it receives a conflicting one. The paper lets it truncate as soon as it asks. If the reply is
+//! then lost and another view change follows, entries that it had acknowledged are gone (Vanlightly's `VSR.tla`).
+//!
+//! The holder's log cannot change during the transfer: it has left the old view, and the new one has not started.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §5.2.
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use leader_log::{Record, planted};
-use types::{Epoch, NodeId, Now, Slot, buggify};
+use leader_log::Record;
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
 
 use super::Vsr;
 use crate::{History, Message};
 
+/// The contents of a [`Message::GetState`].
+#[derive(Clone, Copy)]
+pub(super) struct StateRequest {
+    pub view: Epoch,
+    pub after: Slot,
+    pub after_epoch: Epoch,
+    pub commit: Slot,
+}
+
+/// The contents of a [`Message::NewState`].
+pub(super) struct StateReply {
+    pub view: Epoch,
+    pub prev: Slot,
+    pub prev_epoch: Epoch,
+    pub entries: Vec<Record>,
+}
+
+/// The primary's side.
 impl Vsr {
-    /// Asks for what is missing, once for each step forward.
-    pub(crate) fn ask_for_state(&mut self, holder: NodeId, best: History, out: &mut Out<Vsr>) {
-        if planted!(self, CutsBeforeAsking) && self.log.last() > self.commit {
-            let uncommitted = self.commit.next();
-            self.truncate_from(uncommitted);
-        }
-        let (meet, meet_epoch) = self.log.highest_at_most(best.last, best.last_epoch);
+    /// Asks `holder` for the next entries of the log `best`.
+    ///
+    /// This runs at every flush, but sends each request only once. If a message is lost, the view times out and another one follows.
+    pub(super) fn request_state(&mut self, holder: NodeId, best: History, out: &mut Out<Vsr>) {
+        let view = self.epoch;
+        assert_invariant!(
+            self.is_primary_elect(),
+            HandlerMatchesRole,
+            "fetches a log without being due to start {view:?}"
+        );
+        #[cfg(feature = "planted")]
+        crate::planted::truncate_before_state_transfer(self);
+        // The logs may match up to `guess`. They certainly match up to the commit index.
+        let (guess, guess_epoch) = self.log.highest_at_most(best.last, best.last_epoch);
         let commit = self.commit;
         let Some(commit_epoch) = self.log.epoch_at(commit) else { return };
-        let (after, after_epoch) = if meet > commit { (meet, meet_epoch) } else { (commit, commit_epoch) };
-        if self.new_view.asked == Some((holder, after)) {
+        let (after, after_epoch) = if guess > commit { (guess, guess_epoch) } else { (commit, commit_epoch) };
+        if self.new_view.requested_state == Some((holder, after)) {
             return;
         }
-        self.new_view.asked = Some((holder, after));
-        let message = Message::GetState { view: self.epoch, after, after_epoch, commit };
-        self.send_control(holder, message, WriteSeq::NONE, out);
+        self.new_view.requested_state = Some((holder, after));
+        self.send_control(
+            holder,
+            Message::GetState { view, after, after_epoch, commit },
+            WriteSeq::NONE,
+            out,
+        );
     }
 
-    pub(crate) fn on_get_state(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        view: Epoch,
-        (after, after_epoch, commit): (Slot, Epoch, Slot),
-        out: &mut Out<Vsr>,
-    ) {
+    /// Handles `NewState`: appends the entries, if they were requested and continue this log at or above its commit index.
+    pub(super) fn on_new_state(&mut self, from: NodeId, reply: StateReply) {
+        let StateReply { view, prev, prev_epoch, entries } = reply;
+        let is_requested = self.new_view.requested_state.is_some_and(|(holder, _)| holder == from);
+        let is_continuation = prev >= self.commit && self.log.epoch_at(prev) == Some(prev_epoch);
+        if view != self.epoch || !self.is_primary_elect() || !is_requested || !is_continuation {
+            return;
+        }
+        if self.append_new(prev.next(), entries) {
+            // Show the backups that the transfer is progressing, or they would give up on this view during a long one.
+            self.change.repeat_do_view_change();
+        }
+        let (commit, last) = (self.commit, self.log.last());
+        assert_invariant!(
+            last >= commit,
+            CommittedNeverTruncated,
+            "NewState left log {last:?}, commit {commit:?}"
+        );
+    }
+}
+
+/// The holder's side.
+impl Vsr {
+    /// Handles `GetState` from the primary of the current view, as long as that view has not started.
+    pub(super) fn on_get_state(&mut self, now: Now, from: NodeId, request: StateRequest, out: &mut Out<Vsr>) {
+        let StateRequest { view, after, after_epoch, commit } = request;
         if view != self.epoch || from != view.proposer || self.leader.is_some() {
             return;
         }
-        let meets = self.log.epoch_at(after) == Some(after_epoch);
-        let prev = if meets { after } else { commit };
+        let prev = if self.log.epoch_at(after) == Some(after_epoch) { after } else { commit };
         let (first, last) = (prev.next(), self.log.last());
-        let is_here = self.log.epoch_at(prev).is_some() && first <= last;
-        let by_one = buggify!(self.config.buggify, "vsr.state.lent_by_one");
-        let bytes_max = if by_one { 1 } else { self.config.append_bytes_max };
+        let is_in_log = self.log.epoch_at(prev).is_some() && first <= last;
+        let one_at_a_time = buggify!(self.config.buggify, "vsr.state.lent_by_one");
+        let bytes_max = if one_at_a_time { 1 } else { self.config.append_bytes_max };
+        if !is_in_log {
+            return self.request_own_view_instead(now, out);
+        }
         match self.log.read(first, last, bytes_max) {
-            _ if !is_here => self.lead_instead(now, out),
-            Some(entries) => self.lend(prev, entries, out),
+            Some(entries) => self.send_new_state(prev, entries, out),
             None => {
+                // The entries are no longer in memory. `on_state_read` continues when the disk has returned them.
                 let last = self.log.cache_first().prev();
                 out.actions.push(Action::ReadLog { first, last, bytes_max });
             }
         }
     }
 
-    /// The records that were only on disk are there.
-    pub(crate) fn lend_from_disk(&mut self, now: Now, first: Slot, records: Vec<Record>, out: &mut Out<Vsr>) {
-        let slots = (0..).map(|offset| first.plus(offset));
-        let is_ours = slots.zip(&records).all(|(slot, record)| self.log.epoch_at(slot) == Some(record.epoch));
+    /// Sends the records that were read from disk for `GetState`, unless a view has started meanwhile.
+    pub(super) fn on_state_read(&mut self, now: Now, first: Slot, records: Vec<Record>, out: &mut Out<Vsr>) {
         if self.leader.is_some() {
-        } else if is_ours && !records.is_empty() {
-            self.lend(first.prev(), records, out);
+            return;
+        }
+        // The read may have failed, or the log may have been compacted while it ran.
+        let slots = (0..).map(|offset| first.plus(offset));
+        let is_in_log =
+            slots.zip(&records).all(|(slot, record)| self.log.epoch_at(slot) == Some(record.epoch));
+        if is_in_log && !records.is_empty() {
+            self.send_new_state(first.prev(), records, out);
         } else {
-            self.lead_instead(now, out);
+            self.request_own_view_instead(now, out);
         }
     }
 
-    fn lend(&self, prev: Slot, entries: Vec<Record>, out: &mut Out<Vsr>) {
+    /// Sends the new primary the `entries` that follow the slot `prev`.
+    fn send_new_state(&self, prev: Slot, entries: Vec<Record>, out: &mut Out<Vsr>) {
+        let (view, leader) = (self.epoch, self.leader);
+        assert_invariant!(
+            leader.is_none(),
+            HandlerMatchesRole,
+            "sends NewState although {leader:?} leads {view:?}"
+        );
         let Some(prev_epoch) = self.log.epoch_at(prev) else { return };
-        let view = self.epoch;
         let message = Message::NewState { view, prev, prev_epoch, entries };
         let to = Dest::Node(view.proposer);
         out.actions.push(Action::Send { to, message, after: WriteSeq::NONE, lane: Lane::Bulk });
     }
 
-    /// What the primary needs is compacted away. A checkpoint comes only from whoever leads.
-    fn lead_instead(&mut self, now: Now, out: &mut Out<Vsr>) {
+    /// Tries to become the primary, because this replica cannot supply the requested entries. The other replica needs a checkpoint, and
+    /// only a primary sends checkpoints.
+    fn request_own_view_instead(&mut self, now: Now, out: &mut Out<Vsr>) {
         if self.may_campaign() {
-            self.ask_for(now, self.own_view(), out);
-        }
-    }
-
-    pub(crate) fn on_new_state(
-        &mut self,
-        from: NodeId,
-        view: Epoch,
-        (prev, prev_epoch): (Slot, Epoch),
-        entries: Vec<Record>,
-    ) {
-        let is_asked = self.new_view.asked.is_some_and(|(holder, _)| holder == from);
-        let meets = prev >= self.commit && self.log.epoch_at(prev) == Some(prev_epoch);
-        if view != self.epoch || !self.is_to_begin() || !is_asked || !meets {
-            return;
-        }
-        if self.append_new(prev.next(), entries) {
-            self.stay_in_view();
+            self.request_view(now, self.next_own_view(), out);
         }
     }
 }

@@ -1,176 +1,159 @@
-//! Leaving a view, and joining the next.
+//! View change: leaving a view whose primary is silent, and joining the next. `T` is the election timeout.
 //!
 //! ```text
-//!   no primary for [T, 2T) ──▶ StartViewChange{v+1} ──a quorum agrees──▶ in view v+1, durably ──▶ DoViewChange
-//!                                   ▲                                         │
-//!                                   └── its primary does not begin: [T/4, T/2), then twice as long, up to T
+//!   no primary for [T, 2T) ──▶ StartViewChange{v+1} ──a quorum agrees──▶ enter view v+1, durably ──▶ DoViewChange
+//!                                   ▲                                                                    │
+//!                                   └── the view does not start within [T/4, T/2), doubling up to [T, 2T) ┘
 //! ```
 //!
-//! The first view that is asked for belongs to the next voter in turn, so that all who miss the primary ask for the same
-//! one. If that fails, whoever notices first asks for a view of its own: a quorum has just answered it, so that it is no
-//! useless primary, even where no other replica can reach a quorum.
+//! A replica first requests the view of the next voter in id order, so all replicas that time out request the same view. If that view
+//! does not start, the first replica to time out again requests a view with itself as primary. It enters that view only if a quorum
+//! replies, so the new primary reaches a quorum even if no other replica does.
 //!
-//! Agreeing changes nothing at whoever agrees. A view begins only where a quorum hears no primary, so that nobody who is cut
-//! off disturbs the others.
+//! StartViewChange works like a pre-vote: agreeing changes neither the view nor any durable state. A view is entered only when a quorum
+//! hears no primary, so an isolated replica cannot disturb the others.
 //!
 //! # Source
-//! Liskov and Cowling 2012, §4.2. That a view names its primary, and is asked for before it is entered, is our own: the
-//! paper counts on a fixed configuration and on time-outs that are never wrong for long.
+//! Liskov and Cowling 2012, §4.2. Unlike in the paper, a view contains its primary's id, and is requested before it is entered. The
+//! paper assumes a fixed configuration, and timeouts that are never wrong for long.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
 use leader_log::{Core, Integrity, gated, planted};
-use types::{Epoch, NodeId, Now, Slot, buggify};
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
 
 use super::Vsr;
 use crate::{History, Message};
 
-/// What a replica does to get a primary.
+/// A replica's part in a view change.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct ViewChange {
-    /// The view that it asks for, and who agrees.
-    asked: Option<(Epoch, BTreeSet<NodeId>)>,
-    /// Nobody knows yet that it takes part in its view.
-    is_due: bool,
-    /// The view whose primary asked for the change itself, so that a promise to it is void.
-    told: Epoch,
-    /// It led, and heard from no quorum or restarted.
-    gave_up: bool,
-    /// Views that it asked for since a primary was heard.
-    failures: u32,
+    /// The view that this replica has requested with StartViewChange, and the replicas that have agreed.
+    requested: Option<(Epoch, BTreeSet<NodeId>)>,
+    /// Whether it still has to send DoViewChange for the current view.
+    do_view_change_due: bool,
+    /// In a leadership transfer, the view whose primary started it; a lease granted to that primary is void. Otherwise view 0.
+    transferred_from: Epoch,
+    /// Whether it was the primary of the current view, and has just lost its quorum or restarted.
+    stepped_down: bool,
+    /// How many views it has requested since it last heard a primary.
+    attempts: u32,
 }
 
-/// A primary has at first this part of an election time-out to begin its view.
-const BEGIN_WITHIN: u32 = 4;
+/// At the first attempt, a new primary gets at least the election timeout divided by this to start its view.
+const START_TIMEOUT_DIVISOR: u32 = 4;
 
 impl ViewChange {
-    /// What it is after a start. The view that it takes part in may not have begun; or it has, and this replica led it, which
-    /// is over.
-    pub fn after_start(id: NodeId, view: Epoch, log_view: Epoch) -> ViewChange {
-        let has_led = view == log_view && view.proposer == id;
-        ViewChange { is_due: view > log_view, gave_up: has_led, ..ViewChange::default() }
+    /// The state of the replica `id` after a restart. If it had not adopted its view's log, the view may not have started, so it sends
+    /// DoViewChange again. If it was the primary of a started view, it steps down.
+    pub fn after_restart(id: NodeId, view: Epoch, log_view: Epoch) -> ViewChange {
+        let stepped_down = view == log_view && view.proposer == id;
+        ViewChange { do_view_change_due: view > log_view, stepped_down, ..ViewChange::default() }
     }
 
-    pub fn is_asking(&self) -> bool {
-        self.asked.is_some()
+    /// Whether the replica is waiting for a quorum to agree to a view.
+    pub fn is_requesting(&self) -> bool {
+        self.requested.is_some()
     }
 
-    /// Another view, or another primary, or none.
-    pub fn settle(&mut self, is_new: bool, gave_up: bool) {
-        self.asked = None;
-        self.gave_up = gave_up;
-        if is_new {
-            self.is_due = true;
-            self.told = Epoch::default();
+    /// Drops the pending request, because the view or its known primary has changed.
+    pub fn reset(&mut self, is_new_view: bool, stepped_down: bool) {
+        self.requested = None;
+        self.stepped_down = stepped_down;
+        if is_new_view {
+            self.do_view_change_due = true;
+            self.transferred_from = Epoch::default();
         }
+    }
+
+    /// Ends the view change, because the view has a primary.
+    pub fn finish(&mut self) {
+        self.do_view_change_due = false;
+        self.attempts = 0;
+    }
+
+    /// Makes the next flush send DoViewChange again.
+    pub fn repeat_do_view_change(&mut self) {
+        self.do_view_change_due = true;
     }
 }
 
+/// StartViewChange: agreeing on a new view.
 impl Vsr {
-    /// The view after this one, led by the next voter in turn.
-    fn next_view(&self) -> Epoch {
+    /// The next view, with the next voter in id order as its primary.
+    fn next_round_robin_view(&self) -> Epoch {
         let mut voters = self.membership().voters();
         let next = voters.clone().find(|node| *node > self.epoch.proposer).or_else(|| voters.next());
         Epoch { number: self.epoch.number + 1, proposer: next.unwrap_or(self.config.id) }
     }
 
-    /// The view after this one, led by this replica.
-    pub(crate) fn own_view(&self) -> Epoch {
+    /// The next view, with this replica as its primary.
+    pub(super) fn next_own_view(&self) -> Epoch {
         Epoch { number: self.epoch.number + 1, proposer: self.config.id }
     }
 
-    /// Whether it remembers which views it took part in (R9). Whether it votes is not for itself to say: the configuration
-    /// that gives it its vote may not have reached it yet.
-    fn has_voice(&self) -> bool {
+    /// Whether this replica may take part in view changes: it has not lost its record of the views that it entered, nor its disk.
+    ///
+    /// This does not ask whether it is a voter. It may have been promoted by a configuration that it has not received yet, and then the
+    /// others need it for their quorum.
+    fn may_participate(&self) -> bool {
         let (me, incarnation) = (self.config.id, self.stamp.incarnation);
         self.integrity != Integrity::MetaLost && !self.is_other_disk(me, incarnation)
     }
 
-    /// Looks whether there is a primary, and whether its history is here.
-    pub(crate) fn note_primary(&mut self, now: Now, out: &mut Out<Vsr>) {
+    /// A primary that has stepped down knows that its view is over, so it requests the next one without waiting for a timeout.
+    pub(super) fn request_view_if_stepped_down(&mut self, now: Now, out: &mut Out<Vsr>) {
+        if std::mem::take(&mut self.change.stepped_down) && self.may_campaign() {
+            self.on_primary_timeout(now, out);
+        }
+    }
+
+    /// Requests the next view, because the primary is silent or has not started its view in time.
+    pub(super) fn on_primary_timeout(&mut self, now: Now, out: &mut Out<Vsr>) {
+        if self.change.do_view_change_due || self.new_view.is_starting() {
+            // The delay is our own: we are waiting for a lease to expire, or for our disk.
+            return self.reset_view_change_timer(now);
+        }
+        let is_first = self.change.attempts == 0 && !buggify!(self.config.buggify, "vsr.change.own_at_once");
+        let view = if is_first { self.next_round_robin_view() } else { self.next_own_view() };
+        self.request_view(now, view, out);
+    }
+
+    /// Sends StartViewChange for `view` to all voters.
+    pub(super) fn request_view(&mut self, now: Now, view: Epoch, out: &mut Out<Vsr>) {
+        let current = self.epoch;
+        assert_invariant!(!self.leads(), HandlerMatchesRole, "the primary of {current:?} requests {view:?}");
+        assert_invariant!(view > current, EpochNeverFalls, "requests {view:?} in {current:?}");
         if self.leader.is_some() {
-            (self.change.is_due, self.change.failures) = (false, 0);
-            self.take_over_history();
-        } else if std::mem::take(&mut self.change.gave_up) && self.may_campaign() {
-            self.miss_primary(now, out);
+            self.follow(now, current, None, out);
         }
-    }
-
-    /// R3: whoever has the whole history of a view notes it durably, before that is acknowledged.
-    fn take_over_history(&mut self) {
-        // It cannot tell what it would acknowledge.
-        self.following.ack_due &= self.following.start.is_some();
-        if self.holds_history() && self.log_view < self.epoch && !planted!(self, TakesOverLate) {
-            self.cut_off_rest();
-            self.log_view = self.epoch;
-            self.save_meta();
-        }
-    }
-
-    /// R2: what this log has beyond the history that it takes over is no part of it, and must not make it look longer.
-    fn cut_off_rest(&mut self) {
-        let Some(beyond) = self.following.start.map(Slot::next) else { return };
-        let is_older = self.log.epoch_at(beyond).is_some_and(|epoch| epoch < self.epoch);
-        if is_older && !planted!(self, KeepsRest) {
-            self.truncate_from(beyond);
-        }
-    }
-
-    /// Nobody leads for too long.
-    pub(crate) fn miss_primary(&mut self, now: Now, out: &mut Out<Vsr>) {
-        if self.change.is_due || self.new_view.is_beginning() {
-            return self.wait_for_view(now); // something is on its way: a promise that ends, or a write
-        }
-        let is_first = self.change.failures == 0 && !buggify!(self.config.buggify, "vsr.change.own_at_once");
-        let view = if is_first { self.next_view() } else { self.own_view() };
-        self.ask_for(now, view, out);
-    }
-
-    /// Asks everybody for a view.
-    pub(crate) fn ask_for(&mut self, now: Now, view: Epoch, out: &mut Out<Vsr>) {
-        if self.leader.is_some() {
-            self.follow(now, self.epoch, None, out);
-        }
-        self.change.failures += 1;
-        self.change.asked = Some((view, [self.config.id].into()));
-        self.wait_for_view(now);
+        self.change.attempts += 1;
+        self.change.requested = Some((view, [self.config.id].into()));
+        self.reset_view_change_timer(now);
         let message = Message::StartViewChange { view, incarnation: self.stamp.incarnation, agreed: false };
-        self.tell_voters(message, WriteSeq::NONE, out);
-        self.count_agreement(now, out);
+        self.broadcast(message, WriteSeq::NONE, out);
+        // A sole voter is already a quorum.
+        self.count_agreements(now, out);
     }
 
-    /// Gives the next primary a while, and more after each that did not come.
-    fn wait_for_view(&mut self, now: Now) {
-        let doubled = 1 << self.change.failures.saturating_sub(1).min(2);
-        let least: Duration = self.config.election_timeout * doubled / BEGIN_WITHIN;
+    /// Restarts the wait for the next primary. The wait doubles with each failed attempt, up to the election timeout.
+    fn reset_view_change_timer(&mut self, now: Now) {
+        let backoff = 1 << self.change.attempts.saturating_sub(1).min(2);
+        let least: Duration = self.config.election_timeout * backoff / START_TIMEOUT_DIVISOR;
         self.wait_at_least(now, least);
     }
 
-    pub(crate) fn on_start_view_change(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        view: Epoch,
-        agreed: bool,
-        out: &mut Out<Vsr>,
-    ) {
-        if agreed {
-            if let Some((asked, by)) = &mut self.change.asked
-                && *asked == view
-            {
-                by.insert(from);
-            }
-            return self.count_agreement(now, out);
-        }
+    /// Handles a StartViewChange request: agrees to `view`, unless this replica still has a primary.
+    pub(super) fn on_start_view_change(&mut self, now: Now, from: NodeId, view: Epoch, out: &mut Out<Vsr>) {
         if view <= self.epoch {
-            return self.tell_epoch(from, out); // it lags behind, and must not ask in vain for ever
+            // Send our view, or the sender would request an outdated one for ever.
+            return self.tell_epoch(from, out);
         }
-        if self.hears_other_leader(now, from) || self.is_promised_to_other(now, from) || !self.has_voice() {
-            return; // R10
-        }
-        if buggify!(self.config.buggify, "vsr.change.not_agreed") {
+        // A single replica must not depose a primary that we still hear, or that holds our lease (`LeaderStickiness`).
+        let has_primary = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
+        if has_primary || !self.may_participate() || buggify!(self.config.buggify, "vsr.change.not_agreed") {
             return;
         }
         let message = Message::StartViewChange { view, incarnation: self.stamp.incarnation, agreed: true };
@@ -178,71 +161,103 @@ impl Vsr {
         self.shorten_election_timer(now);
     }
 
-    /// Whoever is asked, and hears no primary either, soon asks itself: it may reach more replicas than the asker.
+    /// Makes this replica request a view itself if none starts soon. It may reach a quorum although the current requester does not.
     fn shorten_election_timer(&mut self, now: Now) {
         let before = self.election_timer.deadline;
         self.election_timer.contact = None;
-        self.wait_for_view(now);
+        self.reset_view_change_timer(now);
         self.election_timer.deadline = self.election_timer.deadline.min(before);
     }
 
-    fn count_agreement(&mut self, now: Now, out: &mut Out<Vsr>) {
-        let Some((view, by)) = &self.change.asked else { return };
+    /// Handles a StartViewChange reply: counts it if it is for the view that this replica has requested.
+    pub(super) fn on_agreement(&mut self, now: Now, from: NodeId, view: Epoch, out: &mut Out<Vsr>) {
+        if let Some((requested, agreed)) = &mut self.change.requested
+            && *requested == view
+        {
+            agreed.insert(from);
+        }
+        self.count_agreements(now, out);
+    }
+
+    /// Enters the requested view if a quorum has agreed.
+    fn count_agreements(&mut self, now: Now, out: &mut Out<Vsr>) {
+        let Some((view, agreed)) = &self.change.requested else { return };
         let view = *view;
-        if self.is_quorum(|node| by.contains(&node)) {
+        if self.is_quorum(|node| agreed.contains(&node)) {
             self.enter_view(now, view, Epoch::default(), out);
         }
     }
+}
 
-    /// Takes part in a later view from now on; `told` as in [`Message::DoViewChange`].
-    pub(crate) fn enter_view(&mut self, now: Now, view: Epoch, told: Epoch, out: &mut Out<Vsr>) {
-        // A promise to a later primary than the one that asked for this is not void.
-        let is_void = told >= self.epoch;
+/// DoViewChange: entering the new view.
+impl Vsr {
+    /// Leaves the current view for the later `view`. In a leadership transfer, `transferred_from` is the view whose primary started it.
+    pub(super) fn enter_view(&mut self, now: Now, view: Epoch, transferred_from: Epoch, out: &mut Out<Vsr>) {
+        let old = self.epoch;
+        assert_invariant!(view > old, EpochNeverFalls, "enters {view:?} from {old:?}");
         self.follow(now, view, None, out);
-        self.change.told = if is_void { told } else { Epoch::default() };
+        // A transfer by an earlier primary does not void the lease of a later one.
+        self.change.transferred_from =
+            if transferred_from >= old { transferred_from } else { Epoch::default() };
     }
 
-    /// Tells everybody, once in each view that has not begun, that this replica takes part in it, and what it has.
-    pub(crate) fn join_view(&mut self, now: Now, out: &mut Out<Vsr>) {
-        let waits = buggify!(self.config.buggify, "vsr.view.joined_later");
-        if !self.change.is_due || !self.has_voice() || waits {
+    /// Sends DoViewChange if it is due, as soon as no lease forbids it.
+    pub(super) fn join_view(&mut self, now: Now, out: &mut Out<Vsr>) {
+        let is_delayed = buggify!(self.config.buggify, "vsr.view.joined_later");
+        if !self.change.do_view_change_due || !self.may_participate() || is_delayed {
             return;
         }
-        let (view, told) = (self.epoch, self.change.told);
-        let is_free = told > Epoch::default() || planted!(self, BreaksPromise);
-        if let Some(until) = self.promised_until(now, view.proposer).filter(|_| !is_free) {
-            self.election_timer.deadline = until;
-            return;
+        // We may have granted the old primary a lease after agreeing to this view. It serves reads locally until the lease expires, so
+        // helping to start the view now could make those reads stale (`LeaseExcludesElection`).
+        let lease_end = self.promised_until(now, self.epoch.proposer).filter(|_| !self.is_transfer());
+        match lease_end {
+            Some(until) if !planted!(self, BreaksPromise) => self.election_timer.deadline = until,
+            _ => self.send_do_view_change(now, out),
         }
-        self.change.is_due = false;
-        self.wait_for_view(now);
+    }
+
+    /// Whether the previous primary started this view change itself, and so gave up its lease.
+    fn is_transfer(&self) -> bool {
+        self.change.transferred_from > Epoch::default()
+    }
+
+    /// Reports this replica's log to all voters. The message is held until the view and the log are durable: a replica that forgot the
+    /// view in a crash could acknowledge entries of the old primary, which the new one would never see (`DurableBeforeReply`).
+    fn send_do_view_change(&mut self, now: Now, out: &mut Out<Vsr>) {
+        let (view, leader) = (self.epoch, self.leader);
+        assert_invariant!(
+            leader.is_none(),
+            HandlerMatchesRole,
+            "joins {view:?}, which {leader:?} already leads"
+        );
+        let is_free = self.is_transfer() || !self.is_promised_to_other(now, view.proposer);
+        assert_invariant!(is_free, LeaseExcludesElection, "joins {view:?} at {:?}, during a lease", now.mono);
+        self.change.do_view_change_due = false;
+        self.reset_view_change_timer(now);
         let history = self.history();
         if view.proposer == self.config.id {
-            self.new_view.note(self.config.id, history);
+            self.new_view.record(self.config.id, history);
         }
-        let message = Message::DoViewChange { view, incarnation: self.stamp.incarnation, told, history };
-        let gate = self.writes.gate_slot(self.log.last()).max(self.gate_meta());
-        self.tell_voters(message, gated!(self, JoinsEarly, gate), out);
+        let (incarnation, told) = (self.stamp.incarnation, self.change.transferred_from);
+        let after = gated!(self, JoinsEarly, self.writes.gate_slot(self.log.last()).max(self.gate_meta()));
+        self.broadcast(Message::DoViewChange { view, incarnation, told, history }, after, out);
     }
 
-    /// The next flush tells everybody again, so that nobody gives up a primary that is still getting its history.
-    pub(crate) fn stay_in_view(&mut self) {
-        self.change.is_due = true;
-    }
-
-    /// What this replica has. Of a damaged log it knows how far it once reached (R9).
+    /// A summary of this replica's log. A damaged log is reported with its former length, because the lost entries may be committed.
     fn history(&self) -> History {
         let is_whole = self.integrity == Integrity::Intact;
-        let reach = if is_whole { Slot::ZERO } else { self.reach };
-        let (last, last_epoch) = (self.log.last().max(reach), self.log.last_epoch());
+        let last_lost = if is_whole { Slot::ZERO } else { self.last_before_damage };
+        let (last, last_epoch) = (self.log.last().max(last_lost), self.log.last_epoch());
         History { log_view: self.log_view, last, last_epoch, is_whole }
     }
 
-    pub(crate) fn on_do_view_change(
+    /// Handles DoViewChange: enters `view` if it is new. The view's primary also records the sender's log.
+    pub(super) fn on_do_view_change(
         &mut self,
         now: Now,
         from: NodeId,
-        (view, told): (Epoch, Epoch),
+        view: Epoch,
+        transferred_from: Epoch,
         history: History,
         out: &mut Out<Vsr>,
     ) {
@@ -250,20 +265,23 @@ impl Vsr {
             return self.tell_epoch(from, out);
         }
         if view > self.epoch {
-            self.enter_view(now, view, told, out);
+            self.enter_view(now, view, transferred_from, out);
         }
-        if self.is_to_begin() {
-            self.new_view.note(from, history);
+        if self.is_primary_elect() {
+            self.new_view.record(from, history);
         } else if from == view.proposer && self.leader.is_none() {
-            self.wait_for_view(now); // the primary is still at it
+            // The new primary is alive, and repeats this message while it fetches entries. Give it more time.
+            self.reset_view_change_timer(now);
         }
     }
 
-    /// Tells everybody else who votes, and the primary of this view, whatever configuration it is from.
-    fn tell_voters(&self, message: Message, after: WriteSeq, out: &mut Out<Vsr>) {
+    /// Sends `message`, once the write `after` is durable, to all other voters and to the current view's primary. The primary may be a
+    /// voter only in a configuration that this replica lacks.
+    fn broadcast(&self, message: Message, after: WriteSeq, out: &mut Out<Vsr>) {
         let others = self.other_voters();
         let mut to: BTreeSet<NodeId> = others.iter().flat_map(|dest| dest.nodes()).copied().collect();
         let primary = self.epoch.proposer;
+        // View 0 has no primary.
         if primary != self.config.id && primary != NodeId(0) {
             to.insert(primary);
         }

@@ -23,7 +23,7 @@ fn every_message_reads_back_as_it_was_written_and_none_in_part() {
     for message in one_of_each() {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
-        assert!(message.is_sensible(), "{message:?}");
+        assert!(message.is_well_formed(), "{message:?}");
         for len in 0..bytes.len() {
             assert!(Message::from_bytes(bytes.slice(..len)).is_err(), "{message:?} cut to {len} bytes");
         }
@@ -42,12 +42,12 @@ fn the_wire_form_is_fixed() {
 #[test]
 fn numbers_that_no_honest_replica_reaches_are_senseless() {
     let answer = |epoch, history| Message::AckEpoch { epoch, incarnation: 1, history };
-    assert!(answer(5, history(5, 5, 1)).is_sensible());
-    assert!(!answer(5, history(6, 5, 1)).is_sensible(), "a history from after the latest epoch");
-    assert!(!answer(5, history(5, 6, 1)).is_sensible());
-    assert!(!answer(u64::MAX, history(5, 5, 1)).is_sensible());
-    assert!(!answer(5, history(5, 5, u64::MAX)).is_sensible());
-    assert!(!Message::Lead { epoch: u64::MAX, accepted_by: Vec::new() }.is_sensible());
+    assert!(answer(5, history(5, 5, 1)).is_well_formed());
+    assert!(!answer(5, history(6, 5, 1)).is_well_formed(), "a history from after the latest epoch");
+    assert!(!answer(5, history(5, 6, 1)).is_well_formed());
+    assert!(!answer(u64::MAX, history(5, 5, 1)).is_well_formed());
+    assert!(!answer(5, history(5, 5, u64::MAX)).is_well_formed());
+    assert!(!Message::Lead { epoch: u64::MAX, accepted_by: Vec::new() }.is_well_formed());
 }
 
 /// The current epoch first, then the last zxid: its epoch, its slot.

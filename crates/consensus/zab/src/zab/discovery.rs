@@ -1,101 +1,81 @@
-//! Phase 1, discovery: a new epoch, and the most recent history of a quorum.
+//! Phase 1, discovery: the elected candidate gets a quorum to accept a new epoch, and finds that quorum's most recent history.
 //!
 //! ```text
-//!   elected ──NEWEPOCH──▶ voters accept it, durably, from one candidate only ──ACKEPOCH{history}──▶ a quorum:
-//!                             mine is the most recent ──▶ I lead           another's is ──Lead──▶ that one leads
+//!   candidate ──NEWEPOCH──▶ each voter accepts it durably, from one candidate only ──ACKEPOCH{history}──▶ candidate
+//!   with a quorum:   its own history is the most recent ──▶ it leads
+//!                    another replica's is more recent   ──Lead──▶ that replica leads the epoch
 //! ```
 //!
-//! The paper's leader takes over the most recent history that it finds. Here whoever has that history leads the epoch
-//! instead: nobody else was going to, and handing out a history is what leaders do. If a quorum does not hear it, it
-//! steps down, and the one who found it has that history by then. So a replica that hears a quorum gets to lead in the
-//! end, although it lacked entries and everybody who had them hears too few.
+//! In the paper, the candidate fetches the most recent history. Here it hands the epoch to the replica that has that history, which
+//! then sends it out by ordinary replication. If that leader cannot reach a quorum, it steps down, but by then the candidate has its
+//! history and wins the next election. So a replica that reaches a quorum eventually leads, even if it started with a stale log.
 
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, gated, planted};
-use types::{Epoch, NodeId, Now, Time, buggify};
+use leader_log::{Core, Integrity, gated, planted};
+use types::{Epoch, NodeId, Now, Time, assert_invariant, buggify};
 
-use super::Zab;
-use super::election::Campaign;
+use super::{Campaign, Zab};
 use crate::{Acceptor, History, Message};
 
-/// A candidate's attempt to begin an epoch.
+/// A candidate's state during discovery.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Discovery {
-    /// The leader before it asked for it.
-    told: bool,
-    /// The histories of those who have accepted the epoch.
+    /// Whether the old leader asked this replica to take over.
+    is_transfer: bool,
+    /// The other replicas that have accepted the epoch, with their histories.
     histories: BTreeMap<Acceptor, History>,
-    /// When to look for another leader.
+    /// When the candidate gives up and starts another election.
     until: Time,
 }
 
+/// The candidate's side.
 impl Zab {
-    /// Wants to begin `epoch`; `told` if this epoch's leader asked for it.
-    pub(crate) fn discover(&mut self, now: Now, epoch: u64, told: bool, out: &mut Out<Zab>) {
+    /// Accepts `epoch` and proposes it to all voters. `is_transfer` says whether the old leader asked for this.
+    pub(super) fn start_discovery(&mut self, now: Now, epoch: u64, is_transfer: bool, out: &mut Out<Zab>) {
+        let (accepted, integrity) = (self.epoch.number, self.integrity);
+        assert_invariant!(
+            !self.leads(),
+            HandlerMatchesRole,
+            "the leader of epoch {accepted} proposes {epoch}"
+        );
+        assert_invariant!(
+            epoch > accepted,
+            EpochNeverFalls,
+            "proposes epoch {epoch} after accepting {accepted}"
+        );
+        assert_invariant!(
+            integrity == Integrity::Intact,
+            DamagedReplicaAbstains,
+            "proposes epoch {epoch} with {integrity:?}"
+        );
         self.follow(now, Epoch::of(epoch), None, out);
+        // `follow` has drawn a new election timeout. It ends discovery; until then the timer paces retransmissions.
         let until = self.election_timer.deadline;
-        self.campaign = Campaign::Discovering(Discovery { told, histories: BTreeMap::new(), until });
-        self.propose_epoch(now, out);
+        self.campaign = Campaign::Discovering(Discovery { is_transfer, histories: BTreeMap::new(), until });
+        self.send_new_epoch(now, out);
     }
 
-    /// Need not wait for this disk: the epoch is led, or given away, only once it is durable here, so that whoever restarts
-    /// before that may propose it again.
-    fn propose_epoch(&mut self, now: Now, out: &mut Out<Zab>) {
+    /// Sends NEWEPOCH to all voters, without waiting for the disk. The candidate leads or hands over the epoch only once it is durable,
+    /// so one that crashes earlier has not used the epoch, and may safely propose it again.
+    fn send_new_epoch(&mut self, now: Now, out: &mut Out<Zab>) {
         let Campaign::Discovering(discovery) = &self.campaign else { return };
-        let (epoch, incarnation, told) = (self.epoch.number, self.stamp.incarnation, discovery.told);
+        let (epoch, incarnation, told) = (self.epoch.number, self.stamp.incarnation, discovery.is_transfer);
         self.election_timer.deadline = discovery.until.min(now.mono + self.config.heartbeat_interval);
         self.ask_voters(Message::NewEpoch { epoch, incarnation, told }, WriteSeq::NONE, out);
     }
 
-    /// No quorum has accepted the epoch yet.
-    pub(crate) fn go_on_discovering(&mut self, now: Now, out: &mut Out<Zab>) {
+    /// Handles the timer during discovery: resends NEWEPOCH, or gives up and starts another election.
+    pub(super) fn on_discovery_tick(&mut self, now: Now, out: &mut Out<Zab>) {
         match &self.campaign {
-            Campaign::Discovering(discovery) if now.mono < discovery.until => self.propose_epoch(now, out),
-            _ => self.look(now, out),
+            Campaign::Discovering(discovery) if now.mono < discovery.until => self.send_new_epoch(now, out),
+            _ => self.start_election(now, out),
         }
     }
 
-    pub(crate) fn on_new_epoch(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        (epoch, told): (u64, bool),
-        out: &mut Out<Zab>,
-    ) {
-        if epoch < self.epoch.number {
-            return self.tell_epoch(from, out);
-        }
-        let is_loyal = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
-        if is_loyal && !told {
-            return;
-        }
-        if epoch > self.epoch.number {
-            self.follow(now, Epoch::of(epoch), None, out);
-            self.campaign = Campaign::Accepted(from, self.election_timer.deadline);
-        }
-        let is_withheld = buggify!(self.config.buggify, "zab.epoch.withheld");
-        if self.has_accepted_from(from) && self.is_sound() && !is_withheld {
-            self.acknowledge_epoch(from, out);
-        }
-    }
-
-    /// R1: nobody else gets this epoch from here, and after a restart nobody at all.
-    fn has_accepted_from(&self, candidate: NodeId) -> bool {
-        let Campaign::Accepted(first, _) = self.campaign else { return false };
-        first == candidate || planted!(self, AcceptsTwice)
-    }
-
-    /// R1, R2: the epoch is durable, and so is the history that the candidate may rely on.
-    fn acknowledge_epoch(&self, to: NodeId, out: &mut Out<Zab>) {
-        let (epoch, incarnation, history) = (self.epoch.number, self.stamp.incarnation, self.history());
-        let after = self.gate_meta().max(self.writes.gate_slot(history.last.slot));
-        let after = gated!(self, AcceptsEarly, after);
-        self.send_control(to, Message::AckEpoch { epoch, incarnation, history }, after, out);
-    }
-
-    pub(crate) fn on_ack_epoch(&mut self, from: Acceptor, epoch: u64, history: History) {
+    /// Handles ACKEPOCH: records the sender's history, if it has accepted the epoch that this replica proposes.
+    pub(super) fn on_ack_epoch(&mut self, from: Acceptor, epoch: u64, history: History) {
         if let Campaign::Discovering(discovery) = &mut self.campaign
             && epoch == self.replica.epoch.number
         {
@@ -103,43 +83,103 @@ impl Zab {
         }
     }
 
-    /// Ends the discovery once a quorum has accepted the epoch, this replica's own disk among it.
-    pub(crate) fn count_histories(&mut self, now: Now, out: &mut Out<Zab>) {
+    /// Ends discovery once the epoch is durable here and a quorum has accepted it. The replica with the most recent history leads.
+    pub(super) fn try_finish_discovery(&mut self, now: Now, out: &mut Out<Zab>) {
         let Campaign::Discovering(Discovery { histories, .. }) = &self.campaign else { return };
-        let own = Acceptor { node: self.config.id, incarnation: self.stamp.incarnation };
-        let accepted_by: Vec<Acceptor> = histories.keys().copied().chain([own]).collect();
-        if self.gate_meta() != WriteSeq::NONE || !self.is_accepted(&accepted_by) {
+        let me = Acceptor { node: self.config.id, incarnation: self.stamp.incarnation };
+        let accepted_by: Vec<Acceptor> = histories.keys().copied().chain([me]).collect();
+        if self.gate_meta() != WriteSeq::NONE || !self.is_acceptor_quorum(&accepted_by) {
             return;
         }
-        let best = histories.iter().max_by_key(|(_, history)| **history);
-        let is_better = |history: History| history > self.history() && !planted!(self, LeadsWithLess);
-        match best.filter(|(_, history)| is_better(**history)).map(|(acceptor, _)| acceptor.node) {
-            Some(best) => self.let_lead(now, best, accepted_by, out),
-            None => self.win(),
+        let own = self.history();
+        let best =
+            histories.iter().max_by_key(|(_, history)| **history).map(|(by, history)| (by.node, *history));
+        match best {
+            Some((holder, history)) if history > own && !planted!(self, LeadsWithLess) => {
+                self.hand_over_epoch(now, holder, accepted_by, out);
+            }
+            _ => {
+                let is_most_recent = best.is_none_or(|(_, history)| history <= own);
+                assert_invariant!(is_most_recent, LeaderCompleteness, "wins with {own:?} against {best:?}");
+                self.become_elected();
+            }
         }
     }
 
-    /// Whether these are a quorum of the configuration that this replica's own history ends with.
-    fn is_accepted(&self, by: &[Acceptor]) -> bool {
+    /// Whether `acceptors` are a quorum of the latest configuration in this replica's log. Members with a replaced disk do not count.
+    fn is_acceptor_quorum(&self, acceptors: &[Acceptor]) -> bool {
         let counts = |it: &Acceptor| !self.is_other_disk(it.node, it.incarnation);
-        self.is_quorum(|node| by.iter().any(|it| it.node == node && counts(it)))
+        self.is_quorum(|node| acceptors.iter().any(|it| it.node == node && counts(it)))
     }
 
-    /// R1: whoever gives an epoch away never leads it.
-    fn let_lead(&mut self, now: Now, to: NodeId, accepted_by: Vec<Acceptor>, out: &mut Out<Zab>) {
+    /// Tells `holder` to lead this epoch. This replica stops being a candidate, so the epoch cannot get two leaders (`ElectionSafety`).
+    fn hand_over_epoch(&mut self, now: Now, holder: NodeId, accepted_by: Vec<Acceptor>, out: &mut Out<Zab>) {
         self.draw_deadline(now);
-        self.campaign = Campaign::Accepted(to, self.election_timer.deadline);
+        self.campaign = Campaign::Accepted { candidate: holder, until: self.election_timer.deadline };
         let message = Message::Lead { epoch: self.epoch.number, accepted_by };
-        self.send_control(to, message, WriteSeq::NONE, out);
+        self.send_control(holder, message, WriteSeq::NONE, out);
+    }
+}
+
+/// A voter's side.
+impl Zab {
+    /// Handles NEWEPOCH: accepts a later epoch, and acknowledges it to the first candidate that proposed it.
+    pub(super) fn on_new_epoch(
+        &mut self,
+        now: Now,
+        from: NodeId,
+        epoch: u64,
+        is_transfer: bool,
+        out: &mut Out<Zab>,
+    ) {
+        if epoch < self.epoch.number {
+            return self.tell_epoch(from, out);
+        }
+        // A candidate must not depose a leader that we still hear, or that holds our lease (`LeaderStickiness`).
+        let has_leader = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
+        if has_leader && !is_transfer {
+            return;
+        }
+        if epoch > self.epoch.number {
+            self.follow(now, Epoch::of(epoch), None, out);
+            self.campaign = Campaign::Accepted { candidate: from, until: self.election_timer.deadline };
+        }
+        let is_dropped = buggify!(self.config.buggify, "zab.epoch.withheld");
+        // Only the epoch is durable, not its candidate. After a restart we therefore acknowledge this epoch to no one.
+        let Campaign::Accepted { candidate, .. } = self.campaign else { return };
+        if (candidate == from || planted!(self, AcceptsTwice)) && self.is_sound() && !is_dropped {
+            self.send_ack_epoch(from, out);
+        }
     }
 
-    /// Leads the epoch that it accepted from `from`, if a quorum has accepted it by the more recent configuration, too.
-    /// It has done nothing since: a message that comes twice, or after a restart, finds it doing something else.
-    pub(crate) fn on_lead(&mut self, from: NodeId, epoch: u64, accepted_by: &[Acceptor]) {
-        let has_accepted = matches!(self.campaign, Campaign::Accepted(first, _) if first == from);
-        let is_this = has_accepted && epoch == self.epoch.number;
-        if is_this && self.may_campaign() && self.is_accepted(accepted_by) {
-            self.win();
+    /// Whether this replica has accepted its epoch from `node`, and is still waiting for that epoch's leader.
+    fn has_accepted_from(&self, node: NodeId) -> bool {
+        matches!(self.campaign, Campaign::Accepted { candidate, .. } if candidate == node)
+    }
+
+    /// Sends ACKEPOCH. The message is held until the epoch and the reported history are durable: after a crash, this replica could
+    /// otherwise accept the same epoch from another candidate (`DurableBeforeReply`).
+    fn send_ack_epoch(&self, to: NodeId, out: &mut Out<Zab>) {
+        let (epoch, incarnation, history) = (self.epoch.number, self.stamp.incarnation, self.history());
+        let campaign = &self.campaign;
+        assert_invariant!(
+            self.has_accepted_from(to),
+            ElectionSafety,
+            "acknowledges epoch {epoch} to {to:?} in {campaign:?}"
+        );
+        let after =
+            gated!(self, AcceptsEarly, self.gate_meta().max(self.writes.gate_slot(history.last.slot)));
+        self.send_control(to, Message::AckEpoch { epoch, incarnation, history }, after, out);
+    }
+
+    /// Handles `Lead`: takes over the epoch from the candidate `from`.
+    ///
+    /// The replica must still be waiting on that candidate, so a duplicate or a message from before a restart cannot start the epoch
+    /// twice. The acceptors must also be a quorum of its own configuration, which may be later than the candidate's.
+    pub(super) fn on_lead(&mut self, from: NodeId, epoch: u64, accepted_by: &[Acceptor]) {
+        let is_expected = self.has_accepted_from(from) && epoch == self.epoch.number;
+        if is_expected && self.may_campaign() && self.is_acceptor_quorum(accepted_by) {
+            self.become_elected();
         }
     }
 }

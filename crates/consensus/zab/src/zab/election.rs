@@ -1,95 +1,92 @@
-//! Phase 0, fast leader election: whom to follow.
+//! Phase 0, fast leader election: choosing the candidate that runs discovery. `T` is the election timeout.
 //!
 //! ```text
-//!   no leader ──▶ Vote to everybody ──▶ a quorum answers: it stands ──▶ all vote for the best that they hear of
-//!                  ▲                                                        └─ a quorum votes for it, and nobody
-//!                  └── nobody leads in [T, 2T): another round ◀──┐             better turns up for a while: it is elected
-//!   who follows a leader that it hears stays silent; the leader itself answers with a heartbeat, and is followed
+//!   no leader ──▶ Vote to all voters ──a quorum replies──▶ is a candidate ──a quorum votes for it──▶ discovery
+//!                   ▲                                                          (at once if all do, else after a short wait)
+//!                   └── no leader within [T, 2T): next round
 //! ```
 //!
-//! An election changes nothing that is durable, and only proposes: whoever is elected still has to find a quorum that
-//! accepts its epoch, and may find a better history than its own. So any rule is safe, and this one is made to end:
+//! Every replica votes for the candidate with the greatest (currentEpoch, zxid, id) that it hears. A follower that hears its leader
+//! ignores votes. The leader answers them with a heartbeat, so a latecomer joins it at once.
 //!
-//! - Only those who hear a quorum can be voted for, and only by those who hear them. The best of them is the best for
-//!   everybody who hears it, who are a quorum, whoever else is cut off from whom.
-//! - Votes count in one round; a later round that anybody hears of begins for it as well. What was said in an earlier one,
-//!   by whoever is gone since, is forgotten, and begins nothing: rounds are begun by deadlines only, or votes would multiply.
-//! - Votes are repeated at every heartbeat interval, with the wish to be answered. Answers are not answered.
+//! An election changes no durable state, and safety does not depend on its result: the winner still needs a quorum to accept its epoch,
+//! and yields to any more recent history. The rules only have to make the election end:
+//!
+//! - A replica is a candidate only if it hears a quorum, and gets votes only from replicas that hear it directly. So the best candidate
+//!   gets a quorum of votes, whichever other links are broken.
+//! - A vote counts only in its round, which discards votes for replicas that have died since. A replica joins any later round that it
+//!   hears of. A vote from an earlier round does not start a new one, or each round's votes would trigger further rounds.
+//! - Votes are resent at every heartbeat interval, with a request for a reply. Replies request none.
 
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
 use leader_log::{Core, planted};
-use types::{NodeId, Now, Time, buggify};
+use types::{NodeId, Now, Time, assert_invariant, buggify};
 
-use super::Zab;
-use super::discovery::Discovery;
+use super::{Campaign, Zab};
 use crate::{Ballot, History, Message, Zxid};
 
-/// What a replica does that does not lead.
-#[derive(Clone, Debug, Hash)]
-pub(crate) enum Campaign {
-    /// It follows a leader.
-    None,
-    /// It looks for one.
-    Looking(Election),
-    /// It was elected, and wants to begin an epoch.
-    Discovering(Discovery),
-    /// A quorum has accepted its epoch: it leads as soon as its own disk knows.
-    Elected,
-    /// It has accepted the epoch of this candidate, and waits until then for whoever will lead it.
-    Accepted(NodeId, Time),
-}
-
-/// One round of an election.
+/// A replica's state in one election round.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Election {
-    /// The votes of this round, this replica's own among them.
+    /// The latest vote of each replica in this round, including this one.
     ballots: BTreeMap<NodeId, Ballot>,
-    /// Enough votes are there, and nobody better has turned up by then.
-    settled_at: Option<Time>,
-    /// When to begin another round.
+    /// While a quorum votes for this replica: when it stops waiting for a better candidate (ZooKeeper's `finalizeWait`).
+    finalize_at: Option<Time>,
+    /// When the round times out.
     until: Time,
 }
 
+/// The contents of a [`Message::Vote`].
+#[derive(Clone, Copy)]
+pub(super) struct Notification {
+    pub round: u64,
+    pub ballot: Ballot,
+    pub wants_reply: bool,
+}
+
 impl Zab {
-    /// Begins a round.
-    pub(crate) fn look(&mut self, now: Now, out: &mut Out<Zab>) {
+    /// Starts the next round, and sends this replica's first vote in it.
+    pub(super) fn start_election(&mut self, now: Now, out: &mut Out<Zab>) {
         self.enter_round(now, self.round + 1, out);
-        self.reconsider(now, out);
+        self.update_vote(now, out);
     }
 
+    /// Forgets the leader and all votes, and enters the later `round`.
     fn enter_round(&mut self, now: Now, round: u64, out: &mut Out<Zab>) {
+        assert_invariant!(
+            !self.leads(),
+            HandlerMatchesRole,
+            "the leader of {:?} enters round {round}",
+            self.epoch
+        );
         self.follow(now, self.epoch, None, out);
         self.round = round;
+        // `follow` has drawn a new election timeout. It ends the round; until then the timer paces retransmissions.
         let until = self.election_timer.deadline;
-        self.campaign = Campaign::Looking(Election { ballots: BTreeMap::new(), settled_at: None, until });
+        self.campaign = Campaign::Looking(Election { ballots: BTreeMap::new(), finalize_at: None, until });
         self.election_timer.deadline = until.min(now.mono + self.config.heartbeat_interval);
     }
 
-    pub(crate) fn on_vote(
-        &mut self,
-        now: Now,
-        from: NodeId,
-        (round, asks): (u64, bool),
-        ballot: Ballot,
-        out: &mut Out<Zab>,
-    ) {
+    /// Handles `Vote`: joins the sender's round if it is later, records the vote, and updates this replica's own.
+    pub(super) fn on_vote(&mut self, now: Now, from: NodeId, vote: Notification, out: &mut Out<Zab>) {
+        let Notification { round, ballot, wants_reply } = vote;
         if let Some(leading) = self.leading.as_deref_mut() {
-            leading.heartbeat_due = true; // the answer
+            leading.heartbeat_due = true; // the heartbeat tells the sender who leads
             return;
         }
-        // Also whoever has no vote by its own configuration: it may have one by a later one.
-        if !self.is_sound() || self.is_content(now, from, &ballot) {
+        // A damaged replica does not vote. A learner does: a configuration that it has not received yet may have promoted it.
+        if !self.is_sound() || self.ignores_vote(now, from, &ballot) {
             return;
         }
         match self.campaign {
             Campaign::Looking(_) if round > self.round => self.enter_round(now, round, out),
             Campaign::Looking(_) => {}
-            // Whoever led, and was followed, has forgotten which round it is.
+            // Our leader is voting, so it no longer leads. Its round may be lower than ours, because a restart resets it.
             _ if self.leader == Some(from) => self.enter_round(now, round.max(self.round + 1), out),
             _ if round > self.round => self.enter_round(now, round, out),
-            // It was over before there was a leader to lose. If that one is gone, a deadline says so.
+            // The vote is from an election that has ended. If our leader is really gone, our own timer will expire.
             _ => return,
         }
         if let Campaign::Looking(election) = &mut self.campaign
@@ -97,105 +94,113 @@ impl Zab {
         {
             election.ballots.insert(from, ballot);
         }
-        let has_told_all = self.reconsider(now, out);
-        if !has_told_all && asks {
-            self.answer(from, out);
+        let has_broadcast = self.update_vote(now, out);
+        if !has_broadcast && wants_reply {
+            self.reply_with_vote(from, out);
         }
     }
 
-    /// R10: whether it has a leader, or waits for one, and `from` is no reason to look for another. The leader's own vote
-    /// is one, unless it is from before it led.
-    fn is_content(&self, now: Now, from: NodeId, ballot: &Ballot) -> bool {
-        let is_waiting = now.mono < self.election_timer.deadline;
+    /// Whether this replica has a leader or expects one soon, so that a vote from `from` must not draw it into an election
+    /// (`LeaderStickiness`).
+    fn ignores_vote(&self, now: Now, from: NodeId, ballot: &Ballot) -> bool {
         match self.campaign {
             Campaign::Looking(_) => false,
             Campaign::Discovering(_) | Campaign::Elected => true,
-            Campaign::Accepted(candidate, _) if candidate != from => is_waiting,
-            // It may have restarted without its epoch: then its votes will never know of it.
-            Campaign::Accepted(_, until) if now.mono >= until => false,
+            Campaign::Accepted { candidate, .. } if candidate != from => {
+                now.mono < self.election_timer.deadline
+            }
+            // Our candidate is overdue. It may have crashed before its epoch was durable, and then all its votes would look stale below.
+            Campaign::Accepted { until, .. } if now.mono >= until => false,
             Campaign::None if self.leader != Some(from) => self.hears_other_leader(now, from),
+            // The sender is our own leader or candidate. Its vote means that it gave up, unless the vote is older than this epoch.
             _ => ballot.accepted < self.epoch.number,
         }
     }
 
     /// How recent this replica's history is.
     pub(crate) fn history(&self) -> History {
-        let last = Zxid { epoch: self.log.last_epoch().number, slot: self.log.last() };
-        let current = if planted!(self, ComparesZxids) { 0 } else { self.current };
-        History { current, last }
+        let current = self.current_epoch;
+        #[cfg(feature = "planted")]
+        let current = crate::planted::hide_current_epoch(self, current);
+        History { current, last: Zxid { epoch: self.log.last_epoch().number, slot: self.log.last() } }
     }
 
-    /// Votes for the best of those who stand. Tells everybody, and returns true, if its vote is another than before.
-    fn reconsider(&mut self, now: Now, out: &mut Out<Zab>) -> bool {
+    /// Votes for the best candidate heard in this round, and counts the votes. If this replica's ballot has changed, it broadcasts the
+    /// ballot and returns true.
+    fn update_vote(&mut self, now: Now, out: &mut Out<Zab>) -> bool {
         let Campaign::Looking(election) = &self.campaign else { return false };
         let me = self.config.id;
         let hears_quorum = self.is_quorum(|node| node == me || election.ballots.contains_key(&node));
         let stands = (hears_quorum || planted!(self, StandsUnheard)) && self.may_campaign();
         let own = Ballot { accepted: self.epoch.number, history: self.history(), stands, choice: None };
         let others = election.ballots.iter().filter(|(node, _)| **node != me);
-        let standing = others.chain([(&me, &own)]).filter(|(_, ballot)| ballot.stands);
-        let best = standing.max_by_key(|(node, ballot)| (ballot.history, **node)).map(|(node, _)| *node);
+        let candidates = others.chain([(&me, &own)]).filter(|(_, ballot)| ballot.stands);
+        let best = candidates.max_by_key(|(node, ballot)| (ballot.history, **node)).map(|(node, _)| *node);
         let own = Ballot { choice: best, ..own };
         let Campaign::Looking(election) = &mut self.campaign else { return false };
-        let before = election.ballots.insert(me, own);
-        if before != Some(own) {
-            self.tell_all(before.is_none(), out);
+        let previous = election.ballots.insert(me, own);
+        let has_changed = previous != Some(own);
+        if has_changed {
+            // Only the round's first vote requests replies.
+            self.broadcast_vote(previous.is_none(), out);
         }
-        self.count_ballots(now, out);
-        before != Some(own)
+        self.count_votes(now, out);
+        has_changed
     }
 
-    /// It is elected if a quorum votes for it, and either everybody does or nobody better has turned up for a while.
-    fn count_ballots(&mut self, now: Now, out: &mut Out<Zab>) {
+    /// Starts discovery if all voters vote for this replica, or if a quorum has done so for one heartbeat interval. The wait gives a
+    /// better candidate time to appear.
+    fn count_votes(&mut self, now: Now, out: &mut Out<Zab>) {
         let Campaign::Looking(election) = &self.campaign else { return };
         let me = self.config.id;
         let is_for_me = |node| election.ballots.get(&node).is_some_and(|ballot| ballot.choice == Some(me));
-        // Peers may vote for a replica that did not offer to lead. It must not lead while a checkpoint replaces its log.
-        let is_enough =
-            self.is_quorum(is_for_me) && !self.is_promised_to_other(now, me) && !self.is_installing();
-        let is_hasty = buggify!(self.config.buggify, "zab.election.not_awaited");
-        let is_unanimous = self.membership().voters().all(is_for_me) || is_hasty;
-        let accepted = election.ballots.values().map(|ballot| ballot.accepted).max().unwrap_or(0);
-        let settled_at = election.settled_at.unwrap_or(now.mono + self.config.heartbeat_interval);
-        if is_enough && (is_unanimous || now.mono >= settled_at) {
-            return self.discover(now, accepted + 1, false, out);
+        // We must not lead during a lease that we granted, nor while a checkpoint replaces our log, whatever the votes say.
+        let may_lead = !self.is_promised_to_other(now, me) && !self.is_installing();
+        let is_winning = self.is_quorum(is_for_me) && may_lead;
+        let skips_wait = buggify!(self.config.buggify, "zab.election.not_awaited");
+        let is_unanimous = self.membership().voters().all(is_for_me);
+        let finalize_at = election.finalize_at.unwrap_or(now.mono + self.config.heartbeat_interval);
+        if is_winning && (is_unanimous || skips_wait || now.mono >= finalize_at) {
+            let accepted = election.ballots.values().map(|ballot| ballot.accepted).max().unwrap_or(0);
+            return self.start_discovery(now, accepted + 1, false, out);
         }
         let Campaign::Looking(election) = &mut self.campaign else { return };
-        election.settled_at = is_enough.then_some(settled_at);
-        if is_enough {
-            self.election_timer.deadline = self.election_timer.deadline.min(settled_at);
+        election.finalize_at = is_winning.then_some(finalize_at);
+        if is_winning {
+            self.election_timer.deadline = self.election_timer.deadline.min(finalize_at);
         }
     }
 
-    /// Nobody has been elected yet.
-    pub(crate) fn go_on_looking(&mut self, now: Now, out: &mut Out<Zab>) {
-        self.count_ballots(now, out);
+    /// Handles the timer during an election: ends the wait for a better candidate, starts the next round, or resends the vote.
+    pub(super) fn on_election_tick(&mut self, now: Now, out: &mut Out<Zab>) {
+        self.count_votes(now, out);
         let Campaign::Looking(election) = &self.campaign else { return };
         if now.mono >= election.until {
-            return self.look(now, out);
+            return self.start_election(now, out);
         }
         let next = (now.mono + self.config.heartbeat_interval).min(election.until);
-        self.election_timer.deadline = election.settled_at.map_or(next, |settled_at| settled_at.min(next));
-        self.tell_all(true, out);
+        self.election_timer.deadline = election.finalize_at.map_or(next, |finalize_at| finalize_at.min(next));
+        self.broadcast_vote(true, out);
     }
 
-    fn tell_all(&self, asks: bool, out: &mut Out<Zab>) {
-        if let Some(message) = self.vote(asks) {
+    /// Sends this replica's vote to all voters. Safety does not depend on votes, so they never wait for the disk.
+    fn broadcast_vote(&self, wants_reply: bool, out: &mut Out<Zab>) {
+        if let Some(message) = self.vote_message(wants_reply) {
             self.ask_voters(message, WriteSeq::NONE, out);
         }
     }
 
-    fn answer(&self, to: NodeId, out: &mut Out<Zab>) {
-        if let Some(message) = self.vote(false) {
+    fn reply_with_vote(&self, to: NodeId, out: &mut Out<Zab>) {
+        if let Some(message) = self.vote_message(false) {
             self.send_control(to, message, WriteSeq::NONE, out);
         }
     }
 
-    /// Nothing rests on a vote, so that it waits for no disk.
-    fn vote(&self, asks: bool) -> Option<Message> {
+    /// This replica's vote, or `None` if it is not in an election.
+    fn vote_message(&self, wants_reply: bool) -> Option<Message> {
         let Campaign::Looking(election) = &self.campaign else { return None };
         let (round, incarnation) = (self.round, self.stamp.incarnation);
         let ballot = *election.ballots.get(&self.config.id)?;
-        Some(Message::Vote { round, incarnation, ballot, asks })
+        Some(Message::Vote { round, incarnation, ballot, asks: wants_reply })
     }
 }

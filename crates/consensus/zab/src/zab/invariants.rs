@@ -6,9 +6,9 @@ use types::{BrokenInvariant, ensure_invariant};
 use super::Zab;
 
 impl Invariants for Zab {
-    /// `current` never exceeds the accepted epoch, and equals it at a leader.
+    /// currentEpoch never exceeds the accepted epoch, and equals it at a leader.
     fn check(&self) -> Result<(), BrokenInvariant> {
-        let (accepted, current) = (self.epoch.number, self.current);
+        let (accepted, current) = (self.epoch.number, self.current_epoch);
         ensure_invariant!(
             current == accepted || (current < accepted && !self.leads()),
             HistoryWithinEpoch,
@@ -23,7 +23,7 @@ impl Zab {
     /// Once this replica has adopted the leader's history, the entry that follows that history must be the leader's own.
     fn check_primary_order(&self) -> Result<(), BrokenInvariant> {
         let start = self.leading.as_ref().map(|leading| leading.start).or(self.following.start);
-        let Some(start) = start.filter(|_| self.current == self.epoch.number) else { return Ok(()) };
+        let Some(start) = start.filter(|_| self.current_epoch == self.epoch.number) else { return Ok(()) };
         let found = self.log.epoch_at(start.next());
         ensure_invariant!(
             found.is_none_or(|epoch| epoch == self.epoch),

@@ -1,67 +1,92 @@
-//! Phase 2, synchronisation: a quorum takes over the leader's history.
+//! Phase 2, synchronisation: a quorum adopts the leader's initial history, which is the log with which it starts its epoch.
 //!
 //! ```text
-//!   leader:    its epoch durable as `current` ──▶ leads: Append{start: where its history ends} is NEWLEADER
-//!   follower:  has all up to there ──▶ cuts off the rest, current = epoch ──one write──▶ Appended is the ACK
+//!   leader:    currentEpoch = epoch, durably ──▶ leads; its first Append says where the initial history ends (NEWLEADER)
+//!   follower:  has the whole initial history ──▶ truncates the rest, currentEpoch = epoch ──one write──▶ Appended (the ACK)
 //! ```
 //!
-//! `current` decides, before anything else, whose history is the most recent, so that it must never be durable before
-//! the history that it vouches for (R3), nor an acknowledgement leave before it (R4). Writes are atomic and keep their
-//! order: the last piece of the history and `current` are one write, and the acknowledgement waits for it.
+//! Histories are compared by currentEpoch first. If it became durable before the history, a follower with missing entries could win the
+//! next election (`FullHistoryAdopted`). If the ACK were sent before it, committed entries could lose that election
+//! (`DurableBeforeReply`). Writes are atomic and ordered, so both are easy to avoid: currentEpoch goes into the same write as the last
+//! part of the history, and the ACK waits for that write.
 
-use consensus::{Out, WriteSeq};
-use leader_log::{Common, gated, planted};
-use types::Now;
+use consensus::WriteSeq;
+use leader_log::{gated, planted};
+use types::{Now, assert_invariant};
 
-use super::Zab;
-use super::election::Campaign;
+use super::{Campaign, Zab};
 
+/// The leader's side.
 impl Zab {
-    /// The epoch is this replica's to lead, as soon as its disk knows.
-    pub(crate) fn win(&mut self) {
+    /// Makes this replica's log the epoch's initial history. The caller has checked that a quorum accepted the epoch.
+    pub(super) fn become_elected(&mut self) {
+        let (epoch, current, leader) = (self.epoch.number, self.current_epoch, self.leader);
+        let is_unused = current < epoch && leader.is_none();
+        assert_invariant!(
+            is_unused,
+            ElectionSafety,
+            "wins epoch {epoch} with currentEpoch {current}, leader {leader:?}"
+        );
         self.campaign = Campaign::Elected;
-        self.take_over_history();
+        self.save_current_epoch();
     }
 
-    fn take_over_history(&mut self) {
-        self.current = self.epoch.number;
-        self.save_meta();
-    }
-
-    /// Begins to lead.
-    pub(crate) fn establish(&mut self, now: Now) {
-        let gate = gated!(self, LeadsEarly, self.gate_meta());
-        if !matches!(self.campaign, Campaign::Elected) || gate != WriteSeq::NONE {
-            return;
+    /// Starts to lead once currentEpoch is durable. Before that, the leader's own copy of an entry must not count towards a commit: after
+    /// a crash, it could lose to a history from an epoch in between.
+    pub(crate) fn lead_if_durable(&mut self, now: Now) {
+        let is_durable = gated!(self, LeadsEarly, self.gate_meta()) == WriteSeq::NONE;
+        if matches!(self.campaign, Campaign::Elected) && is_durable {
+            self.become_leader(now);
         }
+    }
+
+    fn become_leader(&mut self, now: Now) {
+        let (epoch, current, pending) = (self.epoch.number, self.current_epoch, self.writes.gate_meta());
+        let is_durable = current == epoch && pending == WriteSeq::NONE;
+        assert_invariant!(
+            is_durable,
+            DurableBeforeReply,
+            "leads epoch {epoch} with currentEpoch {current}, awaiting {pending:?}"
+        );
         self.campaign = Campaign::None;
         let start = self.log.last();
         self.lead(now, start);
     }
 
-    /// Follows the leader's history from now on, if it has all of it.
-    pub(crate) fn synchronise(&mut self, out: &mut Out<Zab>) {
-        let is_behind = self.current < self.epoch.number && self.leader.is_some();
-        if !is_behind || !(self.holds_history() || self.is_hasty()) {
+    /// Sets currentEpoch to the accepted epoch, in the write of this flush.
+    fn save_current_epoch(&mut self) {
+        self.current_epoch = self.epoch.number;
+        self.save_meta();
+    }
+}
+
+/// A follower's side.
+impl Zab {
+    /// Adopts the leader's initial history, once this follower has received all of it.
+    pub(super) fn synchronise(&mut self) {
+        let has_history = self.holds_history();
+        #[cfg(feature = "planted")]
+        let has_history = crate::planted::synchronise_early(self, has_history);
+        if self.current_epoch == self.epoch.number || self.leader.is_none() || !has_history {
             return;
         }
-        let first = self.following.verified.next();
-        if first <= self.log.last() && !planted!(self, KeepsTail) {
-            self.truncate_from(first); // TRUNC
+        let (epoch, start, verified) = (self.epoch.number, self.following.start, self.following.verified);
+        let is_complete = start.is_some_and(|start| verified >= start);
+        assert_invariant!(
+            is_complete,
+            FullHistoryAdopted,
+            "adopts epoch {epoch} with {verified:?} of {start:?}"
+        );
+        // TRUNC. Under the new currentEpoch, an old leader's leftover proposals would pass for part of this epoch's history.
+        if verified < self.log.last() && !planted!(self, KeepsTail) {
+            self.truncate_from(verified.next());
         }
-        self.take_over_history();
-        if planted!(self, AcksNewLeaderEarly)
-            && let Some(leader) = self.leader
-        {
-            let (epoch, by, matched) = (self.epoch, self.stamp, self.following.verified);
-            self.send_control(leader, Common::Appended { epoch, by, matched }, WriteSeq::NONE, out);
-        }
-    }
-
-    /// Whether it does not wait for the whole history, where such a bug is planted.
-    fn is_hasty(&self) -> bool {
-        let lacks_one = self.following.start.is_some_and(|start| self.log.last().next() >= start);
-        let takes_part = planted!(self, TakesOverInPart);
-        planted!(self, EpochBeforeHistory) || (takes_part && lacks_one)
+        let last = self.log.last();
+        assert_invariant!(
+            last == verified,
+            PrimaryOrder,
+            "adopts epoch {epoch} up to {verified:?}, keeps up to {last:?}"
+        );
+        self.save_current_epoch();
     }
 }
