@@ -1,14 +1,13 @@
-//! Holds messages and events until the write that they depend on is durable (contract C1). The server and the simulator share it.
+//! Holds messages and events until the write that they depend on is durable (`GatedOutput`). The server and the simulator share it.
 
 use std::collections::VecDeque;
 
 use crate::WriteSeq;
 
-/// Items behind durability gates, released in order as writes become durable.
+/// Items that wait for a write to become durable.
 ///
-/// The gates of a core never decrease from one gated item to the next by more than the FIFO allows: an item
-/// may name an older write than the item before it. Release keeps the order of items with equal gates, and
-/// an item whose own gate is open does not wait for a later write.
+/// An item may name an earlier write than the item before it, and is then released first. Items that name the same write keep their
+/// order.
 #[derive(Clone, Debug)]
 pub struct GateQueue<T> {
     durable: WriteSeq,
@@ -45,7 +44,7 @@ impl<T> GateQueue<T> {
         self.durable
     }
 
-    /// What is held and the write that each waits for, in the order in which they will be released.
+    /// The held items with their gates, in the order of their release.
     pub fn held(&self) -> impl Iterator<Item = &(WriteSeq, T)> {
         self.held.iter()
     }

@@ -1,5 +1,5 @@
-//! The interface between a deterministic protocol core and its driver: the [`Protocol`] trait, its inputs and outputs, and
-//! durability gates.
+//! The interface between a deterministic protocol core and its driver: the [`Protocol`] trait, its inputs and outputs, and durability
+//! gates.
 //!
 //! ```text
 //!   Recv, Timer, Durable, Request ──▶ step* ──▶ flush ──▶ Persist, Send{after}, Event{after}
@@ -7,20 +7,21 @@
 //!         driver: holds what names a write until that write is durable (`GateQueue`)
 //! ```
 //!
-//! A core is a value: no clock, no socket, no disk, no thread, no ambient randomness. The contract of a core
-//! and its driver, quoted by number elsewhere:
+//! A *core* is a plain value with no clock, socket, disk, thread or ambient randomness. Its *driver* (the server or a simulator) does
+//! the I/O. The contract between the two:
 //!
-//! - C1  **Gates are data.** A message or event names the write that must be durable before it may leave.
-//! - C2  **One FIFO of writes** per replica. `WriteSeq` grows by one a write and is never reused while the
-//!   process lives; votes and log records share it.
-//! - C3  **A failed write or sync is a crash.** There is no input for it.
-//! - C4  **Recovery tells `Ok`, `Missing` and `Damaged` apart** per slot ([`types::SlotState`]).
-//! - C5  **Deadlines, not ticks**: an idle core has no deadline or a far one.
-//! - C6  **`step* → flush`**: one flush emits at most one `Persist`, and coalesced messages.
-//! - C7  **Two lanes**: control messages never queue behind bulk ones, or behind a disk write they do not name.
-//! - C8  **Unknown is an outcome**: a proposal that was not answered may still commit.
-//! - C9  **Total on input**: no bytes from a peer, client or disk make a core panic or loop.
-//! - C10 **Invariants are checked** by `check_invariants`, after every step in the simulator.
+//! - `GatedOutput`: a message or event names its *gate*, the write that must be durable before the driver releases it.
+//! - `SingleWriteQueue`: a replica's votes and log records share one FIFO of writes. [`WriteSeq`] grows by one with each write, and is
+//!   never reused while the process runs.
+//! - `WriteFailureIsCrash`: the driver stops the replica when a write or sync fails. The core has no input for that.
+//! - `DamageIsReported`: recovery reports each slot as intact, missing or damaged ([`types::SlotState`]).
+//! - `OnePersistPerFlush`: the driver steps a batch of inputs and then flushes. A flush emits at most one write, and coalesces messages.
+//! - `ControlBeforeBulk`: control messages never queue behind bulk messages, or behind a write that they do not name.
+//! - `UnansweredMayCommit`: a proposal that got no answer may still commit.
+//! - `NoPanicOnInput`: no bytes from a peer, a client or a disk make a core panic or loop.
+//!
+//! A core asks for its next deadline instead of being ticked, so an idle core costs nothing. The server checks its cheap invariants
+//! after every flush, and simulators check all of them after every step.
 
 mod gate;
 mod protocol;

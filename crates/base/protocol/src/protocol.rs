@@ -3,36 +3,36 @@
 
 use types::{BrokenInvariant, Fingerprinter, NodeId, Now, Slot, SlotState, Time, Wire};
 
-/// A protocol core: inputs come in by [`step`](Protocol::step), intentions go out through [`Out`].
+/// A protocol core. It takes inputs through [`step`](Protocol::step), and asks its driver for I/O through [`Out`].
 ///
-/// A core is a plain value: cloning one forks its future, which is how small state spaces are explored.
+/// A core is a plain value, so the model checker can clone it to explore each possible next step.
 pub trait Protocol: Sized + Clone + std::fmt::Debug {
-    /// What a replica is told when it is built: who it is, who its peers are, its time-outs and windows.
+    /// A replica's settings: its id, its peers, its timeouts and its windows.
     type Config: Clone + std::fmt::Debug;
-    /// What replicas say to each other.
+    /// The messages between replicas.
     type Message: Wire + Clone + std::fmt::Debug;
-    /// What must be durable besides the log: Raft's term and vote, a promised ballot, view and log-view.
+    /// The durable state besides the log, such as Raft's term and vote, or a promised ballot.
     type Meta: Wire + Clone + std::fmt::Debug;
-    /// What is durable for one slot: Raft's term and entry, an accepted ballot and value, a certificate.
+    /// The durable state of one slot, such as Raft's term and entry, or an accepted ballot and value.
     type Record: Wire + Clone + std::fmt::Debug;
-    /// What the driver asks on behalf of clients and the state machine.
+    /// The driver's requests, on behalf of clients and the state machine.
     type Request: Clone + std::fmt::Debug;
-    /// What the core tells the driver.
+    /// The core's notifications to the driver.
     type Event: Clone + std::fmt::Debug;
     /// The members, as the state machine stores them and hands them back at recovery.
     type Membership: Clone + std::fmt::Debug;
 
-    /// Builds a replica from what its disk holds; a fresh replica is recovery from an empty store.
+    /// Builds a replica from the contents of its disk. A new replica recovers from an empty store.
     ///
-    /// `seed` is all the randomness that the replica may ever use.
+    /// `seed` is the replica's only source of randomness.
     fn recover(config: Self::Config, seed: u64, disk: Recovered<Self>, now: Now, out: &mut Out<Self>)
     -> Self;
 
-    /// Checks what can be checked of a message without the replica's state, above all signatures, and remembers in the
-    /// message that it was done. `None` if it must be dropped.
+    /// Runs the checks of a message that need no replica state, such as signatures, and marks the message as verified. Returns `None`
+    /// if it must be dropped.
     ///
-    /// A driver may call it on any thread before [`step`](Protocol::step). Whether it did changes nothing but who has
-    /// the work: a core checks whatever comes to it unchecked.
+    /// A driver may call this on any thread before [`step`](Protocol::step), to take work off the core's thread. It is optional: a
+    /// core verifies every message that arrives unmarked.
     fn verify(config: &Self::Config, from: NodeId, message: Self::Message) -> Option<Self::Message> {
         let _ = (config, from);
         Some(message)
@@ -47,8 +47,8 @@ pub trait Protocol: Sized + Clone + std::fmt::Debug {
     /// When [`Input::Timer`] must be delivered next; `None` while nothing depends on time.
     fn deadline(&self) -> Option<Time>;
 
-    /// Writes the whole state into a digest: all that this replica's behaviour depends on, and as little else as
-    /// possible, so that state-space exploration recognises it.
+    /// Hashes all state that affects this replica's behaviour, and as little else as possible. The model checker uses the digest to
+    /// recognise states that it has already visited.
     fn digest(&self, into: &mut Fingerprinter);
 
     /// A stable digest of the whole state, for replay checks.
@@ -75,14 +75,14 @@ pub trait Protocol: Sized + Clone + std::fmt::Debug {
     }
 }
 
-/// What happens to a core.
+/// An input of a core.
 #[derive(Clone, Debug)]
 pub enum Input<P: Protocol> {
-    /// A message arrived. `from` is who the transport knows the peer to be, not what the message says.
+    /// A message arrived.
     Recv {
-        /// The sender.
+        /// The sender, as the transport identified it.
         from: NodeId,
-        /// What it said; may be old, duplicated, reordered or senseless.
+        /// The message. It may be stale, duplicated, reordered or invalid.
         message: P::Message,
     },
     /// [`Protocol::deadline`] has passed. Early or repeated timers are harmless.
@@ -92,8 +92,7 @@ pub enum Input<P: Protocol> {
         /// The last durable write.
         upto: WriteSeq,
     },
-    /// Answers [`Action::ReadLog`]: the records from `first` on, as many as fitted; empty if the range has
-    /// been compacted meanwhile.
+    /// Answers [`Action::ReadLog`] with as many records as fit. It is empty if the range has been compacted in the meantime.
     LogRead {
         /// The first slot of the range that was read.
         first: Slot,
@@ -105,15 +104,15 @@ pub enum Input<P: Protocol> {
         /// The peer that cannot be reached at the moment.
         peer: NodeId,
     },
-    /// The driver asks something.
+    /// A request of the driver.
     Request(P::Request),
 }
 
-/// What a core wants done.
+/// An output of a core: work for the driver.
 #[derive(Clone, Debug)]
 pub enum Action<P: Protocol> {
-    /// Apply `ops` in order, as one atomic unit, make them durable, then report [`Input::Durable`]. The driver
-    /// may merge consecutive `Persist`s into one disk write. A failure is a crash (C3).
+    /// Apply `ops` in order as one atomic unit, make them durable, then report [`Input::Durable`]. The driver may merge consecutive
+    /// `Persist`s into one disk write. If the write fails, it stops the replica (`WriteFailureIsCrash`).
     Persist {
         /// This write's place in the FIFO.
         seq: WriteSeq,
@@ -123,13 +122,13 @@ pub enum Action<P: Protocol> {
     /// Send `message` to every node of `to`, but not before write `after` is durable. The driver encodes
     /// it once, and releases it from the disk completion without asking the core again.
     Send {
-        /// Who gets it.
+        /// The recipients.
         to: Dest,
-        /// What they get.
+        /// The message.
         message: P::Message,
         /// The gate; [`WriteSeq::NONE`] lets it leave now.
         after: WriteSeq,
-        /// What it may queue behind.
+        /// The queue that it travels in.
         lane: Lane,
     },
     /// Read old records for a lagging peer; answered by [`Input::LogRead`], never inline.
@@ -141,9 +140,9 @@ pub enum Action<P: Protocol> {
         /// Stop after this many bytes, but return at least one record.
         bytes_max: u64,
     },
-    /// Tell the driver something, but not before write `after` is durable.
+    /// Deliver `event` to the driver, but not before write `after` is durable.
     Event {
-        /// What to tell.
+        /// The event.
         event: P::Event,
         /// The gate; [`WriteSeq::NONE`] lets it through now.
         after: WriteSeq,
@@ -155,14 +154,13 @@ pub enum Action<P: Protocol> {
 pub enum StoreOp<P: Protocol> {
     /// Replace the meta record.
     SetMeta(P::Meta),
-    /// Write the record of a slot: an append, or a re-accept of an old slot.
+    /// Write the record of a slot. This appends, or overwrites a slot that was accepted before.
     Put(Slot, P::Record),
-    /// Forget this slot and all above it.
+    /// Delete this slot and all above it.
     TruncateFrom(Slot),
-    /// Forget this slot and all below it; only below a durable checkpoint.
+    /// Delete this slot and all below it. A durable checkpoint must cover them.
     CompactTo(Slot),
-    /// The state machine now stands at a checkpoint that came from a peer: forget the whole log, and start
-    /// again after `at`.
+    /// Delete the whole log and continue after `at`. A checkpoint from a peer has replaced the state machine.
     ResetTo {
         /// The checkpoint's slot.
         at: Slot,
@@ -174,7 +172,7 @@ pub enum StoreOp<P: Protocol> {
 pub struct WriteSeq(pub u64);
 
 impl WriteSeq {
-    /// "Nothing to wait for".
+    /// The gate that is always open.
     pub const NONE: WriteSeq = WriteSeq(0);
 
     /// The write after this one.
@@ -184,12 +182,12 @@ impl WriteSeq {
     }
 }
 
-/// Who gets a message.
+/// The recipients of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Dest {
     /// One node.
     Node(NodeId),
-    /// Several nodes that get the very same bytes: encoded once.
+    /// Several nodes. The message is encoded once for all of them.
     Nodes(Vec<NodeId>),
 }
 
@@ -203,7 +201,7 @@ impl Dest {
     }
 }
 
-/// What a message may queue behind (C7).
+/// The queue that a message travels in. Control messages never wait behind bulk ones (`ControlBeforeBulk`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
     /// Elections, heartbeats, acknowledgements, read rounds: small, and never behind bulk.
@@ -228,7 +226,7 @@ impl<P: Protocol> Default for Out<P> {
 /// What recovery found on this replica's disk.
 #[derive(Clone, Debug)]
 pub struct Recovered<P: Protocol> {
-    /// The meta record. `Damaged` if it may have been newer than anything readable.
+    /// The meta record. `Damaged` if the latest version may be unreadable, even if an older one can be read.
     pub meta: SlotState<P::Meta>,
     /// The slot of the first element of `log`: one above what has been compacted or reset.
     pub first: Slot,
@@ -236,9 +234,8 @@ pub struct Recovered<P: Protocol> {
     pub log: Vec<SlotState<P::Record>>,
     /// Whether slots above `log` may have been written, acknowledged and lost to damage.
     pub tail_damaged: bool,
-    /// Where the state machine stands: all up to this slot is applied, and committed,
-    /// with the epoch of that slot. The log need not reach back to it or up to it.
+    /// The last slot that the state machine has applied, and its epoch. The log need not contain that slot.
     pub applied: (Slot, types::Epoch),
-    /// Who took part at that slot, as the state machine holds it; nobody if no entry up to there says it.
+    /// The membership at the applied slot, from the state machine. Empty if no membership entry has been applied.
     pub membership: P::Membership,
 }

@@ -1,4 +1,4 @@
-//! Which configuration is in force: the latest in the log, committed or not.
+//! Tracks the configuration in force, which is the latest one in the log, committed or not.
 //!
 //! ```text
 //!   slot:   0 ....... 40 ........ 57 ........... last
@@ -6,8 +6,8 @@
 //!                  settled     pending     ◀── current: in force as soon as it is appended
 //! ```
 //!
-//! Being in force from the append on, and taken back by a truncation, is what Raft §6 asks for. Had a configuration to
-//! be applied first, a slow state machine could elect two leaders in one epoch (etcd #7280, #11284).
+//! As Raft §6 requires, a configuration takes effect when it is appended, and a truncation reverts it. If it took effect only when
+//! applied, a slow state machine could let two leaders be elected in one epoch (etcd #7280, #11284).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,23 +15,23 @@ use std::sync::Arc;
 use consensus::Membership;
 use types::{NodeId, Slot};
 
-/// The configurations that may still matter.
+/// The latest committed configuration, and the uncommitted ones after it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Configurations {
-    /// Never empty. The first is the latest at or below the commit index, which nothing can take back; the others
-    /// are above it, in order.
+    /// In slot order, and never empty. The first is committed; the others are above the commit index.
     known: VecDeque<(Slot, Arc<Membership>)>,
-    /// Grows whenever another configuration is in force.
+    /// Grows whenever the configuration in force changes.
     version: u64,
 }
 
 impl Configurations {
-    /// `membership` is settled. It came with `slot` or an earlier one, or with no slot at all if that is `ZERO`.
+    /// Starts with a committed `membership` from `slot` or earlier. `Slot::ZERO` means that it comes from the settings and is in no
+    /// log yet.
     pub fn new(slot: Slot, membership: Membership) -> Configurations {
         Configurations { known: [(slot, Arc::new(membership))].into(), version: 1 }
     }
 
-    /// A checkpoint at `slot` takes the place of the log.
+    /// Replaces all configurations with that of a checkpoint at `slot`.
     pub fn reset(&mut self, slot: Slot, membership: Membership) {
         self.known = [(slot, Arc::new(membership))].into();
         self.version += 1;
@@ -42,30 +42,30 @@ impl Configurations {
         &self.latest().1
     }
 
-    /// The latest configuration that nothing can take back.
+    /// The latest committed configuration.
     pub fn settled(&self) -> &Arc<Membership> {
         &self.known.front().expect("a configuration is always in force").1
     }
 
-    /// Grows whenever another configuration is in force.
+    /// A number that grows whenever the configuration in force changes.
     pub fn version(&self) -> u64 {
         self.version
     }
 
-    /// The slot of the configuration in force, or a later one up to which it is settled; `ZERO` if it stands in no log.
+    /// The slot of the configuration in force, or of the checkpoint that it came from. `ZERO` if it is in no log yet.
     pub fn slot(&self) -> Slot {
         self.latest().0
     }
 
-    /// Whether the settled configuration says which disks the voters have.
+    /// Whether the latest committed configuration pins the disk of every voter.
     pub fn is_pinned(&self) -> bool {
         self.known.front().is_some_and(|(_, membership)| membership.is_pinned())
     }
 
-    /// Whether `node` votes in the configuration in force, or in one before it that may yet prove to be the last.
+    /// Whether `node` votes in the latest committed configuration or in a later one.
     ///
-    /// A leader that has appended the configuration without itself, and nobody else has it: the others cannot win
-    /// against its longer log, so that it must stand itself (Ongaro's dissertation §4.2.2).
+    /// Such a node must be able to campaign. A leader that appended its own removal may be the only one to hold that entry, and then
+    /// no other node can win against its longer log (Ongaro's dissertation §4.2.2).
     pub fn may_matter(&self, node: NodeId) -> bool {
         self.known.iter().any(|(_, membership)| membership.votes(node))
     }
@@ -74,7 +74,7 @@ impl Configurations {
         self.known.back().expect("a configuration is always in force")
     }
 
-    /// The log holds `membership` at `slot`, above every other; or again, which changes nothing.
+    /// Records that the log holds `membership` at `slot`, replacing those from `slot` on. Does nothing if that is already known.
     pub fn append(&mut self, slot: Slot, membership: Membership) {
         if !self.known.iter().any(|(at, known)| *at == slot && **known == membership) {
             self.truncate_from(slot);
@@ -83,14 +83,15 @@ impl Configurations {
         }
     }
 
-    /// The log holds no configuration at `slot`. If it held one that could be taken back, those above it are gone too.
+    /// Records that `slot` was overwritten with an ordinary entry. If it held an uncommitted configuration, drops that one and all
+    /// later ones.
     pub fn forget(&mut self, slot: Slot) {
         if self.known.iter().skip(1).any(|(at, _)| *at == slot) {
             self.truncate_from(slot);
         }
     }
 
-    /// The log was cut off from `slot` on.
+    /// Drops the uncommitted configurations from `slot` on.
     pub fn truncate_from(&mut self, slot: Slot) {
         while self.known.len() > 1 && self.slot() >= slot {
             self.known.pop_back();
@@ -98,7 +99,7 @@ impl Configurations {
         }
     }
 
-    /// Everything up to `commit` is committed: older configurations than the latest there can be forgotten.
+    /// Drops the configurations before the latest one at or below `commit`.
     pub fn commit(&mut self, commit: Slot) {
         while self.known.get(1).is_some_and(|(slot, _)| *slot <= commit) {
             self.known.pop_front();
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_is_in_force_until_it_is_cut_off() {
+    fn the_latest_is_in_force_until_it_is_truncated() {
         let mut configurations = Configurations::new(Slot::ZERO, of(1));
         configurations.append(Slot(4), of(2));
         configurations.append(Slot(9), of(3));
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_committed_is_never_taken_back() {
+    fn a_committed_configuration_is_never_reverted() {
         let mut configurations = Configurations::new(Slot::ZERO, of(1));
         configurations.append(Slot(4), of(2));
         configurations.append(Slot(9), of(3));

@@ -1,10 +1,10 @@
-//! What a protocol must answer, and the order in which every protocol takes inputs and ends a batch.
+//! The [`Core`] trait: the hooks that a protocol implements, and the order in which every protocol handles inputs and ends a batch.
 //!
 //! ```text
-//!   take_input ──▶ common message ──▶ of this epoch? from its leader? ──▶ its story
-//!              ├─▶ own message ──▶ receive                                  └── a later epoch: follow
-//!              └─▶ timer: nobody leads ──▶ miss_leader
-//!   end_batch ──▶ what is due ──▶ Persist ──▶ messages, committed entries
+//!   take_input ──▶ shared message ──▶ validate, compare epochs ──▶ its handler in `Replica`
+//!              ├─▶ the protocol's own message ──▶ receive
+//!              └─▶ election timeout ──▶ miss_leader
+//!   end_batch ──▶ append what is due ──▶ Persist ──▶ messages ──▶ committed entries
 //! ```
 
 use std::ops::DerefMut;
@@ -18,9 +18,10 @@ use types::{Epoch, NodeId, Now, Slot, Time, buggify};
 use crate::writes::LogOp;
 use crate::{Append, Common, HardState, Record, Replica};
 
-/// A protocol that stands on a [`Replica`]: how a leader is found, and whose history wins.
+/// A protocol that is built on a [`Replica`]. It decides how a leader is elected, and which log that leader starts with.
 ///
-/// [`protocol!`](crate::protocol) makes it one that drivers can run.
+/// The methods up to [`replicate`](Core::replicate) are the protocol's hooks. The rest are shared, and are not meant to be overridden.
+/// [`protocol!`](crate::protocol) connects them to the drivers.
 pub trait Core:
     Consensus<
         Config = Config,
@@ -28,51 +29,52 @@ pub trait Core:
         Message: From<Common> + TryInto<Common, Error = <Self as Protocol>::Message>,
     > + DerefMut<Target = Replica>
 {
-    /// Whether epochs never decrease along the log (R8); not so where old slots are accepted again.
+    /// Whether an entry keeps the epoch in which it was first proposed. False in Multi-Paxos, which accepts old slots again in a new
+    /// ballot.
     const IS_LOG_ORDERED: bool = true;
 
-    /// Builds a replica from what its disk holds: see [`Replica::restored`].
+    /// Builds a replica from the contents of its disk. See [`Replica::restored`].
     fn restored(config: Config, seed: u64, disk: Recovered<Self>, now: Now) -> Self;
 
-    /// The latest epoch that a meta record knows of, and what it keeps for every protocol.
+    /// Extracts the epoch and the shared state from a meta record.
     fn remembered(meta: &Self::Meta) -> (Epoch, HardState);
 
-    /// Whether a replica can have written this meta record. One that none can have written is as good as lost.
+    /// Whether a correct replica could have written this meta record. Recovery treats any other as lost.
     fn is_sensible_meta(_meta: &Self::Meta) -> bool {
         true
     }
 
-    /// Whether `node` can be the leader of `epoch` at all. Not every protocol's epochs say whose they are.
+    /// Whether `node` can be the leader of `epoch`. Protocols whose epochs name their leader override this.
     fn may_lead_in(_epoch: Epoch, _node: NodeId) -> bool {
         true
     }
 
-    /// Whether the leader can have inherited all up to `start` and no more, by what this log already has of its epoch.
+    /// Whether the leader's [`start`](crate::Leading::start) agrees with this replica's log. If not, its message is dropped.
     fn may_begin_after(&self, _start: Slot) -> bool {
         true
     }
 
-    /// The meta record as it is to be written now.
+    /// The meta record for the current state.
     fn meta(&self) -> Self::Meta;
 
-    /// The meta record of a replica that has promised nothing, and whose log is the history of `epoch`, led by nobody. So does a
-    /// new disk begin, and a survivor that goes on alone because a person says so, in an epoch above every other.
+    /// The meta record of a replica in `epoch` that has cast no vote and whose log counts as up to date. A new disk starts with one,
+    /// and so does a survivor that an operator forces to continue after the loss of a quorum.
     fn alone(epoch: Epoch, hard_state: HardState) -> Self::Meta;
 
-    /// What this replica does when it does not lead: it follows, or looks for a leader.
+    /// The state of this replica's own election attempt: `PreCandidate`, `Candidate`, or `Follower` if there is none. A leader has none.
     fn campaign(&self) -> Role;
 
-    /// It follows now, or waits for a leader: lets go of its own attempt to lead, and, if the epoch `is_new` to it, of
-    /// whatever it promised in the one before.
+    /// Called when the replica becomes a follower. Abandons its election attempt. If the epoch `is_new`, also clears the state of the
+    /// previous one, such as the vote.
     fn settle(&mut self, is_new: bool);
 
-    /// Nobody has led for as long as this replica waits, and it may lead itself.
+    /// Called when the election timer fires and this replica may campaign.
     fn miss_leader(&mut self, now: Now, out: &mut Out<Self>);
 
-    /// The leader wants this replica to lead, and it may.
+    /// Called when the leader transfers leadership to this replica, and it may campaign.
     fn take_over(&mut self, now: Now, out: &mut Out<Self>);
 
-    /// Takes a message of this protocol's own, from another node.
+    /// Handles one of the protocol's own messages. It has not been validated.
     fn receive(&mut self, now: Now, from: NodeId, message: Self::Message, out: &mut Out<Self>);
 
     /// Handles entries from the leader. By default they are appended only if the log matches the leader's at `append.prev`.
@@ -80,62 +82,63 @@ pub trait Core:
         self.on_append(from, append, out);
     }
 
-    /// Whether a record only fills a gap between slots, and names no entry.
+    /// Whether a record only fills a gap on disk, and holds no entry.
     fn is_blank(_record: &Record) -> bool {
         false
     }
 
-    /// What the state machine is told of a committed record: the same at every replica.
+    /// Converts a committed record for the state machine. The result must be the same on every replica.
     fn committed(record: Record) -> CommittedEntry {
         CommittedEntry { epoch: record.epoch, entry: record.entry }
     }
 
-    /// Whether this leader may write down another configuration now. While one is due that has to wait, so do commands.
+    /// Whether this leader may append a configuration now. While one is due but may not be appended, new commands wait too.
     fn may_reconfigure(&self) -> bool {
         true
     }
 
-    /// Some write has become durable.
+    /// Called when a write has become durable.
     fn on_written(&mut self, _now: Now, _out: &mut Out<Self>) {}
 
-    /// Records are there that this replica asked its disk for, and it does not lead.
+    /// Called with the result of a `ReadLog` if this replica does not lead.
     fn on_read_back(&mut self, _now: Now, _first: Slot, _records: Vec<Record>, _out: &mut Out<Self>) {}
 
-    /// The driver has put a checkpoint in the place of the state machine, or could not: the log follows it.
+    /// Called when the driver has installed a checkpoint, or has failed to.
     fn on_installed(&mut self, transfer: TransferId, installed: bool, out: &mut Out<Self>) {
         self.on_checkpoint_installed(transfer, installed, out);
     }
 
-    /// Does what is due at the end of a batch, before anything is written.
+    /// Called at the end of each batch, before the batch's write is issued.
     fn advance(&mut self, _now: Now, _out: &mut Out<Self>) {}
 
-    /// Sends the log to whoever lacks it.
+    /// Sends entries and the commit index to the peers that lack them.
     fn replicate(&mut self, now: Now, out: &mut Out<Self>) {
         self.send_appends(now, out);
         self.send_commits(out);
     }
 
-    /// Follows in `epoch`, which is this replica's own or a later one.
+    /// Becomes a follower in `epoch`, which is the current epoch or a later one.
     fn follow(&mut self, now: Now, epoch: Epoch, leader: Option<NodeId>, out: &mut Out<Self>) {
         let is_new = epoch > self.epoch;
         if is_new {
             self.enter_epoch(epoch);
         }
         self.settle(is_new);
-        self.wait_for(now, leader, out);
+        self.become_follower(now, leader, out);
     }
 
-    /// Takes one input: the whole of [`consensus::Protocol::step`].
+    /// Handles one input. This is [`consensus::Protocol::step`].
     fn take_input(&mut self, now: Now, input: Input<Self>, out: &mut Out<Self>) {
+        let before = self.watermarks();
         match input {
             Input::Recv { from, .. } if from == self.config.id => {}
             Input::Recv { from, message } => match message.try_into() {
                 Ok(common) => {
-                    self.stir(now, common.stirs());
+                    self.wake(now, common.is_activity());
                     self.receive_common(now, from, common, out);
                 }
                 Err(own) => {
-                    self.stir(now, true);
+                    self.wake(now, true);
                     self.receive(now, from, own, out);
                 }
             },
@@ -148,27 +151,32 @@ pub trait Core:
             Input::LogRead { first, records } if self.leads() => self.on_log_read(first, records, out),
             Input::LogRead { first, records } => self.on_read_back(now, first, records, out),
             Input::Unreachable { peer } => {
-                self.stir(now, true);
+                self.wake(now, true);
                 self.on_unreachable(now, peer);
             }
             Input::Request(Request::CheckpointInstalled { transfer, installed }) => {
                 self.on_installed(transfer, installed, out);
             }
             Input::Request(request) => {
-                self.stir(now, crate::replica::quiesce::is_wish(&request));
+                self.wake(now, crate::replica::quiesce::is_client_request(&request));
                 self.on_request(now, request, out);
             }
         }
+        self.assert_not_behind(before);
         let campaign = self.campaign();
         self.announce(campaign, out);
     }
 
-    /// Ends a batch: the whole of [`consensus::Protocol::flush`].
+    /// Ends a batch. This is [`consensus::Protocol::flush`].
+    ///
+    /// Everything that changes the log or the meta record comes before `persist`, so that it shares one write. The messages and events
+    /// after it name that write as their gate where they depend on it.
     fn end_batch(&mut self, now: Now, out: &mut Out<Self>) {
+        let before = self.watermarks();
         self.open_log();
         let may_reconfigure = self.may_reconfigure();
         if may_reconfigure {
-            self.grant_wish(now, out);
+            self.start_queued_change(now, out);
         }
         if may_reconfigure && self.advance_membership(now, out) {
             self.follow(now, self.epoch, None, out);
@@ -179,7 +187,7 @@ pub trait Core:
         }
         self.start_read_round(now, out);
         self.try_finish_repair(now);
-        self.note_founding();
+        self.try_finish_bootstrap();
         self.advance(now, out);
         self.persist(now, out);
         self.replicate(now, out);
@@ -188,11 +196,12 @@ pub trait Core:
         self.send_forwards(out);
         self.send_acknowledgement(out);
         self.emit_committed(out);
+        self.assert_not_behind(before);
         let campaign = self.campaign();
         self.announce(campaign, out);
     }
 
-    /// The first leader of a group writes down who takes part, so that the log says it from its beginning.
+    /// Makes the first leader of a group append the initial configuration, so that the log records the membership from its start.
     fn open_log(&mut self) {
         if self.leads()
             && self.may_reconfigure()
@@ -202,7 +211,7 @@ pub trait Core:
         }
     }
 
-    /// Hands the driver the write that this batch has collected, if there is one.
+    /// Issues the write that this batch has collected, if there is one.
     fn persist(&mut self, now: Now, out: &mut Out<Self>) {
         if buggify!(self.config.buggify, "replica.meta.saved_again") {
             self.save_meta();
@@ -214,10 +223,11 @@ pub trait Core:
         }
     }
 
-    /// Takes a message that every protocol knows.
+    /// Validates a shared message and routes it to its handler. An invalid or stale message is dropped here, before it can trip an
+    /// assertion.
     fn receive_common(&mut self, now: Now, from: NodeId, message: Common, out: &mut Out<Self>) {
-        // Not only from members: whoever joins knows of none, and a configuration may be older than the sender's.
-        let is_other_disk = message.claimed_by().is_some_and(|disk| self.is_other_disk(from, disk));
+        // The sender need not be a known member: a joining replica knows none, and its configuration may be out of date.
+        let is_other_disk = message.leader_disk().is_some_and(|disk| self.is_other_disk(from, disk));
         let may_lead = message.epoch().is_none_or(|epoch| Self::may_lead_in(epoch, from));
         let is_impostor = is_other_disk || (message.is_from_leader() && !may_lead);
         if is_impostor || !message.is_sensible() || !self.is_current(now, from, &message, out) {
@@ -227,7 +237,7 @@ pub trait Core:
             return;
         }
         if message.start().is_some_and(|start| !self.may_begin_after(start)) {
-            return; // two lead this epoch, or one contradicts itself
+            return; // no correct leader of this epoch sends that
         }
         match message {
             Common::TimeoutNow { .. } if self.may_campaign() => {
@@ -242,7 +252,7 @@ pub trait Core:
         }
     }
 
-    /// Brings this replica to the epoch of a message. Returns whether the message should be looked at.
+    /// Compares a message's epoch with the current one, and enters it if it is later. Returns false if the message is stale.
     fn is_current(&mut self, now: Now, from: NodeId, message: &Common, out: &mut Out<Self>) -> bool {
         let Some(epoch) = message.epoch() else { return true };
         if epoch < self.epoch {
@@ -258,10 +268,10 @@ pub trait Core:
         true
     }
 
-    /// A message of this epoch's leader arrived. Returns whether it can be believed.
+    /// Accepts `from` as the leader of the current epoch, and restarts the election timer. Returns false if the epoch has another leader.
     fn hear_leader(&mut self, now: Now, from: NodeId, out: &mut Out<Self>) -> bool {
         if self.leads() || self.leader.is_some_and(|leader| leader != from) {
-            return false; // R1 says that this cannot be; believe the first.
+            return false; // An epoch has one leader (`ElectionSafety`), so keep the first.
         }
         if self.leader.is_none() || self.campaign() != Role::Follower {
             self.follow(now, self.epoch, Some(from), out);
@@ -270,13 +280,14 @@ pub trait Core:
         true
     }
 
-    /// A deadline has passed, or somebody thinks so.
+    /// Handles a timer, which may fire early. A leader checks its quorum and sends heartbeats. A follower starts an election, unless
+    /// it has granted a lease that is still running.
     fn on_timer(&mut self, now: Now, out: &mut Out<Self>) {
-        if self.resting {
+        if self.quiescent {
             return;
         }
         if self.leads() {
-            if !self.keep_leading(now) {
+            if !self.check_quorum(now) {
                 return self.follow(now, self.epoch, None, out);
             }
             return self.on_leader_timer(now, out);
@@ -293,10 +304,10 @@ pub trait Core:
         }
     }
 
-    /// When the next timer is due: the whole of [`consensus::Protocol::deadline`].
+    /// When the next timer is due. This is [`consensus::Protocol::deadline`].
     fn next_deadline(&self) -> Option<Time> {
         match &self.leading {
-            _ if self.resting => None,
+            _ if self.quiescent => None,
             Some(leading) => leading.deadline(),
             None if self.may_campaign() || self.must_ask_for_leader() => Some(self.election_timer.deadline),
             None => None,

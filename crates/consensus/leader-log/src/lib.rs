@@ -1,54 +1,76 @@
-//! What every replica with a leader shares, whatever finds the leader: log, reads, leases, membership, checkpoints, repair.
+//! The replication layer that Raft, Multi-Paxos, VSR and ZAB share: the log, reads, leases, membership, checkpoints and repair.
 //!
 //! ```text
-//!   a protocol's core ──derefs to──▶ Replica   what it knows        (`self.commit`, `self.log`)
-//!        ▲                              │
-//!        └──── asked by ──── Core ◀─────┘      the order of things  (`receive_common`, `take`, `end_batch`)
-//!         "nobody leads", "take over", "follow"
+//!   driver ──▶ Core: routes inputs, ends a batch ──▶ Replica: shared state and handlers
+//!                └──▶ the protocol's own handlers: elections, and which log a new leader starts with
 //! ```
 //!
-//! A protocol decides who leads, whose history wins, and what of it is committed when. All that follows from having a leader
-//! is told here once. Promises, quoted by number in comments; a protocol's documentation says how it keeps those that rest on
-//! how it elects:
+//! A protocol implements [`Core`], and [`protocol!`] turns it into something that drivers can run. Its type dereferences to
+//! [`Replica`], so its handlers can use `self.log` and `self.commit`. `docs/internals/protocols/adding.md` has the steps.
 //!
-//! - R1  At most one leader per epoch: promises are durable before they are sent.
-//! - R2  A leader never rewrites its own log; nobody rewrites a committed slot.
-//! - R3  Epoch, promises and entries are durable before the answer that rests on them.
-//! - R4  A leader commits by counting only once a quorum holds all that it inherited, and only durable copies count.
-//! - R5  A slot is handed to the state machine once, in order, committed, and durable here.
-//! - R6  A read point is at or above everything that was committed when the read was asked for.
-//! - R7  An acknowledgement covers only what matches the leader's log, without gaps, durably.
-//! - R8  Epochs never decrease along a log.
-//! - R9  A replica that lost durable memory takes no part in a quorum that its memory could matter to.
-//! - R10 A leader without a quorum for an election timeout steps down; a follower that hears a leader ignores
-//!   those who want to replace it, unless the leader sent them.
-//! - R11 Membership changes one step at a time, and two configurations in a row share a majority: the one in force is the
-//!   latest in the log, committed or not, and no change begins before it is committed.
-//! - R12 A lease read is answered only while no other leader can have been elected.
-//! - R13 A member counts only by the disk that it founded the group, or was promoted, with.
+//! # Terms
 //!
-//! A protocol implements [`Core`], and [`protocol!`] makes it one that drivers can run. For its messages there is
-//! [`wire_variants!`], for its part of the bug bank [`planted!`] and [`gated!`]. `docs/internals/protocols/adding.md` says it step by step.
+//! - A *slot* is a log index. An *epoch* is a term, ballot or view.
+//! - The *meta record* is the durable state besides the log, such as the epoch and the vote.
+//! - A *gate* is the write that must be durable before the driver releases a message or event.
+//! - A *checkpoint* is a durable snapshot of the state machine.
+//! - An *incarnation* is a random number that identifies a disk. A configuration *pins* the incarnation of each voter.
+//! - `buggify!` marks a rare but legal behaviour, such as a delayed reply, that only a simulator switches on.
+//! - `plant!`, `planted!` and `gated!` mark where a test can plant a known bug. In a shipped build they do nothing.
 //!
-//! The files:
+//! # Invariants
+//!
+//! - `ElectionSafety`: an epoch has at most one leader.
+//! - `LeaderAppendOnly`: a leader never rewrites its own log.
+//! - `CommittedNeverTruncated`: no replica rewrites a committed slot.
+//! - `VerifiedNeverTruncated`: within an epoch, a follower keeps every entry that it has matched with the leader's log.
+//! - `EpochNeverFalls`, `CommitNeverFalls`: a running replica's epoch and commit index only grow.
+//! - `DurableBeforeReply`: the epoch, the vote and the entries are durable before any reply that depends on them is sent.
+//! - `CommitByQuorum`: a leader commits a slot only when a quorum durably holds it, and also holds all that the leader inherited.
+//! - `CommitWithinLog`: the commit index never exceeds the end of the log.
+//! - `CommitWithinVerified`: a follower commits only entries that it has matched with the leader's log.
+//! - `ApplyInOrder`: the state machine gets each slot once, in order, and only after it is committed.
+//! - `DurableBeforeApply`: the state machine gets a slot only after it is durable on this replica.
+//! - `CheckpointMovesForward`: installing a checkpoint never takes the state machine back.
+//! - `ReadIndexCoversCommit`: a read index covers everything that was committed when the read was requested.
+//! - `AckMatchesLeader`: an acknowledgement covers only a gapless prefix of the leader's log.
+//! - `LogContiguous`: there is no gap within the log, or between the state machine and the log.
+//! - `LogEpochsOrdered`: epochs never decrease along a log, and none exceeds the replica's current epoch.
+//! - `ProgressWithinLog`: a leader sends, and counts as acknowledged, only slots that its log holds.
+//! - `InflightWithinWindow`: the appends in flight to a peer are counted correctly, and fit the window.
+//! - `HandlerMatchesRole`: a leader's handlers run only on a leader, and a follower's only on a follower of the sender.
+//! - `DamagedReplicaAbstains`: a replica that lost durable state joins no quorum that depends on that state.
+//! - `CheckQuorum`: a leader that has not heard from a quorum for an election timeout steps down.
+//! - `LeaderStickiness`: a follower that hears its leader ignores candidates, except the target of a leadership transfer.
+//! - `OneChangeAtATime`: a membership change starts only after the previous one is committed, and changes voters by joint consensus.
+//! - `LeaseExcludesElection`: a lease read is answered only while no other leader can have been elected.
+//! - `VoterDiskPinned`: a voter counts only with the disk that it had at bootstrap or at its promotion.
+//!
+//! Those that one replica can observe are asserted in every build. The others are checked by the simulator and the conformance suite.
+//! Input from a peer or a disk never trips an assertion: it is validated first, and dropped if it is invalid.
+//!
+//! # Files
 //!
 //! | file | subject |
 //! |---|---|
-//! | `core` | what a protocol must answer, and the order in which a batch is taken and ended |
-//! | `protocol` | what it then is to its driver |
-//! | `election_timer` | how long a replica waits for a leader, and which leaders it accepts |
-//! | `propose` | commands become entries; followers forward theirs |
-//! | `replicate`, `progress` | the leader's side of replication, and what it knows of each peer |
-//! | `append` | the follower's side |
-//! | `commit` | counting, handing entries to the state machine, compaction |
-//! | `read`, `lease` | read rounds, and reads without them |
-//! | `configurations`, `reconfigure` | who takes part, and changes of it |
-//! | `incarnations` | which disk speaks for a member; founding a group |
-//! | `handover` | the leader chooses its successor |
-//! | `quiesce` | silence of an idle group |
-//! | `transfer`, `install` | both sides of a checkpoint on its way to a lagging peer |
-//! | `recovery` | restart, damage and repair |
-//! | `log`, `writes` | the log in memory, the FIFO of durable writes |
+//! | `core` | what a protocol implements; the order of work within a batch |
+//! | `protocol` | the macro that implements the driver's traits |
+//! | `message`, `record` | the shared messages and durable state |
+//! | `log`, `writes` | the log in memory; the queue of disk writes |
+//! | `election_timer` | election timeouts, and becoming a follower |
+//! | `propose` | turning commands into entries, and forwarding them to the leader |
+//! | `replicate`, `progress` | the leader's side of replication, and its record of each peer |
+//! | `append` | the follower's side of replication |
+//! | `commit` | advancing the commit index, feeding the state machine, compaction |
+//! | `read`, `lease` | ReadIndex reads and lease reads |
+//! | `configurations`, `reconfigure` | the membership, and changes to it |
+//! | `incarnations` | disk identity and bootstrap |
+//! | `handover` | leadership transfer |
+//! | `quiesce` | stopping the heartbeats of an idle group |
+//! | `transfer`, `install` | sending a checkpoint to a lagging peer, and receiving one |
+//! | `recovery` | restart, and repair of a damaged log |
+//! | `invariants` | the checks that span several handlers |
+//! | `planted` | known bugs that tests can switch on |
 
 #[macro_use]
 mod planted;

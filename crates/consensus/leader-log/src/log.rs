@@ -1,4 +1,4 @@
-//! The log as one replica sees it in memory.
+//! The in-memory view of a replica's log.
 //!
 //! ```text
 //!      base      cache_first          last
@@ -6,12 +6,13 @@
 //!    compacted  on disk only    also in memory          epochs of everything above base: `runs`
 //! ```
 //!
-//! Terms are kept as runs, so that the epoch of any slot is known at any time and costs a few bytes an election.
-//! The records themselves are kept from some slot on; older ones must be read back from the disk.
+//! Epochs are run-length encoded, so the epoch of every slot is known without a disk read. Only the newest records are cached; older
+//! ones must be read from the disk. A *position* is the total size of the records up to a slot, from which the size of any range
+//! follows.
 
 use std::collections::VecDeque;
 
-use types::{BrokenInvariant, Epoch, Slot, WallTime, ensure_invariant};
+use types::{BrokenInvariant, Epoch, Slot, WallTime, assert_invariant, ensure_invariant};
 
 use crate::Record;
 
@@ -26,11 +27,11 @@ pub struct Log {
     cache: VecDeque<Cached>,
     /// Slot of the first cached record; one above `last` if there is none.
     cache_first: Slot,
-    /// Position, in bytes since this value was made, of the end of the slot below `cache_first`.
+    /// Position of the end of the slot below `cache_first`.
     cache_start: u64,
     /// Position of the end of `base`.
     base_end: u64,
-    /// Positions of the ends of some slots below `cache_first`, one every `MARK_BYTES`.
+    /// Positions of the ends of some evicted slots, one every `MARK_BYTES`.
     marks: VecDeque<(Slot, u64)>,
 }
 
@@ -47,7 +48,7 @@ struct Cached {
     end: u64,
 }
 
-/// Compaction by size is exact to this much.
+/// The precision of sizes, and so of compaction by size, below the cache.
 const MARK_BYTES: u64 = 64 * 1024;
 
 impl Log {
@@ -66,12 +67,12 @@ impl Log {
         }
     }
 
-    /// The slot below the first one that is still here.
+    /// The slot before the first one of the log.
     pub fn base(&self) -> Slot {
         self.base
     }
 
-    /// The first slot that is, or would be, here.
+    /// The first slot of the log, or the next to be appended if it is empty.
     pub fn first(&self) -> Slot {
         self.base.next()
     }
@@ -98,15 +99,15 @@ impl Log {
         Some(self.runs[run - 1].epoch)
     }
 
-    /// The highest slot at or below `slot`, but not below `base`, whose epoch is at most `epoch`; and its epoch.
+    /// Returns the highest slot in `base..=slot` whose epoch is at most `epoch`, and its epoch. Returns `base` if there is none.
     ///
-    /// Two logs that differ at a slot, where the other has `epoch`, cannot agree anywhere above the result
-    /// (Raft §5.3, the optimisation at its end).
+    /// If another log has `epoch` at `slot`, the two logs cannot match at any slot between the result and `slot`. This lets a rejected
+    /// append skip a whole epoch at a time (Raft §5.3, last paragraphs).
     pub fn highest_at_most(&self, slot: Slot, epoch: Epoch) -> (Slot, Epoch) {
         let slot = slot.clamp(self.base, self.last);
         let begun = self.runs.partition_point(|run| run.first <= slot);
         let older = self.runs.partition_point(|run| run.epoch <= epoch).min(begun);
-        // Above `older` every run has a later epoch, so the answer ends where the next run begins.
+        // The runs from index `older` on have a later epoch, so the result is the slot before them.
         let end = if older < begun { self.runs[older].first.prev() } else { slot };
         match older {
             0 => (self.base, self.base_epoch),
@@ -116,7 +117,12 @@ impl Log {
 
     /// Adds a record at the end. Its epoch must not be below the last one's.
     pub fn append(&mut self, record: Record) -> Slot {
-        let slot = self.last.next();
+        let (slot, epoch, last_epoch) = (self.last.next(), record.epoch, self.last_epoch());
+        assert_invariant!(
+            epoch >= last_epoch,
+            LogEpochsOrdered,
+            "appending {epoch:?} at {slot:?}, after {last_epoch:?}"
+        );
         if self.runs.back().is_none_or(|run| run.epoch != record.epoch) {
             self.runs.push_back(Run { first: slot, epoch: record.epoch });
         }
@@ -126,13 +132,13 @@ impl Log {
         slot
     }
 
-    /// Forgets `from` and everything above it. Everything above the commit index is cached, so nothing
-    /// that is only on disk is ever cut off here.
+    /// Removes `from` and everything above it. Only uncommitted slots are truncated, and those are always cached.
     pub fn truncate_from(&mut self, from: Slot) {
-        assert!(
-            from >= self.cache_first,
-            "truncation from {from:?} below the cache at {:?}",
-            self.cache_first
+        let cached = self.cache_first;
+        assert_invariant!(
+            from >= cached,
+            CommittedNeverTruncated,
+            "truncating from {from:?}, evicted below {cached:?}"
         );
         while self.last >= from {
             self.cache.pop_back();
@@ -143,7 +149,7 @@ impl Log {
         }
     }
 
-    /// Forgets `upto` and everything below it.
+    /// Removes `upto` and everything below it.
     pub fn compact_to(&mut self, upto: Slot) {
         let Some(epoch) = self.epoch_at(upto) else { return };
         self.base_end = self.position(upto);
@@ -151,7 +157,7 @@ impl Log {
         self.base_epoch = epoch;
         let begun = self.runs.partition_point(|run| run.first <= upto);
         if begun > 0 {
-            // The run that `upto` lies in may go on above it.
+            // The run that contains `upto` may continue above it.
             self.runs.drain(..begun - 1);
             if upto == self.last || self.runs.get(1).is_some_and(|next| next.first == upto.next()) {
                 self.runs.pop_front();
@@ -168,8 +174,7 @@ impl Log {
         }
     }
 
-    /// The records from `first` to `last`, but no more than `bytes_max` unless it is a single one.
-    /// `None` if `first` is not in memory.
+    /// Returns the records from `first` to `last`, limited to `bytes_max` but at least one. `None` if `first` is not cached.
     pub fn read(&self, first: Slot, last: Slot, bytes_max: u64) -> Option<Vec<Record>> {
         if first < self.cache_first || first > self.last {
             return None;
@@ -182,19 +187,19 @@ impl Log {
         Some(range.map(|(_, cached)| cached.record.clone()).collect())
     }
 
-    /// Drops the oldest records from memory, up to `upto`, until no more than `bytes_max` is kept.
+    /// Drops the oldest records from the cache until it holds at most `bytes_max`, but drops none above `upto`.
     pub fn evict(&mut self, upto: Slot, bytes_max: u64) {
         while self.cache_first <= upto && self.end_position() - self.cache_start > bytes_max {
             self.evict_first();
         }
     }
 
-    /// Bytes of the slots above `slot`; exact for what is in memory.
+    /// The size of the slots above `slot`. It is exact if they are all cached, and otherwise rounded up.
     pub fn bytes_above(&self, slot: Slot) -> u64 {
         self.end_position() - self.position(slot)
     }
 
-    /// The lowest slot below which the log can be cut so that at most `bytes_max` are left up to `upto`.
+    /// The lowest slot to compact to so that the remaining slots up to `upto` take at most `bytes_max`.
     pub fn lowest_within(&self, upto: Slot, bytes_max: u64) -> Slot {
         let floor = self.position(upto).saturating_sub(bytes_max);
         if floor <= self.base_end {
@@ -211,7 +216,7 @@ impl Log {
         self.cache_first.plus(cached as u64).min(upto)
     }
 
-    /// The latest time on any record in memory.
+    /// The latest timestamp of any cached record.
     pub fn latest_wall(&self) -> Option<WallTime> {
         self.cache.iter().filter_map(|cached| cached.record.wall()).max()
     }

@@ -1,4 +1,4 @@
-//! What replicas of every protocol say to each other, once there is a leader.
+//! The messages that all protocols share once there is a leader, with their validation and wire format.
 //!
 //! ```text
 //!   leader     ── Append ──▶ follower        ── Appended | Rejected ──▶
@@ -12,8 +12,8 @@
 //!   recovering ── Repair ──▶ leader          ── RepairGoal ──▶
 //! ```
 //!
-//! Any of them may be lost, doubled, reordered, old or senseless. How a leader is found is each protocol's own; its
-//! messages have tags from [`OWN_TAGS`] on.
+//! Any message may be lost, duplicated, reordered, stale or invalid. Each protocol defines its own election messages, with tags from
+//! [`OWN_TAGS`] on.
 
 use bytes::Bytes;
 use consensus::{Change, ChangeRefusal, CheckpointMeta, EntryKind, Membership, TransferId};
@@ -21,31 +21,31 @@ use types::{Command, Epoch, Slot, Time, WallTime};
 
 use crate::{Record, Stamp};
 
-/// A message that every protocol knows. `epoch` is the sender's.
+/// A message that all protocols share. `epoch` is the sender's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Common {
-    /// Entries after `prev`, or none: then it only asks whether `prev` matches.
+    /// Replicates the entries after `prev`. Without entries, it only asks whether the logs match at `prev`.
     Append {
         /// The leader's epoch.
         epoch: Epoch,
         /// The leader's disk.
         incarnation: u64,
-        /// The slot before the first entry,
+        /// The slot before the first entry.
         prev: Slot,
-        /// and its epoch.
+        /// The epoch of the leader's entry at `prev`.
         prev_epoch: Epoch,
-        /// Whoever holds the leader's log up to here has taken over all that it inherited.
+        /// The leader's [`Leading::start`](crate::Leading::start).
         start: Slot,
         /// The leader's commit index.
         commit: Slot,
         /// Consecutive entries.
         entries: Vec<Record>,
     },
-    /// The follower holds, durably, the leader's log up to `matched`.
+    /// The follower durably holds the leader's log up to `matched`.
     Appended {
         /// The follower's epoch.
         epoch: Epoch,
-        /// Which of its memories acknowledges.
+        /// The follower's disk and process run.
         by: Stamp,
         /// The last slot that matches.
         matched: Slot,
@@ -58,34 +58,34 @@ pub enum Common {
         by: Stamp,
         /// The `prev` that did not match.
         prev: Slot,
-        /// The leader's log can match at most up to here,
+        /// The highest slot at which the logs can still match.
         hint: Slot,
-        /// where the follower's log has this epoch.
+        /// The epoch of the follower's entry at `hint`.
         hint_epoch: Epoch,
     },
-    /// The leader's commit index moved and there was no entry to carry it.
+    /// Announces a new commit index when there is no append to carry it.
     Commit {
         /// The leader's epoch.
         epoch: Epoch,
         /// Its commit index.
         commit: Slot,
     },
-    /// "I lead." Also asks for confirmation of a read round.
+    /// Keeps followers from starting an election, and asks them to confirm a read round.
     Heartbeat {
         /// The leader's epoch.
         epoch: Epoch,
         /// The leader's disk.
         incarnation: u64,
-        /// Its commit index; a follower takes it only as far as its log is known to match.
+        /// Its commit index. A follower adopts it only as far as it has matched the leader's log.
         commit: Slot,
         /// The latest read round, never reused within an epoch; 0 before the first.
         round: u64,
-        /// The leader's clock when it left.
+        /// The leader's clock when it sent this.
         sent: Time,
-        /// No other follows until something happens; do not wait for it.
+        /// The group is going quiescent: no heartbeat follows until it wakes.
         rest: bool,
     },
-    /// "You lead." Also tells a leader of an older epoch that it does not.
+    /// Answers a heartbeat. It is also how a sender from an older epoch is configurations the current one.
     HeartbeatAck {
         /// The follower's epoch.
         epoch: Epoch,
@@ -93,31 +93,30 @@ pub enum Common {
         by: Stamp,
         /// The round of the heartbeat.
         round: u64,
-        /// The follower's log is known to it to match the leader's up to here; less than it acknowledged
-        /// if it has restarted since.
+        /// How far the follower has matched the leader's log. After a restart, this may be less than it has acknowledged.
         verified: Slot,
         /// The heartbeat's `sent`; 0 if this answers something else.
         sent: Time,
         /// The follower's own clock.
         clock: Time,
-        /// How much it should lead: `Config::priority`.
+        /// The follower's `Config::priority` for leadership.
         priority: u64,
     },
     /// Commands for the leader to propose.
     Forward {
-        /// In this order.
+        /// The commands, in order.
         commands: Vec<Command>,
     },
-    /// Asks the leader for a read point.
+    /// Asks the leader for a read index.
     ReadAsk {
-        /// Names the question; never reused by the one who asks.
+        /// The request's number, which the sender never reuses.
         ask: u64,
     },
-    /// Answers `ReadAsk`, and every older question of the same asker.
+    /// Answers a `ReadAsk`, and all earlier ones of the same follower.
     ReadAnswer {
-        /// The question.
+        /// The request's number.
         ask: u64,
-        /// The slot to wait for.
+        /// The read index: the slot that must be applied before the read is served.
         at: Slot,
     },
     /// A piece of a checkpoint, for a follower whose next entries have been compacted away.
@@ -126,13 +125,13 @@ pub enum Common {
         epoch: Epoch,
         /// The leader's disk.
         incarnation: u64,
-        /// As in `Append`: whoever takes a checkpoint may get no entry that would say it.
+        /// As in `Append`. It is repeated here because no append need follow the checkpoint.
         start: Slot,
         /// Which transfer, as the leader numbers them.
         transfer: TransferId,
-        /// Where the checkpoint stands.
+        /// The checkpoint's slot, epoch and membership.
         meta: CheckpointMeta,
-        /// No entry at or below the checkpoint has a later time than this.
+        /// An upper bound on the timestamps of the entries that the checkpoint covers.
         wall: WallTime,
         /// Which chunk, from 0.
         index: u64,
@@ -149,47 +148,47 @@ pub enum Common {
         transfer: TransferId,
         /// The first chunk that is missing.
         next: u64,
-        /// What was staged turned out not to be a whole checkpoint: begin again.
+        /// The installation failed, so the transfer must start again.
         failed: bool,
     },
     /// Asks the leader to change the membership.
     ReconfigureAsk {
-        /// Names the question; never reused by the one who asks.
+        /// The request's number, which the sender never reuses.
         ask: u64,
         /// What to change, in one step.
         changes: Vec<Change>,
     },
     /// Answers `ReconfigureAsk`: the change is committed.
     Reconfigured {
-        /// The question.
+        /// The request's number.
         ask: u64,
         /// The slot of the final configuration.
         at: Slot,
     },
     /// Answers `ReconfigureAsk`: nothing has changed.
     ReconfigureRefused {
-        /// The question.
+        /// The request's number.
         ask: u64,
         /// Why.
         refusal: ChangeRefusal,
     },
-    /// "Take over": the leader wants the receiver to lead.
+    /// Transfers leadership: the receiver starts an election at once.
     TimeoutNow {
         /// The leader's epoch.
         epoch: Epoch,
     },
-    /// "I lost durable memory; forget what I acknowledged before." See `recovery`.
+    /// The follower has lost durable state, and asks to be repaired. See `recovery`.
     Repair {
         /// The follower's epoch.
         epoch: Epoch,
-        /// As in `Appended`: what others acknowledged is to be forgotten.
+        /// As in `Appended`. The leader discards acknowledgements that carried another stamp.
         by: Stamp,
         /// The `sent` of the heartbeat that it answers.
         sent: Time,
-        /// It also forgot what it promised, and may not count in any quorum.
+        /// The follower has also lost its epoch and vote, so it must not count in any quorum.
         meta_lost: bool,
     },
-    /// The leader has forgotten, and will have `session` whole once it holds the log up to `upto`.
+    /// Answers `Repair`: the follower is repaired once it durably holds the leader's log up to `upto`.
     RepairGoal {
         /// The leader's epoch.
         epoch: Epoch,
@@ -200,11 +199,11 @@ pub enum Common {
     },
 }
 
-/// Epochs and slots beyond this are senseless; below it, adding one never overflows.
+/// A message with an epoch or slot from this number on is invalid. The margin keeps arithmetic on them from overflowing.
 pub const NUMBER_MAX: u64 = 1 << 62;
 
 impl Common {
-    /// The epoch that the message was sent in; `None` for messages that make sense in any.
+    /// The epoch that the message was sent in, or `None` if it is valid in any epoch.
     pub fn epoch(&self) -> Option<Epoch> {
         use Common::*;
         match self {
@@ -231,7 +230,7 @@ impl Common {
         )
     }
 
-    /// Where a leader says that its inheritance ends.
+    /// The leader's [`Leading::start`](crate::Leading::start), if the message carries it.
     pub(crate) fn start(&self) -> Option<Slot> {
         match self {
             Common::Append { start, .. } | Common::Chunk { start, .. } => Some(*start),
@@ -239,8 +238,8 @@ impl Common {
         }
     }
 
-    /// The disk of a sender that wants to be followed.
-    pub(crate) fn claimed_by(&self) -> Option<u64> {
+    /// The incarnation of the leader's disk, if the message carries it.
+    pub(crate) fn leader_disk(&self) -> Option<u64> {
         use Common::*;
         match self {
             Append { incarnation, .. } | Heartbeat { incarnation, .. } | Chunk { incarnation, .. } => {
@@ -250,8 +249,8 @@ impl Common {
         }
     }
 
-    /// Whether an honest replica could have sent this: numbers in range, epochs of entries in order, and above what the
-    /// leader inherited only its own.
+    /// Whether a correct replica could have sent this. Numbers must be in range, the entries' epochs in order, and the entries above
+    /// `start` of the leader's own epoch.
     pub(crate) fn is_sensible(&self) -> bool {
         let slot_max = match self {
             Common::Append { prev, start, commit, .. } => prev.0.max(start.0).max(commit.0),
@@ -268,7 +267,7 @@ impl Common {
             _ => 0,
         };
         let is_in_range = slot_max < NUMBER_MAX && self.epoch().unwrap_or_default().number < NUMBER_MAX;
-        let is_honest = match self {
+        let is_consistent = match self {
             Common::Append { epoch, prev, prev_epoch, start, entries, .. } => {
                 let first_own = match entries.get(start.above(*prev) as usize) {
                     _ if prev > start => Some(*prev_epoch),
@@ -280,29 +279,29 @@ impl Common {
             Common::Chunk { epoch, meta, .. } => meta.epoch <= *epoch && has_voters(&meta.membership),
             _ => true,
         };
-        is_in_range && is_honest
+        is_in_range && is_consistent
     }
 }
 
-/// Whether an honest log could go on like this after an entry of `prev_epoch`, as known in `epoch`: epochs never decrease
-/// along a log (R8), none is later than whoever sends it, and every configuration says who votes.
+/// Whether a correct replica in `epoch` could hold `entries` after an entry of `prev_epoch`. Their epochs must not decrease or exceed
+/// `epoch` (`LogEpochsOrdered`), and every configuration among them must have a voter.
 pub fn is_sensible_log(prev_epoch: Epoch, entries: &[Record], epoch: Epoch) -> bool {
     let epochs = std::iter::once(prev_epoch).chain(entries.iter().map(|record| record.epoch));
-    let mut told = entries.iter().filter(|record| record.entry.kind == EntryKind::Membership);
+    let mut configurations = entries.iter().filter(|record| record.entry.kind == EntryKind::Membership);
     epochs.chain(std::iter::once(epoch)).is_sorted()
-        && told.all(|record| record.entry.membership().is_some_and(|membership| has_voters(&membership)))
+        && configurations
+            .all(|record| record.entry.membership().is_some_and(|membership| has_voters(&membership)))
 }
 
 fn has_voters(membership: &Membership) -> bool {
     membership.voters().next().is_some()
 }
 
-/// The messages of a single protocol have tags from here on.
+/// The first tag for a protocol's own messages.
 pub const OWN_TAGS: u8 = 64;
 
-/// Gives an enumeration of messages its wire form: one tag byte, then the fields in the order in which they are named.
-/// With `+ Common`, its variant `Common` holds the messages that every protocol knows, in their own form, and they are
-/// converted from and into it.
+/// Implements `Wire` for an enum of messages: one tag byte, then the fields in the order given. With `+ Common`, the variant `Common`
+/// wraps the shared messages, which keep their own tags, and conversions in both directions are generated.
 #[macro_export]
 macro_rules! wire_variants {
     ($type:ident $(+ $common:ident)?: $($tag:literal $variant:ident { $($field:ident),* })*) => {
@@ -323,10 +322,10 @@ macro_rules! wire_variants {
         }
 
         impl $type {
-            /// Reads what follows the tag.
+            /// Decodes the fields that follow the tag.
             ///
             /// # Errors
-            /// [`types::WireError`] if this is no message.
+            /// [`types::WireError`] if the tag is unknown or a field is malformed.
             pub fn decode_tagged(tag: u8, input: &mut types::Reader) -> Result<Self, types::WireError> {
                 use types::Wire;
                 Ok(match tag {

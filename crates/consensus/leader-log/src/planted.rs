@@ -1,7 +1,10 @@
-//! Known historical bugs that a test can plant, to prove that its checker notices them.
+//! The bug bank of the replication layer, and the macros that plant its bugs. A test switches one on to prove that a check catches it.
+//!
+//! The macros do nothing without the calling crate's feature `planted`. Faulty code that needs more than a macro is in
+//! `replica/planted.rs`.
 
-/// Whether this replica suffers from one of these bugs, which are listed in the `Planted` of the crate that asks: the constant
-/// `false` unless that crate's feature `planted` is on.
+/// Whether one of these bugs is planted in this replica. The names are variants of the calling crate's `Planted`. Without that crate's
+/// feature `planted`, this is the constant `false`.
 #[macro_export]
 #[allow(clippy::crate_in_macro_def)]
 macro_rules! planted {
@@ -14,7 +17,7 @@ macro_rules! planted {
     }};
 }
 
-/// A gate, or none where this replica suffers from a bug that opens it early.
+/// Evaluates to `$gate`. If the bug is planted, it evaluates to the open gate instead, so the output leaves too early.
 #[macro_export]
 macro_rules! gated {
     ($replica:expr, $bug:ident, $gate:expr) => {
@@ -22,6 +25,45 @@ macro_rules! gated {
     };
 }
 
+/// A statement that plants a bug after the correct code. It compiles to nothing without the calling crate's feature `planted`, so a
+/// reader who wants the correct algorithm can skip the line.
+///
+/// | form | effect if the bug is planted |
+/// |---|---|
+/// | `plant!(self, Bug assumes condition)` | the variable `condition` is true |
+/// | `plant!(self, Bug returns)` | the function returns here |
+/// | `plant!(value = self.bug_x(value))` | the hook replaces the variable `value` |
+/// | `plant!(return if self.bug_x())` | the function returns here if the hook says so |
+/// | `plant!(self.bug_x())` | the hook changes the replica's state |
+#[macro_export]
+macro_rules! plant {
+    (return if $hook:expr) => {
+        #[cfg(feature = "planted")]
+        if $hook {
+            return;
+        }
+    };
+    ($value:ident = $hook:expr) => {
+        #[cfg(feature = "planted")]
+        let $value = $hook;
+    };
+    ($replica:expr, $bug:ident assumes $condition:ident) => {
+        #[cfg(feature = "planted")]
+        let $condition = $condition || $crate::planted!($replica, $bug);
+    };
+    ($replica:expr, $bug:ident returns) => {
+        #[cfg(feature = "planted")]
+        if $crate::planted!($replica, $bug) {
+            return;
+        }
+    };
+    ($hook:expr) => {
+        #[cfg(feature = "planted")]
+        let () = $hook;
+    };
+}
+
+// The string before each name is the bug's family in `reliability/bug-bank.md`.
 #[cfg(feature = "planted")]
 types::bank! {
     /// Entries of earlier epochs are committed by counting copies (LogCabin #44, 2013).
@@ -33,11 +75,11 @@ types::bank! {
     "R4" CountsNewAlone,
     /// While a configuration is joint, the old majority decides alone.
     "R4" CountsOldAlone,
-    /// A follower that takes a checkpoint keeps the configuration that it had (MatrixOne #24966 on Dragonboat).
+    /// A follower that installs a checkpoint keeps its old configuration (MatrixOne #24966 on Dragonboat).
     "R18" ForgetsCheckpointMembership,
-    /// A configuration stays in force although its entry was cut off.
+    /// A configuration stays in force although its entry was truncated.
     "R3" KeepsTruncatedMembership,
-    /// An older, shorter append cuts off what follows it (openraft 9540c904, CCF #5674).
+    /// A stale, shorter append truncates the entries after it (openraft 9540c904, CCF #5674).
     "R7" OldAppendTruncates,
     /// A new leader answers reads before it has committed an entry of its own epoch (TiKV #6340).
     "R13" ReadsBeforeOwnCommit,
@@ -47,10 +89,9 @@ types::bank! {
     "R14" ReusesReadRounds,
     /// The leader counts and applies its own copy before it is durable (etcd #14370).
     "R16" CountsUnsynced,
-    /// Another disk under a member's id votes and acknowledges as its former self (Vanlightly's `raft-tlaplus`, TiKV
-    /// #9579).
+    /// A member with a new disk votes and acknowledges as if it had the old one (Vanlightly's `raft-tlaplus`, TiKV #9579).
     "R19" CountsAnyDisk,
-    /// A group is founded by a majority, so that a founder without its disk can found it again with one that lagged.
+    /// A majority can bootstrap a group, so a wiped member and a lagging one can bootstrap it a second time.
     "R19" FoundsByMajority,
     /// An append after a gap is taken into an empty log and acknowledged (oxia #1239).
     "R20" AcksGap,
@@ -59,38 +100,34 @@ types::bank! {
     /// A restarted replica forgets the lease that it granted the leader, and votes at once (etcd's lease-based reads have this
     /// gap).
     "R13" ForgetsPromise,
-    /// A leader goes on with lease reads after it has told another to stand (TiKV #8034 is of this kind: a lease kept
-    /// through a change of who may write).
+    /// A leader goes on serving lease reads after it has sent `TimeoutNow` (TiKV #8034 is similar).
     "R13" KeepsLeaseOnTransfer,
-    /// Leases are counted in clocks that nobody compares.
+    /// A follower's reply extends the lease, however fast that follower's clock runs.
     "R13" TrustsClocks,
     /// A leader gives followers a read index without a round after its lease has ended.
     "R13" AnswersFollowersWithoutLease,
     /// The configuration in force is the latest committed one instead of the latest in the log (etcd #7280 and
     /// #11284, where it is the latest applied one).
     "R3" ChangesLate,
-    /// With five voters or more, what is committed is read off copies that are not in order (openraft #1802).
+    /// With five voters or more, the commit index is the middle of an unsorted list of match indexes (openraft #1802).
     "R6" CountsUnsorted,
-    /// Entries are handed out while a checkpoint takes the place of the state machine (openraft eed681d5).
+    /// Entries go to the state machine while a checkpoint is being installed (openraft eed681d5).
     "R8" AppliesDuringInstall,
-    /// A checkpoint is installed although entries have overtaken it while it was staged (openraft eed681d5; this
-    /// core had it until seed 4000616 found it).
+    /// A checkpoint is installed although the commit index passed it while it was being staged (openraft eed681d5).
     "R8" InstallsOvertaken,
-    /// A group of one that has something to replay does not stand after a restart (openraft #1246, braft #64).
+    /// A sole voter with entries to replay starts no election after a restart (openraft #1246, braft #64).
     "R10" LoneNeverStands,
-    /// The state machine is taken to have applied the whole log before a restart, and is handed none of it (openraft
-    /// #1246).
+    /// After a restart, the whole log counts as applied and is not replayed (openraft #1246).
     "R10" NeverReplays,
     /// A leader that receives no messages does not step down, and its heartbeats prevent an election (Howard and Abraham 2020;
     /// Cloudflare 2020).
     "R12" LeadsUnheard,
-    /// The point of a read is what this leader has applied instead of what is committed (TiKV #9208: the index of the
-    /// wrong copy).
+    /// The read index is the leader's applied index instead of its commit index (TiKV #9208 is similar).
     "R13" ReadsAtApplied,
-    /// A follower believes the leader's commit index for entries that it has not compared (etcd's "tocommit is out of
-    /// range", #10817, #13509 and #15699).
+    /// A follower trusts the leader's commit index for entries that it has not matched (etcd's "tocommit is out of range", #10817,
+    /// #13509 and #15699).
     "R15" TrustsCommitIndex,
-    /// After damage the log falls back to the last checkpoint, and nobody hears of it (NuRaft #185).
+    /// After damage, the log silently falls back to the last checkpoint (NuRaft #185).
     "R17" DamageFallsBack,
     /// Acknowledgements do not wait for the entries to be durable (the gate is released early).
     "GATE" AcksBeforeDurable,
@@ -98,12 +135,12 @@ types::bank! {
     "GATE" AnswersHeartbeatsEarly,
     /// An append of a new epoch is rejected before the epoch is durable.
     "GATE" RejectsEarly,
-    /// Committed entries are handed out before they are durable here.
+    /// Committed entries go to the state machine before they are locally durable.
     "GATE" EmitsEarly,
-    /// A checkpoint takes the place of the state machine before the entries handed out earlier are durable.
+    /// A checkpoint is installed before the entries that went to the state machine earlier are durable.
     "GATE" InstallsEarly,
-    /// A damaged replica counts again before its log is whole ("Protocol-Aware Recovery", FAST'18).
+    /// A damaged replica votes again before its log is repaired ("Protocol-Aware Recovery", FAST'18).
     "A2" RepairEndsEarly,
-    /// Damaged records are taken for a shorter log ("Protocol-Aware Recovery", FAST'18).
+    /// A log with damaged records is treated as a shorter, intact log ("Protocol-Aware Recovery", FAST'18).
     "A2" DamageIsTruncation,
 }

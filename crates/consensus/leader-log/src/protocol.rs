@@ -1,15 +1,11 @@
-//! What every [`Core`](crate::Core) is to its driver, written once.
+//! Implements the driver's traits, `Protocol` and `Consensus`, once for every [`Core`](crate::Core).
 //!
-//! ```text
-//!   driver ── Protocol, Consensus ──▶ protocol! ──▶ Core      the order of things, and what a protocol answers
-//!                                        └────────▶ Replica   all else
-//! ```
-//!
-//! A macro, because Rust lets only the crate `consensus` implement its traits for every type that is a `Core`.
+//! This is a macro because of Rust's orphan rule: only the crate that defines a trait may implement it for all types that implement
+//! `Core`.
 
 use consensus::{Capabilities, Extra, FaultModel, ReadLevel, ReconfigureMode};
 
-/// What every protocol offers that stands on a [`Replica`](crate::Replica).
+/// The features of every protocol that is built on [`Replica`](crate::Replica).
 pub const CAPABILITIES: Capabilities = Capabilities {
     fault: FaultModel::Crash,
     reads: &[ReadLevel::Local, ReadLevel::Lease, ReadLevel::ReadIndex],

@@ -1,4 +1,4 @@
-//! What is durable at every replica: a record for each slot, and what it remembers of itself.
+//! The durable state that all protocols share: the record of a log slot, and the shared part of the meta record.
 
 use consensus::{Entry, EntryKind};
 use types::{Epoch, Reader, WallTime, Wire, WireError};
@@ -15,47 +15,48 @@ pub struct Record {
 /// The part of the durable meta record that all leader-based protocols share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct HardState {
-    /// No entry below the log has a later time than this.
+    /// The latest timestamp of any entry so far. It keeps timestamps from going back after the log has been compacted.
     pub wall: WallTime,
-    /// Whether it ever lost something durable that it has not got back.
+    /// Whether the replica has lost durable state that has not been repaired.
     pub integrity: Integrity,
-    /// The number of this disk, drawn at random when it was new; never 0 once it is written.
+    /// Identifies this disk. It is drawn at random when the disk is new, and is never 0 once written.
     pub incarnation: u64,
-    /// A committed configuration pins the disks of all voters. Until this is known, everybody is needed for everything.
+    /// Whether bootstrap is complete: a committed configuration pins the disk of every voter. Until then, a quorum is all voters.
     pub founded: bool,
 }
 
-/// How much of what a replica once made durable it still has.
+/// Which durable state a replica has lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Integrity {
-    /// All of it.
+    /// None.
     #[default]
     Intact,
     /// Log records are lost. It may have acknowledged them, so it does not vote until it has them back.
     LogLost,
-    /// The meta record is lost. It may have promised anything in any epoch, so it never counts towards any quorum again.
+    /// The meta record is lost. The replica may have voted in any epoch, so it never counts towards a quorum again.
     MetaLost,
 }
 
-/// Which memory of a replica speaks.
+/// Identifies the disk and the process run that a reply comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Stamp {
-    /// The disk: [`HardState::incarnation`]. Another disk under the same id knows nothing of what this one promised.
+    /// The disk's [`HardState::incarnation`]. A member with another disk has forgotten its votes and entries.
     pub incarnation: u64,
-    /// The start: drawn at random whenever the replica starts. A disk may forget what it had confirmed.
+    /// Drawn at random at each start. When it changes, the leader discards earlier acknowledgements, because the restart may have lost
+    /// writes.
     pub session: u64,
 }
 
-/// Bytes that a record is taken to cost besides its payload.
+/// The size that is charged for a record besides its payload.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
 
 impl Record {
-    /// What this record counts in windows, limits and caches.
+    /// The size of this record for windows, limits and caches.
     pub fn cost_bytes(&self) -> u64 {
         self.entry.payload.len() as u64 + RECORD_OVERHEAD_BYTES
     }
 
-    /// The time on the entry, if it has one. A batch begins with it.
+    /// The entry's timestamp. Only a batch of commands has one, at the start of its payload.
     pub fn wall(&self) -> Option<WallTime> {
         match self.entry.kind {
             EntryKind::Noop | EntryKind::Membership => None,

@@ -1,4 +1,4 @@
-//! One replica as far as every protocol knows it.
+//! The state that a replica has under every protocol, and the routing of shared messages and requests to their handlers.
 //!
 //! Each child module implements one part of [`Replica`], next to the state that only this part needs.
 
@@ -10,6 +10,8 @@ mod incarnations;
 mod install;
 pub(crate) mod invariants;
 mod lease;
+#[cfg(feature = "planted")]
+mod planted;
 pub(crate) mod progress;
 mod propose;
 pub(crate) mod quiesce;
@@ -27,40 +29,41 @@ use consensus::{
 };
 use types::{Command, Epoch, NodeId, Now, Rng, Slot, Time, WallTime};
 
-use self::append::Following;
+use self::append::{Following, Heartbeat};
 use self::election_timer::ElectionTimer;
 use self::recovery::Repair;
-use self::replicate::Leading;
+use self::replicate::{HeartbeatAck, Leading};
+use self::transfer::Chunk;
 use crate::configurations::Configurations;
 use crate::log::Log;
 use crate::writes::Writes;
 use crate::{Common, Core, HardState, Integrity, Stamp};
 
-/// What a replica knows and holds, whatever its protocol.
+/// The state of a replica that does not depend on its protocol.
 #[derive(Clone, Debug, Hash)]
 pub struct Replica {
-    /// What it was told when it was built.
+    /// Its settings.
     pub config: Config,
-    /// All its randomness.
+    /// Its only source of randomness.
     pub rng: Rng,
 
-    // Durable, once `writes` says so.
-    /// The latest epoch that it takes part in.
+    // Durable state. It changes here first, and `writes` tracks when the change is on disk.
+    /// The current epoch.
     pub epoch: Epoch,
-    /// How much of its durable memory it still has.
+    /// Whether it has lost durable state.
     pub integrity: Integrity,
-    /// The disks of the voters are settled, for good.
+    /// Whether bootstrap is complete: a committed configuration pins the disk of every voter. It never becomes false again.
     pub founded: bool,
-    /// Which memory of this replica speaks.
+    /// Identifies its disk and this run of its process.
     pub stamp: Stamp,
     /// The entries.
     pub log: Log,
-    /// Who takes part, as the log and the state machine say.
+    /// The latest committed membership, and the uncommitted ones in the log.
     pub configurations: Configurations,
-    /// What is on its way to the disk.
+    /// The writes that are not durable yet.
     pub writes: Writes,
 
-    // Progress; each at or below the one before it.
+    // Positions in the log. Each is at or below the one before it.
     /// Last slot known to be committed.
     pub commit: Slot,
     /// Last slot handed to the state machine.
@@ -69,31 +72,31 @@ pub struct Replica {
     pub applied: Slot,
     /// Last slot that the state machine holds durably.
     pub checkpoint: Slot,
-    /// The checkpoint that was asked for and is not there yet.
+    /// The slot of the checkpoint that the driver is taking, if any.
     pub(crate) checkpoint_asked: Option<Slot>,
-    /// The gate of the latest committed entries: what replaces the state machine must not overtake them.
+    /// The gate of the latest `Committed` event. An installation of a checkpoint must not overtake that event.
     pub(crate) emitted_gate: WriteSeq,
-    /// The latest time on any entry so far.
+    /// The latest timestamp of any entry so far.
     pub wall: WallTime,
 
     // Leadership.
-    /// What it knows as the leader of its epoch.
+    /// The leader's state, if this replica leads its epoch.
     pub leading: Option<Box<Leading>>,
-    /// Who leads its epoch, once that is known.
+    /// The leader of the current epoch, if it is known.
     pub leader: Option<NodeId>,
-    /// How long it waits for one.
+    /// When to start an election.
     pub election_timer: ElectionTimer,
-    /// What it knows as a follower.
+    /// The follower's state.
     pub following: Following,
-    /// The group is silent, and nobody is missed.
-    pub(crate) resting: bool,
+    /// The group is idle: the leader sends no heartbeats, and followers run no election timer.
+    pub(crate) quiescent: bool,
     pub(crate) repair: Repair,
-    /// What the driver was last told.
+    /// The role, epoch and leader that were last reported to the driver.
     pub(crate) announced: Option<(Role, Epoch, Option<NodeId>)>,
-    /// The version of the configuration that the driver was last told.
+    /// The version of the configuration that was last reported to the driver.
     pub(crate) announced_membership: u64,
 
-    // Collected for the next flush.
+    // Commands that the next flush turns into entries.
     pub(crate) proposals: Vec<Command>,
     pub(crate) proposals_bytes: u64,
 }
@@ -104,16 +107,18 @@ impl Replica {
         self.leading.is_some()
     }
 
-    /// Its role, given what it does when it does not lead.
+    /// Its role, given the protocol's [`Core::campaign`].
     pub(crate) fn role(&self, campaign: Role) -> Role {
         match campaign {
             _ if self.leads() => Role::Leader,
-            Role::Follower if self.integrity != Integrity::Intact || self.is_estranged() => Role::Recovering,
+            Role::Follower if self.integrity != Integrity::Intact || self.has_other_disk() => {
+                Role::Recovering
+            }
             campaign => campaign,
         }
     }
 
-    /// Where it stands.
+    /// Its role and log positions, given the protocol's [`Core::campaign`].
     pub fn status(&self, campaign: Role) -> Status {
         Status {
             role: self.role(campaign),
@@ -129,7 +134,7 @@ impl Replica {
         }
     }
 
-    /// What the meta record keeps for every protocol.
+    /// The part of the meta record that all protocols share.
     pub fn hard_state(&self) -> HardState {
         HardState {
             wall: self.wall,
@@ -139,41 +144,47 @@ impl Replica {
         }
     }
 
-    /// The meta record has changed: it is written with the next flush.
+    /// Schedules a write of the meta record for the next flush.
     pub fn save_meta(&mut self) {
         self.writes.save_meta();
     }
 
-    /// Takes a message of this replica's own epoch, or of none.
+    /// Routes a validated message that belongs to the current epoch, or carries no epoch.
     pub(crate) fn on_common<C: Core>(&mut self, now: Now, from: NodeId, message: Common, out: &mut Out<C>) {
         match message {
             Common::Appended { by, matched, .. } => self.on_appended(now, from, by, matched, out),
             Common::Rejected { by, prev, hint, hint_epoch, .. } => {
                 if self.note_stamp(now, from, by, Time(0), out) {
-                    self.on_rejected(from, prev, (hint, hint_epoch));
+                    self.on_rejected(from, prev, hint, hint_epoch);
                 }
             }
             Common::Commit { commit, .. } => self.learn_commit(commit),
             Common::Heartbeat { commit, round, sent, rest, .. } => {
-                self.on_heartbeat(now, from, commit, (round, sent, rest), out);
+                self.on_heartbeat(now, from, Heartbeat { commit, round, sent, quiesce: rest }, out);
             }
             Common::HeartbeatAck { by, round, verified, sent, clock, priority, .. } => {
                 if self.note_stamp(now, from, by, sent, out) {
                     self.note_priority(from, priority);
-                    self.on_heartbeat_ack(now, from, (round, verified), (sent, clock), out);
+                    self.on_heartbeat_ack(now, from, HeartbeatAck { round, verified, sent, clock }, out);
                 }
             }
             Common::Forward { commands } => self.on_forward(commands),
             Common::ReadAsk { ask } => self.on_read_ask(from, ask),
             Common::ReadAnswer { ask, at } => self.on_read_answer(from, ask, at, out),
             Common::Chunk { start, transfer, meta, wall, index, chunk, last, .. } => {
-                // Where old slots are accepted again, a log proves nothing about where an epoch begins.
-                if !C::IS_LOG_ORDERED || self.learn_start(start) {
-                    self.on_chunk(from, transfer, meta, wall, (index, chunk, last), out);
+                // Multi-Paxos accepts old slots again, so the epochs in its log cannot contradict `start`.
+                if !C::IS_LOG_ORDERED || self.learn_start(start, self.following.verified) {
+                    self.on_chunk(
+                        from,
+                        transfer,
+                        wall,
+                        Chunk { meta, index, bytes: chunk, is_last: last },
+                        out,
+                    );
                 }
             }
             Common::ChunkAck { transfer, next, failed, .. } => {
-                self.on_chunk_ack(now, from, transfer, (next, failed), out);
+                self.on_chunk_ack(now, from, transfer, next, failed, out);
             }
             Common::ReconfigureAsk { ask, changes } => {
                 self.on_reconfigure_ask(now, from, ask, &changes, out);
@@ -182,8 +193,8 @@ impl Replica {
             Common::ReconfigureRefused { ask, refusal } => {
                 self.on_reconfigure_answer(ask, Err(refusal), out);
             }
-            Common::Append { .. } => {}     // taken by the protocol
-            Common::TimeoutNow { .. } => {} // it may not lead
+            Common::Append { .. } => {}     // handled by `Core::take_entries`
+            Common::TimeoutNow { .. } => {} // reaches this point only if the replica may not campaign
             Common::Repair { by, sent, meta_lost, .. } => {
                 if self.note_stamp(now, from, by, sent, out) {
                     self.on_repair(from, by.session, meta_lost, out);
@@ -193,7 +204,7 @@ impl Replica {
         }
     }
 
-    /// Takes what the driver asks.
+    /// Routes a request of the driver.
     pub(crate) fn on_request(&mut self, now: Now, request: Request, out: &mut Out<impl Core>) {
         match request {
             Request::Propose { token, commands } => self.on_propose(token, commands, out),
@@ -204,15 +215,15 @@ impl Replica {
             Request::CheckpointDurable { at } => self.on_checkpoint_durable(at),
             Request::ChunkRead { transfer, at, epoch, membership, index, chunk, last } => {
                 let meta = CheckpointMeta { at, epoch, membership };
-                self.on_chunk_read(transfer, meta, (index, chunk, last), out);
+                self.on_chunk_read(transfer, Chunk { meta, index, bytes: chunk, is_last: last }, out);
             }
             Request::ChunkLost { transfer } => self.on_chunk_lost(transfer, out),
             Request::ChunkStaged { transfer, index } => self.on_chunk_staged(transfer, index, out),
-            Request::CheckpointInstalled { .. } => {} // taken by the protocol
+            Request::CheckpointInstalled { .. } => {} // handled by `Core::on_installed`
         }
     }
 
-    /// Tells the driver who leads and who takes part, if that has changed.
+    /// Reports a change of role, epoch, leader or membership to the driver.
     pub(crate) fn announce(&mut self, campaign: Role, out: &mut Out<impl Core>) {
         self.announce_membership(out);
         let current = (self.role(campaign), self.epoch, self.leader);
@@ -233,54 +244,44 @@ impl Replica {
         }
     }
 
-    /// The configuration in force.
+    /// The configuration in force: the latest one in the log, committed or not.
     pub fn membership(&self) -> &Membership {
         self.in_force()
     }
 
     fn in_force(&self) -> &Arc<Membership> {
-        if planted!(self, ChangesLate) {
-            return self.configurations.settled();
-        }
-        self.configurations.current()
+        let latest = self.configurations.current();
+        plant!(latest = self.bug_changes_late(latest));
+        latest
     }
 
-    /// The greatest value that a quorum of the configuration in force has reached; everybody, while the group is being
-    /// founded.
+    /// The greatest value that a quorum of the configuration in force has reached. During bootstrap, a quorum is all voters.
     pub fn quorum_value<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
         self.quorum_value_of(self.membership(), value)
     }
 
-    /// As [`quorum_value`](Replica::quorum_value), had `membership` been in force.
+    /// Like [`quorum_value`](Replica::quorum_value), for another configuration.
     pub fn quorum_value_of<T: Ord + Copy>(
         &self,
         membership: &Membership,
         value: impl Fn(NodeId) -> T,
     ) -> Option<T> {
-        if self.needs_everybody() {
+        let is_bootstrapped = self.founded;
+        plant!(self, FoundsByMajority assumes is_bootstrapped);
+        if !is_bootstrapped {
             return membership.voters().map(value).min();
         }
-        if planted!(self, CountsNewAlone) {
-            return membership.settled().quorum_value(value);
-        }
-        if planted!(self, CountsOldAlone) && membership.is_joint() {
-            return Membership::of(membership.outgoing.iter().copied()).quorum_value(value);
-        }
-        membership.quorum_value(value)
+        let reached = membership.quorum_value(&value);
+        plant!(reached = self.bug_one_majority_decides(membership, value, reached));
+        reached
     }
 
-    /// What stands in the middle, as if the values were in order (`CountsUnsorted`).
-    pub(crate) fn unsorted_value<T: Ord + Copy>(&self, value: impl Fn(NodeId) -> T) -> Option<T> {
-        let voters: Vec<NodeId> = self.membership().voters().collect();
-        if voters.len() < 5 { self.quorum_value(value) } else { Some(value(voters[voters.len() / 2])) }
-    }
-
-    /// Whether those of whom `has` is true are a quorum of the configuration in force.
+    /// Whether the nodes for which `has` is true are a quorum of the configuration in force.
     pub fn is_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
         self.quorum_value(has).unwrap_or(false)
     }
 
-    /// Everybody else who votes, in either configuration: whom to ask for leadership.
+    /// The other voters, of both halves if the configuration is joint. `None` if there are none.
     pub fn other_voters(&self) -> Option<Dest> {
         let (me, membership) = (self.config.id, self.membership());
         let voters: std::collections::BTreeSet<NodeId> =
@@ -288,7 +289,7 @@ impl Replica {
         dest(voters.into_iter().filter(|node| *node != me).collect())
     }
 
-    /// Sends a small message that a disk write may gate but no bulk may delay.
+    /// Sends a message on the control lane, once write `after` is durable.
     pub fn send_control<C: Core>(
         &self,
         to: NodeId,
@@ -300,14 +301,14 @@ impl Replica {
         out.actions.push(Action::Send { to, message, after, lane: Lane::Control });
     }
 
-    /// Asks everybody else who votes for something that leadership takes.
+    /// Sends an election message to all other voters, once write `after` is durable.
     pub fn ask_voters<C: Core>(&self, message: C::Message, after: WriteSeq, out: &mut Out<C>) {
         if let Some(to) = self.other_voters() {
             out.actions.push(Action::Send { to, message, after, lane: Lane::Control });
         }
     }
 
-    /// Sends an ungated message.
+    /// Sends a message that waits for no write.
     pub fn send_now<C: Core>(&self, to: Dest, message: Common, lane: Lane, out: &mut Out<C>) {
         out.actions.push(Action::Send { to, message: message.into(), after: WriteSeq::NONE, lane });
     }
@@ -321,7 +322,7 @@ impl Replica {
     }
 }
 
-/// One node, or several that get the same bytes.
+/// The destination for a list of nodes, or `None` if it is empty.
 pub(crate) fn dest(mut nodes: Vec<NodeId>) -> Option<Dest> {
     match nodes.len() {
         0 => None,

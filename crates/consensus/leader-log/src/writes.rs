@@ -1,10 +1,12 @@
-//! The FIFO of durable writes, and which write each promise waits for (contract C1, C2, C6).
+//! Collects a batch's changes into one disk write, and tracks which write each slot and the meta record wait for.
 //!
 //! ```text
 //!   step: put, truncate, save_meta ──▶ ops ──flush──▶ Persist{seq} ──▶ disk ──▶ Durable{upto}
 //!                │                                                               │
 //!         gate_slot, gate_meta: the seq to wait for            durable_slot ◀────┘
 //! ```
+//!
+//! Writes become durable in order (`SingleWriteQueue`), so one sequence number is enough to gate a message.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -12,24 +14,24 @@ use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use consensus::WriteSeq;
-use types::{Slot, Time};
+use types::{Slot, Time, assert_invariant};
 
 use crate::Record;
 
-/// One change of the log on disk; as [`consensus::StoreOp`], whatever the protocol.
+/// One change to the log on disk: a [`consensus::StoreOp`] without the protocol's type parameter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogOp {
     /// Write the record of a slot.
     Put(Slot, Record),
-    /// Forget this slot and all above it.
+    /// Delete this slot and all above it.
     TruncateFrom(Slot),
-    /// Forget this slot and all below it.
+    /// Delete this slot and all below it.
     CompactTo(Slot),
-    /// Forget the whole log, and start again after this slot.
+    /// Delete the whole log, and continue after this slot.
     ResetTo(Slot),
 }
 
-/// What is being written, and what is known to be durable.
+/// The writes in flight, and how much of the log is durable.
 #[derive(Clone, Debug, Default)]
 pub struct Writes {
     /// The last write that was handed to the driver.
@@ -37,40 +39,46 @@ pub struct Writes {
     durable: WriteSeq,
     /// The next write, still being collected.
     ops: Vec<LogOp>,
-    /// The next write holds the meta record as it is then.
+    /// Whether the next write includes the meta record.
     meta_due: bool,
-    /// When the disk last finished something, or was given something after having had nothing to do; `None` while it
-    /// has nothing to do.
+    /// When the disk last completed a write, or got one while it was idle. `None` while it is idle.
     busy_since: Option<Time>,
     /// The last write that holds the meta record.
     meta: WriteSeq,
-    /// Writes under way, and up to which slot the log is durable once they are. A truncation lowers the
-    /// slots of the writes before it, so that no write vouches for a slot that a later one overwrites.
+    /// The writes in flight, each with the slot up to which the log is durable once it completes. A truncation lowers these slots, so
+    /// that an earlier write does not make a slot look durable that has since been overwritten.
     log: VecDeque<(WriteSeq, Slot)>,
     durable_slot: Slot,
 }
 
 impl Writes {
-    /// Nothing under way; the log is durable up to `durable_slot`.
+    /// No write is in flight, and the log is durable up to `durable_slot`.
     pub fn new(durable_slot: Slot) -> Writes {
         Writes { durable_slot, ..Writes::default() }
     }
 
     /// Appends `record` at `slot`.
     pub fn put(&mut self, slot: Slot, record: Record) {
+        let end = self.log.back().map_or(self.durable_slot, |(_, end)| *end);
+        assert_invariant!(
+            slot == end.next(),
+            LogContiguous,
+            "writing {slot:?}, but the written log ends at {end:?}"
+        );
         self.ops.push(LogOp::Put(slot, record));
         self.reach(slot, self.issued.next());
     }
 
-    /// Writes `record` at a slot that the log does not reach yet; returns the write that holds it, for [`reach`](Writes::reach).
+    /// Writes `record` beyond a gap in the log (Multi-Paxos). Returns its write, to be passed to [`reach`](Writes::reach) once the gap
+    /// is filled.
     pub fn put_ahead(&mut self, slot: Slot, record: Record) -> WriteSeq {
         self.ops.push(LogOp::Put(slot, record));
         self.issued.next()
     }
 
-    /// The log ends at `slot` now, whose record `written` holds.
+    /// Extends the log to `slot`, whose record is in write `written`.
     pub fn reach(&mut self, slot: Slot, written: WriteSeq) {
-        // A log is durable as far as all of it is.
+        // A slot counts as durable only when all slots below it are.
         let written = self.log.back().map_or(written, |(last, _)| written.max(*last));
         match self.log.back_mut() {
             _ if written <= self.durable => self.durable_slot = self.durable_slot.max(slot),
@@ -79,7 +87,7 @@ impl Writes {
         }
     }
 
-    /// The log ends at `end` again. What is on disk above it stays there.
+    /// Shortens the log to `end`, without deleting the records above it from the disk.
     pub fn retract_to(&mut self, end: Slot) {
         self.durable_slot = self.durable_slot.min(end);
         for (_, slot) in &mut self.log {
@@ -87,18 +95,18 @@ impl Writes {
         }
     }
 
-    /// Cuts off `from` and everything above it.
+    /// Deletes `from` and everything above it.
     pub fn truncate_from(&mut self, from: Slot) {
         self.ops.push(LogOp::TruncateFrom(from));
         self.retract_to(from.prev());
     }
 
-    /// Forgets `upto` and everything below it.
+    /// Deletes `upto` and everything below it.
     pub fn compact_to(&mut self, upto: Slot) {
         self.ops.push(LogOp::CompactTo(upto));
     }
 
-    /// Forgets the whole log and starts again after `at`, where the state machine durably stands.
+    /// Deletes the whole log and continues after `at`, up to which the state machine is durable.
     pub fn reset_to(&mut self, at: Slot) {
         self.ops.push(LogOp::ResetTo(at));
         self.log.clear();
@@ -106,13 +114,13 @@ impl Writes {
         self.reach(at, self.issued.next());
     }
 
-    /// The meta record has changed.
+    /// Adds the meta record to the next write, and makes [`gate_meta`](Writes::gate_meta) wait for it.
     pub fn save_meta(&mut self) {
         self.meta_due = true;
         self.meta = self.issued.next();
     }
 
-    /// The next write holds the meta record too, if there is one. Nobody waits for what is only a hint.
+    /// Adds the meta record to the next write only if there is one anyway, and gates nothing on it. For state that is only a hint.
     pub fn carry_meta(&mut self) {
         self.meta_due |= !self.ops.is_empty();
     }
@@ -122,7 +130,7 @@ impl Writes {
         self.meta_due
     }
 
-    /// The write that everything up to `slot` waits for.
+    /// The write after which the log is durable up to `slot`.
     pub fn gate_slot(&self, slot: Slot) -> WriteSeq {
         if slot <= self.durable_slot {
             return WriteSeq::NONE;
@@ -131,7 +139,13 @@ impl Writes {
         self.log.get(covering).map_or(self.issued, |(seq, _)| *seq)
     }
 
-    /// The write that the current epoch and vote wait for.
+    /// Whether the log is durable up to `slot` once write `gate` is. Assertions use this inverse of `gate_slot`.
+    pub(crate) fn covers(&self, gate: WriteSeq, slot: Slot) -> bool {
+        let completed = self.log.partition_point(|(seq, _)| *seq <= gate);
+        slot <= self.durable_slot || (completed > 0 && slot <= self.log[completed - 1].1)
+    }
+
+    /// The write after which the current epoch and vote are durable.
     pub fn gate_meta(&self) -> WriteSeq {
         if self.meta <= self.durable { WriteSeq::NONE } else { self.meta }
     }
@@ -141,7 +155,7 @@ impl Writes {
         self.durable_slot
     }
 
-    /// Every write up to `upto` is durable.
+    /// Records that every write up to `upto` is durable.
     pub fn durable(&mut self, now: Time, upto: WriteSeq) {
         let before = self.durable;
         self.durable = self.durable.max(upto.min(self.issued));
@@ -158,7 +172,8 @@ impl Writes {
         }
     }
 
-    /// Ends the write being collected, if there is anything in it. The meta record goes with it if it is due.
+    /// Issues the collected write, unless it is empty. The caller adds the meta record if [`takes_meta`](Writes::takes_meta) was true
+    /// before.
     pub fn take(&mut self, now: Time) -> Option<(WriteSeq, Vec<LogOp>)> {
         if self.ops.is_empty() && !self.meta_due {
             return None;
@@ -169,7 +184,7 @@ impl Writes {
         Some((self.issued, std::mem::take(&mut self.ops)))
     }
 
-    /// For how long the disk has had something to do without finishing anything.
+    /// How long the disk has been busy without completing a write.
     pub fn stalled_for(&self, now: Time) -> Duration {
         self.busy_since.map_or(Duration::ZERO, |since| now.since(since))
     }
@@ -177,8 +192,8 @@ impl Writes {
 
 impl Hash for Writes {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // The operations themselves repeat what the log and the meta record say, and of the numbers of writes only
-        // their distance from the durable one means anything.
+        // Equivalent states must hash alike for the model checker. So this omits the operations, which repeat the log and the meta
+        // record, and hashes sequence numbers relative to the last durable one.
         let ahead = |seq: WriteSeq| seq.0.saturating_sub(self.durable.0);
         (
             ahead(self.issued),
@@ -221,9 +236,9 @@ mod tests {
         assert!(writes.take(Time(0)).is_none(), "nothing is left to write");
     }
 
-    /// A write that was overtaken by a truncation says nothing about the slots that were cut off.
+    /// A write that completes after a truncation does not make the truncated slots durable.
     #[test]
-    fn a_truncation_takes_back_what_earlier_writes_vouch_for() {
+    fn a_truncation_lowers_the_durable_slot_of_earlier_writes() {
         let mut writes = Writes::new(Slot(0));
         put(&mut writes, 1..=10);
         writes.take(Time(0));
@@ -236,6 +251,22 @@ mod tests {
         assert_eq!(writes.durable_slot(), Slot(6));
         writes.truncate_from(Slot(3));
         assert_eq!(writes.durable_slot(), Slot(2), "at once, not when the cut is durable");
+    }
+
+    #[test]
+    fn a_gate_covers_the_slots_of_its_write_and_of_earlier_ones() {
+        let mut writes = Writes::new(Slot(2));
+        put(&mut writes, 3..=5);
+        writes.take(Time(0));
+        put(&mut writes, 6..=6);
+        let covered = |gate| (0..=9).filter(|slot| writes.covers(WriteSeq(gate), Slot(*slot))).max();
+        assert_eq!([0, 1, 2, 3].map(covered), [2, 5, 6, 6].map(Some));
+    }
+
+    #[test]
+    #[should_panic(expected = "invariant LogContiguous is broken")]
+    fn a_write_after_a_gap_trips_an_assertion() {
+        put(&mut Writes::new(Slot(2)), 4..=4);
     }
 
     #[test]

@@ -1,42 +1,72 @@
-//! Elections: time-outs, pre-votes, votes, and stepping down.
+//! Raft's elections: pre-votes and votes, for both the candidate and the voter.
 //!
 //! ```text
-//!   no leader for [T, 2T) ──▶ pre-vote: "would you?"  nobody's term changes
-//!                               └─ majority ──▶ term + 1, own vote durable ──▶ "vote for me"
-//!                                                  └─ majority ──▶ leader: a no-op of its own term
+//!   no leader for [T, 2T) ──▶ pre-vote: no term changes
+//!                               └─ majority ──▶ term + 1, own vote durable ──▶ RequestVote
+//!                                                  └─ majority ──▶ leader: appends a no-op in its own term
 //! ```
 //!
-//! A voter answers yes to a pre-vote only if it hears no leader itself. Saying yes changes nothing at the voter:
-//! if it put off its own time-out, two candidates with old logs could keep a third from ever standing.
+//! The pre-vote keeps a replica that cannot win from raising the term and so deposing a working leader. Granting one changes
+//! nothing at the voter. If it restarted the voter's timer, two candidates with stale logs could keep a third from ever campaigning.
 
 use std::collections::BTreeSet;
 
 use consensus::{Entry, Out, WriteSeq};
-use leader_log::{Core, gated, planted};
-use types::{Epoch, NodeId, Now, Slot, buggify};
+use leader_log::{Core, Integrity, gated, plant};
+use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
 
 use crate::{Message, Raft};
 
-/// What a replica does that does not lead.
+/// The state of this replica's own election attempt.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Campaign {
-    /// It follows, or waits for a leader.
+    /// It follows, leads, or waits for a leader.
     None,
-    /// It asks whether it could win.
+    /// It is collecting pre-votes for the next term.
     PreCandidate(Votes),
-    /// It asks for votes.
+    /// It is collecting votes for the current term.
     Candidate(Votes),
 }
 
-/// Answers so far to a (pre-)candidate.
+/// The replies that a candidate or pre-candidate has received.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Votes {
     pub granted: BTreeSet<NodeId>,
     pub refused: BTreeSet<NodeId>,
 }
 
+/// Why an election starts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// The election timer fired.
+    Timeout,
+    /// The leader sent `TimeoutNow`.
+    Transfer,
+}
+
+/// The contents of a validated [`Message::RequestVote`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VoteRequest {
+    pub term: u64,
+    pub pre: bool,
+    pub is_transfer: bool,
+    pub last_term: u64,
+    pub last: Slot,
+}
+
+/// The contents of a validated [`Message::Vote`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct VoteReply {
+    pub term: u64,
+    pub pre: bool,
+    pub incarnation: u64,
+    pub granted: bool,
+}
+
+/// The voter's side.
 impl Raft {
-    /// Brings this replica to the term of a message. Returns whether the message should be looked at.
+    /// Compares an election message's term with the current one, and enters it if it is later. Returns false if the message must
+    /// not be handled further.
     pub(crate) fn enter_term(
         &mut self,
         now: Now,
@@ -46,21 +76,17 @@ impl Raft {
     ) -> bool {
         let (Message::RequestVote { term, .. } | Message::Vote { term, .. }) = *message else { return false };
         if term < self.term() {
-            self.answer_old_term(from, message, out);
+            self.refuse_old_term(from, message, out);
             return false;
         }
         if term == self.term() {
             return true;
         }
         match message {
-            // The terms of pre-votes are only proposed.
+            // A pre-vote only proposes its term. No replica has entered it yet.
             Message::RequestVote { pre: true, .. } | Message::Vote { pre: true, granted: true, .. } => true,
-            // R10: whoever hears a leader ignores candidates, so that they cannot disturb it.
-            Message::RequestVote { told: false, .. }
-                if self.is_loyal(now, from) || self.is_promised_to_other(now, from) =>
-            {
-                false
-            }
+            // Entering the candidate's term would depose a leader that works (`LeaderStickiness`).
+            Message::RequestVote { told: false, .. } if !self.is_free_to_vote(now, from) => false,
             _ => {
                 self.follow(now, Epoch::of(term), None, out);
                 true
@@ -68,65 +94,41 @@ impl Raft {
         }
     }
 
-    /// Tells a candidate of an older term that its time is over.
-    fn answer_old_term(&mut self, from: NodeId, message: &Message, out: &mut Out<Raft>) {
+    /// Refuses a candidate of an earlier term, which tells it the current one. Without that, a replica with the best log but an
+    /// old term would lose every pre-vote, and could block elections for ever.
+    fn refuse_old_term(&mut self, from: NodeId, message: &Message, out: &mut Out<Raft>) {
         let Message::RequestVote { pre, .. } = *message else { return };
-        if pre && planted!(self, PreVoteHidesTerm) {
-            return;
-        }
+        plant!(return if self.bug_hides_term(self.term(), pre));
         let (term, incarnation) = (self.term(), self.stamp.incarnation);
-        let answer = Message::Vote { term, pre, incarnation, granted: false };
-        self.send_control(from, answer, self.gate_meta(), out);
+        let reply = Message::Vote { term, pre, incarnation, granted: false };
+        self.send_control(from, reply, self.gate_meta(), out);
     }
 
-    fn is_loyal(&self, now: Now, candidate: NodeId) -> bool {
-        self.hears_other_leader(now, candidate) && !planted!(self, FollowsWhoeverStands)
+    /// Whether this replica neither hears another leader than `candidate`, nor has granted one a lease.
+    fn is_free_to_vote(&self, now: Now, candidate: NodeId) -> bool {
+        let has_no_leader = !self.hears_other_leader(now, candidate);
+        plant!(self, FollowsWhoeverStands assumes has_no_leader);
+        has_no_leader && !self.is_promised_to_other(now, candidate)
     }
 
-    pub(crate) fn ask_for_pre_votes(&mut self, now: Now, out: &mut Out<Raft>) {
-        self.follow(now, self.epoch, None, out);
-        self.campaign =
-            Campaign::PreCandidate(Votes { granted: [self.config.id].into(), ..Votes::default() });
-        self.ask_for_votes(self.term() + 1, (true, false), out);
-        self.count_votes(now, out);
-    }
-
-    /// Begins an election; `told` if this term's leader asked for it.
-    pub(crate) fn stand(&mut self, now: Now, told: bool, out: &mut Out<Raft>) {
-        self.follow(now, Epoch::of(self.term() + 1), None, out);
-        self.vote = Some(self.config.id);
-        self.save_meta();
-        self.campaign = Campaign::Candidate(Votes::default());
-        self.ask_for_votes(self.term(), (false, told), out);
-        if planted!(self, CountsOwnVoteEarly) {
-            self.count_own_vote(now, out);
-        }
-    }
-
-    /// A pre-vote may leave at once; a real candidate's term and vote for itself must be durable first (R1).
-    fn ask_for_votes(&mut self, term: u64, (pre, told): (bool, bool), out: &mut Out<Raft>) {
-        let (last, last_term) = (self.log.last(), self.log.last_epoch().number);
-        let incarnation = self.stamp.incarnation;
-        let message = Message::RequestVote { term, pre, told, incarnation, last, last_term };
-        let after = gated!(self, StandsEarly, self.writes.gate_meta());
-        self.ask_voters(message, after, out);
-    }
-
+    /// Grants or refuses a vote or pre-vote. The reply waits until the term and the vote are durable, so that a restart cannot
+    /// lead to a second vote in the same term.
     pub(crate) fn on_request_vote(
         &mut self,
         now: Now,
         from: NodeId,
-        (term, pre, told): (u64, bool, bool),
-        last: (u64, Slot),
+        request: VoteRequest,
         out: &mut Out<Raft>,
     ) {
-        let is_up_to_date = self.is_up_to_date(last);
+        let VoteRequest { term, pre, is_transfer, .. } = request;
+        // A log with a later last term, or with the same and at least as long, lacks no committed entry (Raft §5.4.1).
+        let is_up_to_date =
+            (request.last_term, request.last) >= (self.log.last_epoch().number, self.log.last());
+        plant!(is_up_to_date = self.bug_compares_logs_wrongly(request, is_up_to_date));
         let is_withheld = buggify!(self.config.buggify, "raft.vote.withheld");
         let may_vote = self.is_sound() && is_up_to_date && !is_withheld;
-        if pre && term == self.term() && planted!(self, PreVoteHidesTerm) {
-            return;
-        }
-        let granted = if self.is_promised_to_other(now, from) && !told {
+        plant!(return if self.bug_hides_term(term, pre));
+        let granted = if self.is_promised_to_other(now, from) && !is_transfer {
             false
         } else if pre {
             may_vote && term > self.term() && !self.hears_other_leader(now, from)
@@ -134,61 +136,106 @@ impl Raft {
             may_vote && self.vote.is_none_or(|vote| vote == from) && self.leader.is_none()
         };
         if granted && !pre {
-            self.cast_vote(now, from);
+            self.cast_vote(now, from, request);
         }
         let term = if granted { term } else { self.term() };
         let incarnation = self.stamp.incarnation;
         let after = gated!(self, VotesEarly, self.gate_meta());
+        self.assert_meta_gated(after);
         self.send_control(from, Message::Vote { term, pre, incarnation, granted }, after, out);
     }
 
-    /// Whether a log that ends like this lacks nothing that may be committed (Raft §5.4.1).
-    fn is_up_to_date(&self, last: (u64, Slot)) -> bool {
-        let own = (self.log.last_epoch().number, self.log.last());
-        let is_anybody = planted!(self, ElectsAnybody);
-        let is_as_long = planted!(self, ComparesLength) && last.1 >= own.1;
-        let is_as_new = planted!(self, ComparesTerm) && last.0 >= own.0;
-        last >= own || is_anybody || is_as_long || is_as_new
-    }
-
-    fn cast_vote(&mut self, now: Now, candidate: NodeId) {
-        if self.vote.is_none() {
+    /// Records a vote for `candidate`, and restarts the election timer to give it time to win.
+    fn cast_vote(&mut self, now: Now, candidate: NodeId, request: VoteRequest) {
+        let (term, vote, integrity) = (self.term(), self.vote, self.integrity);
+        let (last_term, last) = (self.log.last_epoch().number, self.log.last());
+        assert_invariant!(
+            request.term == term && vote.is_none_or(|vote| vote == candidate),
+            ElectionSafety,
+            "voting for {candidate:?} in term {}, after {vote:?} in term {term}",
+            request.term
+        );
+        assert_invariant!(
+            integrity == Integrity::Intact,
+            DamagedReplicaAbstains,
+            "voting in term {term} with {integrity:?}"
+        );
+        assert_invariant!(
+            request.last_term > last_term || (request.last_term == last_term && request.last >= last),
+            LeaderCompleteness,
+            "granting {request:?}, but the own log ends at {last:?} in term {last_term}"
+        );
+        if vote.is_none() {
             self.vote = Some(candidate);
             self.save_meta();
         }
         self.draw_deadline(now);
     }
+}
 
-    pub(crate) fn on_vote(
-        &mut self,
-        now: Now,
-        (from, incarnation): (NodeId, u64),
-        (term, pre): (u64, bool),
-        granted: bool,
-        out: &mut Out<Raft>,
-    ) {
-        let is_other = self.is_other_disk(from, incarnation);
-        let counts_pre = planted!(self, CountsPreVotes) && matches!(self.campaign, Campaign::Candidate(_));
-        let asked = if pre && !counts_pre { self.term() + 1 } else { self.term() };
-        let is_twice = planted!(self, CountsVotesTwice);
-        let voters = self.replica.configurations.current();
-        let votes = match &mut self.campaign {
-            Campaign::PreCandidate(votes) if pre => votes,
-            Campaign::Candidate(votes) if !pre || counts_pre => votes,
+/// The candidate's side.
+impl Raft {
+    /// Asks the voters whether they would elect this replica in the next term.
+    pub(crate) fn start_pre_vote(&mut self, now: Now, out: &mut Out<Raft>) {
+        plant!(return if self.bug_skips_pre_vote(now, out));
+        self.follow(now, self.epoch, None, out);
+        self.campaign =
+            Campaign::PreCandidate(Votes { granted: [self.config.id].into(), ..Votes::default() });
+        self.request_votes(Cause::Timeout, out);
+        self.count_votes(now, out);
+    }
+
+    /// Enters the next term, votes for itself and asks for the other votes.
+    pub(crate) fn start_election(&mut self, now: Now, cause: Cause, out: &mut Out<Raft>) {
+        self.follow(now, Epoch::of(self.term() + 1), None, out);
+        self.vote = Some(self.config.id);
+        self.save_meta();
+        self.campaign = Campaign::Candidate(Votes::default());
+        self.request_votes(cause, out);
+        plant!(self.bug_counts_own_vote_early(now, out));
+    }
+
+    /// Sends the requests of the current campaign. They wait until the term and the own vote are durable. Otherwise the candidate
+    /// could restart and vote for another one in the same term.
+    fn request_votes(&mut self, cause: Cause, out: &mut Out<Raft>) {
+        let pre = matches!(self.campaign, Campaign::PreCandidate(_));
+        let term = if pre { self.term() + 1 } else { self.term() };
+        let (last, last_term) = (self.log.last(), self.log.last_epoch().number);
+        let (incarnation, told) = (self.stamp.incarnation, cause == Cause::Transfer);
+        let message = Message::RequestVote { term, pre, told, incarnation, last, last_term };
+        let after = gated!(self, StandsEarly, self.writes.gate_meta());
+        self.assert_meta_gated(after);
+        self.ask_voters(message, after, out);
+    }
+
+    /// Counts a reply, if it belongs to the current campaign. A vote from a disk that is not the pinned one counts as a refusal.
+    pub(crate) fn on_vote(&mut self, now: Now, from: NodeId, reply: VoteReply, out: &mut Out<Raft>) {
+        plant!(reply = self.bug_counts_pre_votes(reply));
+        let campaign_term = match self.campaign {
+            Campaign::PreCandidate(_) if reply.pre => self.term() + 1,
+            Campaign::Candidate(_) if !reply.pre => self.term(),
             _ => return,
         };
-        if !granted || is_other {
-            votes.refused.insert(from);
-        } else if term == asked && !votes.granted.insert(from) && is_twice {
-            votes.granted.extend(voters.voters().find(|node| !votes.granted.contains(node)));
+        if !reply.granted || self.is_other_disk(from, reply.incarnation) {
+            self.record_reply(from, false);
+        } else if reply.term == campaign_term {
+            plant!(self.bug_counts_votes_twice(from));
+            self.record_reply(from, true);
         }
         self.count_votes(now, out);
     }
 
-    /// A candidate's vote for itself counts once it is durable, like everybody else's.
+    fn record_reply(&mut self, from: NodeId, granted: bool) {
+        if let Campaign::PreCandidate(votes) | Campaign::Candidate(votes) = &mut self.campaign {
+            let voters = if granted { &mut votes.granted } else { &mut votes.refused };
+            voters.insert(from);
+        }
+    }
+
+    /// Counts the candidate's vote for itself, once it is durable like any other vote.
     pub(crate) fn count_own_vote(&mut self, now: Now, out: &mut Out<Raft>) {
-        let gate = gated!(self, CountsOwnVoteEarly, self.writes.gate_meta());
-        let (me, is_durable) = (self.config.id, gate == WriteSeq::NONE);
+        let (me, is_durable) = (self.config.id, self.writes.gate_meta() == WriteSeq::NONE);
+        plant!(self, CountsOwnVoteEarly assumes is_durable);
         if let Campaign::Candidate(votes) = &mut self.campaign
             && is_durable
             && votes.granted.insert(me)
@@ -197,24 +244,25 @@ impl Raft {
         }
     }
 
+    /// Moves on to the election or to leadership if a quorum has agreed. Gives up if too many have refused for that to happen.
     fn count_votes(&mut self, now: Now, out: &mut Out<Raft>) {
         let (Campaign::PreCandidate(votes) | Campaign::Candidate(votes)) = &self.campaign else { return };
         let is_won = self.is_quorum(|node| votes.granted.contains(&node));
         let is_lost = !self.is_quorum(|node| !votes.refused.contains(&node));
         match self.campaign {
-            Campaign::PreCandidate(_) if is_won => self.stand(now, false, out),
-            Campaign::Candidate(_) if is_won => self.win(now),
+            Campaign::PreCandidate(_) if is_won => self.start_election(now, Cause::Timeout, out),
+            Campaign::Candidate(_) if is_won => self.become_leader(now),
             _ if is_lost => self.campaign = Campaign::None,
             _ => {}
         }
     }
 
-    fn win(&mut self, now: Now) {
+    fn become_leader(&mut self, now: Now) {
         self.campaign = Campaign::None;
         let start = self.log.last().next();
         self.lead(now, start);
-        // Nothing inherited can be committed by counting (R4): an entry of its own term commits it all. The first
-        // leader of a group writes down who takes part, so that the log says it from its beginning.
+        // Entries of earlier terms cannot be committed by counting copies (§5.4.2), so append one of this term at once. In a new
+        // group it is the initial configuration, and otherwise a no-op.
         let entry = self.opening().unwrap_or_else(Entry::noop);
         self.append_own(entry);
         if !self.founded {

@@ -7,22 +7,24 @@
 //!      └── repaired ── Recovering          (and a leader that hears from no quorum)
 //! ```
 //!
-//! Raft adds to [`leader_log::Replica`] how a leader is elected, and keeps the promises that are listed there:
+//! This crate implements the election. [`leader_log`] does all that follows from having a leader, and calls a term an *epoch* and a
+//! log index a *slot*. Raft keeps its invariants as follows:
 //!
-//! - R1  A vote is durable before it is sent, and there is one for each term (Raft §5.2).
-//! - R2  The winner's log lacks nothing that may be committed, and it appends only (§5.3, §5.4.1).
-//! - R3  Term, vote and entries are durable before the answer that rests on them (Figure 2).
-//! - R4  A leader begins its term with an entry of its own: once that is committed by counting, so is all below it (§5.4.2).
-//! - R10 Pre-votes, and loyalty to a leader that is heard (dissertation §9.6, §4.2.3).
+//! - `ElectionSafety`: a replica casts one vote per term, and makes it durable before sending it (Raft §5.2).
+//! - `LeaderCompleteness`: a vote goes only to a candidate whose log is at least as up to date as the voter's, so the winner holds
+//!   every committed entry (§5.4.1).
+//! - `DurableBeforeReply`: the term, the vote and the entries are durable before any reply that depends on them (Figure 2).
+//! - `CommitByQuorum`: a leader starts its term with an entry of its own. Committing that entry commits all before it (§5.4.2).
+//! - `LeaderStickiness`: a pre-vote precedes each election, and voters that hear a leader refuse it (dissertation §9.6, §4.2.3).
 //!
-//! | file | story |
+//! | file | subject |
 //! |---|---|
-//! | `raft` | what Raft adds to a replica |
+//! | `raft` | the replica's type, and its hooks for the replication layer |
 //! | `election` | pre-votes and votes |
-//! | `message`, `record` | what is said, and what is durable |
+//! | `message`, `record` | the election messages; the durable term and vote |
+//! | `invariants`, `planted` | checks of the state; known bugs that tests can switch on |
 //!
-//! Not here: all that follows from having a leader (`replica`), sockets, disks and clocks (the drivers), sessions and
-//! retries (`consensus::Submitter`), what commands mean (`kv`).
+//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), the meaning of commands (`kv`).
 //!
 //! # Source
 //! Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014); Ongaro, "Consensus: Bridging Theory and

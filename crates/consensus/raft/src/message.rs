@@ -1,11 +1,10 @@
-//! How a leader is elected.
+//! Raft's election messages, with their validation and wire format.
 //!
 //! ```text
 //!   candidate  ── RequestVote ──▶ voter      ── Vote ──▶
 //! ```
 //!
-//! All else that replicas say to each other is in [`leader_log::Common`]. Any of it may be lost, doubled, reordered, old or
-//! senseless.
+//! All other messages are in [`leader_log::Common`]. Any message may be lost, duplicated, reordered, stale or invalid.
 
 use leader_log::{Common, NUMBER_MAX, wire_variants};
 use types::Slot;
@@ -14,24 +13,24 @@ use types::Slot;
 /// that the sender would campaign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// "Vote for me", or with `pre` "would you vote for me?" (Raft §5.2, dissertation §9.6).
+    /// Asks for a vote, or for a pre-vote (Raft §5.2, dissertation §9.6).
     RequestVote {
-        /// The term of the (would-be) election.
+        /// The term of the election.
         term: u64,
-        /// Only asks; nobody's term changes.
+        /// Whether this is a pre-vote, which changes no replica's term or vote.
         pre: bool,
-        /// The leader itself asked the candidate to stand, so that hearing that leader is no reason to refuse.
+        /// Whether the leader is transferring leadership to this candidate. Voters then vote even if they still hear that leader.
         told: bool,
         /// The candidate's disk.
         incarnation: u64,
-        /// The last slot of the candidate's log,
+        /// The last slot of the candidate's log.
         last: Slot,
-        /// and its term.
+        /// The term of that slot.
         last_term: u64,
     },
     /// Answers `RequestVote`.
     Vote {
-        /// If granted the term of the request, else the voter's own.
+        /// The term of the request if the vote is granted, and otherwise the voter's own.
         term: u64,
         /// Answers a pre-vote.
         pre: bool,
@@ -40,28 +39,28 @@ pub enum Message {
         /// Whether the vote is given.
         granted: bool,
     },
-    /// What every protocol says.
+    /// A message of the replication layer.
     Common(Common),
 }
 
 impl Message {
-    /// The disk of a sender whose word counts only if it is the member that it says it is.
+    /// The candidate's disk, for a request that must be dropped if another disk is pinned for the sender.
     pub(crate) fn claimed_by(&self) -> Option<u64> {
         match self {
             Message::RequestVote { incarnation, .. } => Some(*incarnation),
-            // A vote by another disk is a refusal.
+            // A vote from another disk is not dropped: it counts as a refusal.
             Message::Vote { .. } | Message::Common(_) => None,
         }
     }
 
-    /// Whether an honest replica could have sent this.
+    /// Whether a correct replica could have sent this.
     pub(crate) fn is_sensible(&self) -> bool {
         match self {
             Message::RequestVote { term, last, last_term, .. } => {
                 *term < NUMBER_MAX && last.0 < NUMBER_MAX && last_term <= term
             }
             Message::Vote { term, .. } => *term < NUMBER_MAX,
-            Message::Common(_) => true, // judged where it is taken
+            Message::Common(_) => true, // validated by the replication layer
         }
     }
 }

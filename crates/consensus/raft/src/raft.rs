@@ -1,18 +1,18 @@
-//! One Raft replica: what it adds to [`Replica`], and which handler takes which message.
+//! The Raft replica: the state that it adds to [`Replica`], and its hooks for the replication layer.
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Replica, planted};
+use leader_log::{Core, HardState, Replica, plant};
 use types::{Epoch, NodeId, Now};
 
-use crate::election::Campaign;
+use crate::election::{Campaign, Cause, VoteReply, VoteRequest};
 use crate::{Message, Meta};
 
-/// One replica.
+/// One Raft replica.
 #[derive(Clone, Debug, Hash)]
 pub struct Raft {
-    /// All that does not depend on how a leader is elected.
+    /// The state that all protocols share.
     pub(crate) replica: Replica,
-    /// Whom it voted for in its term; durable before anybody hears of it.
+    /// The candidate that it voted for in the current term.
     pub(crate) vote: Option<NodeId>,
     pub(crate) campaign: Campaign,
 }
@@ -31,7 +31,8 @@ impl Core for Raft {
     }
 
     fn meta(&self) -> Meta {
-        let vote = if planted!(self, ForgetsVote) { None } else { self.vote };
+        let vote = self.vote;
+        plant!(vote = self.bug_forgets_vote(vote));
         Meta { term: self.term(), vote, hard_state: self.hard_state() }
     }
 
@@ -55,14 +56,11 @@ impl Core for Raft {
     }
 
     fn miss_leader(&mut self, now: Now, out: &mut Out<Raft>) {
-        match planted!(self, FollowsWhoeverStands) {
-            true => self.stand(now, false, out),
-            false => self.ask_for_pre_votes(now, out),
-        }
+        self.start_pre_vote(now, out);
     }
 
     fn take_over(&mut self, now: Now, out: &mut Out<Raft>) {
-        self.stand(now, true, out);
+        self.start_election(now, Cause::Transfer, out);
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Raft>) {
@@ -72,12 +70,13 @@ impl Core for Raft {
         }
         match message {
             Message::RequestVote { term, pre, told, last, last_term, .. } => {
-                self.on_request_vote(now, from, (term, pre, told), (last_term, last), out);
+                let request = VoteRequest { term, pre, is_transfer: told, last_term, last };
+                self.on_request_vote(now, from, request, out);
             }
             Message::Vote { term, pre, incarnation, granted } => {
-                self.on_vote(now, (from, incarnation), (term, pre), granted, out);
+                self.on_vote(now, from, VoteReply { term, pre, incarnation, granted }, out);
             }
-            Message::Common(_) => {} // taken by `receive_common`
+            Message::Common(_) => {} // handled by `receive_common`
         }
     }
 

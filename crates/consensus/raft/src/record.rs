@@ -1,16 +1,16 @@
-//! What is durable besides the log.
+//! Raft's meta record: the durable state besides the log.
 
 use leader_log::HardState;
 use types::NodeId;
 
-/// Raft's hard state, and what every replica remembers of itself.
+/// Raft's term and vote, and the state that all protocols share.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
     /// The latest term this replica has seen.
     pub term: u64,
-    /// Whom it voted for in that term.
+    /// The candidate that it voted for in that term.
     pub vote: Option<NodeId>,
-    /// What every protocol keeps.
+    /// The replication layer's durable state.
     pub hard_state: HardState,
 }
 

@@ -1,3 +1,5 @@
+//! Tests of the in-memory log, mostly against a plain vector of records.
+
 use super::*;
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
@@ -18,7 +20,7 @@ fn log(epochs: &[u64]) -> Log {
     log
 }
 
-/// What a log is without memory limits: a base and all its records.
+/// The reference implementation: a base and all records, with no cache.
 struct Model {
     base: u64,
     base_epoch: Epoch,
@@ -125,7 +127,7 @@ fn conflicts_are_skipped_a_term_at_a_time() {
 }
 
 #[test]
-fn sizes_of_what_has_left_memory_are_known_roughly() {
+fn sizes_of_evicted_records_are_approximate() {
     let mut log = Log::new(Slot(0), Epoch::of(0));
     let cost = record(1, 1000).cost_bytes();
     for _ in 0..1000 {

@@ -1,3 +1,5 @@
+//! Tests of the shared messages' wire format and validation.
+
 use super::*;
 use consensus::{Entry, EntryKind, Membership};
 use types::{NodeId, SessionId, Wire};
@@ -9,7 +11,7 @@ fn record(epoch: u64) -> Record {
     }
 }
 
-/// One of each kind, every field with a value of its own.
+/// One message of each kind, with a distinct value in every field.
 fn one_of_each() -> Vec<Common> {
     let (epoch, incarnation, session, round) = (Epoch::of(7), 11, 8, 9);
     let by = Stamp { incarnation, session };
@@ -83,7 +85,7 @@ fn every_truncation_is_an_error() {
     }
 }
 
-/// The first bytes of each kind are fixed: replicas of different versions talk to each other.
+/// Replicas of different versions must understand each other.
 #[test]
 fn the_wire_form_is_fixed() {
     let message =
@@ -95,7 +97,7 @@ fn the_wire_form_is_fixed() {
 }
 
 #[test]
-fn numbers_that_no_honest_replica_reaches_are_senseless() {
+fn messages_that_no_correct_replica_sends_are_invalid() {
     let append = |epoch, prev_epoch, epochs: &[u64]| Common::Append {
         epoch: Epoch::of(epoch),
         incarnation: 1,
@@ -107,9 +109,9 @@ fn numbers_that_no_honest_replica_reaches_are_senseless() {
     };
     assert!(append(5, 2, &[2, 3, 5]).is_sensible());
     assert!(!append(5, 2, &[3, 2]).is_sensible(), "epochs decrease");
-    assert!(!append(5, 2, &[6]).is_sensible(), "an entry from after its leader");
+    assert!(!append(5, 2, &[6]).is_sensible(), "an entry of a later epoch than the leader's");
     assert!(!append(5, 6, &[]).is_sensible());
-    assert!(!append(5, 2, &[2, 3, 4]).is_sensible(), "another's entry above what the leader inherited");
+    assert!(!append(5, 2, &[2, 3, 4]).is_sensible(), "an entry of an earlier epoch above `start`");
     let chunk = |epoch, of| Common::Chunk {
         epoch: Epoch::of(epoch),
         incarnation: 1,
@@ -122,7 +124,7 @@ fn numbers_that_no_honest_replica_reaches_are_senseless() {
         last: true,
     };
     assert!(chunk(5, 5).is_sensible());
-    assert!(!chunk(5, 6).is_sensible(), "a checkpoint from after its leader");
+    assert!(!chunk(5, 6).is_sensible(), "a checkpoint of a later epoch than the leader's");
     assert!(!Common::Commit { epoch: Epoch::of(u64::MAX), commit: Slot(1) }.is_sensible());
     assert!(!Common::Commit { epoch: Epoch::of(1), commit: Slot(u64::MAX) }.is_sensible());
 }

@@ -1,22 +1,22 @@
-//! The follower's side of replication.
+//! The follower's side of replication: appends, heartbeats and acknowledgements.
 //!
 //! ```text
-//!   Append{prev} ── prev matches? ──no──▶ Rejected{hint}: the leader can match at most up to there
+//!   Append{prev} ── logs match at prev? ──no──▶ Rejected{hint}: the highest slot at which they still can
 //!                        │yes
-//!         skip what is here already ──▶ first difference: cut off, append the rest ──▶ Appended, once durable
+//!         skip entries already held ──▶ truncate at the first conflict, append the rest ──▶ Appended, once durable
 //! ```
 //!
-//! Only a real difference cuts anything off: an old append that ends below this log's end says nothing about
-//! what comes after it (R7).
+//! Only a conflict truncates the log. A delayed append may end below entries that have since been acknowledged, and those must stay
+//! (`VerifiedNeverTruncated`).
 
 use std::collections::VecDeque;
 
 use consensus::{Out, Token, WriteSeq};
-use types::{Command, Epoch, NodeId, Now, Slot, Time, buggify};
+use types::{Command, Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify};
 
 use super::Replica;
 use super::install::Incoming;
-use super::read::Asking;
+use super::read::ReadRequests;
 use crate::{Common, Core, Record};
 
 /// The contents of a [`Common::Append`] whose sender and epoch have been validated.
@@ -34,105 +34,113 @@ pub struct Append {
     pub entries: Vec<Record>,
 }
 
-/// What a replica knows as a follower in its epoch.
+/// The contents of a [`Common::Heartbeat`] whose sender and epoch have been validated.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Heartbeat {
+    pub commit: Slot,
+    pub round: u64,
+    pub sent: Time,
+    pub quiesce: bool,
+}
+
+/// A follower's state in the current epoch.
 #[derive(Clone, Debug, Hash)]
 pub struct Following {
-    /// This log is the leader's log up to here.
+    /// The log is known to match the current leader's up to this slot.
     pub verified: Slot,
-    /// Whoever holds the leader's log up to here has taken over all that it inherited; `None` until the leader said so.
+    /// The leader's [`Leading::start`](crate::Leading::start), once a message has carried it.
     pub start: Option<Slot>,
-    /// The next flush acknowledges `verified`.
+    /// Whether the next flush acknowledges `verified`.
     pub ack_due: bool,
-    /// Commands for the leader, for the next flush.
+    /// Commands that the next flush forwards to the leader.
     pub(crate) forwards: Vec<Command>,
-    /// Reads that wait for the leader's answer.
-    pub(crate) asking: Asking,
-    /// Changes of membership that wait for the leader's answer, oldest first.
+    /// Reads that wait for a read index from the leader.
+    pub(crate) read_requests: ReadRequests,
+    /// Membership changes that wait for the leader's answer, by request number, oldest first.
     pub(crate) reconfiguring: VecDeque<(u64, Token)>,
-    /// A checkpoint on its way here.
+    /// The checkpoint that is being received, if any.
     pub(crate) incoming: Option<Incoming>,
 }
 
 impl Following {
-    pub(crate) fn new(commit: Slot, asking: Asking) -> Following {
+    pub(crate) fn new(commit: Slot, read_requests: ReadRequests) -> Following {
         Following {
             verified: commit,
             start: None,
             ack_due: false,
             forwards: Vec::new(),
-            asking,
+            read_requests,
             reconfiguring: VecDeque::new(),
             incoming: None,
         }
     }
 
-    /// The leader changed, or there is none.
+    /// Drops all that was in progress with the previous leader.
     pub(crate) fn restart(&mut self) {
         self.ack_due = false;
         self.start = None;
         self.forwards.clear();
-        self.asking.forget();
+        self.read_requests.forget();
         self.reconfiguring.clear();
-        // What is being installed cannot be stopped any more; what is only staged can.
+        // An installation cannot be cancelled. A checkpoint that is still being staged can.
         self.incoming.take_if(|incoming| !incoming.is_installing());
     }
 }
 
 impl Replica {
+    /// Handles the leader's entries: appends them if the logs match at `prev`, and rejects them otherwise. An append that no
+    /// correct leader could have sent is dropped without a reply.
     pub(crate) fn on_append(&mut self, from: NodeId, append: Append, out: &mut Out<impl Core>) {
+        self.assert_follows(from);
         let Append { prev, prev_epoch, start, commit, mut entries } = append;
         if buggify!(self.config.buggify, "replica.append.takes_one") {
             entries.truncate(1);
         }
-        if !self.learn_start(start) {
+        plant!(self.bug_acks_gap(prev, prev_epoch));
+        let matches_at_prev = self.log.epoch_at(prev) == Some(prev_epoch);
+        let matched = self.following.verified.max(if matches_at_prev { prev } else { Slot::ZERO });
+        if !self.learn_start(start, matched) {
             return;
         }
         let end = prev.plus(entries.len() as u64);
-        let mut first = prev.next();
         if prev < self.commit {
-            // Everything committed matches any leader's log, and may be compacted here.
-            let known = (self.commit.above(prev) as usize).min(entries.len());
-            entries.drain(..known);
-            first = self.commit.next();
-            let epoch = self.log.epoch_at(self.commit);
-            if entries.first().is_some_and(|record| Some(record.epoch) < epoch) {
-                return; // no leader's log goes on like that (R8)
+            // Committed entries match every leader's log. They may be compacted here, so skip them without comparing.
+            let committed = (self.commit.above(prev) as usize).min(entries.len());
+            entries.drain(..committed);
+            let commit_epoch = self.log.epoch_at(self.commit);
+            if entries.first().is_some_and(|record| Some(record.epoch) < commit_epoch) {
+                return; // epochs would decrease along the log
             }
-        } else if planted!(self, AcksGap) && self.log.last() == Slot::ZERO && prev > Slot::ZERO {
-            self.log = crate::log::Log::new(prev, prev_epoch);
-            self.writes.reset_to(prev);
-        } else if self.log.epoch_at(prev) != Some(prev_epoch) {
+        } else if !matches_at_prev {
             return self.reject(from, prev, prev_epoch, out);
         }
-        if !self.append_new(first, entries) {
-            return; // a leader does not contradict what it said in the same epoch (R2)
+        if !self.append_new(prev.max(self.commit).next(), entries) {
+            return; // the leader contradicts entries that it sent earlier in this epoch
         }
+        // Entries beyond `end` may be left over from an earlier leader, so they are not verified yet.
         self.following.verified = self.following.verified.max(end.min(self.log.last()));
         self.following.ack_due = true;
         self.learn_commit(commit);
     }
 
-    /// Appends `records` from `first` on, except those that are here already. Cuts off only what contradicts them. Returns
-    /// false, and does nothing, if they differ from what is known to match this epoch's leader.
+    /// Stores `records` from slot `first` on. Skips those that the log already holds, and truncates it at the first conflict. Returns
+    /// false, and changes nothing, if that conflict is with a verified entry.
     pub fn append_new(&mut self, first: Slot, mut records: Vec<Record>) -> bool {
-        let is_here = |(slot, record): &(Slot, &Record)| self.log.epoch_at(*slot) == Some(record.epoch);
+        let last = self.log.last();
+        assert_invariant!(first <= last.next(), LogContiguous, "appending from {first:?}, last {last:?}");
+        let is_held = |(slot, record): &(Slot, &Record)| self.log.epoch_at(*slot) == Some(record.epoch);
         let slots = (0..).map(|offset| first.plus(offset));
-        let known = slots.zip(&records).take_while(is_here).count();
+        let known = slots.zip(&records).take_while(is_held).count();
+        let first_new = first.plus(known as u64);
         if known == records.len() {
-            let end = first.plus(known as u64).max(self.commit.next());
-            if planted!(self, OldAppendTruncates) && end <= self.log.last() {
-                self.log.truncate_from(end);
-                self.writes.truncate_from(end);
-                self.following.verified = self.following.verified.min(end.prev());
-            }
+            plant!(self.bug_old_append_truncates(first_new));
             return true;
         }
-        let first = first.plus(known as u64);
-        if first <= self.log.last() {
-            if first <= self.following.verified {
+        if first_new <= last {
+            if first_new <= self.following.verified {
                 return false;
             }
-            self.truncate_from(first);
+            self.truncate_from(first_new);
         }
         self.cut_lost_tail();
         for record in records.drain(known..) {
@@ -141,18 +149,40 @@ impl Replica {
         true
     }
 
-    /// Cuts off `first` and everything above it: it contradicts a history that has everything that is committed.
+    /// Removes `first` and everything above it from the log, the disk and the known configurations.
     pub fn truncate_from(&mut self, first: Slot) {
-        assert!(first > self.commit, "cutting off {first:?}, committed up to {:?}", self.commit);
+        let (commit, verified) = (self.commit, self.following.verified);
+        assert_invariant!(
+            !self.leads(),
+            LeaderAppendOnly,
+            "the leader of {:?} truncates from {first:?}",
+            self.epoch
+        );
+        assert_invariant!(
+            first > commit,
+            CommittedNeverTruncated,
+            "truncating from {first:?}, commit {commit:?}"
+        );
+        assert_invariant!(
+            first > verified,
+            VerifiedNeverTruncated,
+            "truncating from {first:?}, verified {verified:?}"
+        );
         self.log.truncate_from(first);
         self.writes.truncate_from(first);
-        if !planted!(self, KeepsTruncatedMembership) {
-            self.configurations.truncate_from(first);
-        }
+        plant!(self, KeepsTruncatedMembership returns);
+        self.configurations.truncate_from(first);
     }
 
-    /// Appends a record in memory and to the next write.
+    /// Appends a record to the log and to the next write. A configuration takes effect at once.
     pub fn append_record(&mut self, record: Record) {
+        assert_invariant!(
+            record.epoch <= self.epoch,
+            LogEpochsOrdered,
+            "appending {:?} in {:?}",
+            record.epoch,
+            self.epoch
+        );
         if let Some(wall) = record.wall() {
             self.wall = self.wall.max(wall);
         }
@@ -163,72 +193,82 @@ impl Replica {
         self.writes.put(slot, record);
     }
 
-    /// Tells the leader that this log does not match its own at `prev`, and up to where it might.
+    /// Tells the leader that the logs do not match at `prev`, with a hint at the highest slot at which they still can.
     pub fn reject(&self, from: NodeId, prev: Slot, prev_epoch: Epoch, out: &mut Out<impl Core>) {
         let from_base = buggify!(self.config.buggify, "replica.reject.hints_at_base");
         let below = if from_base { self.log.base() } else { prev };
         let (hint, hint_epoch) = self.log.highest_at_most(below, prev_epoch);
         let (epoch, by) = (self.epoch, self.stamp);
         let message = Common::Rejected { epoch, by, prev, hint, hint_epoch };
-        self.send_control(from, message, gated!(self, RejectsEarly, self.gate_meta()), out);
+        self.send_reply(from, message, gated!(self, RejectsEarly, self.gate_meta()), out);
     }
 
-    /// The leader has committed up to `commit`; so has this replica, as far as its log is known to match.
-    pub fn learn_commit(&mut self, commit: Slot) {
+    /// Adopts the leader's commit index, but only as far as the log is verified. An entry beyond that may be left over from an
+    /// earlier leader, and differ from the one that was committed in its slot.
+    pub fn learn_commit(&mut self, leader_commit: Slot) {
         if buggify!(self.config.buggify, "replica.commit.not_learned") {
             return;
         }
-        let known = if planted!(self, TrustsCommitIndex) { self.log.last() } else { self.following.verified };
-        self.commit_to(commit.min(known));
+        let limit = self.following.verified;
+        plant!(limit = self.bug_trusts_commit_index(limit));
+        self.commit_to(leader_commit.min(limit));
+        let (commit, verified) = (self.commit, self.following.verified);
+        assert_invariant!(
+            commit <= verified,
+            CommitWithinVerified,
+            "commit {commit:?}, verified {verified:?}"
+        );
     }
 
+    /// Handles a heartbeat: adopts its commit index, renews the leader's lease and replies. The reply also confirms the
+    /// heartbeat's read round, so a replica that may not count in quorums sends only its repair request.
     pub(crate) fn on_heartbeat(
         &mut self,
         now: Now,
         from: NodeId,
-        commit: Slot,
-        (round, sent, rest): (u64, Time, bool),
+        heartbeat: Heartbeat,
         out: &mut Out<impl Core>,
     ) {
+        self.assert_follows(from);
+        let Heartbeat { commit, round, sent, quiesce } = heartbeat;
         self.learn_commit(commit);
-        self.resting = rest && self.commit == commit && self.config.quiesce_after.is_some();
-        self.promise_to(now, from);
+        self.quiescent = quiesce && self.commit == commit && self.config.quiesce_after.is_some();
+        self.grant_lease(now, from);
         self.ask_for_repair(from, sent, out);
         if self.counts_in_quorums() && !buggify!(self.config.buggify, "replica.heartbeat.not_answered") {
             let verified = self.following.verified;
             let (epoch, by, clock, priority) = (self.epoch, self.stamp, now.mono, self.config.priority);
             let message = Common::HeartbeatAck { epoch, by, round, verified, sent, clock, priority };
             let after = gated!(self, AnswersHeartbeatsEarly, self.gate_meta());
-            self.send_control(from, message, after, out);
+            self.send_reply(from, message, after, out);
         }
     }
 
-    /// Notes where the leader's inheritance ends. Returns false if the log proves it wrong: above that, it holds only what this
-    /// epoch's leader proposed.
-    pub(crate) fn learn_start(&mut self, start: Slot) -> bool {
+    /// Records the leader's `start`, given that the log matches the leader's up to `matched`. Above `start`, a leader holds only
+    /// entries of its own epoch. Returns false if the matched part of the log contradicts that.
+    pub(crate) fn learn_start(&mut self, start: Slot, matched: Slot) -> bool {
         let next = start.next();
-        let is_known = next <= self.following.verified;
-        let is_wrong = is_known && self.log.epoch_at(next).is_some_and(|epoch| epoch != self.epoch);
+        let is_wrong = next <= matched && self.log.epoch_at(next).is_some_and(|epoch| epoch != self.epoch);
         if !is_wrong {
             self.following.start = Some(start);
         }
         !is_wrong
     }
 
-    /// Whether this log holds all that the leader's held when its epoch began.
+    /// Whether this log is verified to hold every entry that the leader inherited from earlier epochs.
     pub fn holds_history(&self) -> bool {
         self.following.start.is_some_and(|start| self.following.verified >= start)
     }
 
-    /// Tells a sender from an older epoch that its time is over.
+    /// Tells a sender from an older epoch about the current one, which makes it step down.
     pub fn tell_epoch(&self, from: NodeId, out: &mut Out<impl Core>) {
         let (verified, sent, clock, priority) = (self.commit, Time(0), Time(0), self.config.priority);
         let (epoch, by) = (self.epoch, self.stamp);
         let message = Common::HeartbeatAck { epoch, by, round: 0, verified, sent, clock, priority };
-        self.send_control(from, message, self.gate_meta(), out);
+        self.send_reply(from, message, self.gate_meta(), out);
     }
 
-    /// One acknowledgement a flush, for everything that matched since the last one.
+    /// Sends one acknowledgement for all appends of this batch.
     pub(crate) fn send_acknowledgement(&mut self, out: &mut Out<impl Core>) {
         if !std::mem::take(&mut self.following.ack_due)
             || buggify!(self.config.buggify, "replica.ack.not_said")
@@ -237,14 +277,28 @@ impl Replica {
         }
         let Some(leader) = self.leader else { return };
         let (matched, after) = self.acknowledgement();
+        let (last, durable) = (self.log.last(), self.writes.durable_slot());
+        assert_invariant!(matched <= last, AckMatchesLeader, "acknowledging {matched:?}, last {last:?}");
+        assert_invariant!(
+            self.writes.covers(after, matched),
+            DurableBeforeReply,
+            "acknowledging {matched:?} after {after:?}, durable {durable:?}"
+        );
         let message = Common::Appended { epoch: self.epoch, by: self.stamp, matched };
         if buggify!(self.config.buggify, "replica.ack.twice") {
-            self.send_control(leader, message.clone(), after, out);
+            self.send_reply(leader, message.clone(), after, out);
         }
-        self.send_control(leader, message, after, out);
+        self.send_reply(leader, message, after, out);
     }
 
-    /// What may be acknowledged, and the write that must be durable first (R3, R7).
+    /// Sends a reply that tells its receiver that this replica is in the current epoch. A crash must not undo that.
+    pub(crate) fn send_reply(&self, to: NodeId, message: Common, after: WriteSeq, out: &mut Out<impl Core>) {
+        self.assert_meta_gated(after);
+        self.send_control(to, message, after, out);
+    }
+
+    /// The slot to acknowledge, and the write that must be durable first. The leader commits on the strength of this reply, so it must
+    /// survive a crash.
     fn acknowledgement(&self) -> (Slot, WriteSeq) {
         let in_part = buggify!(self.config.buggify, "replica.ack.in_part");
         let matched = if in_part { self.following.verified.prev() } else { self.following.verified };
@@ -252,7 +306,7 @@ impl Replica {
         (matched, gate.max(self.gate_meta()))
     }
 
-    /// What an answer waits for that rests on this replica's epoch and promises (R3).
+    /// The gate of a reply that depends on this replica's epoch or vote (`DurableBeforeReply`).
     pub fn gate_meta(&self) -> WriteSeq {
         gated!(self, AnswersBeforeMeta, self.writes.gate_meta())
     }

@@ -1,73 +1,122 @@
-//! Counting copies, handing committed entries to the state machine, and letting the log's old end go.
+//! Advances the commit index, hands committed entries to the state machine, and compacts the log.
 //!
 //! ```text
-//!   durable copies ──majority──▶ commit ──durable here──▶ Committed ──▶ Applied ──enough of them──▶ TakeCheckpoint
-//!                                                                                                       │
-//!                    base ◀── all but what lagging peers may want ◀── CheckpointDurable ◀───────────────┘
+//!   durable copies ──quorum──▶ commit ──locally durable──▶ Committed ──▶ Applied ──enough of them──▶ TakeCheckpoint
+//!                                                                                                        │
+//!                    compact, but keep a tail for lagging peers ◀── CheckpointDurable ◀──────────────────┘
 //! ```
 
 use consensus::{Event, Out, WriteSeq};
-use types::{NodeId, Slot, buggify};
+use types::{NodeId, Slot, assert_invariant, buggify};
 
 use super::Replica;
-use crate::Core;
+use crate::{Core, Leading};
 
-/// One event hands over at most this many bytes of entries, or a single entry, so that a long replay comes in
-/// pieces.
+/// The size limit of one `Committed` event, unless it holds a single entry. It splits a long replay into pieces.
 const COMMITTED_BYTES_MAX: u64 = 4 << 20;
 
 impl Replica {
-    /// R4: commits what a quorum holds durably, once that is all that the leader inherited.
+    /// On a leader, commits the highest slot that a quorum holds durably (`CommitByQuorum`).
     pub(crate) fn try_commit(&mut self) {
         let Some(leading) = &self.leading else { return };
-        let is_unsynced_enough = planted!(self, CountsUnsynced);
-        let own = if is_unsynced_enough { self.log.last() } else { self.writes.durable_slot() };
+        let own = self.writes.durable_slot();
+        plant!(own = self.bug_counts_unsynced(own));
         let held = |node: NodeId| match leading.progress.get(&node) {
             _ if node == self.config.id => own,
             Some(progress) if self.counts(node, progress) => progress.matched,
             _ => Slot::ZERO,
         };
-        let quorum =
-            if planted!(self, CountsUnsorted) { self.unsorted_value(held) } else { self.quorum_value(held) };
-        let Some(held) = quorum else { return };
-        let is_whole = held >= leading.start || planted!(self, CommitsOldTerms);
-        // There is a next time only while more is on its way.
-        let waits = held < self.log.last() && buggify!(self.config.buggify, "replica.commit.later");
-        if is_whole && !waits {
-            self.commit_to(held);
+        let quorum_slot = self.quorum_value(held);
+        plant!(quorum_slot = self.bug_counts_unsorted(held, quorum_slot));
+        let Some(slot) = quorum_slot else { return };
+        // Until a quorum holds `start`, a later leader can still overwrite an inherited entry that is on a quorum (Raft, Figure 8).
+        let has_reached_start = slot >= leading.start;
+        plant!(self, CommitsOldTerms assumes has_reached_start);
+        // Delay only while more acknowledgements are expected, because only those call this again.
+        let waits = slot < self.log.last() && buggify!(self.config.buggify, "replica.commit.later");
+        if has_reached_start && !waits && slot > self.commit {
+            self.assert_may_commit(leading, slot);
+            self.commit_to(slot);
         }
     }
 
-    /// Everything up to `slot` is committed.
+    /// Recounts the durable copies of a slot that the leader is about to commit.
+    fn assert_may_commit(&self, leading: &Leading, slot: Slot) {
+        let (start, durable) = (leading.start, self.writes.durable_slot());
+        assert_invariant!(
+            slot >= start,
+            CommitByQuorum,
+            "committing {slot:?} before a quorum holds {start:?}"
+        );
+        let holds = |node: NodeId| match leading.progress.get(&node) {
+            _ if node == self.config.id => durable >= slot,
+            Some(progress) => progress.matched >= slot && self.counts(node, progress),
+            None => false,
+        };
+        assert_invariant!(
+            self.recount_quorum(holds),
+            CommitByQuorum,
+            "committing {slot:?}; durable here {durable:?}, at the peers {:?}",
+            Vec::from_iter(leading.progress.iter().map(|(peer, progress)| (peer, progress.matched)))
+        );
+    }
+
+    /// Raises the commit index to `slot`, unless it is already higher.
     pub fn commit_to(&mut self, slot: Slot) {
+        assert_invariant!(
+            slot <= self.log.last(),
+            CommitWithinLog,
+            "committing {slot:?}, last {:?}",
+            self.log.last()
+        );
         if slot > self.commit {
             self.commit = slot;
             self.configurations.commit(slot);
         }
     }
 
-    /// R5: hands over what is committed, behind the write that makes it durable here.
+    /// Hands newly committed entries to the state machine, gated on the write that makes them durable here. Without that gate,
+    /// a crash could leave the state machine ahead of the log.
     pub(crate) fn emit_committed<C: Core>(&mut self, out: &mut Out<C>) {
-        if planted!(self, CountsUnsynced) {
-            self.try_commit();
-        }
+        plant!(self.bug_commits_before_sync());
         if buggify!(self.config.buggify, "replica.committed.later") {
             return;
         }
         let bytes_max =
             if buggify!(self.config.buggify, "replica.committed.one") { 1 } else { COMMITTED_BYTES_MAX };
-        let is_replaced = self.is_installing();
-        while self.emitted < self.commit && (!is_replaced || planted!(self, AppliesDuringInstall)) {
+        // A checkpoint that is being installed would overwrite the effects of these entries.
+        let may_apply = !self.is_installing();
+        plant!(self, AppliesDuringInstall assumes may_apply);
+        while self.emitted < self.commit && may_apply {
             let first = self.emitted.next();
             let Some(records) = self.log.read(first, self.commit, bytes_max) else { return };
-            self.emitted = self.emitted.plus(records.len() as u64);
-            let is_gated = !planted!(self, CountsUnsynced, EmitsEarly);
-            self.emitted_gate = if is_gated { self.writes.gate_slot(self.emitted) } else { WriteSeq::NONE };
+            let last = self.emitted.plus(records.len() as u64);
+            let gate = self.writes.gate_slot(last);
+            plant!(gate = self.bug_emits_early(gate));
+            self.assert_may_apply(last, gate);
+            (self.emitted, self.emitted_gate) = (last, gate);
             let entries = records.into_iter().map(C::committed).collect();
-            self.emit(Event::Committed { first, entries }, self.emitted_gate, out);
+            self.emit(Event::Committed { first, entries }, gate, out);
         }
     }
 
+    /// Asserts that the state machine may get the slots up to `last` once write `gate` is durable.
+    fn assert_may_apply(&self, last: Slot, gate: WriteSeq) {
+        let (commit, durable) = (self.commit, self.writes.durable_slot());
+        assert_invariant!(last <= commit, ApplyInOrder, "applying up to {last:?}, commit {commit:?}");
+        assert_invariant!(
+            !self.is_installing(),
+            ApplyInOrder,
+            "applying up to {last:?} while installing a checkpoint"
+        );
+        assert_invariant!(
+            self.writes.covers(gate, last),
+            DurableBeforeApply,
+            "applying up to {last:?} after {gate:?}, durable {durable:?}"
+        );
+    }
+
+    /// Records the state machine's progress, and evicts records that are applied and durable from the cache.
     pub(crate) fn on_applied(&mut self, upto: Slot, out: &mut Out<impl Core>) {
         self.applied = self.applied.max(upto.min(self.emitted));
         let bytes_max = if buggify!(self.config.buggify, "replica.cache.evicted") {
@@ -79,6 +128,7 @@ impl Replica {
         self.ask_for_checkpoint(out);
     }
 
+    /// Asks the driver for a checkpoint once enough entries or bytes have been applied since the last one.
     fn ask_for_checkpoint(&mut self, out: &mut Out<impl Core>) {
         let entries = self.applied.above(self.checkpoint);
         let bytes = || self.log.bytes_above(self.checkpoint) - self.log.bytes_above(self.applied);
@@ -91,6 +141,7 @@ impl Replica {
         }
     }
 
+    /// Records that the state machine is durable up to `at`, which allows compaction.
     pub(crate) fn on_checkpoint_durable(&mut self, at: Slot) {
         let at = at.min(self.applied);
         self.checkpoint = self.checkpoint.max(at);
@@ -98,7 +149,7 @@ impl Replica {
         self.compact();
     }
 
-    /// Lets go of the log below the checkpoint, except for what peers a little behind may still want.
+    /// Deletes the log up to the checkpoint, except for a tail that saves a slightly lagging peer a checkpoint transfer.
     fn compact(&mut self) {
         if buggify!(self.config.buggify, "replica.compact.later") {
             return;
@@ -112,10 +163,17 @@ impl Replica {
         let by_bytes = self.log.lowest_within(self.checkpoint, self.config.retained_bytes);
         let unretained = by_count.max(by_bytes);
         self.forget_backlogs(unretained);
-        let upto = unretained.min(self.lowest_wanted()).min(self.writes.durable_slot());
+        let upto = unretained.min(self.compaction_limit()).min(self.writes.durable_slot());
         if upto > self.log.base() {
+            let checkpoint = self.checkpoint;
+            assert_invariant!(
+                upto <= checkpoint,
+                LogContiguous,
+                "compacting to {upto:?}, checkpoint {checkpoint:?}"
+            );
             self.log.compact_to(upto);
             self.writes.compact_to(upto);
+            // The meta record keeps the latest timestamp, which the deleted entries can no longer supply.
             self.save_meta();
         }
     }

@@ -1,14 +1,12 @@
-//! The election timer: how long a replica waits for a leader, and which leaders it accepts.
+//! The election timer, the conditions for campaigning, and the transition to follower.
 //!
-//! ```text
-//!   a leader is heard ──▶ wait for [T, 2T) ──▶ nobody: the protocol looks for another
-//!        ▲                      └── the connection broke: a few heartbeats are enough
-//! ```
+//! Each message from the leader restarts the timer, with a wait drawn from `[T, 2T)`, where `T` is the election timeout. When it
+//! fires, the protocol starts an election. If the connection to the leader breaks, the wait shrinks to a few heartbeat intervals.
 
 use std::time::Duration;
 
 use consensus::Out;
-use types::{Epoch, NodeId, Now, Time, buggify};
+use types::{Epoch, NodeId, Now, Time, assert_invariant, buggify};
 
 use super::Replica;
 use super::lease::Promise;
@@ -23,28 +21,28 @@ pub struct ElectionTimer {
     pub wait: Duration,
     /// When the leader of this epoch was last heard.
     pub contact: Option<Time>,
-    /// Nobody else is elected for a while; only if there are leases.
+    /// The lease that this replica has granted. Always `None` if leases are off.
     pub(crate) promise: Option<Promise>,
 }
 
-/// Heartbeat intervals after which a leader whose connection broke is given up, at least.
+/// The minimum wait after the connection to the leader breaks, in heartbeat intervals.
 const LOST_LEADER_HEARTBEATS: u32 = 2;
 
 impl Replica {
-    /// Whether this replica may lead: it votes, as far as that is settled, remembers everything that it promised
-    /// (R9), and shall lead at all. Not while a checkpoint takes the place of its log: a leader never rewrites that (R2).
+    /// Whether this replica may start an election. It must be a voter with a priority above 0, and [sound](Replica::is_sound). It must
+    /// not be installing a checkpoint, which would replace its log after it has won (`LeaderAppendOnly`).
     pub fn may_campaign(&self) -> bool {
         let is_able = self.config.priority > 0 && self.is_sound();
         self.configurations.may_matter(self.config.id) && is_able && !self.is_installing()
     }
 
-    /// Whether this replica remembers all that it ever promised, and is the member that the others know.
+    /// Whether this replica may vote: it has lost no durable state, and no other disk is pinned for its id.
     pub fn is_sound(&self) -> bool {
-        self.integrity == Integrity::Intact && !self.is_estranged()
+        self.integrity == Integrity::Intact && !self.has_other_disk()
     }
 
-    /// Whether a leader other than `from` was heard within the least election timeout. The leader itself may
-    /// be asked to be replaced: if it asks, it no longer leads.
+    /// Whether this replica leads, or has heard from a leader other than `from` within an election timeout (`LeaderStickiness`). If
+    /// the candidate `from` is that leader, it has evidently stepped down.
     pub fn hears_other_leader(&self, now: Now, from: NodeId) -> bool {
         if self.leads() {
             return true;
@@ -53,43 +51,44 @@ impl Replica {
         self.leader.is_some_and(|leader| leader != from) && self.election_timer.contact.is_some_and(is_recent)
     }
 
-    /// A message of this epoch's leader arrived.
+    /// Restarts the timer after a message from the current leader.
     pub(crate) fn note_leader(&mut self, now: Now) {
-        self.resting = false;
+        self.quiescent = false;
         self.election_timer.contact = Some(now.mono);
         self.election_timer.deadline = now.mono + self.election_timer.wait;
     }
 
-    /// Takes part in a later epoch from now on.
+    /// Enters a later epoch. Nothing has been verified against its leader's log yet.
     pub(crate) fn enter_epoch(&mut self, epoch: Epoch) {
+        assert_invariant!(epoch > self.epoch, EpochNeverFalls, "entering {epoch:?} from {:?}", self.epoch);
         self.epoch = epoch;
         self.repair.enter_epoch();
         self.following.verified = types::Slot::ZERO;
         self.save_meta();
     }
 
-    /// Follows `leader`, or waits for one, and lets go of what only a leader has.
-    pub(crate) fn wait_for(&mut self, now: Now, leader: Option<NodeId>, out: &mut Out<impl Core>) {
-        // Whatever is committed matches any later leader's log.
+    /// Becomes a follower of `leader`, or of no leader yet. Drops a leader's state and all that was queued for the previous leader.
+    pub(crate) fn become_follower(&mut self, now: Now, leader: Option<NodeId>, out: &mut Out<impl Core>) {
+        // Committed entries match the log of every later leader.
         self.following.verified = self.following.verified.max(self.commit);
         self.proposals.clear();
         self.proposals_bytes = 0;
         self.abandon_transfers(out);
         self.refuse_reads(out);
         self.leading = None;
-        self.resting = false;
+        self.quiescent = false;
         self.leader = leader;
         self.election_timer.contact = None;
         self.following.restart();
         self.draw_deadline(now);
     }
 
-    /// Waits from now on for as long as is drawn from `[least, 2 * least)`, until a leader is heard.
+    /// Sets the timer once to a random wait from `[least, 2 * least)`. A message from a leader restores the usual wait.
     pub fn wait_at_least(&mut self, now: Now, least: Duration) {
         self.election_timer.deadline = now.mono + self.draw(least);
     }
 
-    /// Waits for a whole new round.
+    /// Draws a new wait, and restarts the timer with it.
     pub fn draw_deadline(&mut self, now: Now) {
         self.election_timer.wait = self.draw(self.config.election_timeout);
         self.election_timer.deadline = now.mono + self.election_timer.wait;
@@ -105,19 +104,18 @@ impl Replica {
         Duration::from_nanos(nanos.saturating_add(self.rng.below(nanos)))
     }
 
-    /// The connection to the leader broke. If a majority lost theirs, the leader is probably gone: then there is
-    /// no need to wait for an election timeout. If it is heard again before, nothing has happened; and whoever
-    /// still hears it refuses.
-    pub(crate) fn lose_leader(&mut self, now: Now) {
+    /// Shortens the wait after the connection to the leader broke, because its process has probably ended. A false alarm is harmless:
+    /// the leader's next message restarts the timer, and voters that still hear the leader refuse the candidate.
+    pub(crate) fn on_leader_unreachable(&mut self, now: Now) {
         let wait = self.draw(self.config.heartbeat_interval * LOST_LEADER_HEARTBEATS);
         if self.is_promised_to_other(now, self.config.id) {
-            return; // and it would have to wait anyway
+            return; // it may not campaign before the lease that it granted expires
         }
         self.election_timer.contact = None;
         self.election_timer.deadline = self.election_timer.deadline.min(now.mono + wait);
     }
 
-    /// How much of its wait for a leader it does without: nothing, unless a simulator asks for it.
+    /// How early the timer may fire. Zero, unless a simulator injects spurious timeouts.
     pub(crate) fn spurious_timeout_lead(&self) -> Duration {
         let is_spurious = buggify!(self.config.buggify, "replica.patience.spurious");
         if is_spurious { self.election_timer.wait / 2 } else { Duration::ZERO }

@@ -1,15 +1,14 @@
-//! Leadership transfer: the leader chooses who leads next.
+//! Leadership transfer: the leader brings a chosen voter up to date, and tells it to start an election.
 //!
 //! ```text
-//!   TransferLeadership ──▶ no new proposals ──▶ target holds the whole log ──TimeoutNow──▶ it stands at once
-//!                                 └── not within an election timeout: go on as before
+//!   TransferLeadership ──▶ hold back proposals ──▶ the target holds the whole log ──TimeoutNow──▶ it campaigns at once
+//!                                 └── still leading after an election timeout: resume
 //! ```
 //!
-//! The target's request for votes says that its leader sent it, so that voters who hear that leader answer it all the
-//! same. A `TimeoutNow` may arrive at any later time; hence a leader that has sent one counts on no lease for the rest of
-//! its epoch.
+//! The target marks its vote requests, so that voters grant them although they still hear the old leader. `TimeoutNow` may be delayed
+//! for any time, so a leader that has sent one serves no lease reads for the rest of its epoch.
 //!
-//! A leader also does it by itself when its own disk stalls, and when a voter with a higher priority could take over.
+//! A leader also starts a transfer by itself when its disk stalls, or when a voter with a higher priority is up to date.
 //!
 //! # Source
 //! Ongaro's dissertation §3.10.
@@ -21,17 +20,18 @@ use super::Replica;
 use super::progress::Progress;
 use crate::{Common, Core};
 
-/// Leadership on its way to a voter.
+/// A leadership transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Handover {
     to: NodeId,
-    /// Go on leading if it has not happened by then.
+    /// When to abandon the transfer.
     pub until: Time,
-    /// `TimeoutNow` has left.
+    /// Whether `TimeoutNow` has been sent.
     sent: bool,
 }
 
 impl Replica {
+    /// Starts a transfer to `to`, or by default to the most up-to-date voter. Only a refusal gets a reply.
     pub(crate) fn on_transfer_leadership(
         &mut self,
         now: Now,
@@ -39,51 +39,53 @@ impl Replica {
         to: Option<NodeId>,
         out: &mut Out<impl Core>,
     ) {
-        let to = to.or_else(|| self.furthest_voter(now));
+        let to = to.or_else(|| self.best_successor(now));
         let refusal = match (&self.leading, to) {
             (None, _) => Refusal::NotLeader,
             (Some(leading), _) if leading.handover.is_some() => Refusal::Transferring,
             (_, Some(to)) if to == self.config.id => return,
-            (_, Some(to)) if self.may_lead(now, to) => return self.hand_over(now, to),
+            (_, Some(to)) if self.is_eligible_successor(now, to) => return self.hand_over(now, to),
             _ => Refusal::NoLeader,
         };
         self.refuse(token, refusal, out);
     }
 
     fn hand_over(&mut self, now: Now, to: NodeId) {
+        self.assert_leads();
         let until = now.mono + self.config.election_timeout;
         if let Some(leading) = self.leading.as_deref_mut() {
             leading.handover = Some(Handover { to, until, sent: false });
         }
     }
 
-    /// A leader whose disk has finished nothing for an election timeout slows everybody down: its copies are missing in
-    /// every quorum, and nobody's time-out notices, because heartbeats need no disk. It looks for somebody better.
-    pub(crate) fn leave_stalled_disk(&mut self, now: Now) {
+    /// Starts a transfer if this leader's disk has completed no write for an election timeout. Such a leader cannot apply entries, but
+    /// no follower would time out, because heartbeats need no disk.
+    pub(crate) fn hand_over_if_disk_stalled(&mut self, now: Now) {
         let is_stalled = self.writes.stalled_for(now.mono) >= self.config.election_timeout
             || buggify!(self.config.buggify, "replica.handover.unasked");
         if is_stalled
             && !self.is_handing_over()
-            && let Some(to) = self.furthest_voter(now)
+            && let Some(to) = self.best_successor(now)
         {
             self.hand_over(now, to);
         }
     }
 
-    /// Leadership goes where it is wanted: to a voter with a higher priority that lacks nothing. If it does not take over,
-    /// the next attempt comes ten time-outs later, because commands wait meanwhile.
-    pub(crate) fn make_room(&mut self, now: Now) {
+    /// Starts a transfer to an up-to-date voter with a higher priority. Commands wait during a transfer, so a failed attempt is
+    /// repeated only after a long pause.
+    pub(crate) fn yield_to_higher_priority(&mut self, now: Now) {
         let (last, own, later) = (self.log.last(), self.config.priority, self.config.election_timeout * 10);
         let Some(leading) = &self.leading else { return };
         if now.mono < leading.yield_at || leading.handover.is_some() || self.commit < leading.start {
             return;
         }
         let priority = |node: &NodeId| leading.progress.get(node).and_then(|it| it.priority).unwrap_or(0);
-        let lacks_nothing = |node: &NodeId| leading.progress.get(node).is_some_and(|it| it.matched == last);
-        let is_wanted =
-            |node: &NodeId| priority(node) > own && lacks_nothing(node) && self.may_lead(now, *node);
-        let wanted = self.membership().voters().filter(is_wanted).max_by_key(priority);
-        if let Some(to) = wanted {
+        let is_up_to_date = |node: &NodeId| leading.progress.get(node).is_some_and(|it| it.matched == last);
+        let is_preferred = |node: &NodeId| {
+            priority(node) > own && is_up_to_date(node) && self.is_eligible_successor(now, *node)
+        };
+        let preferred = self.membership().voters().filter(is_preferred).max_by_key(priority);
+        if let Some(to) = preferred {
             self.hand_over(now, to);
             self.leading.as_deref_mut().into_iter().for_each(|leading| leading.yield_at = now.mono + later);
         }
@@ -95,8 +97,8 @@ impl Replica {
         }
     }
 
-    /// A voter that answers, and shall lead at all.
-    fn may_lead(&self, now: Now, node: NodeId) -> bool {
+    /// Whether `node` is a voter that counts in quorums, has replied recently, and does not have priority 0.
+    fn is_eligible_successor(&self, now: Now, node: NodeId) -> bool {
         let Some(leading) = &self.leading else { return false };
         let is_recent = |it: &Progress| now.mono.since(it.contact) < self.config.election_timeout;
         let is_alive = |it: &Progress| self.counts(node, it) && is_recent(it) && it.priority != Some(0);
@@ -104,18 +106,18 @@ impl Replica {
         is_voter && leading.progress.get(&node).is_some_and(is_alive)
     }
 
-    /// The voter, other than this one, that could take over soonest.
-    fn furthest_voter(&self, now: Now) -> Option<NodeId> {
+    /// The eligible voter that holds the most of this leader's log.
+    fn best_successor(&self, now: Now) -> Option<NodeId> {
         let Some(leading) = &self.leading else { return None };
         let matched = |node: &NodeId| leading.progress.get(node).map_or(Slot::ZERO, |it| it.matched);
-        let mut able = self.membership().voters().filter(|node| self.may_lead(now, *node));
+        let mut eligible = self.membership().voters().filter(|node| self.is_eligible_successor(now, *node));
         if buggify!(self.config.buggify, "replica.handover.to_the_first") {
-            return able.next();
+            return eligible.next();
         }
-        able.max_by_key(matched)
+        eligible.max_by_key(matched)
     }
 
-    /// Tells the target to stand as soon as it holds everything; gives up when it takes too long.
+    /// Sends `TimeoutNow` once the target holds the whole log. Abandons a transfer that takes too long.
     pub(crate) fn advance_handover(&mut self, now: Now, out: &mut Out<impl Core>) {
         let last = self.log.last();
         let gives_up = buggify!(self.config.buggify, "replica.handover.given_up");
@@ -127,7 +129,7 @@ impl Replica {
             leading.handover = None;
         } else if matched == last && !handover.sent {
             handover.sent = true;
-            leading.has_told_another_to_stand = true;
+            leading.has_sent_timeout_now = true;
             let to = Dest::Node(handover.to);
             if buggify!(self.config.buggify, "replica.handover.said_twice") {
                 self.send_now(to.clone(), Common::TimeoutNow { epoch: self.epoch }, Lane::Control, out);
@@ -136,15 +138,16 @@ impl Replica {
         }
     }
 
-    /// The leader is not in the configuration that it has just committed: it makes room, and then steps down.
-    pub(crate) fn retire(&mut self, now: Now, out: &mut Out<impl Core>) {
-        if let Some(to) = self.furthest_voter(now) {
+    /// Called on a leader that has committed its own removal or demotion, just before it steps down. Tells the best successor to
+    /// campaign, which saves an election timeout.
+    pub(crate) fn hand_over_after_removal(&mut self, now: Now, out: &mut Out<impl Core>) {
+        if let Some(to) = self.best_successor(now) {
             self.send_now(Dest::Node(to), Common::TimeoutNow { epoch: self.epoch }, Lane::Control, out);
         }
         self.send_commits(out);
     }
 
-    /// New commands would keep the target from ever being level.
+    /// Whether a leadership transfer is in progress.
     pub(crate) fn is_handing_over(&self) -> bool {
         self.leading.as_ref().is_some_and(|leading| leading.handover.is_some())
     }

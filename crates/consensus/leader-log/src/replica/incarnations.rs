@@ -1,24 +1,22 @@
-//! Which disk speaks for a member, and what counts until that is settled.
+//! Disk identity and bootstrap: keeps a member that lost its disk from counting as if it still had it.
 //!
 //! ```text
-//!   new disk ── draws its incarnation, durable ──▶ stamps votes and acknowledgements with it
-//!   founding:   the leader has heard every founder ──▶ a configuration that pins their disks ──all of them──▶ founded
-//!   afterwards: a learner's disk is pinned when it is given its vote; any other disk under a pinned id counts nowhere
+//!   new disk    draws a random incarnation, which its votes and acknowledgements carry
+//!   bootstrap   the leader hears from every initial member ──▶ appends a configuration that pins their disks ──all hold it──▶ done
+//!   later       a learner's disk is pinned when it is promoted
 //! ```
 //!
-//! R13  A member counts only by the disk that the configuration in force has pinned for it: another disk under its id may
-//! have promised and acknowledged anything, and has forgotten it. Until a replica knows that the disks are pinned by a
-//! committed configuration, every quorum of its, for votes, commits and reads, is *everybody*. One disk of a quorum that
-//! once decided something is always among everybody; so a founder that comes back with an empty disk finds nobody who
-//! would found the group anew with it, and those who know better are waited for. That the group is founded is durable
-//! knowledge.
+//! A member with a new disk has forgotten its votes and entries. So a voter counts only with the disk that the configuration pins for
+//! it (`VoterDiskPinned`).
 //!
-//! Everybody is needed once, when a group is founded; from then on a majority.
+//! An initial member with an empty disk cannot tell whether the group is new or the disk was wiped. With majority quorums, it could
+//! bootstrap the group a second time together with a member that missed the first. So until a replica knows that a committed
+//! configuration pins all disks, its quorum for votes, commits and reads is *all voters*. That includes every surviving disk of any
+//! earlier quorum. Once it knows, it records that durably in `founded`, and a majority is enough.
 //!
 //! # Source
-//! The danger is worked out in Vanlightly's `raft-tlaplus` (a server that lost its disk and is added again under its old
-//! id) and met by TiKV #9579; VSR's and TigerBeetle's rule that a reformatted replica must not answer for its former
-//! self. Pinning at the founding is our own.
+//! Vanlightly's `raft-tlaplus` models a server that loses its disk and rejoins under its old id, and TiKV #9579 is an instance. VSR
+//! and TigerBeetle also forbid a reformatted replica to answer as its former self. Pinning at bootstrap is our own.
 
 use consensus::{Entry, EntryKind, Membership, Out, Standing};
 use types::{NodeId, Now, Slot, Time, Wire};
@@ -28,65 +26,60 @@ use super::progress::Progress;
 use crate::{Core, Stamp};
 
 impl Replica {
-    /// Whether the configuration in force knows `node` by another disk than `incarnation`.
+    /// Whether the configuration in force pins another disk than `incarnation` for `node`. Always false during bootstrap, when pins
+    /// can still change.
     pub fn is_other_disk(&self, node: NodeId, incarnation: u64) -> bool {
-        if !self.founded || planted!(self, CountsAnyDisk) {
-            return false;
-        }
-        self.membership().disk(node).is_some_and(|pinned| pinned != incarnation)
+        let accepts_any_disk = !self.founded;
+        plant!(self, CountsAnyDisk assumes accepts_any_disk);
+        !accepts_any_disk && self.membership().disk(node).is_some_and(|pinned| pinned != incarnation)
     }
 
-    /// Whether this replica is not the member that the others know by its id: its disk is another.
-    pub(crate) fn is_estranged(&self) -> bool {
+    /// Whether the configuration pins another disk than this replica's for its id.
+    pub(crate) fn has_other_disk(&self) -> bool {
         self.is_other_disk(self.config.id, self.stamp.incarnation)
     }
 
-    /// Whether what a peer acknowledges counts in quorums.
+    /// Whether a peer's replies count in quorums: it has its meta record, and no other disk is pinned for it.
     pub fn counts(&self, peer: NodeId, progress: &Progress) -> bool {
         let is_other = progress.stamp.is_some_and(|stamp| self.is_other_disk(peer, stamp.incarnation));
         progress.remembers && !is_other
     }
 
-    /// Whether this replica knows durably that the disks of the voters are settled.
+    /// Whether bootstrap is complete, and this replica has recorded that durably.
     pub fn is_founded(&self) -> bool {
         self.founded && self.writes.gate_meta() == consensus::WriteSeq::NONE
     }
 
-    /// Whether a majority is not yet a quorum.
-    pub(crate) fn needs_everybody(&self) -> bool {
-        !self.founded && !planted!(self, FoundsByMajority)
-    }
-
-    /// Remembers for good that the disks of the voters are settled.
-    pub(crate) fn note_founding(&mut self) {
+    /// Ends bootstrap once a committed configuration pins the disks of all voters.
+    pub(crate) fn try_finish_bootstrap(&mut self) {
         if !self.founded && self.configurations.is_pinned() {
             self.founded = true;
             self.save_meta();
         }
     }
 
-    /// Ends the founding: pins the disks of the founders once all of them have been heard. Pins them anew if one of them
-    /// lost its disk before that was committed.
-    pub(crate) fn advance_founding(&mut self, now: Now) {
+    /// During bootstrap, appends a configuration that pins all disks once every voter has replied. Appends another if a disk is
+    /// replaced before that is committed.
+    pub(crate) fn advance_bootstrap(&mut self, now: Now) {
         if self.founded {
             return;
         }
-        let next = self.founded();
+        let next = self.with_known_disks();
         if next.is_pinned() && next != **self.configurations.current() {
             self.append_membership(now, &next);
         }
     }
 
-    /// What the first leader of a group has to write down, so that the log says from its beginning who takes part; `None`
-    /// if it does.
+    /// The entry with the initial configuration, which the first leader of a group appends. `None` if the log already has a
+    /// configuration.
     pub fn opening(&self) -> Option<Entry> {
-        let payload = || self.founded().to_bytes();
-        let is_untold = self.configurations.slot() == Slot::ZERO;
-        is_untold.then(|| Entry { kind: EntryKind::Membership, payload: payload() })
+        let payload = || self.with_known_disks().to_bytes();
+        let needs_initial_entry = self.configurations.slot() == Slot::ZERO;
+        needs_initial_entry.then(|| Entry { kind: EntryKind::Membership, payload: payload() })
     }
 
-    /// The configuration in force with the disks of all voters that have been heard.
-    pub(crate) fn founded(&self) -> Membership {
+    /// The configuration in force, with the disk pinned of every voter that has replied to this leader.
+    pub(crate) fn with_known_disks(&self) -> Membership {
         let mut next = Membership::clone(self.configurations.current());
         let Some(leading) = &self.leading else { return next };
         for (node, member) in &mut next.members {
@@ -103,8 +96,10 @@ impl Replica {
         next
     }
 
-    /// Notes by which memory a peer answers the heartbeat that left at `sent`, or an append (`Time(0)`). What another one
-    /// acknowledged before does not count any more. Returns whether the answer is one of the latest.
+    /// Records a reply from `peer`. `sent` is the send time of the heartbeat that it answers, or `Time(0)` for any other reply.
+    ///
+    /// If the stamp shows that the peer has restarted, its earlier acknowledgements are discarded. Returns false if the reply must be
+    /// ignored, because it may come from an earlier run of the peer, or because this replica does not lead that peer.
     pub fn note_stamp(
         &mut self,
         now: Now,
@@ -117,7 +112,7 @@ impl Replica {
         progress.contact = now.mono;
         match progress.stamp {
             Some(stamp) if stamp == by => true,
-            // Only the leader's own clock tells which of two starts is the later one.
+            // Stamps are random, so only the heartbeats' send times show which of two runs is the later one.
             Some(_) if sent <= progress.stamped => false,
             Some(_) => {
                 progress.reset(by, sent);

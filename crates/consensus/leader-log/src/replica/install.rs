@@ -1,19 +1,19 @@
-//! The follower's side of a checkpoint: stage its chunks in order, then put it in the state machine's place.
+//! Receives a checkpoint from the leader: stages its chunks on disk in order, then has the driver install it as the state machine.
 //!
 //! ```text
 //!   Chunk{i} ──in order──▶ StageChunk ──▶ ChunkStaged ──▶ ChunkAck{i + 1} … last: InstallCheckpoint
 //!                                              CheckpointInstalled ──▶ log restarts after it ──▶ Appended{at}
 //! ```
 //!
-//! A checkpoint that entries have overtaken is dropped, however much of it is staged: the state never goes back.
-//! While the state machine is being replaced it is handed no entries, and it is not replaced before it got those
-//! that were handed over earlier (R5).
+//! If the commit index passes the checkpoint while it is being staged, it is dropped (`CheckpointMovesForward`). The installation
+//! waits for the entries that the state machine was handed earlier, and no further ones are handed over until it ends
+//! (`ApplyInOrder`).
 
-use bytes::Bytes;
 use consensus::{CheckpointMeta, Event, Out, TransferId, WriteSeq};
-use types::{NodeId, WallTime, buggify};
+use types::{NodeId, WallTime, assert_invariant, buggify};
 
 use super::Replica;
+use super::transfer::Chunk;
 use crate::log::Log;
 use crate::{Common, Core};
 
@@ -28,9 +28,9 @@ pub(crate) struct Incoming {
     next: u64,
     /// Chunks below this one are staged.
     staged: u64,
-    /// The last chunk, once it has been seen.
+    /// The index of the last chunk, once it has arrived.
     last: Option<u64>,
-    /// The state machine is being replaced; only the driver can end that.
+    /// Whether the driver has been told to install it. That cannot be cancelled.
     installing: bool,
 }
 
@@ -41,22 +41,25 @@ impl Incoming {
 }
 
 impl Replica {
-    /// Whether a checkpoint is taking the place of the state machine.
+    /// Whether the driver is replacing the state machine with a checkpoint.
     pub fn is_installing(&self) -> bool {
         self.following.incoming.as_ref().is_some_and(Incoming::is_installing)
     }
 
+    /// Handles a chunk. Chunk 0 starts a transfer, and the next one in order is staged. For any other, the reply tells the leader
+    /// which is missing.
     pub(crate) fn on_chunk(
         &mut self,
         from: NodeId,
         transfer: TransferId,
-        meta: CheckpointMeta,
         wall: WallTime,
-        (index, chunk, last): (u64, Bytes, bool),
+        chunk: Chunk,
         out: &mut Out<impl Core>,
     ) {
+        self.assert_follows(from);
+        let Chunk { meta, index, bytes, is_last } = chunk;
         if meta.at <= self.commit {
-            self.following.ack_due = true; // this replica is further already
+            self.following.ack_due = true; // the acknowledgement tells the leader that no checkpoint is needed
             return;
         }
         let is_current = |it: &Incoming| it.from == from && it.transfer == transfer;
@@ -72,8 +75,8 @@ impl Replica {
         match incoming.as_mut().filter(|it| is_current(it)) {
             Some(it) if it.next == index && it.last.is_none() => {
                 it.next += 1;
-                it.last = last.then_some(index);
-                self.emit(Event::StageChunk { from, transfer, index, chunk }, WriteSeq::NONE, out);
+                it.last = is_last.then_some(index);
+                self.emit(Event::StageChunk { from, transfer, index, chunk: bytes }, WriteSeq::NONE, out);
             }
             Some(it) => {
                 let staged = it.staged;
@@ -83,15 +86,17 @@ impl Replica {
         }
     }
 
+    /// Acknowledges a chunk that the driver has staged. After the last one, starts the installation.
     pub(crate) fn on_chunk_staged<C: Core>(&mut self, transfer: TransferId, index: u64, out: &mut Out<C>) {
-        let keeps_overtaken = planted!(self, InstallsOvertaken);
         let Some(incoming) = &mut self.following.incoming else { return };
         if incoming.transfer != transfer || incoming.staged != index || incoming.installing {
             return;
         }
         incoming.staged += 1;
-        if incoming.meta.at <= self.commit && !keeps_overtaken {
-            // Entries that were thought lost came while it was being staged.
+        let is_ahead = incoming.meta.at > self.commit;
+        plant!(self, InstallsOvertaken assumes is_ahead);
+        if !is_ahead {
+            // Delayed appends have arrived in the meantime, and the commit index has passed the checkpoint.
             self.following.incoming = None;
             self.following.ack_due = true;
             return;
@@ -100,15 +105,22 @@ impl Replica {
         let (from, staged, meta) = (incoming.from, incoming.staged, incoming.meta.clone());
         if incoming.installing {
             if !C::IS_LOG_ORDERED {
-                self.save_meta(); // epochs will not tell whether the log followed the checkpoint
+                self.save_meta(); // tells recovery that the log may be stale, which its epochs cannot show
             }
             let after = gated!(self, InstallsEarly, self.emitted_gate.max(self.writes.gate_meta()));
+            let (at, emitted) = (meta.at, self.emitted);
+            assert_invariant!(at > emitted, CheckpointMovesForward, "installing {at:?}, emitted {emitted:?}");
+            assert_invariant!(
+                self.writes.covers(after, emitted),
+                ApplyInOrder,
+                "installing {at:?} after {after:?} would overtake the entries up to {emitted:?}"
+            );
             self.emit(Event::InstallCheckpoint { transfer, meta }, after, out);
         }
         self.acknowledge_chunks(from, transfer, staged, false, out);
     }
 
-    /// The driver has put a checkpoint in the place of the state machine, or could not.
+    /// Handles the end of an installation. If it failed, the leader is asked to start again.
     pub fn on_checkpoint_installed(
         &mut self,
         transfer: TransferId,
@@ -118,31 +130,26 @@ impl Replica {
         let is_it = |it: &mut Incoming| it.transfer == transfer && it.installing;
         let Some(incoming) = self.following.incoming.take_if(is_it) else { return };
         if installed {
-            self.adopt(incoming.meta, incoming.wall);
+            self.adopt_checkpoint(incoming.meta, incoming.wall);
         } else if self.leader == Some(incoming.from) {
             self.acknowledge_chunks(incoming.from, transfer, 0, true, out);
         }
     }
 
-    /// The state machine durably stands at a checkpoint.
-    fn adopt(&mut self, meta: CheckpointMeta, wall: WallTime) {
-        let (at, epoch) = (meta.at, meta.epoch);
+    /// Moves all positions up to a checkpoint that is now installed and durable.
+    fn adopt_checkpoint(&mut self, meta: CheckpointMeta, wall: WallTime) {
+        let at = meta.at;
+        assert_invariant!(!self.leads(), LeaderAppendOnly, "the leader of {:?} installed {at:?}", self.epoch);
         self.wall = self.wall.max(wall);
-        // What is known to match the leader's log holds the same, whatever epoch it bears here.
-        if at > self.following.verified && self.log.epoch_at(at) != Some(epoch) {
-            self.log = Log::new(at, epoch);
-            self.writes.reset_to(at);
-            if !planted!(self, ForgetsCheckpointMembership) {
-                self.configurations.reset(at, meta.membership);
-            }
-            self.repair.nothing_to_cut();
-            self.following.verified = at;
-            self.commit = at;
+        // Keep a log that holds the checkpoint's entry, because the entries after it may have been acknowledged. A verified entry
+        // is the right one even if its epoch differs, as it can in Multi-Paxos.
+        if at > self.following.verified && self.log.epoch_at(at) != Some(meta.epoch) {
+            self.reset_log(meta);
         }
         self.commit = self.commit.max(at);
         self.configurations.commit(self.commit);
         self.following.verified = self.following.verified.max(at);
-        // Nothing up to here is left to be taken over or cut off, wherever the leader says that its epoch begins.
+        // The checkpoint covers all up to `at`, so VSR and ZAB must not look for stale entries at or below it.
         self.following.start = self.following.start.map(|start| start.max(at));
         self.emitted = at;
         self.applied = at;
@@ -152,6 +159,16 @@ impl Replica {
         self.following.ack_due = true;
     }
 
+    /// Replaces the log with an empty one that starts after the checkpoint.
+    fn reset_log(&mut self, meta: CheckpointMeta) {
+        self.log = Log::new(meta.at, meta.epoch);
+        self.writes.reset_to(meta.at);
+        self.repair.nothing_to_cut();
+        plant!(self, ForgetsCheckpointMembership returns);
+        self.configurations.reset(meta.at, meta.membership);
+    }
+
+    /// Tells the sender, if it is still the leader, that the chunks below `next` are staged.
     fn acknowledge_chunks(
         &self,
         to: NodeId,
@@ -162,7 +179,7 @@ impl Replica {
     ) {
         if self.leader == Some(to) && !buggify!(self.config.buggify, "replica.chunk.ack_not_said") {
             let message = Common::ChunkAck { epoch: self.epoch, transfer, next, failed };
-            self.send_control(to, message, self.gate_meta(), out);
+            self.send_reply(to, message, self.gate_meta(), out);
         }
     }
 }

@@ -1,7 +1,10 @@
-//! The invariants that one replica can check on its own state. The crate's documentation lists them by name.
+//! The checks that span several handlers. The crate's documentation lists the invariants by name.
+//!
+//! Three kinds are here: checks of the state between batches, the postcondition of every step, and helpers for the assertions in the
+//! handlers. A helper derives its answer by another route than the code that it guards, so that one mistake cannot fool both.
 
-use consensus::Role;
-use types::{BrokenInvariant, ensure_invariant};
+use consensus::{FaultModel, Role, WriteSeq};
+use types::{BrokenInvariant, Epoch, NodeId, Slot, assert_invariant, ensure_invariant};
 
 use super::Replica;
 use crate::Integrity;
@@ -23,6 +26,90 @@ pub trait Invariants {
     }
 }
 
+/// The positions that no step or flush may move back.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Watermarks {
+    epoch: Epoch,
+    commit: Slot,
+    emitted: Slot,
+    verified: Slot,
+    /// The end of the log, if this replica leads.
+    leader_last: Option<Slot>,
+}
+
+/// Assertions for the handlers.
+impl Replica {
+    pub(crate) fn watermarks(&self) -> Watermarks {
+        let Replica { epoch, commit, emitted, .. } = *self;
+        let leader_last = self.leads().then(|| self.log.last());
+        Watermarks { epoch, commit, emitted, verified: self.following.verified, leader_last }
+    }
+
+    /// The postcondition of every step and flush, including those of a protocol's own handlers.
+    pub(crate) fn assert_not_behind(&self, before: Watermarks) {
+        let after = self.watermarks();
+        assert_invariant!(after.epoch >= before.epoch, EpochNeverFalls, "{before:?} became {after:?}");
+        assert_invariant!(after.commit >= before.commit, CommitNeverFalls, "{before:?} became {after:?}");
+        assert_invariant!(after.emitted >= before.emitted, ApplyInOrder, "{before:?} became {after:?}");
+        if after.epoch == before.epoch {
+            assert_invariant!(
+                after.verified >= before.verified,
+                VerifiedNeverTruncated,
+                "{before:?} became {after:?}"
+            );
+            let is_append_only = after.leader_last.is_none() || after.leader_last >= before.leader_last;
+            assert_invariant!(is_append_only, LeaderAppendOnly, "{before:?} became {after:?}");
+        }
+    }
+
+    /// The precondition of a leader's handlers.
+    #[track_caller]
+    pub(crate) fn assert_leads(&self) {
+        assert_invariant!(
+            self.leads(),
+            HandlerMatchesRole,
+            "acts as the leader of {:?}, which is {:?}",
+            self.epoch,
+            self.leader
+        );
+    }
+
+    /// The precondition of the handlers for a leader's messages.
+    #[track_caller]
+    pub(crate) fn assert_follows(&self, sender: NodeId) {
+        let Replica { epoch, leader, .. } = *self;
+        assert_invariant!(
+            !self.leads() && leader == Some(sender),
+            HandlerMatchesRole,
+            "acts as a follower of {sender:?}, but the leader of {epoch:?} is {leader:?}"
+        );
+    }
+
+    /// Asserts that a message behind `gate` cannot leave before the current epoch and vote are durable.
+    #[track_caller]
+    pub fn assert_meta_gated(&self, gate: WriteSeq) {
+        let needed = self.writes.gate_meta();
+        assert_invariant!(
+            gate >= needed,
+            DurableBeforeReply,
+            "a reply in {:?} waits for {gate:?}, not for {needed:?}",
+            self.epoch
+        );
+    }
+
+    /// Whether the nodes for which `has` is true are a quorum of the latest configuration in the log. This counts them, whereas
+    /// [`quorum_value`](Replica::quorum_value), which it guards, sorts their values.
+    pub(crate) fn recount_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
+        let membership = self.configurations.current();
+        if self.founded {
+            membership.is_quorum_of(FaultModel::Crash, has)
+        } else {
+            membership.voters().all(has)
+        }
+    }
+}
+
+/// Checks of the state between batches.
 impl Replica {
     /// Checks the shared invariants whose cost is bounded by the number of members. `campaign` is the protocol's
     /// [`Core::campaign`](crate::Core::campaign).

@@ -1,21 +1,21 @@
-//! Lease reads: as long as a quorum has promised not to elect anybody else, the leader answers by itself.
+//! Lease reads: the leader answers reads alone while a quorum has promised to elect no other leader.
 //!
 //! ```text
 //!   leader's clock:   sent ─────────────────────── lease ──────────────▶ until = sent + T / (1 + 4ε)
-//!   follower's clock:      heard ── promise: votes for nobody else ──────────▶ heard + T
+//!   follower's clock:      heard ── promise: votes for no other node ────────▶ heard + T
 //! ```
 //!
-//! R12  A lease read is answered only while no other leader can have been elected: the promises of a quorum outlive the
-//! lease, by whichever clock. It rests on how fast clocks run, so it is off unless `Config::lease_drift_ppm` (ε) is set:
+//! The promises must outlast the lease (`LeaseExcludesElection`). That depends on clock rates, so leases are off unless
+//! `Config::lease_drift_ppm` gives a bound ε on the drift. `T` is the election timeout.
 //!
-//! - The promise begins when the heartbeat is heard, the lease when it was sent, which is earlier.
-//! - The lease is shorter than the promise by more than clocks may differ. Nobody is believed to keep within ε: an answer
-//!   counts only if, since an earlier one, the follower's clock ran at most `1 + 4ε` times as fast as the leader's. (Two
-//!   honest clocks differ by `1 + 2ε` and a little; the rest is room for how long messages take.) A clock that begins
-//!   to run wrong is found out within two windows, which is what remains of the assumption.
-//! - Whoever restarts has forgotten its promise, and keeps quiet for `T` after each start.
-//! - A leader that told another to stand has no lease for the rest of its epoch.
-//! - The clock of the cores counts the time that a machine is suspended.
+//! - The lease starts when the heartbeat is sent, and the promise later, when it arrives.
+//! - The lease is shorter than the promise by more than the clocks can drift apart.
+//! - The bound is verified. A reply counts only if the follower's clock ran at most `1 + 4ε` times as fast as the leader's since an
+//!   earlier reply. Two clocks within the bound differ by about `1 + 2ε`; the rest allows for message delays. A clock that starts to
+//!   run fast is detected within two measuring windows, and until then the bound is an assumption.
+//! - A restart forgets the promise, so a replica neither votes nor campaigns for `T` after each start.
+//! - A leader that has sent `TimeoutNow` has no lease for the rest of its epoch.
+//! - The driver's monotonic clock keeps running while the machine is suspended.
 //!
 //! # Source
 //! Gray and Cheriton, "Leases", SOSP'89; Ongaro's dissertation §6.4.1. Measuring the rates is our own.
@@ -27,33 +27,33 @@ use types::{NodeId, Now, Time, buggify};
 use super::Replica;
 use consensus::Config;
 
-/// Not to elect anybody else before a time.
+/// A follower's side of a lease: it helps to elect no node but `leader` before `until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Promise {
-    /// To whom; to nobody after a restart.
+    /// The holder of the lease. `None` after a restart, when it is unknown.
     pub leader: Option<NodeId>,
     pub until: Time,
 }
 
-/// What a leader knows of a peer's clock and of its promises.
+/// A leader's measurement of a peer's clock rate, and the peer's latest promise.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct PeerClock {
-    /// The rate is measured from here,
+    /// The sample that the rate is measured from.
     anchor: Option<Sample>,
-    /// and from here once that is old.
+    /// The sample that replaces `anchor` once it is a window old.
     next: Option<Sample>,
-    /// When the latest heartbeat left whose answer counts.
+    /// The send time of the latest heartbeat whose reply passed the rate check.
     pub promised: Time,
 }
 
 /// One answer to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sample {
-    /// When the heartbeat left, by the leader's clock.
+    /// When the heartbeat was sent, by the leader's clock.
     pub sent: Time,
     /// When the answer arrived, by the leader's clock.
     pub heard: Time,
-    /// What the peer's clock said in between.
+    /// When the peer answered, by its own clock.
     pub peer: Time,
 }
 
@@ -62,23 +62,22 @@ const WINDOW_TIMEOUTS: u32 = 10;
 const MILLION: u128 = 1_000_000;
 
 impl PeerClock {
-    /// Takes an answer; it counts if the peer's clock has not run too fast since the anchor.
+    /// Records a reply. It extends the lease only if the peer's clock has not run too fast since the anchor.
     pub fn answered(&mut self, sample: Sample, drift_ppm: u64, window: Duration) {
         let Some(anchor) = self.anchor else {
             self.anchor = Some(sample);
             return;
         };
         let slack = 4 * u128::from(drift_ppm);
-        // At least this much passed between the two readings, by the leader's clock.
-        let mine = u128::from(sample.sent.0.saturating_sub(anchor.heard.0)) * (MILLION + slack);
-        let peers = u128::from(sample.peer.0.saturating_sub(anchor.peer.0)) * MILLION;
-        let least = u128::from(sample.sent.0.saturating_sub(anchor.heard.0)) * MILLION.saturating_sub(slack);
-        if peers < least {
-            // It has restarted, or its clock stood still: measure anew.
+        // At least this much time passed between the peer's two readings, by the leader's clock.
+        let elapsed = u128::from(sample.sent.0.saturating_sub(anchor.heard.0));
+        let peer_elapsed = u128::from(sample.peer.0.saturating_sub(anchor.peer.0)) * MILLION;
+        if peer_elapsed < elapsed * MILLION.saturating_sub(slack) {
+            // The peer has restarted, or its clock stopped. Start a new measurement.
             (self.anchor, self.next) = (Some(sample), None);
             return;
         }
-        if peers > 0 && peers <= mine {
+        if peer_elapsed > 0 && peer_elapsed <= elapsed * (MILLION + slack) {
             self.promised = self.promised.max(sample.sent);
         }
         match self.next {
@@ -91,33 +90,31 @@ impl PeerClock {
     }
 }
 
-/// How long a lease lasts from the moment its heartbeat left.
+/// How long a lease lasts, from when its heartbeat was sent.
 fn length(config: &Config, drift_ppm: u64) -> Duration {
     let nanos = config.election_timeout.as_nanos() * MILLION / (MILLION + 4 * u128::from(drift_ppm));
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(0))
 }
 
 impl Replica {
-    /// Notes the answer of a peer to a heartbeat that left at `sent`.
-    pub(crate) fn note_clock(&mut self, now: Now, from: NodeId, (sent, peer): (Time, Time)) {
+    /// Records a peer's reply to the heartbeat that was sent at `sent`. `peer` is the peer's clock in the reply.
+    pub(crate) fn note_clock(&mut self, now: Now, from: NodeId, sent: Time, peer: Time) {
         let Some(drift_ppm) = self.config.lease_drift_ppm else { return };
         if buggify!(self.config.buggify, "replica.lease.not_measured") {
             return;
         }
         let window = self.config.election_timeout * WINDOW_TIMEOUTS;
-        let is_unmeasured = planted!(self, TrustsClocks);
+        plant!(self.bug_trusts_clocks(from, sent));
         let Some(progress) = self.progress(from) else { return };
-        if is_unmeasured {
-            progress.clock.promised = progress.clock.promised.max(sent);
-        }
         progress.clock.answered(Sample { sent, heard: now.mono, peer }, drift_ppm, window);
     }
 
-    /// Until when nobody else can be elected; `None` if somebody may have been (R12).
+    /// When this leader's lease expires. `None` if it holds none, or has not yet committed all that it inherited.
     pub fn lease_until(&self, now: Now) -> Option<Time> {
         let (drift_ppm, leading) = (self.config.lease_drift_ppm?, self.leading.as_ref()?);
-        let is_doubtful = leading.has_told_another_to_stand && !planted!(self, KeepsLeaseOnTransfer);
-        if self.commit < leading.start || is_doubtful {
+        let promises_bind = !leading.has_sent_timeout_now;
+        plant!(self, KeepsLeaseOnTransfer assumes promises_bind);
+        if self.commit < leading.start || !promises_bind {
             return None;
         }
         let promised = |node: NodeId| match leading.progress.get(&node) {
@@ -126,13 +123,13 @@ impl Replica {
             _ => Time(0),
         };
         let length = length(&self.config, drift_ppm);
-        // No heartbeat left at 0: a peer that never answered gives no lease.
+        // `Time(0)` stands for a peer that has promised nothing.
         let granted = self.quorum_value(promised).filter(|sent| *sent > Time(0));
         granted.map(|sent| sent + length).filter(|until| now.mono < *until)
     }
 
-    /// A leader was heard: nobody else is elected for a while.
-    pub(crate) fn promise_to(&mut self, now: Now, leader: NodeId) {
+    /// Grants `leader` a lease, on receiving its heartbeat.
+    pub(crate) fn grant_lease(&mut self, now: Now, leader: NodeId) {
         if self.config.lease_drift_ppm.is_some() {
             let longer = if buggify!(self.config.buggify, "replica.lease.promised_longer") { 2 } else { 1 };
             let until = now.mono + self.config.election_timeout * longer;
@@ -140,20 +137,21 @@ impl Replica {
         }
     }
 
-    /// After a start: there may have been a promise.
-    pub(crate) fn promise_after_start(&mut self, now: Now) {
-        if self.config.lease_drift_ppm.is_some() && !planted!(self, ForgetsPromise) {
+    /// Assumes that a lease was granted just before the restart, since promises are not durable.
+    pub(crate) fn assume_lease_granted(&mut self, now: Now) {
+        plant!(self, ForgetsPromise returns);
+        if self.config.lease_drift_ppm.is_some() {
             let until = now.mono + self.config.election_timeout;
             self.election_timer.promise = Some(Promise { leader: None, until });
         }
     }
 
-    /// Whether this replica has promised not to elect `candidate` yet.
+    /// Whether a lease that this replica has granted forbids it to support `candidate` now.
     pub fn is_promised_to_other(&self, now: Now, candidate: NodeId) -> bool {
         self.promised_until(now, candidate).is_some()
     }
 
-    /// Until when it has promised not to elect `candidate`, if that still binds it.
+    /// When the lease expires that forbids this replica to support `candidate`, if there is one.
     pub fn promised_until(&self, now: Now, candidate: NodeId) -> Option<Time> {
         let binds = |promise: &Promise| now.mono < promise.until && promise.leader != Some(candidate);
         self.election_timer.promise.filter(binds).map(|promise| promise.until)
@@ -167,7 +165,7 @@ mod tests {
     const WINDOW: Duration = Duration::from_secs(10);
     const DRIFT_PPM: u64 = 1_000;
 
-    /// Answers every 100 ms, each half a millisecond under way in both directions, from a clock that runs at `rate_ppm`.
+    /// Feeds a reply every 100 ms, with half a millisecond of delay each way, from a clock that runs at `rate_ppm`.
     fn answers(clock: &mut PeerClock, rate_ppm: u64, from_ms: u64, count: u64) {
         for number in 0..count {
             let sent = (from_ms + 100 * number) * 1_000_000;
@@ -197,12 +195,12 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_begins_to_run_wrong_is_found_out_within_two_windows() {
+    fn a_clock_that_starts_to_run_fast_is_detected_within_two_windows() {
         let mut clock = PeerClock::default();
         answers(&mut clock, 1_000_000, 1_000, 500);
         let before = clock.promised;
         assert!(before > Time(50_000_000_000));
-        // From 51 s on it is 2 % fast: what it shows later is 51 s and 1.02 times the rest.
+        // From 51 s on, the peer's clock runs 2 % fast.
         for number in 0..400u64 {
             let sent = 51_000_000_000 + 100_000_000 * number;
             let peer = 51_000_000_000 + (sent + 500_000 - 51_000_000_000) / 100 * 102;
@@ -213,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peer_that_restarted_is_measured_anew() {
+    fn a_restarted_peer_is_measured_again() {
         let mut clock = PeerClock::default();
         answers(&mut clock, 1_000_000, 10_000, 20);
         let before = clock.promised;

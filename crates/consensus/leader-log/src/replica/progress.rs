@@ -1,11 +1,11 @@
-//! What a leader knows of one peer, and how much it sends ahead.
+//! A leader's record of one peer: how far its log matches, and how much may be in flight to it.
 //!
 //! ```text
 //!            matched               next
-//!   ────────────┼────── under way ───┼────▶
-//!   Probe: one message at a time until the logs are known to meet
-//!   Replicate: as many as the windows allow, `next` runs ahead
-//!   Checkpoint: the entries it needs are gone; chunks instead
+//!   ────────────┼────── in flight ───┼────▶
+//!   Probe: one append at a time, until the slot where the logs match is found
+//!   Replicate: appends are pipelined, up to the window's limits
+//!   Checkpoint: the entries that it needs are compacted, so it gets a checkpoint
 //! ```
 //!
 //! # Source
@@ -20,7 +20,7 @@ use super::transfer::Transfer;
 use crate::Stamp;
 use consensus::Config;
 
-/// One peer, as the leader knows it.
+/// A leader's record of one peer.
 #[derive(Clone, Debug, Hash)]
 pub struct Progress {
     /// The peer durably holds the leader's log up to here.
@@ -28,49 +28,49 @@ pub struct Progress {
     /// The next slot to send.
     pub next: Slot,
     pub(crate) flow: Flow,
-    /// The commit index that the peer can know of.
+    /// The highest commit index that the peer has been sent and has the entries for.
     pub commit_sent: Slot,
     /// When the peer last answered in this epoch.
     pub contact: Time,
     /// The latest read round that it confirmed.
     pub round: u64,
-    /// Its clock and its promises, for leases.
+    /// The peer's clock rate and latest lease grant.
     pub(crate) clock: PeerClock,
-    /// Which of the peer's memories acknowledges; `None` before it has answered.
+    /// The peer's current disk and process run. `None` until it has replied.
     pub stamp: Option<Stamp>,
-    /// When the heartbeat left that showed so; `Time(0)` if it was no heartbeat.
+    /// When the heartbeat was sent whose reply set `stamp`. `Time(0)` if a reply to an append set it.
     pub stamped: Time,
-    /// Whether the peer remembers its epoch and vote (R9).
+    /// False if the peer has lost its epoch and vote. It then counts in no quorum.
     pub remembers: bool,
-    /// How much it should lead, once it has said so.
+    /// The peer's priority for leadership, once it has reported it.
     pub priority: Option<u64>,
     /// Whether records for `next` are being read back from the disk.
     pub reading: bool,
-    /// After a checkpoint, until the peer has caught up: the log is kept for it while it lacks no more than so many bytes.
+    /// Set while the peer catches up after a checkpoint. Compaction waits for it as long as it lags by at most this many bytes.
     pub(crate) backlog_bytes_max: Option<u64>,
-    /// Appends under way: last slot and bytes of each.
+    /// The last slot and the size of each append in flight.
     inflight: VecDeque<(Slot, u64)>,
     inflight_bytes: u64,
-    /// `matched` at the previous heartbeat answer; if it does not move while appends are under way, one
-    /// of them may be lost.
+    /// `matched` at the previous heartbeat reply. If it has not moved while appends are in flight, one of them may be lost.
     matched_before: Slot,
 }
 
+/// How the leader is sending to a peer.
 #[derive(Clone, Debug, Hash)]
 pub(crate) enum Flow {
-    /// Looking for the slot where the logs meet.
+    /// Searching for the slot where the logs match.
     Probe {
-        /// One message is under way; wait for its answer or the next heartbeat answer.
+        /// Whether an append is in flight. The next one waits for its reply, or for a heartbeat reply.
         sent: bool,
     },
-    /// The logs are known to meet.
+    /// The logs match, and appends are pipelined.
     Replicate,
-    /// A checkpoint is on its way.
+    /// A checkpoint is being sent.
     Checkpoint(Transfer),
 }
 
 impl Progress {
-    /// What a new leader assumes: that the peer has everything.
+    /// The record of a new peer. The first probe guesses that it holds the whole log, up to `last`.
     pub fn new(last: Slot, now: Time) -> Progress {
         Progress {
             matched: Slot::ZERO,
@@ -92,7 +92,7 @@ impl Progress {
         }
     }
 
-    /// Whether an append may be sent to the peer now, the log ending at `last`.
+    /// Whether an append may be sent to the peer now, given that the log ends at `last`.
     pub fn may_send(&self, last: Slot, config: &Config) -> bool {
         match self.flow {
             _ if self.reading => false,
@@ -106,7 +106,7 @@ impl Progress {
         }
     }
 
-    /// An append that ends at `end` leaves, with this commit index.
+    /// Records an append that ends at `end` and carries the commit index `commit`.
     pub fn sent(&mut self, end: Slot, bytes: u64, commit: Slot) {
         self.commit_sent = self.commit_sent.max(commit.min(end));
         match &mut self.flow {
@@ -120,9 +120,9 @@ impl Progress {
         }
     }
 
-    /// The peer holds everything up to `matched`. Returns whether that is news.
+    /// Records that the peer holds the log up to `matched`, and frees the window up to there. Returns whether `matched` advanced.
     pub fn acknowledged(&mut self, matched: Slot) -> bool {
-        let news = matched > self.matched;
+        let advanced = matched > self.matched;
         self.matched = self.matched.max(matched);
         if self.next <= matched {
             self.next = matched.next();
@@ -134,31 +134,31 @@ impl Progress {
             self.inflight_bytes -= bytes;
             self.inflight.pop_front();
         }
-        news
+        advanced
     }
 
-    /// The logs meet at `matched`: from now on, send ahead.
+    /// Starts pipelining after `matched`.
     pub fn replicate(&mut self) {
         self.forget_inflight();
         self.flow = Flow::Replicate;
         self.next = self.matched.next();
     }
 
-    /// Look for the place where the logs meet, from `next` on.
+    /// Starts probing at `next`, but never at or below `matched`.
     pub fn probe(&mut self, next: Slot) {
         self.forget_inflight();
         self.flow = Flow::Probe { sent: false };
         self.next = next.max(self.matched.next());
     }
 
-    /// Send the checkpoint instead.
+    /// Starts a checkpoint transfer.
     pub(crate) fn checkpoint(&mut self, transfer: Transfer) {
         self.forget_inflight();
         self.backlog_bytes_max = None;
         self.flow = Flow::Checkpoint(transfer);
     }
 
-    /// The peer may have lost memory: nothing that it acknowledged before counts any more.
+    /// Records that the peer has restarted. It may have lost writes, so its earlier acknowledgements no longer count.
     pub fn reset(&mut self, by: Stamp, sent: Time) {
         self.stamp = Some(by);
         self.stamped = sent;
@@ -169,8 +169,8 @@ impl Progress {
         self.probe(self.next);
     }
 
-    /// The peer answered a heartbeat. Returns whether an append under way may be lost, so that an empty
-    /// one should ask.
+    /// Records a heartbeat reply, which allows another probe. Returns whether the appends in flight have stalled since the previous
+    /// reply.
     pub fn heartbeat_answered(&mut self) -> bool {
         if let Flow::Probe { sent } = &mut self.flow {
             *sent = false;
@@ -180,12 +180,12 @@ impl Progress {
         stalled
     }
 
-    /// Whether the logs are known to meet, so that entries are sent ahead.
+    /// Whether appends are being pipelined.
     pub fn is_replicating(&self) -> bool {
         matches!(self.flow, Flow::Replicate)
     }
 
-    /// Appends under way.
+    /// The number of appends in flight.
     pub fn inflight(&self) -> u64 {
         self.inflight.len() as u64
     }

@@ -1,12 +1,12 @@
-//! Commands become entries.
+//! Batches commands into log entries on the leader, and forwards them on a follower.
 //!
 //! ```text
-//!   leader:   propose* ──flush──▶ one entry of everything, encoded once ──▶ log record, messages, Committed
+//!   leader:   propose* ──flush──▶ one entry for the batch, encoded once ──▶ log record, messages, Committed
 //!   follower: propose* ──flush──▶ Forward ──▶ leader
 //! ```
 //!
-//! There is no positive answer, and a forward that is lost or that finds no leader is lost: the proposer sees its
-//! command applied or tries again (contract C8).
+//! An accepted proposal gets no reply, and a forwarded one may be dropped silently. The proposer waits to see its command applied, and
+//! otherwise retries (`UnansweredMayCommit`).
 
 use bytes::Bytes;
 use consensus::{Dest, Entry, EntryKind, Lane, Out, Refusal, Token};
@@ -15,10 +15,11 @@ use types::{Batch, Command, Now, WallTime, Wire, buggify};
 use super::Replica;
 use crate::{Common, Core};
 
-/// Bytes of a batch besides its commands: the time and the count.
+/// The size of a batch besides its commands: the timestamp and the count.
 const BATCH_OVERHEAD_BYTES: u64 = 8 + 4;
 
 impl Replica {
+    /// Queues local commands for the next flush. Refuses them if no leader is known, or if this leader has too many unapplied entries.
     pub(crate) fn on_propose(&mut self, token: Token, commands: Vec<Command>, out: &mut Out<impl Core>) {
         let bytes = commands_bytes(&commands);
         match self.leader {
@@ -32,7 +33,7 @@ impl Replica {
         }
     }
 
-    /// A follower's commands; nobody waits for a refusal, so too many are simply dropped.
+    /// Queues a follower's commands. They are dropped silently if this replica does not lead or is too busy.
     pub(crate) fn on_forward(&mut self, commands: Vec<Command>) {
         let bytes = commands_bytes(&commands);
         let is_dropped = buggify!(self.config.buggify, "replica.forward.not_taken");
@@ -50,7 +51,7 @@ impl Replica {
         }
     }
 
-    /// Bytes of commands that may still come in: entries above the applied slot are bounded.
+    /// How many more bytes of commands this replica accepts now. This backpressure bounds the unapplied entries.
     pub fn proposal_credit(&self) -> u64 {
         let max = self.config.unapplied_bytes_max;
         if self.leads() {
@@ -60,7 +61,8 @@ impl Replica {
         }
     }
 
-    /// Everything proposed since the last flush becomes one entry, or a few if it is much.
+    /// Appends the queued commands as one entry, or as several if they exceed `entry_bytes_max`. During a leadership transfer they
+    /// wait, so that the target can catch up.
     pub(crate) fn append_proposals(&mut self, now: Now) {
         let waits = self.is_handing_over() || buggify!(self.config.buggify, "replica.propose.later");
         if self.proposals.is_empty() || waits {
@@ -76,6 +78,7 @@ impl Replica {
         }
     }
 
+    /// Sends the queued commands to the leader.
     pub(crate) fn send_forwards(&mut self, out: &mut Out<impl Core>) {
         let Some(leader) = self.leader else { return };
         if self.following.forwards.is_empty() || buggify!(self.config.buggify, "replica.forward.later") {
@@ -146,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_is_encoded_into_exactly_the_room_that_was_reserved() {
+    fn the_reserved_size_of_a_batch_is_exact() {
         let command =
             Command { session: SessionId(1), number: 1, acked_below: 0, body: Bytes::from_static(b"x") };
         let commands = vec![command; 3];

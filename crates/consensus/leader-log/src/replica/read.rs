@@ -1,22 +1,25 @@
-//! Linearizable reads without a log write.
+//! Linearizable reads without a log write (ReadIndex).
 //!
 //! ```text
-//!   reads ──▶ waiting ──flush──▶ round r: at = commit ──Heartbeat{r}──▶ majority answers r ──▶ ReadReady{at}
-//!                 ▲                 │ one at a time; what arrives meanwhile waits for the next
+//!   reads ──▶ waiting ──flush──▶ round r: at = commit ──Heartbeat{r}──▶ a quorum confirms r ──▶ ReadReady{at}
+//!                 ▲                 │ one round at a time; later reads wait for the next
 //!   follower: ReadAsk ──▶ leader ───┘ ──ReadAnswer{at}──▶
 //! ```
 //!
-//! R6 rests on three things: the leader has committed an entry of its own epoch, so that its commit index is at
-//! least every earlier leader's; `at` is taken when the round begins, after every read in it was asked for; and a
-//! majority confirms *that round*, whose number is never used again, so that no answer to an older question counts.
+//! The read index `at` covers everything that was committed when the read was requested (`ReadIndexCoversCommit`), for three reasons:
+//!
+//! - The leader has committed all that it inherited, so its commit index is at least that of every earlier leader.
+//! - `at` is taken when the round starts, which is after every read in the round was requested.
+//! - A quorum confirms that very round, so no later leader had been elected when it started. Round numbers are never reused, so a
+//!   delayed reply cannot confirm a later round.
 //!
 //! # Source
-//! Ongaro's dissertation §6.4; forwarding from followers is §6.4 too.
+//! Ongaro's dissertation §6.4.
 
 use std::collections::VecDeque;
 
 use consensus::{Dest, Event, Lane, Out, ReadLevel, Refusal, Token, WriteSeq};
-use types::{NodeId, Now, Slot, buggify};
+use types::{NodeId, Now, Slot, assert_invariant, buggify};
 
 use super::Replica;
 use super::progress::Progress;
@@ -25,48 +28,45 @@ use crate::{Common, Core};
 /// The leader's read rounds.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Rounds {
-    /// Asked for since the last flush, and content with a lease.
+    /// Reads since the last flush that a lease may serve.
     leased: Vec<Reader>,
-    /// Asked for since the current round began.
+    /// Reads for the next round.
     waiting: Vec<Reader>,
     current: Option<Round>,
-    latest: u64,
+    /// The number of the latest round; 0 before the first.
+    pub latest: u64,
 }
 
+/// A round that waits for a quorum, with its read index.
 #[derive(Clone, Debug, Hash)]
 struct Round {
     at: Slot,
     readers: Vec<Reader>,
 }
 
+/// A local read, or a follower's request with its number.
 #[derive(Clone, Copy, Debug, Hash)]
-enum Reader {
+pub(super) enum Reader {
     Local(Token),
     Peer(NodeId, u64),
 }
 
-/// A follower's questions to the leader.
+/// A follower's requests for a read index.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Asking {
-    /// The number of the next question. Starts at random, so that an answer to a question from before a
-    /// restart is never taken for a new one's.
+pub(crate) struct ReadRequests {
+    /// The number of the next request. It starts at random, so that a reply to a request from before a restart cannot match.
     next: u64,
-    /// Reads for the next question.
+    /// Reads for the next request.
     waiting: Vec<Token>,
-    /// Questions on their way, oldest first.
+    /// Requests in flight with their reads, oldest first.
     asked: VecDeque<(u64, Vec<Token>)>,
 }
 
-/// Answers may be lost: older questions are forgotten beyond this many.
-const QUESTIONS_MAX: usize = 1024;
+/// Replies may be lost, so the oldest request is dropped beyond this many.
+const REQUESTS_MAX: usize = 1024;
 
 impl Rounds {
-    /// The number of the latest round; 0 before the first.
-    pub fn latest(&self) -> u64 {
-        self.latest
-    }
-
-    /// Nobody waits for anything.
+    /// Whether no read is waiting.
     pub fn is_idle(&self) -> bool {
         self.current.is_none() && self.waiting.is_empty() && self.leased.is_empty()
     }
@@ -78,19 +78,19 @@ impl Rounds {
     }
 }
 
-impl Asking {
-    /// A number for a question, never used before.
+impl ReadRequests {
+    /// Returns an unused request number.
     pub fn number(&mut self) -> u64 {
         let number = self.next;
         self.next = self.next.wrapping_add(1);
         number
     }
 
-    pub fn new(first: u64) -> Asking {
-        Asking { next: first, waiting: Vec::new(), asked: VecDeque::new() }
+    pub fn new(first: u64) -> ReadRequests {
+        ReadRequests { next: first, waiting: Vec::new(), asked: VecDeque::new() }
     }
 
-    /// The leader changed; whoever waits will ask again.
+    /// Drops all reads after a change of leader. Their submitters retry.
     pub fn forget(&mut self) {
         self.waiting.clear();
         self.asked.clear();
@@ -98,6 +98,7 @@ impl Asking {
 }
 
 impl Replica {
+    /// Handles a local read. Answers it at once if it may be stale, and otherwise queues it for the next flush.
     pub(crate) fn on_read(&mut self, token: Token, level: ReadLevel, out: &mut Out<impl Core>) {
         let leader = self.leader;
         match (level, &mut self.leading) {
@@ -111,11 +112,12 @@ impl Replica {
             (ReadLevel::ReadIndex, Some(leading)) => {
                 leading.rounds.waiting.push(Reader::Local(token));
             }
-            _ if leader.is_some() => self.following.asking.waiting.push(token),
+            _ if leader.is_some() => self.following.read_requests.waiting.push(token),
             _ => self.refuse(token, Refusal::NoLeader, out),
         }
     }
 
+    /// Queues a follower's request for a read index. Only a leader answers.
     pub(crate) fn on_read_ask(&mut self, from: NodeId, ask: u64) {
         if let Some(leading) = self.leading.as_deref_mut() {
             let Rounds { leased, waiting, .. } = &mut leading.rounds;
@@ -124,40 +126,41 @@ impl Replica {
         }
     }
 
-    /// Begins the next round, or asks the leader.
+    /// At the end of a batch, a leader answers what it can and starts the next round. A follower asks the leader.
     pub(crate) fn start_read_round(&mut self, now: Now, out: &mut Out<impl Core>) {
         self.answer_leased(now, out);
-        // Whoever was still missing may be no member any more.
+        // A membership change may have removed the last voter that the current round was waiting for.
         self.answer_reads(out);
-        let commit = self.commit;
-        let at = if planted!(self, ReadsAtApplied) { self.applied } else { commit };
-        match &mut self.leading {
-            Some(leading) => {
-                let rounds = &mut leading.rounds;
-                let may_begin = commit >= leading.start || planted!(self, ReadsBeforeOwnCommit);
-                let waits = !may_begin || buggify!(self.config.buggify, "replica.read.round_later");
-                if rounds.waiting.is_empty() || rounds.current.is_some() || waits {
-                    return;
-                }
-                if planted!(self, ReusesReadRounds) {
-                    rounds.latest = 1;
-                    leading.progress.values_mut().for_each(|progress| progress.round = 0);
-                } else {
-                    rounds.latest += 1;
-                }
-                let mut readers = std::mem::take(&mut rounds.waiting);
-                if buggify!(self.config.buggify, "replica.read.round_of_one") {
-                    rounds.waiting = readers.split_off(1);
-                }
-                rounds.current = Some(Round { at, readers });
-                leading.heartbeat_due = true;
-                self.answer_reads(out); // a group of one needs nobody's confirmation
-            }
-            None => self.ask_leader(out),
+        let at = self.commit;
+        plant!(at = self.bug_reads_at_applied(at));
+        let Some(leading) = &mut self.leading else { return self.ask_leader(out) };
+        // Until it has committed `start`, a new leader's commit index may be behind its predecessor's.
+        let is_commit_current = self.commit >= leading.start;
+        plant!(self, ReadsBeforeOwnCommit assumes is_commit_current);
+        let waits = !is_commit_current || buggify!(self.config.buggify, "replica.read.round_later");
+        let rounds = &mut leading.rounds;
+        if rounds.waiting.is_empty() || rounds.current.is_some() || waits {
+            return;
         }
+        // Clients may have seen the results of any inherited entry, and of any that this state machine was handed.
+        let (start, emitted) = (leading.start, self.emitted);
+        assert_invariant!(
+            at >= start.max(emitted),
+            ReadIndexCoversCommit,
+            "read index {at:?}, start {start:?}, emitted {emitted:?}"
+        );
+        let mut readers = std::mem::take(&mut rounds.waiting);
+        if buggify!(self.config.buggify, "replica.read.round_of_one") {
+            rounds.waiting = readers.split_off(1);
+        }
+        rounds.latest += 1;
+        rounds.current = Some(Round { at, readers });
+        leading.heartbeat_due = true;
+        plant!(self.bug_reuses_read_rounds());
+        self.answer_reads(out); // a sole voter needs no confirmation
     }
 
-    /// R12: reads that a lease is enough for, or the next round if there is none.
+    /// Answers the reads that a lease may serve, if the leader holds one. Otherwise they join the next round.
     fn answer_leased(&mut self, now: Now, out: &mut Out<impl Core>) {
         let Some(leading) = self.leading.as_deref_mut() else { return };
         let leased = std::mem::take(&mut leading.rounds.leased);
@@ -167,9 +170,8 @@ impl Replica {
         let is_trusted = !buggify!(self.config.buggify, "replica.read.lease_not_trusted");
         let (holds_lease, at) = (is_trusted && self.lease_until(now).is_some(), self.commit);
         for reader in leased {
-            if holds_lease
-                || (matches!(reader, Reader::Peer(..)) && planted!(self, AnswersFollowersWithoutLease))
-            {
+            plant!(holds_lease = self.bug_answers_followers_without_lease(reader, holds_lease));
+            if holds_lease {
                 self.answer_reader(reader, at, out);
             } else if let Some(leading) = self.leading.as_deref_mut() {
                 leading.rounds.waiting.push(reader);
@@ -177,28 +179,29 @@ impl Replica {
         }
     }
 
+    /// Sends the leader one request for all reads of this batch.
     fn ask_leader(&mut self, out: &mut Out<impl Core>) {
         let Some(leader) = self.leader else { return };
-        let asking = &mut self.following.asking;
-        if asking.waiting.is_empty() {
+        let read_requests = &mut self.following.read_requests;
+        if read_requests.waiting.is_empty() {
             return;
         }
-        let ask = asking.number();
-        if asking.asked.len() >= QUESTIONS_MAX {
-            asking.asked.pop_front();
+        let ask = read_requests.number();
+        if read_requests.asked.len() >= REQUESTS_MAX {
+            read_requests.asked.pop_front();
         }
-        let mut tokens = std::mem::take(&mut asking.waiting);
+        let mut tokens = std::mem::take(&mut read_requests.waiting);
         if buggify!(self.config.buggify, "replica.read.asks_for_one") {
-            asking.waiting = tokens.split_off(1);
+            read_requests.waiting = tokens.split_off(1);
         }
-        asking.asked.push_back((ask, tokens));
+        read_requests.asked.push_back((ask, tokens));
         self.send_now(Dest::Node(leader), Common::ReadAsk { ask }, Lane::Control, out);
         if buggify!(self.config.buggify, "replica.read.asks_twice") {
             self.send_now(Dest::Node(leader), Common::ReadAsk { ask }, Lane::Control, out);
         }
     }
 
-    /// Ends the current round if a majority confirmed it.
+    /// Ends the current round and answers its reads, if a quorum has confirmed it.
     pub(crate) fn answer_reads(&mut self, out: &mut Out<impl Core>) {
         let Some(leading) = &self.leading else { return };
         if leading.rounds.current.is_none() {
@@ -210,9 +213,17 @@ impl Replica {
             let progress = leading.progress.get(&node);
             node == self.config.id || progress.is_some_and(|progress| has_confirmed(node, progress))
         };
-        if !self.is_quorum(confirmed) && !planted!(self, ReadsWithoutRound) {
+        let is_confirmed = self.is_quorum(confirmed);
+        plant!(self, ReadsWithoutRound assumes is_confirmed);
+        if !is_confirmed {
             return;
         }
+        assert_invariant!(
+            self.recount_quorum(confirmed),
+            ReadIndexCoversCommit,
+            "answering round {latest}; the peers have confirmed {:?}",
+            Vec::from_iter(leading.progress.iter().map(|(peer, progress)| (peer, progress.round)))
+        );
         let Some(leading) = self.leading.as_deref_mut() else { return };
         let Some(round) = leading.rounds.current.take() else { return };
         for reader in round.readers {
@@ -220,7 +231,9 @@ impl Replica {
         }
     }
 
+    /// Gives a local read or a follower the read index `at`.
     fn answer_reader(&self, reader: Reader, at: Slot, out: &mut Out<impl Core>) {
+        self.assert_leads();
         match reader {
             Reader::Local(token) => self.emit(Event::ReadReady { token, at }, WriteSeq::NONE, out),
             Reader::Peer(..) if buggify!(self.config.buggify, "replica.read.answer_unsaid") => {}
@@ -230,20 +243,21 @@ impl Replica {
         }
     }
 
-    /// An answer also serves every older question: its point is later than they were asked.
+    /// Handles the leader's read index. It also serves all earlier requests, because it was taken after they were made.
     pub(crate) fn on_read_answer(&mut self, from: NodeId, ask: u64, at: Slot, out: &mut Out<impl Core>) {
         if self.leader != Some(from) {
             return;
         }
-        let asked = &self.following.asking.asked;
+        let asked = &self.following.read_requests.asked;
         let Some(position) = asked.iter().position(|(number, _)| *number == ask) else { return };
-        let answered: Vec<_> = self.following.asking.asked.drain(..=position).collect();
+        let answered: Vec<_> = self.following.read_requests.asked.drain(..=position).collect();
         for token in answered.into_iter().flat_map(|(_, tokens)| tokens) {
             self.emit(Event::ReadReady { token, at }, WriteSeq::NONE, out);
         }
     }
 
-    /// This replica no longer leads: its own readers may ask again at once, others will in time.
+    /// Refuses a deposed leader's local reads, so that they are retried at once. Followers retry theirs when they time out or learn of
+    /// the new leader.
     pub(crate) fn refuse_reads(&mut self, out: &mut Out<impl Core>) {
         let Some(leading) = &mut self.leading else { return };
         let readers: Vec<Reader> = leading.rounds.take_readers().collect();

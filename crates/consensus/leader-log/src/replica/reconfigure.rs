@@ -1,16 +1,16 @@
-//! Changes of membership.
+//! Membership changes, by joint consensus.
 //!
 //! ```text
-//!   Reconfigure ──▶ C_old,new appended: in force ──both majorities──▶ committed ──▶ C_new appended ──▶ committed: answered
-//!        │                                                                                   └─ leader not in it: hands over
-//!        └─ learners, descriptions: one step        Joining member caught up ──▶ as if somebody had asked to promote it
+//!   Reconfigure ──▶ C_old,new appended, in force ──both majorities──▶ committed ──▶ C_new appended ──▶ committed: reply
+//!        │                                                                          └─ a removed leader hands over
+//!        └─ the voters stay the same: one step        a Joining member has caught up ──▶ promoted automatically
 //! ```
 //!
-//! R11  One change at a time: none begins before the configuration in force, and an entry of the leader's own epoch, are
-//! committed. Changes of a single voter in one step need the second half (Ongaro on raft-dev, 2015); joint ones would be
-//! safe without, but a leader that does not know yet what is committed should not change who decides it.
+//! A change starts only when the configuration in force is committed, and so is all that the leader inherited (`OneChangeAtATime`).
+//! Single-step changes are unsafe without the second condition (Ongaro on raft-dev, 2015). Joint consensus does not need it, and keeps
+//! it as a second line of defence.
 //!
-//! A member that is added never holds up a quorum: it is a learner until it holds what the leader holds.
+//! A new member is a learner until it has caught up, so adding one never blocks a quorum.
 //!
 //! # Source
 //! Raft §6; Ongaro's dissertation §4.2 (catching up, removing the leader, disruptive servers).
@@ -19,23 +19,24 @@ use consensus::{
     Change, ChangeRefusal, Dest, Entry, EntryKind, Event, Lane, Membership, Out, Refusal, Standing,
 };
 use consensus::{Token, WriteSeq};
-use types::{NodeId, Now, Slot, Wire, buggify};
+use types::{NodeId, Now, Slot, Wire, assert_invariant, buggify};
 
 use super::Replica;
 use super::progress::{Flow, Progress};
-use crate::{Common, Core};
+use crate::{Common, Core, Leading};
 
-/// Who asked for a change of membership.
+/// The origin of a membership change: a local request, or a follower's request with its number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Asker {
+pub(crate) enum Requester {
     Local(Token),
     Peer(NodeId, u64),
 }
 
-/// Changes that a follower has asked the leader for are forgotten beyond this many.
+/// Replies may be lost, so a follower drops its oldest forwarded change beyond this many.
 const ASKED_MAX: usize = 64;
 
 impl Replica {
+    /// Handles a local request for a change. A follower forwards it to the leader, once.
     pub(crate) fn on_reconfigure(
         &mut self,
         now: Now,
@@ -44,10 +45,10 @@ impl Replica {
         out: &mut Out<impl Core>,
     ) {
         match self.leader {
-            _ if self.leads() => self.reconfigure(now, Asker::Local(token), &changes, out),
+            _ if self.leads() => self.reconfigure(now, Requester::Local(token), &changes, out),
             None => self.refuse(token, Refusal::NoLeader, out),
             Some(leader) => {
-                let ask = self.following.asking.number();
+                let ask = self.following.read_requests.number();
                 let asked = &mut self.following.reconfiguring;
                 if asked.len() >= ASKED_MAX {
                     asked.pop_front();
@@ -59,6 +60,7 @@ impl Replica {
         }
     }
 
+    /// Handles a change that a follower has forwarded. Only a leader answers.
     pub(crate) fn on_reconfigure_ask(
         &mut self,
         now: Now,
@@ -68,10 +70,11 @@ impl Replica {
         out: &mut Out<impl Core>,
     ) {
         if self.leads() {
-            self.reconfigure(now, Asker::Peer(from, ask), changes, out);
+            self.reconfigure(now, Requester::Peer(from, ask), changes, out);
         }
     }
 
+    /// Passes the leader's answer on to the local requester.
     pub(crate) fn on_reconfigure_answer(
         &mut self,
         ask: u64,
@@ -81,72 +84,94 @@ impl Replica {
         let asked = &mut self.following.reconfiguring;
         let Some(at) = asked.iter().position(|(number, _)| *number == ask) else { return };
         let Some((_, token)) = asked.remove(at) else { return };
-        self.tell_asker(Asker::Local(token), answer, out);
+        self.reply_to_requester(Requester::Local(token), answer, out);
     }
 
-    fn tell_asker(&self, asker: Asker, answer: Result<Slot, ChangeRefusal>, out: &mut Out<impl Core>) {
-        match (asker, answer) {
-            (Asker::Local(token), Ok(at)) => {
+    fn reply_to_requester(
+        &self,
+        requester: Requester,
+        answer: Result<Slot, ChangeRefusal>,
+        out: &mut Out<impl Core>,
+    ) {
+        match (requester, answer) {
+            (Requester::Local(token), Ok(at)) => {
                 self.emit(Event::Reconfigured { token, at }, WriteSeq::NONE, out)
             }
-            (Asker::Local(token), Err(refusal)) => self.refuse(token, refusal.into(), out),
-            (Asker::Peer(peer, ask), Ok(at)) => {
+            (Requester::Local(token), Err(refusal)) => self.refuse(token, refusal.into(), out),
+            (Requester::Peer(peer, ask), Ok(at)) => {
                 self.send_now(Dest::Node(peer), Common::Reconfigured { ask, at }, Lane::Control, out);
             }
-            (Asker::Peer(peer, ask), Err(refusal)) => {
+            (Requester::Peer(peer, ask), Err(refusal)) => {
                 let message = Common::ReconfigureRefused { ask, refusal };
                 self.send_now(Dest::Node(peer), message, Lane::Control, out);
             }
         }
     }
 
-    fn reconfigure(&mut self, now: Now, asker: Asker, changes: &[Change], out: &mut Out<impl Core>) {
+    /// Validates a change, and queues it until the protocol allows the leader to append a configuration.
+    fn reconfigure(&mut self, now: Now, requester: Requester, changes: &[Change], out: &mut Out<impl Core>) {
         match self.next_membership(now, changes) {
-            Err(refusal) => self.tell_asker(asker, Err(refusal), out),
+            Err(refusal) => self.reply_to_requester(requester, Err(refusal), out),
             Ok(_) => {
                 if let Some(leading) = self.leading.as_deref_mut() {
-                    leading.wish = Some((asker, changes.to_vec()));
+                    leading.queued_change = Some((requester, changes.to_vec()));
                 }
             }
         }
     }
 
-    /// Begins the change that somebody asked for, now that it may.
-    pub(crate) fn grant_wish(&mut self, now: Now, out: &mut Out<impl Core>) {
+    /// Appends the queued change. It is validated again, because the state may have changed since it was queued.
+    pub(crate) fn start_queued_change(&mut self, now: Now, out: &mut Out<impl Core>) {
         let Some(leading) = self.leading.as_deref_mut() else { return };
-        let Some((asker, changes)) = leading.wish.take() else { return };
+        let Some((requester, changes)) = leading.queued_change.take() else { return };
         match self.next_membership(now, &changes) {
-            Err(refusal) => self.tell_asker(asker, Err(refusal), out),
+            Err(refusal) => self.reply_to_requester(requester, Err(refusal), out),
             Ok(next) => {
                 self.append_membership(now, &next);
                 if let Some(leading) = self.leading.as_deref_mut() {
-                    leading.reconfiguring = Some(asker);
+                    leading.reconfiguring = Some(requester);
                 }
             }
         }
     }
 
-    /// Whether this leader has another configuration to write down, as soon as it may.
+    /// Whether this leader has a configuration to append as soon as the protocol allows it.
     pub(crate) fn is_configuration_due(&self, now: Now) -> bool {
         let Some(leading) = &self.leading else { return false };
         let has_joined = |node| self.has_caught_up(now, node);
-        let is_untold = !self.founded || self.configurations.slot() == Slot::ZERO;
-        let is_changing = leading.wish.is_some() || self.membership().is_joint();
-        is_untold || is_changing || self.membership().with(Standing::Joining).any(has_joined)
+        let needs_initial_entry = !self.founded || self.configurations.slot() == Slot::ZERO;
+        let is_changing = leading.queued_change.is_some() || self.membership().is_joint();
+        needs_initial_entry || is_changing || self.membership().with(Standing::Joining).any(has_joined)
     }
 
-    /// Whether a change may begin (R11), and the configuration that it begins with.
+    /// Returns the first configuration of a change, with the disks of new voters pinned, or the reason why the change cannot start now.
     fn next_membership(&self, now: Now, changes: &[Change]) -> Result<Membership, ChangeRefusal> {
         let Some(leading) = &self.leading else { return Err(ChangeRefusal::Pending) };
         let is_settled =
             self.founded && self.commit >= leading.start && self.commit >= self.configurations.slot();
+        plant!(self, SkipsJoint assumes is_settled);
         let is_refused = buggify!(self.config.buggify, "replica.member.pending");
-        let is_taken = leading.wish.is_some() || leading.handover.is_some();
-        if (!is_settled && !planted!(self, SkipsJoint)) || is_taken || is_refused {
+        let is_busy = leading.queued_change.is_some() || leading.handover.is_some();
+        if !is_settled || is_busy || is_refused {
             return Err(ChangeRefusal::Pending);
         }
         let next = self.membership().changed(changes)?;
-        let mut next = if planted!(self, SkipsJoint) { next.settled() } else { next };
+        plant!(next = self.bug_skips_joint(next));
+        let next = self.pin_new_voters(now, leading, next)?;
+        let is_reachable = |node| node == self.config.id || self.is_reachable(now, node);
+        if next.is_joint() && !next.is_quorum(is_reachable) {
+            return Err(ChangeRefusal::Unhealthy);
+        }
+        Ok(next)
+    }
+
+    /// Pins the disk of each member that `next` promotes. Refuses if one of them has not caught up.
+    fn pin_new_voters(
+        &self,
+        now: Now,
+        leading: &Leading,
+        mut next: Membership,
+    ) -> Result<Membership, ChangeRefusal> {
         let is_new = |node: &NodeId| !self.membership().votes(*node);
         for node in next.voters().filter(is_new).collect::<Vec<_>>() {
             let stamp = leading.progress.get(&node).and_then(|progress| progress.stamp);
@@ -157,10 +182,6 @@ impl Replica {
                 _ => return Err(ChangeRefusal::NotCaughtUp(node)),
             }
         }
-        let is_reachable = |node| node == self.config.id || self.is_reachable(now, node);
-        if next.is_joint() && !next.is_quorum(is_reachable) {
-            return Err(ChangeRefusal::Unhealthy);
-        }
         Ok(next)
     }
 
@@ -170,27 +191,44 @@ impl Replica {
         leading.progress.get(&node).is_some_and(is_heard)
     }
 
-    /// The promotion rule: it answers, and lacks no more than what the windows hold on an ordinary day.
+    /// Whether a learner may be promoted. It must reply, hold all that the leader inherited, and lag by at most `promotion_lag_max`
+    /// entries.
     fn has_caught_up(&self, now: Now, node: NodeId) -> bool {
         let Some(leading) = &self.leading else { return false };
         let Some(progress) = leading.progress.get(&node) else { return false };
         let lag = self.log.last().above(progress.matched);
-        let is_level = matches!(progress.flow, Flow::Replicate) && progress.matched >= leading.start;
+        let is_replicating = matches!(progress.flow, Flow::Replicate) && progress.matched >= leading.start;
         self.counts(node, progress)
-            && is_level
+            && is_replicating
             && lag <= self.config.promotion_lag_max
             && self.is_reachable(now, node)
     }
 
-    /// Appends a configuration, which is in force from here on.
+    /// Appends a configuration, which takes effect at once.
     pub(crate) fn append_membership(&mut self, now: Now, membership: &Membership) {
+        let (current, slot, commit) =
+            (self.configurations.current(), self.configurations.slot(), self.commit);
+        // Bootstrap may pin the disks again before the previous pins are committed. It never changes the voters.
+        assert_invariant!(
+            commit >= slot || !self.founded,
+            OneChangeAtATime,
+            "the change at {slot:?} is pending, commit {commit:?}"
+        );
+        assert_invariant!(
+            current.voters().eq(membership.voters())
+                || current.voters().eq(membership.outgoing.iter().copied()),
+            OneChangeAtATime,
+            "voters {:?} become {:?} without a joint configuration",
+            Vec::from_iter(current.voters()),
+            Vec::from_iter(membership.voters())
+        );
         let entry = Entry { kind: EntryKind::Membership, payload: membership.to_bytes() };
         self.append_own(entry);
         self.follow_membership(now);
     }
 
-    /// A leader replicates to everybody in the configuration in force. Whoever is no longer in it is kept until the
-    /// configuration without it is committed, so that it hears that it has been removed.
+    /// Makes the leader's peers match the configuration in force. A removed member stays until its removal is committed, so that it
+    /// learns of it.
     pub fn follow_membership(&mut self, now: Now) {
         let (me, last) = (self.config.id, self.log.last());
         let is_settled = self.commit >= self.configurations.slot();
@@ -204,10 +242,10 @@ impl Replica {
         }
     }
 
-    /// Goes on with a change once its latest configuration is committed; else looks for one that is due. Returns whether
-    /// this leader is no member any more, and has to step down.
+    /// Takes the next step once the configuration in force is committed: leaves a joint configuration, or replies to the requester and
+    /// promotes a joining member. Returns true if this leader is no longer a voter and must step down.
     pub(crate) fn advance_membership(&mut self, now: Now, out: &mut Out<impl Core>) -> bool {
-        self.advance_founding(now);
+        self.advance_bootstrap(now);
         let slot = self.configurations.slot();
         let Some(leading) = &mut self.leading else { return false };
         let waits = buggify!(self.config.buggify, "replica.member.advances_later");
@@ -220,22 +258,22 @@ impl Replica {
             self.append_membership(now, &settled);
             return false;
         }
-        if let Some(asker) = leading.reconfiguring.take() {
-            self.tell_asker(asker, Ok(slot), out);
+        if let Some(requester) = leading.reconfiguring.take() {
+            self.reply_to_requester(requester, Ok(slot), out);
         }
         if self.membership().standing(self.config.id) != Some(Standing::Voter) {
-            self.retire(now, out);
+            self.hand_over_after_removal(now, out);
             return true;
         }
         self.promote_joining(now);
         false
     }
 
-    /// Forgets whom the committed configuration removed, once they have been told so.
+    /// Stops replicating to members whose removal is committed. It runs after the flush has sent them that commit index.
     pub(crate) fn drop_removed(&mut self, now: Now, out: &mut Out<impl Core>) {
         let Some(leading) = &self.leading else { return };
         let membership = self.configurations.current();
-        // There is progress for every member but the leader itself, so that fewer than the members means nobody else.
+        // Every member but the leader has a record, so a removed peer exists only if there are at least as many records as members.
         let waits = self.commit < self.configurations.slot()
             || buggify!(self.config.buggify, "replica.member.dropped_later");
         if waits || leading.progress.len() < membership.members.len() {
@@ -249,6 +287,7 @@ impl Replica {
         self.follow_membership(now);
     }
 
+    /// Starts the promotion of one joining member that has caught up.
     fn promote_joining(&mut self, now: Now) {
         if buggify!(self.config.buggify, "replica.member.promoted_later") {
             return;

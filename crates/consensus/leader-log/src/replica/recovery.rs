@@ -1,78 +1,78 @@
-//! Restart: what the disk still holds, and what a replica may do that lost something.
+//! Rebuilds a replica from its disk after a restart, and repairs it from the leader if records were lost.
 //!
 //! ```text
 //!   disk ──▶ intact ──▶ Follower
-//!        └─▶ log records lost ──▶ Recovering ──Repair──▶ leader: forgets its acknowledgements
-//!                                    ▲ entries overwrite       │
-//!                                    └── RepairGoal{upto} ─────┘   log whole up to there ──▶ Follower
-//!        └─▶ epoch and vote lost ──▶ Recovering for good: it is sent entries, but counts nowhere
+//!        ├─▶ log records lost ──▶ Recovering ──Repair──▶ the leader discards its earlier acknowledgements
+//!        │                           ▲                        │
+//!        │                           └─ RepairGoal{upto}, entries ─┘   durable up to `upto` ──▶ Follower
+//!        └─▶ epoch and vote lost ──▶ Recovering for ever: it gets entries, but counts in no quorum
 //! ```
 //!
-//! Why a replica whose log is whole up to the goal may vote again is argued in `docs/internals/protocols/raft.md`.
+//! A replica that lost log records may have acknowledged them. If it voted with its shorter log, it could elect a leader that lacks a
+//! committed entry (`DamagedReplicaAbstains`). `docs/internals/protocols/raft.md` explains why it may vote again after the repair.
 //!
 //! # Source
 //! Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST'18.
 
 use consensus::{Config, Out, Recovered};
-use types::{Epoch, NodeId, Now, Rng, Slot, SlotState, Time, buggify};
+use types::{Epoch, NodeId, Now, Rng, Slot, SlotState, Time, assert_invariant, buggify};
 
 use super::Replica;
 use super::append::Following;
 use super::election_timer::ElectionTimer;
-use super::read::Asking;
+use super::read::ReadRequests;
 use crate::configurations::Configurations;
 use crate::log::Log;
 use crate::writes::Writes;
 use crate::{Common, Core, HardState, Integrity, Record, Stamp};
 
-/// How far the repair of a damaged replica is.
+/// The progress of a damaged replica's repair.
 #[derive(Clone, Debug, Default, Hash)]
 pub(crate) struct Repair {
-    /// The log must be whole up to here; the leader of this epoch said so.
+    /// The slot up to which the log must be restored, as set by the current leader.
     goal: Option<Slot>,
-    /// The disk still holds records above the log's end that must be cut off before anything is appended.
+    /// Whether the disk still holds the damaged tail. It must be truncated before the next append.
     cut_due: bool,
 }
 
 impl Repair {
-    /// Another leader: it has to be told, and to set its own goal.
+    /// Discards the goal, because the new epoch's leader must set its own.
     pub fn enter_epoch(&mut self) {
         self.goal = None;
     }
 
-    /// The log on disk has just been emptied.
+    /// Records that the log on disk was reset, which removed the damaged tail.
     pub fn nothing_to_cut(&mut self) {
         self.cut_due = false;
     }
 }
 
-/// The log as far as it can be trusted.
+/// The usable part of the log that was found on disk.
 #[derive(Debug)]
 pub struct Salvage {
-    /// What is whole.
+    /// The intact, contiguous records.
     pub log: Log,
-    /// The latest epoch that any record bears: an older meta record is not the last one that was written.
+    /// The latest epoch of any usable record. A meta record with an earlier epoch is stale.
     pub seen: Epoch,
-    /// Whether something that may have been acknowledged is missing.
+    /// Whether records that may have been acknowledged are missing.
     pub lost: bool,
-    /// Whether there is no trace of a log that ever was.
+    /// Whether the disk shows no sign of ever having held a log.
     is_untouched: bool,
     fix: Fix,
 }
 
-/// What the disk's log needs before anything can be appended to it.
+/// The write that brings the log on disk in line with the salvaged one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fix {
     None,
-    /// Records at or below the state machine's slot are unreadable, and nobody's loss.
+    /// Some applied records are unusable. The state machine covers them, so they are compacted away.
     Compact,
-    /// It must restart at the state machine's slot.
+    /// The log does not connect to the state machine, and must restart after the applied slot.
     Reset,
 }
 
 impl Replica {
-    /// Builds a replica from its disk, and returns the meta record beside it, unless there was none or it cannot be
-    /// trusted.
+    /// Builds a replica from its disk. Also returns the protocol's meta record, unless that is missing, damaged or stale.
     pub fn restored<C: Core>(
         config: Config,
         seed: u64,
@@ -81,24 +81,15 @@ impl Replica {
     ) -> (Replica, Option<C::Meta>) {
         let (salvage, above) = Salvage::of_applied(&mut disk);
         let salvage = match salvage.fix {
-            // What follows a record that contradicts a committed one was never committed.
+            // The log does not lead up to the applied entry, so nothing above that slot can have been committed.
             Fix::Reset => salvage,
             _ => salvage.with_above(above, disk.tail_damaged),
         };
-        #[cfg(feature = "planted")]
-        let salvage = {
-            let suffers = |bug: crate::Planted| config.planted == Some(bug.id());
-            let falls_back = suffers(crate::Planted::DamageFallsBack);
-            let (applied, epoch) = disk.applied;
-            let is_emptied = salvage.lost && falls_back;
-            let log = if is_emptied { Log::new(applied, epoch) } else { salvage.log };
-            let lost = salvage.lost && !falls_back && !suffers(crate::Planted::DamageIsTruncation);
-            Salvage { log, lost, ..salvage }
-        };
+        plant!(salvage = salvage.bug_hides_damage(&config, disk.applied.0, disk.applied.1));
         Replica::rebuilt(config, seed, disk, salvage, now)
     }
 
-    /// As [`restored`](Replica::restored), from a log that its protocol has salvaged itself.
+    /// Like [`restored`](Replica::restored), for a protocol that salvages the log itself.
     pub fn rebuilt<C: Core>(
         config: Config,
         seed: u64,
@@ -114,7 +105,7 @@ impl Replica {
         let meta = disk.meta.ok().filter(|meta| C::is_sensible_meta(meta) && is_latest(meta));
         let (epoch, hard_state) = match &meta {
             Some(meta) => C::remembered(meta),
-            // A replica writes its epoch before anything else.
+            // The meta record is a replica's first write, so it can be missing only on a disk without a log.
             None if is_fresh => Default::default(),
             None => (seen, HardState { integrity: Integrity::MetaLost, ..HardState::default() }),
         };
@@ -124,7 +115,7 @@ impl Replica {
         let is_new_disk = hard_state.incarnation == 0;
         let incarnation = if is_new_disk { rng.next_u64() | 1 } else { hard_state.incarnation };
         let stamp = Stamp { incarnation, session: rng.next_u64() };
-        let asking = Asking::new(rng.next_u64());
+        let read_requests = ReadRequests::new(rng.next_u64());
         let settled = match settled {
             Some(membership) => Configurations::new(applied, membership),
             None => Configurations::new(Slot::ZERO, config.membership.clone()),
@@ -151,8 +142,8 @@ impl Replica {
             leading: None,
             leader: None,
             election_timer,
-            following: Following::new(applied, asking),
-            resting: false,
+            following: Following::new(applied, read_requests),
+            quiescent: false,
             repair: Repair { goal: None, cut_due: lost },
             announced: None,
             announced_membership: 0,
@@ -161,17 +152,17 @@ impl Replica {
             rng,
             config,
         };
-        replica.settle_disk(fix, now);
+        replica.finish_restore(fix, now);
         if is_new_disk && !replica.repair.cut_due {
             replica.save_meta();
         }
         (replica, meta)
     }
 
-    /// Brings the disk in line, and sets the first time-out: none for a replica that has nobody to wait for.
-    fn settle_disk(&mut self, fix: Fix, now: Now) {
+    /// Schedules `fix`, and sets the first election timeout. A sole voter campaigns at once.
+    fn finish_restore(&mut self, fix: Fix, now: Now) {
         match fix {
-            // After a loss the disk stays as it is until something better can be written: `cut_lost_tail`.
+            // After a loss, keep the disk as evidence until the repair starts to write. See `cut_lost_tail`.
             _ if self.repair.cut_due => {}
             Fix::None => {}
             Fix::Compact => self.writes.compact_to(self.log.base()),
@@ -181,18 +172,13 @@ impl Replica {
         let me = self.config.id;
         if !self.is_quorum(|node| node == me) {
             self.draw_deadline(now);
-            self.promise_after_start(now);
-        } else if planted!(self, LoneNeverStands) && self.log.last() > self.applied {
-            self.election_timer.deadline = types::Time(u64::MAX);
+            self.assume_lease_granted(now);
         }
-        if planted!(self, NeverReplays) {
-            (self.commit, self.emitted) = (self.log.last(), self.log.last());
-            self.following.verified = self.commit;
-        }
+        plant!(self.bug_skips_replay());
     }
 
-    /// Before the first append after a loss: the flag that says so and the cut are one write, so that a
-    /// crash in between never leaves a log that looks whole.
+    /// Truncates the damaged tail on disk, before the first append after a loss. The same atomic write records the loss in the meta
+    /// record. Otherwise a crash in between would leave a shorter log that looks intact.
     pub(crate) fn cut_lost_tail(&mut self) {
         if !std::mem::take(&mut self.repair.cut_due) {
             return;
@@ -205,13 +191,13 @@ impl Replica {
         }
     }
 
-    /// R9: whoever forgot its epoch and vote may have promised anything.
+    /// False if this replica has lost its epoch and vote. It may have voted for a later leader, so it cannot confirm this one.
     pub(crate) fn counts_in_quorums(&self) -> bool {
         self.integrity != Integrity::MetaLost
     }
 
-    /// Tells the leader of this epoch what this replica lost, until it answers. In the place of a heartbeat's
-    /// answer if that may not count.
+    /// Reports a loss to the leader, at each heartbeat until the leader sets a goal. A replica that lost its meta record sends this
+    /// for ever, instead of a heartbeat reply.
     pub(crate) fn ask_for_repair(&self, leader: NodeId, sent: Time, out: &mut Out<impl Core>) {
         let meta_lost = self.integrity == Integrity::MetaLost;
         let is_known = self.repair.goal.is_some() && !meta_lost;
@@ -219,10 +205,11 @@ impl Replica {
             return;
         }
         let message = Common::Repair { epoch: self.epoch, by: self.stamp, sent, meta_lost };
-        self.send_control(leader, message, self.gate_meta(), out);
+        self.send_reply(leader, message, self.gate_meta(), out);
     }
 
-    /// A peer lost memory. What it acknowledged before it started is forgotten by now (`note_stamp`).
+    /// Handles a peer's report of a loss, and sets the end of this log as its goal. `note_stamp` has already discarded the
+    /// acknowledgements from before the peer's restart.
     pub(crate) fn on_repair(
         &mut self,
         from: NodeId,
@@ -233,10 +220,11 @@ impl Replica {
         let (epoch, upto) = (self.epoch, self.log.last());
         let Some(progress) = self.progress(from) else { return };
         progress.remembers = !meta_lost;
-        self.on_answer(from, Slot(u64::MAX), out);
+        self.detect_lost_appends(from, Slot(u64::MAX), out);
         self.send_control(from, Common::RepairGoal { epoch, session, upto }, consensus::WriteSeq::NONE, out);
     }
 
+    /// Adopts the leader's goal. One that was meant for an earlier run of this process may be too low, and is ignored.
     pub(crate) fn on_repair_goal(&mut self, session: u64, upto: Slot) {
         if session == self.stamp.session && self.repair.goal.is_none() {
             self.repair.goal = Some(upto);
@@ -244,15 +232,21 @@ impl Replica {
         }
     }
 
-    /// Ends the repair once the log is whole up to the goal, durably.
+    /// Ends the repair once the log matches the leader's up to the goal, and is durable.
     pub(crate) fn try_finish_repair(&mut self, now: Now) {
-        let whole = self.following.verified.min(self.writes.durable_slot());
-        let is_enough = planted!(self, RepairEndsEarly);
-        let is_whole = self.repair.goal.is_some_and(|goal| whole >= goal || is_enough);
+        let repaired = self.following.verified.min(self.writes.durable_slot());
+        plant!(repaired = self.bug_repair_ends_early(repaired));
+        let has_reached_goal = self.repair.goal.is_some_and(|goal| repaired >= goal);
         if self.integrity == Integrity::LogLost
-            && is_whole
+            && has_reached_goal
             && !buggify!(self.config.buggify, "replica.repair.finished_later")
         {
+            let (goal, durable) = (self.repair.goal, self.writes.durable_slot());
+            assert_invariant!(
+                goal <= Some(durable),
+                DamagedReplicaAbstains,
+                "repaired up to {durable:?}, goal {goal:?}"
+            );
             self.cut_lost_tail();
             self.integrity = Integrity::Intact;
             self.save_meta();
@@ -261,7 +255,7 @@ impl Replica {
     }
 }
 
-/// Adds the configurations that the log holds above the state machine's slot.
+/// Adds the configurations that the log holds above the applied slot.
 fn with_log(mut configurations: Configurations, applied: Slot, log: &Log) -> Configurations {
     let records = log.read(applied.next(), log.last(), u64::MAX).unwrap_or_default();
     for (slot, record) in (applied.next().0..).map(Slot).zip(records) {
@@ -273,7 +267,7 @@ fn with_log(mut configurations: Configurations, applied: Slot, log: &Log) -> Con
 }
 
 impl Salvage {
-    /// What is whole of the log up to where the state machine stands, and the records above it.
+    /// Salvages the log up to the applied slot. Also returns the records above that slot, unexamined.
     pub fn of_applied<C: Core>(disk: &mut Recovered<C>) -> (Salvage, Vec<SlotState<Record>>) {
         let (applied, epoch) = disk.applied;
         let is_untouched = disk.log.is_empty() && !disk.tail_damaged && disk.applied == Default::default();
@@ -285,11 +279,11 @@ impl Salvage {
         let empty = Log::new(applied, epoch);
         let reset = |log, lost| Salvage { log, seen: epoch, lost, is_untouched, fix: Fix::Reset };
         if applied < base {
-            // What lies between the state machine and the log is gone.
+            // The slots between the state machine and the log are lost.
             return (reset(empty, true), Vec::new());
         }
         if applied > base.plus(records.len() as u64) {
-            // A checkpoint was installed and the crash came before the log followed it.
+            // The crash came after a checkpoint was installed, but before the log was reset.
             return (reset(empty, disk.tail_damaged), Vec::new());
         }
         let above = records.split_off(applied.above(base) as usize);
@@ -299,13 +293,13 @@ impl Salvage {
         }
     }
 
-    /// Adds the slots above the state machine's, up to the first that is not readable.
+    /// Adds the records above the applied slot, up to the first unusable one. Any from there on count as lost.
     fn with_above(mut self, records: Vec<SlotState<Record>>, tail_damaged: bool) -> Salvage {
         let count = records.len() as u64;
         let before = self.log.last();
         for record in records.into_iter().map_while(SlotState::ok) {
             if record.epoch < self.log.last_epoch() {
-                break; // no honest log holds this
+                break; // epochs never decrease in an intact log
             }
             self.log.append(record);
         }
@@ -319,8 +313,8 @@ impl Salvage {
     }
 }
 
-/// Keeps the slots up to the state machine's, which the `empty` log begins at, if they are all readable. They are
-/// committed and applied, so that nobody but a lagging peer misses them.
+/// Rebuilds the log up to the applied slot, or returns `empty`, which starts after that slot, if any of the records is unusable. They
+/// are all applied, so dropping them only means that a lagging peer needs a checkpoint.
 fn keep_below(base: Slot, records: Vec<SlotState<Record>>, empty: Log) -> (Log, Fix) {
     let count = records.len();
     let records: Vec<Record> = records.into_iter().map_while(SlotState::ok).collect();
@@ -333,7 +327,7 @@ fn keep_below(base: Slot, records: Vec<SlotState<Record>>, empty: Log) -> (Log, 
     if last.epoch != empty.last_epoch() {
         return (empty, Fix::Reset);
     }
-    // The epoch below the first record is not known, so the log begins above it.
+    // The epoch before the first record is unknown, so that record becomes the base.
     let mut log = Log::new(base.next(), records[0].epoch);
     for record in records.into_iter().skip(1) {
         log.append(record);

@@ -1,62 +1,73 @@
-//! The leader's side of replication.
+//! The leader's side of replication: sending entries and heartbeats, and handling the replies.
 //!
 //! ```text
-//!   flush: for every peer whose window is open ──▶ Append from `next` on, one message for peers that are level
-//!          nothing to append but a new commit index ──▶ Commit
-//!   Appended ──▶ matched ──▶ commit        Rejected ──▶ look further back        neither ──▶ a heartbeat's answer asks
+//!   flush ──▶ Append to each peer whose window is open; peers with the same `next` share one message
+//!         └─▶ Commit, if there is a new commit index but no entry to carry it
+//!   Appended ──▶ advance `matched`, try to commit
+//!   Rejected ──▶ probe further back
+//!   HeartbeatAck, but no progress ──▶ empty Append, to detect a lost one
 //! ```
 //!
-//! Appends do not wait for the leader's own disk: its own copy counts when its own write is durable.
+//! Appends do not wait for the leader's own disk. Its own copy counts towards the quorum once it is durable.
 
 use std::collections::BTreeMap;
 
-use consensus::{Action, Change, Entry, Lane, Out};
-use types::{Epoch, NodeId, Now, Slot, Time, buggify};
+use consensus::{Action, Change, Config, Entry, Lane, Out};
+use types::{Epoch, NodeId, Now, Slot, Time, assert_invariant, buggify};
 
 use super::handover::Handover;
 use super::progress::{Flow, Progress};
 use super::read::Rounds;
-use super::reconfigure::Asker;
+use super::reconfigure::Requester;
 use super::{Replica, dest};
-use crate::{Common, Core, Record, Stamp};
-use consensus::Config;
+use crate::{Common, Core, Integrity, Record, Stamp};
 
-/// What a replica knows as the leader of its epoch.
+/// The fields of a [`Common::HeartbeatAck`] that concern replication, reads and leases.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HeartbeatAck {
+    pub round: u64,
+    pub verified: Slot,
+    pub sent: Time,
+    pub clock: Time,
+}
+
+/// A leader's state in its epoch.
 #[derive(Clone, Debug, Hash)]
 pub struct Leading {
-    /// Everybody who is sent the log: the members but the leader itself, and for a while those just removed.
+    /// The peers that get the log: all other members, and removed ones until their removal is committed.
     pub progress: BTreeMap<NodeId, Progress>,
-    /// All that the leader inherited ends at or below this slot: nothing is committed by counting before a quorum holds it.
+    /// The slot that a quorum must hold before the leader commits anything by counting copies. All entries from earlier epochs are at
+    /// or below it. In Raft it is the leader's first own entry; in the other protocols, the last inherited one.
     pub start: Slot,
-    /// What was known to be committed when it was elected.
+    /// The commit index at the time of the election.
     pub commit_inherited: Slot,
     /// Read rounds.
     pub(crate) rounds: Rounds,
     /// When the next heartbeat is due.
     pub heartbeat_at: Time,
-    /// The next flush sends a heartbeat.
+    /// Whether the next flush sends a heartbeat.
     pub heartbeat_due: bool,
-    /// When a quorum may have been silent for an election timeout.
+    /// When to check next that a quorum still replies.
     pub check_at: Time,
-    /// When somebody last wanted something.
+    /// When the group last had work. Quiescence is timed from here.
     pub active: Time,
-    /// Do not make room for a preferred leader before this.
+    /// The earliest time to transfer leadership to a voter with a higher priority.
     pub yield_at: Time,
-    /// Transfers of checkpoints begun in this epoch.
+    /// How many checkpoint transfers it has started.
     pub transfers_begun: u64,
-    /// The next change of membership, and who asked for it.
-    pub(crate) wish: Option<(Asker, Vec<Change>)>,
-    /// Who waits for the change of membership under way.
-    pub(crate) reconfiguring: Option<Asker>,
-    /// Leadership on its way to somebody else.
+    /// A membership change that was accepted but not appended yet, and its requester.
+    pub(crate) queued_change: Option<(Requester, Vec<Change>)>,
+    /// The requester of the membership change in progress.
+    pub(crate) reconfiguring: Option<Requester>,
+    /// The leadership transfer in progress.
     pub(crate) handover: Option<Handover>,
-    /// Somebody may stand at any time, whatever it hears of this leader.
-    pub has_told_another_to_stand: bool,
+    /// Whether it has sent `TimeoutNow`. That message can cause an election at any later time, so the leader has no lease any more.
+    pub has_sent_timeout_now: bool,
 }
 
 impl Leading {
-    /// A new leader whose log was committed up to `commit`.
-    pub(crate) fn new(config: &Config, (commit, start): (Slot, Slot), now: Time) -> Leading {
+    /// The state of a newly elected leader.
+    pub(crate) fn new(config: &Config, commit: Slot, start: Slot, now: Time) -> Leading {
         Leading {
             progress: BTreeMap::new(),
             start,
@@ -68,14 +79,14 @@ impl Leading {
             active: now,
             yield_at: now + config.election_timeout,
             transfers_begun: 0,
-            wish: None,
+            queued_change: None,
             reconfiguring: None,
             handover: None,
-            has_told_another_to_stand: false,
+            has_sent_timeout_now: false,
         }
     }
 
-    /// A leader without peers has nobody to reassure.
+    /// When the leader's next timer is due. A leader without peers needs none.
     pub fn deadline(&self) -> Option<Time> {
         let until = self.handover.as_ref().map(|handover| handover.until);
         (!self.progress.is_empty())
@@ -84,18 +95,34 @@ impl Leading {
 }
 
 impl Replica {
-    /// Leads its epoch from now on. `start`: see [`Leading::start`].
+    /// Becomes the leader of the current epoch. See [`Leading::start`] for `start`.
     pub fn lead(&mut self, now: Now, start: Slot) {
-        let leading = Leading::new(&self.config, (self.commit, start), now.mono);
-        self.leading = Some(Box::new(leading));
+        let Replica { epoch, leader, integrity, commit, .. } = *self;
+        assert_invariant!(leader.is_none(), ElectionSafety, "elected in {epoch:?}, which {leader:?} leads");
+        assert_invariant!(
+            integrity == Integrity::Intact,
+            DamagedReplicaAbstains,
+            "elected in {epoch:?} with {integrity:?}"
+        );
+        assert_invariant!(
+            !self.is_installing(),
+            LeaderAppendOnly,
+            "elected in {epoch:?} while installing a checkpoint"
+        );
+        assert_invariant!(
+            start >= commit,
+            CommittedNeverTruncated,
+            "{epoch:?} starts at {start:?}, commit {commit:?}"
+        );
+        self.leading = Some(Box::new(Leading::new(&self.config, commit, start, now.mono)));
         self.leader = Some(self.config.id);
         self.follow_membership(now);
     }
 
-    /// R10: whether a quorum has answered within an election timeout, so that this leader may go on.
-    pub(crate) fn keep_leading(&mut self, now: Now) -> bool {
+    /// Returns whether a quorum has replied within an election timeout. If not, the leader must step down: it cannot commit, and its
+    /// heartbeats would keep the others from electing a leader that can (`CheckQuorum`).
+    pub(crate) fn check_quorum(&mut self, now: Now) -> bool {
         let (me, timeout) = (self.config.id, self.config.election_timeout);
-        let is_unheard = planted!(self, LeadsUnheard);
         let steps_down = buggify!(self.config.buggify, "replica.leader.steps_down");
         let Some(leading) = &self.leading else { return false };
         if steps_down {
@@ -105,11 +132,13 @@ impl Replica {
             return true;
         }
         let contact = |node: NodeId| match leading.progress.get(&node) {
-            _ if node == me || is_unheard => now.mono,
+            _ if node == me => now.mono,
             Some(progress) if self.counts(node, progress) => progress.contact,
             _ => Time(0),
         };
-        let check_at = self.quorum_value(contact).unwrap_or(now.mono) + timeout;
+        let quorum_contact = self.quorum_value(contact).unwrap_or(now.mono);
+        plant!(quorum_contact = self.bug_leads_unheard(now.mono, quorum_contact));
+        let check_at = quorum_contact + timeout;
         let is_heard = now.mono < check_at;
         if let Some(leading) = self.leading.as_deref_mut()
             && is_heard
@@ -119,13 +148,16 @@ impl Replica {
         is_heard
     }
 
+    /// The leader's record of `peer`. `None` if this replica does not lead or does not know the peer, so handlers ignore such replies.
     pub(crate) fn progress(&mut self, peer: NodeId) -> Option<&mut Progress> {
         self.leading.as_deref_mut()?.progress.get_mut(&peer)
     }
 
+    /// Once per heartbeat interval: schedules a heartbeat, retries stalled checkpoint transfers, and considers a leadership transfer.
     pub(crate) fn on_leader_timer(&mut self, now: Now, out: &mut Out<impl Core>) {
+        self.assert_leads();
         let interval = self.config.heartbeat_interval;
-        // Not at every occasion: the answers are occasions too.
+        // At most half an interval early. Otherwise each reply could trigger the next heartbeat, without end.
         let early = buggify!(self.config.buggify, "replica.heartbeat.early");
         let early_by = if early { interval / 2 } else { std::time::Duration::ZERO };
         let Some(leading) = self.leading.as_deref_mut() else { return };
@@ -133,19 +165,20 @@ impl Replica {
             leading.heartbeat_due = true;
             leading.heartbeat_at = now.mono + interval;
             self.retry_transfers(out);
-            self.leave_stalled_disk(now);
-            self.make_room(now);
+            self.hand_over_if_disk_stalled(now);
+            self.yield_to_higher_priority(now);
         }
     }
 
-    /// Appends an entry of this leader's own.
+    /// Appends an entry in this leader's epoch.
     pub fn append_own(&mut self, entry: Entry) {
+        self.assert_leads();
         self.append_record(Record { epoch: self.epoch, entry });
     }
 
-    /// Asks whoever has not been heard yet whether it has the whole log, before it is sent any of it: the answers name the
-    /// disks. So what says which disks found the group is committed together with its first entries, and a group that serves
-    /// can already lose a member (R13).
+    /// During bootstrap, sends an empty append before any entries to each peer that has not replied yet. The replies identify the
+    /// peers' disks. The configuration that pins them is then committed together with the first entries, so a group that serves
+    /// clients can already survive the loss of a member.
     pub fn ask_before_sending(&mut self) {
         let next = self.log.last().next();
         let Some(leading) = self.leading.as_deref_mut() else { return };
@@ -153,13 +186,15 @@ impl Replica {
         unheard.for_each(|progress| progress.probe(next));
     }
 
-    /// Sends what the windows allow.
+    /// Sends entries until every peer is up to date or its window is full. Evicted entries are read from the disk first, and a
+    /// checkpoint replaces compacted ones.
     pub(crate) fn send_appends(&mut self, now: Now, out: &mut Out<impl Core>) {
         while let Some((next, peers)) = self.next_append() {
             let prev = next.prev();
-            let unneeded = next <= self.log.last() && self.checkpoint > Slot::ZERO;
-            let unneeded = unneeded && buggify!(self.config.buggify, "replica.transfer.not_needed");
-            let Some(prev_epoch) = self.log.epoch_at(prev).filter(|_| !unneeded) else {
+            let forces_transfer = next <= self.log.last() && self.checkpoint > Slot::ZERO;
+            let forces_transfer =
+                forces_transfer && buggify!(self.config.buggify, "replica.transfer.not_needed");
+            let Some(prev_epoch) = self.log.epoch_at(prev).filter(|_| !forces_transfer) else {
                 self.begin_transfers(now, &peers, out);
                 continue;
             };
@@ -172,13 +207,13 @@ impl Replica {
                 false => self.log.read(next, last, self.config.append_bytes_max),
             };
             match entries {
-                Some(entries) => self.send_append((prev, prev_epoch), entries, peers, out),
+                Some(entries) => self.send_append(prev, prev_epoch, entries, peers, out),
                 None => self.read_back(next, &peers, out),
             }
         }
     }
 
-    /// The lowest slot that some peer may be sent now, and everyone who may be sent it.
+    /// The lowest `next` among the peers that can take an append now, and all such peers with that `next`.
     fn next_append(&self) -> Option<(Slot, Vec<NodeId>)> {
         let Some(leading) = &self.leading else { return None };
         if buggify!(self.config.buggify, "replica.append.later") {
@@ -194,18 +229,22 @@ impl Replica {
         } else {
             leading.progress.len()
         };
-        let level = ready().filter(|(_, progress)| progress.next == next).map(|(peer, _)| *peer);
-        Some((next, level.take(count).collect()))
+        let same_next = ready().filter(|(_, progress)| progress.next == next).map(|(peer, _)| *peer);
+        Some((next, same_next.take(count).collect()))
     }
 
+    /// Sends one append to `peers`, and charges it to their windows.
     fn send_append(
         &mut self,
-        (prev, prev_epoch): (Slot, Epoch),
+        prev: Slot,
+        prev_epoch: Epoch,
         entries: Vec<Record>,
         peers: Vec<NodeId>,
         out: &mut Out<impl Core>,
     ) {
-        let end = prev.plus(entries.len() as u64);
+        self.assert_leads();
+        let (end, last) = (prev.plus(entries.len() as u64), self.log.last());
+        assert_invariant!(end <= last, ProgressWithinLog, "sending up to {end:?}, last {last:?}");
         let bytes = entries.iter().map(Record::cost_bytes).sum();
         let commit = self.commit;
         for peer in &peers {
@@ -223,12 +262,12 @@ impl Replica {
         }
     }
 
-    /// Where this leader's own epoch begins.
+    /// This leader's [`Leading::start`].
     pub(crate) fn start(&self) -> Slot {
         self.leading.as_ref().map_or(Slot::ZERO, |leading| leading.start)
     }
 
-    /// Asks for records that are only on disk; the peers wait for them.
+    /// Asks the driver for evicted records. `peers` get no appends until they arrive.
     fn read_back(&mut self, first: Slot, peers: &[NodeId], out: &mut Out<impl Core>) {
         for peer in peers {
             if let Some(progress) = self.progress(*peer) {
@@ -239,6 +278,7 @@ impl Replica {
         out.actions.push(Action::ReadLog { first, last, bytes_max: self.config.append_bytes_max });
     }
 
+    /// Sends records that were read from the disk to the peers that still wait for them.
     pub(crate) fn on_log_read(&mut self, first: Slot, records: Vec<Record>, out: &mut Out<impl Core>) {
         let Some(leading) = &mut self.leading else { return };
         let mut peers = Vec::new();
@@ -250,11 +290,11 @@ impl Replica {
         }
         let prev = first.prev();
         let Some(prev_epoch) = self.log.epoch_at(prev) else { return };
-        // The disk may have held another leader's records when it was read.
+        // The read may have raced with a truncation, and returned records that have since been replaced.
         let slots = (0..).map(|offset| first.plus(offset));
         let is_ours = slots.zip(&records).all(|(slot, record)| self.log.epoch_at(slot) == Some(record.epoch));
         if is_ours && !records.is_empty() {
-            self.send_append((prev, prev_epoch), records, peers, out);
+            self.send_append(prev, prev_epoch, records, peers, out);
         }
     }
 
@@ -267,7 +307,7 @@ impl Replica {
         let Some(leading) = &mut self.leading else { return };
         let mut peers = Vec::new();
         for (peer, progress) in &mut leading.progress {
-            // A peer takes the commit index only as far as it has been sent entries.
+            // A peer can use the commit index only as far as it has been sent entries.
             let usable = commit.min(progress.next.prev());
             if matches!(progress.flow, Flow::Replicate) && usable > progress.commit_sent {
                 progress.commit_sent = usable;
@@ -279,22 +319,25 @@ impl Replica {
         }
     }
 
+    /// Sends a heartbeat to all peers if one is due. If the group is idle, it is the last one before quiescence.
     pub(crate) fn send_heartbeats(&mut self, now: Now, out: &mut Out<impl Core>) {
         let (epoch, incarnation, commit) = (self.epoch, self.stamp.incarnation, self.commit);
-        let rest = self.may_rest(now);
+        let rest = self.may_quiesce(now);
         let Some(leading) = &mut self.leading else { return };
         let is_due = std::mem::take(&mut leading.heartbeat_due);
         if !is_due || buggify!(self.config.buggify, "replica.heartbeat.left_out") {
             return;
         }
-        let round = leading.rounds.latest();
+        let round = leading.rounds.latest;
         if let Some(to) = dest(leading.progress.keys().copied().collect()) {
             let message = Common::Heartbeat { epoch, incarnation, commit, round, sent: now.mono, rest };
             self.send_now(to, message, Lane::Control, out);
-            self.resting = rest;
+            self.quiescent = rest;
         }
     }
 
+    /// Handles an acknowledgement: advances the peer's progress and tries to commit. Ignores one from an earlier run of the peer, or
+    /// beyond the end of the log.
     pub(crate) fn on_appended(
         &mut self,
         now: Now,
@@ -307,51 +350,52 @@ impl Replica {
             return;
         }
         let Some(progress) = self.progress(from) else { return };
-        let is_news = progress.acknowledged(matched);
+        let advanced = progress.acknowledged(matched);
         match progress.flow {
-            Flow::Probe { .. } if is_news || matched == progress.matched => progress.replicate(),
-            Flow::Checkpoint(_) if is_news => self.finish_transfer(from, out),
+            Flow::Probe { .. } if advanced || matched == progress.matched => progress.replicate(),
+            Flow::Checkpoint(_) if advanced => self.finish_transfer(from, out),
             _ => {}
         }
-        if is_news {
+        if advanced {
             self.try_commit();
         }
     }
 
-    pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Slot, (hint, hint_epoch): (Slot, Epoch)) {
-        let (meet, _) = self.log.highest_at_most(hint, hint_epoch);
+    /// Handles a rejected append: probes again from the highest slot at which the logs can still match.
+    pub(crate) fn on_rejected(&mut self, from: NodeId, prev: Slot, hint: Slot, hint_epoch: Epoch) {
+        let (candidate, _) = self.log.highest_at_most(hint, hint_epoch);
         let Some(progress) = self.progress(from) else { return };
-        // An answer to something older than what is known since says nothing.
-        let is_old = match progress.flow {
+        // A delayed rejection must not undo the progress made since.
+        let is_stale = match progress.flow {
             Flow::Probe { .. } => prev != progress.next.prev(),
             Flow::Replicate => prev <= progress.matched,
             Flow::Checkpoint(_) => true,
         };
-        if is_old {
+        if is_stale {
             return;
         }
-        // Below its own log's base the leader cannot tell epochs, and a checkpoint has to help.
-        let meet = if hint < meet { hint } else { meet };
-        progress.probe(meet.next().min(prev));
+        // `candidate` never falls below the log's base. A lower hint must win, so that the peer gets a checkpoint.
+        progress.probe(candidate.min(hint).next().min(prev));
     }
 
+    /// Handles the reply to a heartbeat. It confirms a read round, may extend the lease, and may reveal a lost append.
     pub(crate) fn on_heartbeat_ack(
         &mut self,
         now: Now,
         from: NodeId,
-        (round, verified): (u64, Slot),
-        clocks: (Time, Time),
+        ack: HeartbeatAck,
         out: &mut Out<impl Core>,
     ) {
         let Some(progress) = self.progress(from) else { return };
-        progress.round = progress.round.max(round);
-        self.note_clock(now, from, clocks);
-        self.on_answer(from, verified, out);
+        progress.round = progress.round.max(ack.round);
+        self.note_clock(now, from, ack.sent, ack.clock);
+        self.detect_lost_appends(from, ack.verified, out);
         self.answer_reads(out);
     }
 
-    /// The peer answered a heartbeat. If it seems to miss something that was sent, asks it.
-    pub(crate) fn on_answer(&mut self, from: NodeId, verified: Slot, out: &mut Out<impl Core>) {
+    /// Called when a peer replies to a heartbeat. Sends it an empty append if its appends have stalled, or if a restart has made it
+    /// forget how far its log is verified.
+    pub(crate) fn detect_lost_appends(&mut self, from: NodeId, verified: Slot, out: &mut Out<impl Core>) {
         let Some(progress) = self.progress(from) else { return };
         let has_restarted = verified < progress.matched;
         let is_sent_entries = !matches!(progress.flow, Flow::Checkpoint(_));
@@ -359,19 +403,19 @@ impl Replica {
         if seems_lost
             || (is_sent_entries && buggify!(self.config.buggify, "replica.append.asks_whether_lost"))
         {
-            self.ask_whether_lost(from, out);
+            self.send_empty_append(from, out);
         }
         if buggify!(self.config.buggify, "replica.append.probes_again") {
             self.probe_again(from);
         }
     }
 
-    /// Sends an empty append behind those under way: if one of them is lost, this one is rejected.
-    fn ask_whether_lost(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
+    /// Sends an empty append after those in flight. If one of them was lost, the peer rejects it, and the leader sends them again.
+    fn send_empty_append(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         let Some(progress) = self.progress(peer) else { return };
         let (matched, prev) = (progress.matched, progress.next.prev());
         let Some(prev_epoch) = self.log.epoch_at(prev) else {
-            // What was under way is compacted by now: begin again from what is known to have arrived.
+            // The entries in flight have been compacted since. Start again after the last acknowledged one.
             return self.probe(peer, matched.next());
         };
         let (epoch, incarnation, commit) = (self.epoch, self.stamp.incarnation, self.commit);
@@ -381,13 +425,16 @@ impl Replica {
         self.send_now(to, message, Lane::Bulk, out);
     }
 
+    /// Handles a broken connection. A follower that lost its leader shortens its election timer; a leader assumes that its appends
+    /// were lost.
     pub(crate) fn on_unreachable(&mut self, now: Now, peer: NodeId) {
         if self.leader == Some(peer) {
-            self.lose_leader(now);
+            self.on_leader_unreachable(now);
         }
         self.probe_again(peer);
     }
 
+    /// Stops pipelining to `peer`, and resumes after its last acknowledged slot.
     fn probe_again(&mut self, peer: NodeId) {
         if let Some(progress) = self.progress(peer)
             && matches!(progress.flow, Flow::Replicate)

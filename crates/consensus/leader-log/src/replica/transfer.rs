@@ -1,16 +1,17 @@
-//! The leader's side of a checkpoint on its way to a peer whose next entries are compacted away.
+//! Sends a checkpoint to a peer whose next entries the leader has compacted.
 //!
 //! ```text
 //!   ReadChunk{i} ──driver──▶ ChunkRead{i} ──Chunk{i}──▶ peer ──ChunkAck{next}──▶ ReadChunk{i + window} ...
-//!        ▲                                                          … Appended{at}: go on with entries
-//!        └── no answer for a while: again from the first one missing; still none: give up
+//!        ▲                                                          … Appended{at}: continue with entries
+//!        └── no reply for a while: resend from the first missing chunk; after several attempts, give up
 //! ```
 //!
-//! What is written meanwhile is the peer's *backlog*. It stays in the log until the peer has it: if it went with the leader's next
-//! checkpoint, a large state would be sent again and again.
+//! The entries appended during the transfer are the peer's *backlog*. Compaction keeps them until the peer has them. Otherwise the
+//! peer would need another checkpoint at once, and a large state would be sent for ever.
 //!
-//! The snapshot is closed as soon as all of it is staged: while the peer installs, which may take minutes, it would keep on the
-//! disk whatever is overwritten here. The last chunk stays in memory, to ask with whether the peer still has everything.
+//! The driver's snapshot is closed as soon as the peer has staged all of it, because an open snapshot pins disk space and the
+//! installation may take minutes. The last chunk stays in memory: resending it checks that the peer has not restarted and lost the
+//! rest.
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Dest, Event, Lane, Out, TransferId, WriteSeq};
@@ -24,36 +25,39 @@ use crate::{Common, Core};
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Transfer {
     pub id: TransferId,
-    /// Where the snapshot stands; known with its first chunk.
+    /// The checkpoint's slot, known once the first chunk has been read.
     at: Option<Slot>,
     /// The next chunk to read.
     next: u64,
-    /// A chunk is being read; one at a time, because only the last one says that it is the last.
+    /// Whether a chunk is being read. They are read one at a time, because their number is unknown until the last.
     reading: bool,
     /// Chunks below this one are staged at the peer.
     acked: u64,
     /// The last chunk, once it has been read.
-    last: Option<LastChunk>,
-    /// The driver has been told to drop the snapshot.
+    last: Option<Chunk>,
+    /// Whether the driver has been told to drop the snapshot.
     is_closed: bool,
-    /// Heartbeats since anything moved.
+    /// Heartbeat intervals since the last progress.
     idle: u64,
-    /// Times it went back since the peer last answered.
+    /// Retries since the peer last replied.
     retries: u64,
 }
 
+/// One piece of a checkpoint.
 #[derive(Clone, Debug, Hash)]
-struct LastChunk {
-    meta: CheckpointMeta,
-    index: u64,
-    chunk: Bytes,
+pub(crate) struct Chunk {
+    /// The checkpoint that it belongs to.
+    pub meta: CheckpointMeta,
+    pub index: u64,
+    pub bytes: Bytes,
+    pub is_last: bool,
 }
 
 /// Heartbeat intervals without an answer before chunks are sent again.
 const RETRY_AFTER_HEARTBEATS: u64 = 5;
 /// Retries without an answer before the transfer is given up.
 const RETRIES_MAX: u64 = 3;
-/// A peer whose backlog has grown to so many times what it was is not catching up, and the log no longer waits for it.
+/// Compaction stops waiting for a peer whose backlog has grown by this factor, because it is not catching up.
 const BACKLOG_GROWTH_MAX: u64 = 2;
 
 impl Transfer {
@@ -67,7 +71,7 @@ impl Transfer {
         !self.reading && self.last.as_ref().is_some_and(|last| self.acked > last.index)
     }
 
-    /// The next chunk that the window allows to read.
+    /// Claims the next chunk to read, if the window allows one.
     fn next_chunk(&mut self, window: u64) -> Option<u64> {
         let is_read = self.last.as_ref().is_some_and(|last| self.next > last.index);
         if self.reading || is_read || self.next >= self.acked + window {
@@ -78,7 +82,7 @@ impl Transfer {
         Some(self.next - 1)
     }
 
-    /// Begins again at the first chunk that is not staged, or asks about the last one if all are.
+    /// Rewinds to the first unacknowledged chunk, or to the last chunk if all are acknowledged.
     fn go_back(&mut self) {
         self.idle = 0;
         self.retries += 1;
@@ -87,7 +91,7 @@ impl Transfer {
 }
 
 impl Replica {
-    /// Begins a transfer to each of `peers`, or waits for a sign of life from those that have long been silent.
+    /// Starts a transfer to each of `peers`. One that has been silent for an election timeout must first answer a heartbeat.
     pub(crate) fn begin_transfers(&mut self, now: Now, peers: &[NodeId], out: &mut Out<impl Core>) {
         let (epoch, timeout) = (self.epoch, self.config.election_timeout);
         for peer in peers {
@@ -98,7 +102,7 @@ impl Replica {
                 progress.flow = Flow::Probe { sent: true };
                 continue;
             }
-            // A epoch has one leader, so that no number is used twice, whatever restarts.
+            // The id includes the epoch, which has only one leader, so ids are not reused after a restart.
             progress.checkpoint(Transfer::new(TransferId((epoch.number << EPOCH_SHIFT) + number)));
             leading.transfers_begun = number;
             self.read_chunk(*peer, out);
@@ -118,6 +122,8 @@ impl Replica {
         leading.progress.iter().find(|(_, progress)| is_it(progress)).map(|(peer, _)| *peer)
     }
 
+    /// Asks the driver for the next chunk, if the window allows. Once all are staged, closes the snapshot and resends the last chunk
+    /// on a retry.
     fn read_chunk(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         let window = if buggify!(self.config.buggify, "replica.transfer.one_chunk") {
             1
@@ -129,29 +135,25 @@ impl Replica {
         if transfer.is_staged() {
             let again = transfer.next_chunk(window).and_then(|_| transfer.last.clone());
             self.close_transfer(peer, out);
-            if let Some(LastChunk { meta, index, chunk }) = again {
-                self.on_chunk_read(id, meta, (index, chunk, true), out);
+            if let Some(chunk) = again {
+                self.on_chunk_read(id, chunk, out);
             }
         } else if let Some(index) = transfer.next_chunk(window) {
             self.emit(Event::ReadChunk { transfer: id, index }, WriteSeq::NONE, out);
         }
     }
 
-    pub(crate) fn on_chunk_read(
-        &mut self,
-        id: TransferId,
-        meta: CheckpointMeta,
-        (index, chunk, last): (u64, Bytes, bool),
-        out: &mut Out<impl Core>,
-    ) {
+    /// Sends a chunk that the driver has read, and asks for the next.
+    pub(crate) fn on_chunk_read(&mut self, id: TransferId, chunk: Chunk, out: &mut Out<impl Core>) {
         let Some(peer) = self.peer_of(id) else { return };
         let Some(transfer) = self.transfer(peer, id) else { return };
-        transfer.at = Some(meta.at);
+        transfer.at = Some(chunk.meta.at);
         transfer.idle = 0;
         transfer.reading = false;
-        if last {
-            transfer.last = Some(LastChunk { meta: meta.clone(), index, chunk: chunk.clone() });
+        if chunk.is_last {
+            transfer.last = Some(chunk.clone());
         }
+        let Chunk { meta, index, bytes: chunk, is_last: last } = chunk;
         let (epoch, wall) = (self.epoch, self.wall);
         let (incarnation, start) = (self.stamp.incarnation, self.start());
         let message =
@@ -165,12 +167,14 @@ impl Replica {
         self.read_chunk(peer, out);
     }
 
+    /// Handles a peer's report that the chunks below `next` are staged, or that its installation has `failed`.
     pub(crate) fn on_chunk_ack(
         &mut self,
         now: Now,
         from: NodeId,
         id: TransferId,
-        (next, failed): (u64, bool),
+        next: u64,
+        failed: bool,
         out: &mut Out<impl Core>,
     ) {
         let Some(progress) = self.progress(from) else { return };
@@ -181,7 +185,7 @@ impl Replica {
         if failed || gives_up {
             return self.give_up_transfer(from, out);
         }
-        // A peer that has fewer chunks than before has restarted; it stops answering for this transfer.
+        // A lower count is stale, or comes from a restarted peer. Ignoring it lets that transfer time out and start again.
         if next >= transfer.acked && next <= transfer.next {
             transfer.acked = next;
             transfer.idle = 0;
@@ -193,20 +197,21 @@ impl Replica {
         self.read_chunk(from, out);
     }
 
+    /// Gives up a transfer whose snapshot the driver can no longer read.
     pub(crate) fn on_chunk_lost(&mut self, id: TransferId, out: &mut Out<impl Core>) {
         if let Some(peer) = self.peer_of(id) {
             self.give_up_transfer(peer, out);
         }
     }
 
-    /// Once a heartbeat: goes back where nothing moves, gives up where nobody answers.
+    /// Once per heartbeat interval: retries stalled transfers, and gives up those that have had too many retries.
     pub(crate) fn retry_transfers(&mut self, out: &mut Out<impl Core>) {
         let Some(leading) = self.leading.as_deref_mut() else { return };
         let (mut again, mut over) = (Vec::new(), Vec::new());
         for (peer, progress) in &mut leading.progress {
             let Flow::Checkpoint(transfer) = &mut progress.flow else { continue };
             if transfer.reading {
-                continue; // it waits for this replica's own driver, and so would a new one
+                continue; // the delay is in this replica's own driver, so a retry would not help
             }
             transfer.idle += 1;
             if transfer.idle < RETRY_AFTER_HEARTBEATS {
@@ -227,7 +232,7 @@ impl Replica {
         }
     }
 
-    /// The peer stands at the checkpoint, or got there in another way.
+    /// Ends a transfer because the peer has acknowledged new slots, and starts to send its backlog.
     pub(crate) fn finish_transfer(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         self.close_transfer(peer, out);
         if let Some(progress) =
@@ -247,7 +252,7 @@ impl Replica {
         }
     }
 
-    /// Has the driver drop the snapshot, once.
+    /// Tells the driver to drop the snapshot for `peer`, unless it already has.
     pub(crate) fn close_transfer(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         if let Some(Progress { flow: Flow::Checkpoint(transfer), .. }) = self.progress(peer)
             && !std::mem::replace(&mut transfer.is_closed, true)
@@ -257,7 +262,7 @@ impl Replica {
         }
     }
 
-    /// This replica no longer leads.
+    /// Closes all snapshots when this replica steps down.
     pub(crate) fn abandon_transfers(&mut self, out: &mut Out<impl Core>) {
         let Some(leading) = self.leading.as_deref_mut() else { return };
         let peers: Vec<NodeId> = leading.progress.keys().copied().collect();
@@ -266,7 +271,8 @@ impl Replica {
         }
     }
 
-    /// Keeps nothing more for peers that have caught up to `unretained`, where the log would be cut without them, or will not.
+    /// Stops holding back compaction for peers that have reached `unretained`, where the log is compacted anyway, or that are not
+    /// catching up.
     pub(crate) fn forget_backlogs(&mut self, unretained: Slot) {
         let Some(leading) = self.leading.as_deref_mut() else { return };
         for progress in leading.progress.values_mut() {
@@ -277,8 +283,8 @@ impl Replica {
         }
     }
 
-    /// The log above this slot is still wanted by a peer that is being sent a checkpoint, or its backlog.
-    pub(crate) fn lowest_wanted(&self) -> Slot {
+    /// The highest slot that may be compacted without dropping entries that a checkpoint's receiver will need next.
+    pub(crate) fn compaction_limit(&self) -> Slot {
         let Some(leading) = &self.leading else { return Slot(u64::MAX) };
         let wanted = leading.progress.values().filter_map(|progress| match &progress.flow {
             Flow::Checkpoint(transfer) => Some(transfer.at.unwrap_or(self.log.base())),
@@ -288,5 +294,5 @@ impl Replica {
     }
 }
 
-/// Bits of a transfer's number that count within an epoch.
+/// The number of low bits of a transfer id that count the transfers within an epoch.
 const EPOCH_SHIFT: u32 = 20;

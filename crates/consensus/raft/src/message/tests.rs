@@ -1,8 +1,10 @@
+//! Tests of the election messages' wire format and validation.
+
 use super::*;
 use leader_log::OWN_TAGS;
 use types::{Epoch, Wire};
 
-/// One of each kind, every field with a value of its own.
+/// One message of each kind, with a distinct value in every field.
 fn one_of_each() -> Vec<Message> {
     let (term, incarnation) = (7, 11);
     vec![
@@ -13,7 +15,7 @@ fn one_of_each() -> Vec<Message> {
 }
 
 #[test]
-fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
+fn every_message_round_trips_and_every_truncation_is_an_error() {
     for message in one_of_each() {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
@@ -24,7 +26,7 @@ fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
     }
 }
 
-/// The first bytes of each kind are fixed: replicas of different versions talk to each other.
+/// Replicas of different versions must understand each other.
 #[test]
 fn the_wire_form_is_fixed() {
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
@@ -32,13 +34,13 @@ fn the_wire_form_is_fixed() {
 }
 
 #[test]
-fn numbers_that_no_honest_replica_reaches_are_senseless() {
+fn messages_that_no_correct_replica_sends_are_invalid() {
     let asks = |term, last, last_term| {
         Message::RequestVote { term, pre: false, told: false, incarnation: 1, last: Slot(last), last_term }
             .is_sensible()
     };
     assert!(asks(5, 3, 5));
-    assert!(!asks(5, 3, 6), "a log from after the election");
+    assert!(!asks(5, 3, 6), "a log of a later term than the election's");
     assert!(!asks(u64::MAX, 3, 5) && !asks(5, u64::MAX, 5));
     assert!(!Message::Vote { term: u64::MAX, pre: false, incarnation: 1, granted: true }.is_sensible());
 }

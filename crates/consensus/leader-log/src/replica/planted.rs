@@ -1,0 +1,137 @@
+//! The faulty code behind the `plant!` hooks of the handlers. It is compiled only with the feature `planted`.
+//!
+//! Each hook does nothing, or returns the correct value that it was given, unless its bug is planted. [`Planted`] describes the bugs.
+
+use std::sync::Arc;
+
+use consensus::{Config, Membership, WriteSeq};
+use types::{Epoch, NodeId, Slot, Time};
+
+use super::Replica;
+use super::read::Reader;
+use crate::{Log, Planted, Salvage};
+
+impl Replica {
+    pub(super) fn bug_acks_gap(&mut self, prev: Slot, prev_epoch: Epoch) {
+        if planted!(self, AcksGap) && self.log.last() == Slot::ZERO && prev > Slot::ZERO {
+            self.log = Log::new(prev, prev_epoch);
+            self.writes.reset_to(prev);
+        }
+    }
+
+    /// `next` is the slot after the entries of an append that brought nothing new.
+    pub(super) fn bug_old_append_truncates(&mut self, next: Slot) {
+        let first = next.max(self.commit.next());
+        if planted!(self, OldAppendTruncates) && first <= self.log.last() {
+            self.log.truncate_from(first);
+            self.writes.truncate_from(first);
+            self.following.verified = self.following.verified.min(first.prev());
+        }
+    }
+
+    pub(super) fn bug_trusts_commit_index(&self, verified: Slot) -> Slot {
+        if planted!(self, TrustsCommitIndex) { self.log.last() } else { verified }
+    }
+
+    pub(super) fn bug_counts_unsynced(&self, durable: Slot) -> Slot {
+        if planted!(self, CountsUnsynced) { self.log.last() } else { durable }
+    }
+
+    pub(super) fn bug_commits_before_sync(&mut self) {
+        if planted!(self, CountsUnsynced) {
+            self.try_commit();
+        }
+    }
+
+    pub(super) fn bug_counts_unsorted(
+        &self,
+        held: impl Fn(NodeId) -> Slot,
+        correct: Option<Slot>,
+    ) -> Option<Slot> {
+        let mut voters = self.membership().voters();
+        let count = voters.clone().count();
+        if planted!(self, CountsUnsorted) && count >= 5 { voters.nth(count / 2).map(held) } else { correct }
+    }
+
+    pub(super) fn bug_emits_early(&self, gate: WriteSeq) -> WriteSeq {
+        if planted!(self, CountsUnsynced, EmitsEarly) { WriteSeq::NONE } else { gate }
+    }
+
+    pub(super) fn bug_changes_late<'a>(&'a self, latest: &'a Arc<Membership>) -> &'a Arc<Membership> {
+        if planted!(self, ChangesLate) { self.configurations.settled() } else { latest }
+    }
+
+    pub(super) fn bug_one_majority_decides<T: Ord + Copy>(
+        &self,
+        membership: &Membership,
+        value: impl Fn(NodeId) -> T,
+        correct: Option<T>,
+    ) -> Option<T> {
+        if planted!(self, CountsNewAlone) {
+            membership.settled().quorum_value(value)
+        } else if planted!(self, CountsOldAlone) && membership.is_joint() {
+            Membership::of(membership.outgoing.iter().copied()).quorum_value(value)
+        } else {
+            correct
+        }
+    }
+
+    pub(super) fn bug_skips_joint(&self, next: Membership) -> Membership {
+        if planted!(self, SkipsJoint) { next.settled() } else { next }
+    }
+
+    pub(super) fn bug_leads_unheard(&self, now: Time, contact: Time) -> Time {
+        if planted!(self, LeadsUnheard) { now } else { contact }
+    }
+
+    pub(super) fn bug_reads_at_applied(&self, commit: Slot) -> Slot {
+        if planted!(self, ReadsAtApplied) { self.applied } else { commit }
+    }
+
+    pub(super) fn bug_reuses_read_rounds(&mut self) {
+        if planted!(self, ReusesReadRounds)
+            && let Some(leading) = &mut self.leading
+        {
+            leading.rounds.latest = 1;
+            leading.progress.values_mut().for_each(|progress| progress.round = 0);
+        }
+    }
+
+    pub(super) fn bug_answers_followers_without_lease(&self, reader: Reader, has_lease: bool) -> bool {
+        has_lease || (matches!(reader, Reader::Peer(..)) && planted!(self, AnswersFollowersWithoutLease))
+    }
+
+    pub(super) fn bug_trusts_clocks(&mut self, peer: NodeId, sent: Time) {
+        if planted!(self, TrustsClocks)
+            && let Some(progress) = self.progress(peer)
+        {
+            progress.clock.promised = progress.clock.promised.max(sent);
+        }
+    }
+
+    pub(super) fn bug_skips_replay(&mut self) {
+        let is_sole_voter = self.is_quorum(|node| node == self.config.id);
+        if planted!(self, LoneNeverStands) && is_sole_voter && self.log.last() > self.applied {
+            self.election_timer.deadline = Time(u64::MAX);
+        }
+        if planted!(self, NeverReplays) {
+            (self.commit, self.emitted) = (self.log.last(), self.log.last());
+            self.following.verified = self.commit;
+        }
+    }
+
+    pub(super) fn bug_repair_ends_early(&self, repaired: Slot) -> Slot {
+        if planted!(self, RepairEndsEarly) { Slot(u64::MAX) } else { repaired }
+    }
+}
+
+impl Salvage {
+    pub(super) fn bug_hides_damage(mut self, config: &Config, applied: Slot, epoch: Epoch) -> Salvage {
+        let is_planted = |bug: Planted| config.planted == Some(bug.id());
+        if self.lost && is_planted(Planted::DamageFallsBack) {
+            self.log = Log::new(applied, epoch);
+        }
+        self.lost &= !is_planted(Planted::DamageFallsBack) && !is_planted(Planted::DamageIsTruncation);
+        self
+    }
+}
