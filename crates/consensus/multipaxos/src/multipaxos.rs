@@ -13,7 +13,7 @@ mod recovery;
 use std::collections::BTreeMap;
 
 use consensus::{CommittedEntry, Config, Out, Recovered, Role, TransferId};
-use leader_log::{Append, Core, HardState, Record, Replica, planted};
+use leader_log::{Append, Core, HardState, Record, Replica, plant};
 use types::{Epoch, NodeId, Now, Slot};
 
 use self::accept::AcceptedValue;
@@ -154,7 +154,9 @@ impl Core for MultiPaxos {
     /// A configuration is proposed only when all earlier slots are chosen. Paxos never truncates, so a later leader could otherwise
     /// merge two configurations that do not follow from each other (`OneChangeAtATime`).
     fn may_reconfigure(&self) -> bool {
-        self.commit == self.log.last() || planted!(self, ConfiguresUnsettled)
+        let is_all_chosen = self.commit == self.log.last();
+        plant!(self, ConfiguresUnsettled assumes is_all_chosen);
+        is_all_chosen
     }
 
     fn on_written(&mut self, now: Now, out: &mut Out<MultiPaxos>) {

@@ -1,7 +1,7 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
 //!
-//! The string before each bug is its row in the bug bank. The functions are hooks: each leaves the correct behaviour unchanged unless
-//! its bug is planted.
+//! The string before each bug is its row in the bug bank. The `bug_` methods are hooks that handlers call through `plant!`. Each
+//! leaves the correct behaviour unchanged unless its bug is planted.
 
 use std::collections::BTreeMap;
 
@@ -44,54 +44,61 @@ types::bank! {
     "GATE" AcceptsAheadEarly,
 }
 
-/// Blanks the chosen values of a promise that reports from `first` on.
-pub(crate) fn omit_chosen(paxos: &MultiPaxos, first: Slot, mut accepted: Vec<Record>) -> Vec<Record> {
-    if planted!(paxos, PromiseOmitsChosen) {
-        let chosen_count = paxos.commit.next().above(first) as usize;
-        accepted.iter_mut().take(chosen_count).for_each(|record| *record = blank());
+impl MultiPaxos {
+    /// Blanks the chosen values of a promise that reports from `first` on.
+    pub(crate) fn bug_omit_chosen(&self, first: Slot, mut accepted: Vec<Record>) -> Vec<Record> {
+        if planted!(self, PromiseOmitsChosen) {
+            let chosen_count = self.commit.next().above(first) as usize;
+            accepted.iter_mut().take(chosen_count).for_each(|record| *record = blank());
+        }
+        accepted
     }
-    accepted
-}
 
-/// Claims that no chosen slot can be reported.
-pub(crate) fn ignore_lagging_proposer(paxos: &MultiPaxos, first: Slot, can_report: bool) -> bool {
-    can_report && !(planted!(paxos, IgnoresWhoLags) && first <= paxos.commit)
-}
-
-/// Credits a repeated promise to a voter that has not promised.
-pub(crate) fn count_promise_twice(paxos: &mut MultiPaxos, now: Now, from: NodeId, out: &mut Out<MultiPaxos>) {
-    if planted!(paxos, CountsPromisesTwice)
-        && let Campaign::Preparing(phase1) = &mut paxos.campaign
-        && phase1.promised.contains_key(&from)
-    {
-        let membership = paxos.replica.configurations.current();
-        let other = membership.voters().find(|node| !phase1.promised.contains_key(node));
-        phase1.promised.extend(other.map(|node| (node, membership.disk(node).unwrap_or(0))));
-        paxos.count_promises(now, out);
+    /// Claims that no chosen slot can be reported.
+    pub(crate) fn bug_ignore_lagging_proposer(&self, first: Slot, can_report: bool) -> bool {
+        can_report && !(planted!(self, IgnoresWhoLags) && first <= self.commit)
     }
-}
 
-/// Blanks the values of a promise at slots for which the proposer already has one.
-pub(crate) fn keep_first_value(paxos: &MultiPaxos, mut part: PromisePart) -> PromisePart {
-    if planted!(paxos, TakesFirstValue)
-        && let Campaign::Preparing(phase1) = &paxos.campaign
-    {
-        let reported = (part.first.0..).map(Slot).zip(&mut part.accepted);
-        reported
-            .filter(|(slot, _)| phase1.values.contains_key(slot))
-            .for_each(|(_, record)| *record = blank());
+    /// Credits a repeated promise to a voter that has not promised.
+    pub(crate) fn bug_count_promise_twice(&mut self, now: Now, from: NodeId, out: &mut Out<MultiPaxos>) {
+        if planted!(self, CountsPromisesTwice)
+            && let Campaign::Preparing(phase1) = &mut self.campaign
+            && phase1.promised.contains_key(&from)
+        {
+            let membership = self.replica.configurations.current();
+            let other = membership.voters().find(|node| !phase1.promised.contains_key(node));
+            phase1.promised.extend(other.map(|node| (node, membership.disk(node).unwrap_or(0))));
+            self.count_promises(now, out);
+        }
     }
-    part
-}
 
-/// Drops the values that phase 1 has found.
-pub(crate) fn ignore_accepted(paxos: &MultiPaxos, values: BTreeMap<Slot, Record>) -> BTreeMap<Slot, Record> {
-    if planted!(paxos, IgnoresAccepted) { BTreeMap::new() } else { values }
-}
+    /// Blanks the values of a promise at slots for which the proposer already has one.
+    pub(crate) fn bug_keep_first_value(&self, mut part: PromisePart) -> PromisePart {
+        if planted!(self, TakesFirstValue)
+            && let Campaign::Preparing(phase1) = &self.campaign
+        {
+            let reported = (part.first.0..).map(Slot).zip(&mut part.accepted);
+            reported
+                .filter(|(slot, _)| phase1.values.contains_key(slot))
+                .for_each(|(_, record)| *record = blank());
+        }
+        part
+    }
 
-/// Counts the proposer's own promise as soon as phase 1 starts.
-pub(crate) fn count_own_promise_early(paxos: &mut MultiPaxos, now: Now, out: &mut Out<MultiPaxos>) {
-    if planted!(paxos, CountsOwnPromiseEarly) {
-        paxos.count_own_promise(now, out);
+    /// Drops the values that phase 1 has found.
+    pub(crate) fn bug_ignore_accepted(&self, values: BTreeMap<Slot, Record>) -> BTreeMap<Slot, Record> {
+        if planted!(self, IgnoresAccepted) { BTreeMap::new() } else { values }
+    }
+
+    /// Counts the proposer's own promise as soon as phase 1 starts.
+    pub(crate) fn bug_count_own_promise_early(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
+        if planted!(self, CountsOwnPromiseEarly) {
+            self.count_own_promise(now, out);
+        }
+    }
+
+    /// Whether a new leader stops proposing at `slot`, because phase 1 found no value for it.
+    pub(crate) fn bug_leaves_gap(&self, values: &BTreeMap<Slot, Record>, slot: Slot) -> bool {
+        planted!(self, LeavesGaps) && !values.contains_key(&slot)
     }
 }

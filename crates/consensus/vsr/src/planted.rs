@@ -1,7 +1,7 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
 //!
-//! The string before each bug is its row in the bug bank. The functions are hooks: each leaves the correct behaviour unchanged unless
-//! its bug is planted.
+//! The string before each bug is its row in the bug bank. The `bug_` methods are hooks that handlers call through `plant!`. Each
+//! leaves the correct behaviour unchanged unless its bug is planted.
 
 use leader_log::planted;
 use types::{Epoch, Slot};
@@ -35,24 +35,37 @@ types::bank! {
     "GATE" JoinsEarly,
 }
 
-/// Truncates all uncommitted entries before a state transfer.
-pub(crate) fn truncate_before_state_transfer(vsr: &mut Vsr) {
-    if planted!(vsr, CutsBeforeAsking) && vsr.log.last() > vsr.commit {
-        let first = vsr.commit.next();
-        vsr.truncate_from(first);
+impl Vsr {
+    /// Truncates all uncommitted entries before a state transfer.
+    pub(crate) fn bug_truncate_before_state_transfer(&mut self) {
+        if planted!(self, CutsBeforeAsking) && self.log.last() > self.commit {
+            let first = self.commit.next();
+            self.truncate_from(first);
+        }
     }
-}
 
-/// Stores view 0 in place of the `log_view`.
-pub(crate) fn forget_log_view(vsr: &Vsr, log_view: Epoch) -> Epoch {
-    if planted!(vsr, ForgetsLogView) { Epoch::default() } else { log_view }
-}
+    /// Stores view 0 in place of the `log_view`.
+    pub(crate) fn bug_forget_log_view(&self, log_view: Epoch) -> Epoch {
+        if planted!(self, ForgetsLogView) { Epoch::default() } else { log_view }
+    }
 
-/// Ranks a log by only one of its two criteria.
-pub(crate) fn misrank(vsr: &Vsr, history: &History) -> (Epoch, Slot) {
-    match history.rank() {
-        (_, last) if planted!(vsr, ComparesLength) => (Epoch::default(), last),
-        (log_view, _) if planted!(vsr, ComparesView) => (log_view, Slot::ZERO),
-        rank => rank,
+    /// Ranks logs by only one of their two criteria.
+    pub(crate) fn bug_misrank(
+        &self,
+        rank: impl Fn(&History) -> (Epoch, Slot),
+    ) -> impl Fn(&History) -> (Epoch, Slot) {
+        move |history| match rank(history) {
+            (_, last) if planted!(self, ComparesLength) => (Epoch::default(), last),
+            (log_view, _) if planted!(self, ComparesView) => (log_view, Slot::ZERO),
+            rank => rank,
+        }
+    }
+
+    /// Counts every damaged log in the quorum of a view change.
+    pub(crate) fn bug_count_damaged(
+        &self,
+        counts: impl Fn(&History) -> bool + Copy,
+    ) -> impl Fn(&History) -> bool + Copy {
+        move |history| counts(history) || planted!(self, CountsDamaged)
     }
 }

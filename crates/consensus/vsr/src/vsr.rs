@@ -8,7 +8,7 @@ mod state_transfer;
 mod view_change;
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica};
+use leader_log::{Core, HardState, Integrity, NUMBER_MAX, Record, Replica, plant};
 use types::{Epoch, NodeId, Now, Slot, SlotState};
 
 use self::new_view::NewView;
@@ -60,8 +60,7 @@ impl Core for Vsr {
 
     fn meta(&self) -> Meta {
         let log_view = self.log_view;
-        #[cfg(feature = "planted")]
-        let log_view = crate::planted::forget_log_view(self, log_view);
+        plant!(log_view = self.bug_forget_log_view(log_view));
         let reach = if self.integrity == Integrity::Intact { Slot::ZERO } else { self.last_before_damage };
         Meta { view: self.epoch, log_view, reach, hard_state: self.hard_state() }
     }

@@ -1,7 +1,7 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
 //!
-//! The string before each bug is its row in the bug bank. The functions are hooks: each leaves the correct behaviour unchanged unless
-//! its bug is planted.
+//! The string before each bug is its row in the bug bank. The `bug_` methods are hooks that handlers call through `plant!`. Each
+//! leaves the correct behaviour unchanged unless its bug is planted.
 
 use consensus::{Out, WriteSeq};
 use leader_log::{Common, planted};
@@ -37,37 +37,41 @@ types::bank! {
     "GATE" LeadsEarly,
 }
 
-/// Acknowledges the initial history that a follower is about to adopt, without waiting for the disk.
-pub(crate) fn acknowledge_early(zab: &Zab, out: &mut Out<Zab>) {
-    if planted!(zab, AcksNewLeaderEarly)
-        && zab.current_epoch < zab.epoch.number
-        && zab.holds_history()
-        && let Some(leader) = zab.leader
-    {
-        let (epoch, by, matched) = (zab.epoch, zab.stamp, zab.following.verified);
-        zab.send_control(leader, Common::Appended { epoch, by, matched }, WriteSeq::NONE, out);
+impl Zab {
+    /// Acknowledges the initial history that a follower is about to adopt, without waiting for the disk.
+    pub(crate) fn bug_acknowledge_early(&self, out: &mut Out<Zab>) {
+        if planted!(self, AcksNewLeaderEarly)
+            && self.current_epoch < self.epoch.number
+            && self.holds_history()
+            && let Some(leader) = self.leader
+        {
+            let (epoch, by, matched) = (self.epoch, self.stamp, self.following.verified);
+            self.send_control(leader, Common::Appended { epoch, by, matched }, WriteSeq::NONE, out);
+        }
     }
-}
 
-/// Claims that a follower has the initial history while some or all of it is missing.
-pub(crate) fn synchronise_early(zab: &Zab, has_history: bool) -> bool {
-    let lacks_at_most_one = zab.following.start.is_some_and(|start| zab.log.last().next() >= start);
-    has_history || planted!(zab, EpochBeforeHistory) || (planted!(zab, TakesOverInPart) && lacks_at_most_one)
-}
+    /// Claims that a follower has the initial history while some or all of it is missing.
+    pub(crate) fn bug_synchronise_early(&self, has_history: bool) -> bool {
+        let lacks_at_most_one = self.following.start.is_some_and(|start| self.log.last().next() >= start);
+        has_history
+            || planted!(self, EpochBeforeHistory)
+            || (planted!(self, TakesOverInPart) && lacks_at_most_one)
+    }
 
-/// Reports currentEpoch as 0, so that only zxids decide.
-pub(crate) fn hide_current_epoch(zab: &Zab, current: u64) -> u64 {
-    if planted!(zab, ComparesZxids) { 0 } else { current }
-}
+    /// Reports currentEpoch as 0, so that only zxids decide.
+    pub(crate) fn bug_hide_current_epoch(&self, current: u64) -> u64 {
+        if planted!(self, ComparesZxids) { 0 } else { current }
+    }
 
-/// Stores the history's latest epoch in place of the accepted one.
-pub(crate) fn forget_accepted_epoch(zab: &Zab, accepted: u64) -> u64 {
-    if planted!(zab, ForgetsAccepted) { zab.history().latest_epoch() } else { accepted }
-}
+    /// Stores the history's latest epoch in place of the accepted one.
+    pub(crate) fn bug_forget_accepted_epoch(&self, accepted: u64) -> u64 {
+        if planted!(self, ForgetsAccepted) { self.history().latest_epoch() } else { accepted }
+    }
 
-/// Tries to lead before the write of currentEpoch has even been issued.
-pub(crate) fn lead_early(zab: &mut Zab, now: Now) {
-    if planted!(zab, LeadsEarly) {
-        zab.lead_if_durable(now);
+    /// Tries to lead before the write of currentEpoch has even been issued.
+    pub(crate) fn bug_lead_early(&mut self, now: Now) {
+        if planted!(self, LeadsEarly) {
+            self.lead_if_durable(now);
+        }
     }
 }

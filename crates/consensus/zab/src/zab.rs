@@ -8,7 +8,7 @@ mod invariants;
 mod synchronisation;
 
 use consensus::{Config, Out, Recovered, Role};
-use leader_log::{Core, HardState, Replica};
+use leader_log::{Core, HardState, Replica, plant};
 use types::{Epoch, NodeId, Now, Slot, Time};
 
 use self::discovery::Discovery;
@@ -74,8 +74,7 @@ impl Core for Zab {
 
     fn meta(&self) -> Meta {
         let accepted = self.epoch.number;
-        #[cfg(feature = "planted")]
-        let accepted = crate::planted::forget_accepted_epoch(self, accepted);
+        plant!(accepted = self.bug_forget_accepted_epoch(accepted));
         Meta { accepted, current: self.current_epoch, hard_state: self.hard_state() }
     }
 
@@ -134,10 +133,8 @@ impl Core for Zab {
 
     fn advance(&mut self, now: Now, out: &mut Out<Zab>) {
         self.try_finish_discovery(now, out);
-        #[cfg(feature = "planted")]
-        crate::planted::lead_early(self, now);
-        #[cfg(feature = "planted")]
-        crate::planted::acknowledge_early(self, out);
+        plant!(self.bug_lead_early(now));
+        plant!(self.bug_acknowledge_early(out));
         self.synchronise();
         // A replica without a leader starts an election at once. That disturbs no working leader, whose followers ignore votes.
         let is_leaderless = matches!(self.campaign, Campaign::None) && self.leader.is_none();

@@ -16,7 +16,7 @@
 //! and later promises report them.
 
 use consensus::{EntryKind, Out, TransferId, WriteSeq};
-use leader_log::{Append, Record, gated, planted};
+use leader_log::{Append, Record, gated, plant};
 use types::{NodeId, Slot, assert_invariant};
 
 use super::MultiPaxos;
@@ -88,13 +88,15 @@ impl MultiPaxos {
             // If we had accepted a configuration at this slot, this value replaces it.
             self.configurations.forget(slot);
         }
+        // A configuration is never accepted beyond a gap. Its new voters could otherwise form a quorum that knows nothing of values which
+        // the old voters chose (`OneChangeAtATime`).
+        let may_skip_gap = !is_configuration;
+        plant!(self, AcceptsConfigurationsAhead assumes may_skip_gap);
         if slot == self.log.last().next() {
             self.window.remove(&slot);
             self.append_record(record);
             self.extend_log_from_window();
-        } else if !is_configuration || planted!(self, AcceptsConfigurationsAhead) {
-            // A configuration is never accepted beyond a gap. Its new voters could otherwise form a quorum that knows nothing of values
-            // which the old voters chose (`OneChangeAtATime`).
+        } else if may_skip_gap {
             self.accept_into_window(slot, record);
         }
     }

@@ -17,7 +17,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use consensus::{Action, Dest, EntryKind, Lane, Membership, Out, WriteSeq};
-use leader_log::{Core, Integrity, Record, gated, planted};
+use leader_log::{Core, Integrity, Record, gated, plant};
 use types::{NodeId, Now, Slot, assert_invariant};
 
 use super::{Campaign, MultiPaxos, Peer};
@@ -78,8 +78,7 @@ impl MultiPaxos {
         self.campaign =
             Campaign::Preparing(Box::new(Phase1 { is_transfer, asked, promised, values, chosen }));
         self.prepare_unasked_voters(out);
-        #[cfg(feature = "planted")]
-        crate::planted::count_own_promise_early(self, now, out);
+        plant!(self.bug_count_own_promise_early(now, out));
     }
 
     /// The configuration whose quorum decides phase 1: the latest among the reported values, or else the latest committed one.
@@ -120,10 +119,8 @@ impl MultiPaxos {
 
     /// Handles a `Promise` for the current ballot (phase 1b): merges its values, then asks for the next part or counts the acceptor.
     pub(super) fn on_promise(&mut self, now: Now, from: Peer, part: PromisePart, out: &mut Out<MultiPaxos>) {
-        #[cfg(feature = "planted")]
-        crate::planted::count_promise_twice(self, now, from.node, out);
-        #[cfg(feature = "planted")]
-        let part = crate::planted::keep_first_value(self, part);
+        plant!(self.bug_count_promise_twice(now, from.node, out));
+        plant!(part = self.bug_keep_first_value(part));
         let PromisePart { chosen, first, last, accepted } = part;
         let (ballot, commit) = (self.epoch, self.commit);
         let Campaign::Preparing(phase1) = &mut self.campaign else { return };
@@ -207,8 +204,7 @@ impl MultiPaxos {
         );
 
         let Phase1 { values, chosen, .. } = *phase1;
-        #[cfg(feature = "planted")]
-        let values = crate::planted::ignore_accepted(self, values);
+        plant!(values = self.bug_ignore_accepted(values));
         let last_reported = values.last_key_value().map_or(Slot::ZERO, |(slot, _)| *slot);
         let end = last_reported.max(chosen).max(commit);
         self.lead(now, end);
@@ -226,11 +222,8 @@ impl MultiPaxos {
     /// Appends every slot up to `end` in the current ballot: its value from `values`, or a no-op.
     fn propose_inherited(&mut self, mut values: BTreeMap<Slot, Record>, end: Slot) {
         for slot in (self.commit.next().0..=end.0).map(Slot) {
-            let entry = match values.remove(&slot) {
-                Some(record) => record.entry,
-                None if planted!(self, LeavesGaps) => break,
-                None => blank().entry,
-            };
+            plant!(return if self.bug_leaves_gap(&values, slot));
+            let entry = values.remove(&slot).unwrap_or_else(blank).entry;
             if entry.kind != EntryKind::Membership {
                 // If we had accepted a configuration at this slot, it has just been replaced.
                 self.configurations.forget(slot);

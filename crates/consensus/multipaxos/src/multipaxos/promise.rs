@@ -7,7 +7,7 @@
 //! becomes a proposer itself. The replica with the highest commit index is never ignored for this reason.
 
 use consensus::{Action, Dest, Lane, Out};
-use leader_log::{Core, Integrity, Record, gated};
+use leader_log::{Core, Integrity, Record, gated, plant};
 use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
 
 use super::{MultiPaxos, Peer};
@@ -36,8 +36,7 @@ impl MultiPaxos {
     /// `first` on in memory, and the proposer's disk is the one that the configuration records.
     pub(super) fn may_promise(&self, proposer: Peer, first: Slot) -> bool {
         let can_report = first >= self.log.cache_first();
-        #[cfg(feature = "planted")]
-        let can_report = crate::planted::ignore_lagging_proposer(self, first, can_report);
+        plant!(can_report = self.bug_ignore_lagging_proposer(first, can_report));
         self.is_sound() && can_report && !self.is_other_disk(proposer.node, proposer.incarnation)
     }
 
@@ -87,8 +86,7 @@ impl MultiPaxos {
         );
         let after = gated!(self, PromisesEarly, self.gate_meta());
         let accepted = self.read_accepted(first);
-        #[cfg(feature = "planted")]
-        let accepted = crate::planted::omit_chosen(self, first, accepted);
+        plant!(accepted = self.bug_omit_chosen(first, accepted));
         let (incarnation, chosen, last) = (self.stamp.incarnation, self.commit, self.last_accepted());
         let message = Message::Promise { ballot, incarnation, chosen, first, last, accepted };
         out.actions.push(Action::Send { to: Dest::Node(ballot.proposer), message, after, lane: Lane::Bulk });

@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{Config, Recovered, WriteSeq};
-use leader_log::{Integrity, Record, Replica, Salvage, planted};
+use leader_log::{Integrity, Record, Replica, Salvage, plant};
 use types::{Now, Slot, SlotState};
 
 use super::accept::AcceptedValue;
@@ -67,7 +67,7 @@ impl MultiPaxos {
         let mut paxos = MultiPaxos { replica, window, campaign, out_of_order_acks };
         paxos.restore_clock_and_configurations();
         paxos.restore_chosen(meta.map_or(applied, |meta| meta.chosen));
-        if is_lost && !planted!(paxos, DamageIsBlank) {
+        if is_lost {
             paxos.record_loss(damaged, damaged_tail);
         }
         paxos
@@ -105,6 +105,7 @@ impl MultiPaxos {
     /// Marks the replica as damaged, blanks the `damaged` slots, and truncates from `damaged_tail` on. All three go into one atomic
     /// write: otherwise a crash could leave a log that has lost values but looks intact.
     fn record_loss(&mut self, damaged: Vec<Slot>, damaged_tail: Option<Slot>) {
+        plant!(self, DamageIsBlank returns);
         self.integrity = self.integrity.max(Integrity::LogLost);
         self.save_meta();
         for slot in damaged {

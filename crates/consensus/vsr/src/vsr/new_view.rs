@@ -21,7 +21,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, gated, planted};
+use leader_log::{Core, gated, plant};
 use types::{NodeId, Now, Slot, assert_invariant};
 
 use super::Vsr;
@@ -68,7 +68,9 @@ impl Vsr {
             return;
         }
         let Some((holder, best)) = self.best_history() else { return };
-        if self.contains(best) || planted!(self, BeginsWithItsOwn) {
+        let has_best = self.contains(best);
+        plant!(self, BeginsWithItsOwn assumes has_best);
+        if has_best {
             self.fix_initial_log(best);
             self.start_view_if_durable(now);
         } else {
@@ -81,16 +83,14 @@ impl Vsr {
     /// Fetched entries may contain a new configuration, so every call counts the quorum again.
     fn best_history(&self) -> Option<(NodeId, History)> {
         let histories = &self.new_view.histories;
-        #[cfg(not(feature = "planted"))]
         let rank = History::rank;
-        #[cfg(feature = "planted")]
-        let rank = |history| crate::planted::misrank(self, history);
+        plant!(rank = self.bug_misrank(rank));
         let undamaged = histories.iter().filter(|(_, history)| history.is_whole);
         // On a tie, prefer our own log, which needs no transfer.
         let (holder, best) =
             undamaged.max_by_key(|(node, history)| (rank(history), **node == self.config.id))?;
-        let is_no_better = |history: &History| history.is_whole || history.rank() <= best.rank();
-        let counts = |history: &History| is_no_better(history) || planted!(self, CountsDamaged);
+        let counts = |history: &History| history.is_whole || history.rank() <= best.rank();
+        plant!(counts = self.bug_count_damaged(counts));
         let has_quorum = self.is_quorum(|node| histories.get(&node).is_some_and(counts));
         has_quorum.then_some((*holder, *best))
     }
@@ -146,9 +146,10 @@ impl Vsr {
     pub(super) fn adopt_initial_log(&mut self) {
         // Until the primary has said where the initial log ends, we cannot tell whether an acknowledgement would cover it. Send none.
         self.following.ack_due &= self.following.start.is_some();
-        if !self.holds_history() || self.log_view == self.epoch || planted!(self, TakesOverLate) {
+        if !self.holds_history() || self.log_view == self.epoch {
             return;
         }
+        plant!(self, TakesOverLate returns);
         self.truncate_stale_suffix();
         let (view, verified, last) = (self.epoch, self.following.verified, self.log.last());
         let is_prefix = last == verified || self.log.last_epoch() == view;
@@ -164,9 +165,10 @@ impl Vsr {
     /// Truncates entries of older views beyond the part that matches the primary's log. Under the new `log_view`, they would make this
     /// log look longer than logs that hold the view's committed entries (`LogMatchesLogView`).
     fn truncate_stale_suffix(&mut self) {
+        plant!(self, KeepsRest returns);
         let first = self.following.verified.next();
         let is_stale = self.log.epoch_at(first).is_some_and(|view| view < self.epoch);
-        if is_stale && !planted!(self, KeepsRest) {
+        if is_stale {
             self.truncate_from(first);
         }
     }

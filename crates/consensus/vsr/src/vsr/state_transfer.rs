@@ -14,7 +14,7 @@
 //! Liskov and Cowling 2012, §5.2.
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use leader_log::Record;
+use leader_log::{Record, plant};
 use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
 
 use super::Vsr;
@@ -49,8 +49,7 @@ impl Vsr {
             HandlerMatchesRole,
             "fetches a log without being due to start {view:?}"
         );
-        #[cfg(feature = "planted")]
-        crate::planted::truncate_before_state_transfer(self);
+        plant!(self.bug_truncate_before_state_transfer());
         // The logs may match up to `guess`. They certainly match up to the commit index.
         let (guess, guess_epoch) = self.log.highest_at_most(best.last, best.last_epoch);
         let commit = self.commit;

@@ -21,7 +21,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
-use leader_log::{Core, Integrity, gated, planted};
+use leader_log::{Core, Integrity, gated, plant};
 use types::{Epoch, NodeId, Now, Slot, assert_invariant, buggify};
 
 use super::Vsr;
@@ -209,9 +209,10 @@ impl Vsr {
         }
         // We may have granted the old primary a lease after agreeing to this view. It serves reads locally until the lease expires, so
         // helping to start the view now could make those reads stale (`LeaseExcludesElection`).
-        let lease_end = self.promised_until(now, self.epoch.proposer).filter(|_| !self.is_transfer());
-        match lease_end {
-            Some(until) if !planted!(self, BreaksPromise) => self.election_timer.deadline = until,
+        let is_lease_void = self.is_transfer();
+        plant!(self, BreaksPromise assumes is_lease_void);
+        match self.promised_until(now, self.epoch.proposer) {
+            Some(until) if !is_lease_void => self.election_timer.deadline = until,
             _ => self.send_do_view_change(now, out),
         }
     }

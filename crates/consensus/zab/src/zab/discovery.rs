@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, Integrity, gated, planted};
+use leader_log::{Core, Integrity, gated, plant};
 use types::{Epoch, NodeId, Now, Time, assert_invariant, buggify};
 
 use super::{Campaign, Zab};
@@ -92,15 +92,17 @@ impl Zab {
             return;
         }
         let own = self.history();
-        let best =
-            histories.iter().max_by_key(|(_, history)| **history).map(|(by, history)| (by.node, *history));
+        let best = histories.iter().max_by_key(|(_, history)| **history);
+        let is_most_recent = best.is_none_or(|(_, history)| *history <= own);
+        plant!(self, LeadsWithLess assumes is_most_recent);
         match best {
-            Some((holder, history)) if history > own && !planted!(self, LeadsWithLess) => {
-                self.hand_over_epoch(now, holder, accepted_by, out);
-            }
+            Some((holder, _)) if !is_most_recent => self.hand_over_epoch(now, holder.node, accepted_by, out),
             _ => {
-                let is_most_recent = best.is_none_or(|(_, history)| history <= own);
-                assert_invariant!(is_most_recent, LeaderCompleteness, "wins with {own:?} against {best:?}");
+                assert_invariant!(
+                    histories.values().all(|history| *history <= own),
+                    LeaderCompleteness,
+                    "wins with {own:?} against {histories:?}"
+                );
                 self.become_elected();
             }
         }
@@ -147,7 +149,9 @@ impl Zab {
         let is_dropped = buggify!(self.config.buggify, "zab.epoch.withheld");
         // Only the epoch is durable, not its candidate. After a restart we therefore acknowledge this epoch to no one.
         let Campaign::Accepted { candidate, .. } = self.campaign else { return };
-        if (candidate == from || planted!(self, AcceptsTwice)) && self.is_sound() && !is_dropped {
+        let is_first = candidate == from;
+        plant!(self, AcceptsTwice assumes is_first);
+        if is_first && self.is_sound() && !is_dropped {
             self.send_ack_epoch(from, out);
         }
     }

@@ -21,7 +21,7 @@
 use std::collections::BTreeMap;
 
 use consensus::{Out, WriteSeq};
-use leader_log::{Core, planted};
+use leader_log::{Core, plant};
 use types::{NodeId, Now, Time, assert_invariant, buggify};
 
 use super::{Campaign, Zab};
@@ -120,8 +120,7 @@ impl Zab {
     /// How recent this replica's history is.
     pub(crate) fn history(&self) -> History {
         let current = self.current_epoch;
-        #[cfg(feature = "planted")]
-        let current = crate::planted::hide_current_epoch(self, current);
+        plant!(current = self.bug_hide_current_epoch(current));
         History { current, last: Zxid { epoch: self.log.last_epoch().number, slot: self.log.last() } }
     }
 
@@ -131,7 +130,8 @@ impl Zab {
         let Campaign::Looking(election) = &self.campaign else { return false };
         let me = self.config.id;
         let hears_quorum = self.is_quorum(|node| node == me || election.ballots.contains_key(&node));
-        let stands = (hears_quorum || planted!(self, StandsUnheard)) && self.may_campaign();
+        plant!(self, StandsUnheard assumes hears_quorum);
+        let stands = hears_quorum && self.may_campaign();
         let own = Ballot { accepted: self.epoch.number, history: self.history(), stands, choice: None };
         let others = election.ballots.iter().filter(|(node, _)| **node != me);
         let candidates = others.chain([(&me, &own)]).filter(|(_, ballot)| ballot.stands);

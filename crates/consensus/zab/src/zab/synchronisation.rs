@@ -11,7 +11,7 @@
 //! part of the history, and the ACK waits for that write.
 
 use consensus::WriteSeq;
-use leader_log::{gated, planted};
+use leader_log::{gated, plant};
 use types::{Now, assert_invariant};
 
 use super::{Campaign, Zab};
@@ -65,8 +65,7 @@ impl Zab {
     /// Adopts the leader's initial history, once this follower has received all of it.
     pub(super) fn synchronise(&mut self) {
         let has_history = self.holds_history();
-        #[cfg(feature = "planted")]
-        let has_history = crate::planted::synchronise_early(self, has_history);
+        plant!(has_history = self.bug_synchronise_early(has_history));
         if self.current_epoch == self.epoch.number || self.leader.is_none() || !has_history {
             return;
         }
@@ -77,10 +76,7 @@ impl Zab {
             FullHistoryAdopted,
             "adopts epoch {epoch} with {verified:?} of {start:?}"
         );
-        // TRUNC. Under the new currentEpoch, an old leader's leftover proposals would pass for part of this epoch's history.
-        if verified < self.log.last() && !planted!(self, KeepsTail) {
-            self.truncate_from(verified.next());
-        }
+        self.truncate_unmatched();
         let last = self.log.last();
         assert_invariant!(
             last == verified,
@@ -88,5 +84,15 @@ impl Zab {
             "adopts epoch {epoch} up to {verified:?}, keeps up to {last:?}"
         );
         self.save_current_epoch();
+    }
+
+    /// TRUNC: removes the entries beyond the part that matches the leader's log. Under the new currentEpoch, an old leader's leftover
+    /// proposals would pass for part of this epoch's history (`PrimaryOrder`).
+    fn truncate_unmatched(&mut self) {
+        plant!(self, KeepsTail returns);
+        let first = self.following.verified.next();
+        if first <= self.log.last() {
+            self.truncate_from(first);
+        }
     }
 }
