@@ -1,13 +1,17 @@
 //! Feeds committed entries to a state machine.
 //!
 //! Invariants:
-//! - SlotOrder: entries are applied in slot order, without gaps.
-//! - AtMostOnce: a command reaches the machine once, however often it is in the log (`session.rs`).
-//! - BatchingIsInvisible: neither the cut into batches nor a restart changes the state or a reply.
-//! - NoSilentSkip: a replica stops at a version that it does not support and, from version 2 on, at an entry that it cannot decode.
+//! - `ApplyInOrder`: entries are applied in slot order, each once, without gaps.
+//! - `AtMostOnce`: a command reaches the machine once, however often it is in the log (`session.rs`).
+//! - `BatchingIsInvisible`: neither the cut into batches nor a restart changes the state or a reply.
+//! - `NoSilentSkip`: a replica stops at a version that it does not support and, from version 2 on, at an entry that it cannot decode.
+//! - `GroupTimeNeverFalls`: only [`RESET_TIME`] sets the group's time back.
+//! - `VersionNeverFalls`: no entry lowers the active version.
+//! - `OneReplyPerCommand`: the machine replies exactly once to each command that it is given.
+//! - `RestoreReadsAll`: a machine that restores a checkpoint reads all of its records.
 
 use bytes::Bytes;
-use types::{Batch, Epoch, SessionId, Slot, WallTime, Wire, WireError};
+use types::{Batch, Epoch, SessionId, Slot, WallTime, Wire, WireError, assert_invariant};
 
 use crate::checkpoint::{self, CheckpointWriter, InstallError, Records, StagedChunks};
 use crate::header::Header;
@@ -15,7 +19,7 @@ use crate::machine::{EntryContext, Fatal, Snapshot, StateMachine};
 use crate::session::Admission;
 use crate::version::{Feature, Version};
 
-/// The operation of the error for NoSilentSkip.
+/// The operation that an error names when the replica stops at an entry that it does not understand (`NoSilentSkip`).
 const UNDERSTAND: &str = "understand an entry";
 
 /// The command that sets a group's time to the stamp of its entry. Nothing else makes that time go back. It needs
@@ -100,7 +104,7 @@ impl<M: StateMachine> Applier<M> {
         self.is_version_fixed = true;
     }
 
-    /// Plants a bug: sessions expire once a batch instead of at each entry, against BatchingIsInvisible.
+    /// Plants a bug: sessions expire once a batch instead of at each entry, which breaks `BatchingIsInvisible`.
     #[cfg(feature = "planted")]
     pub fn plant_expiry_per_batch(&mut self) {
         self.expires_per_batch = true;
@@ -140,8 +144,16 @@ impl<M: StateMachine> Applier<M> {
     ///
     /// # Errors
     /// [`Fatal`]: the replica must stop, and answer nothing of this batch.
+    ///
+    /// # Panics
+    /// If an invariant is broken. The batch is not committed then.
     pub fn apply(&mut self, first: Slot, entries: &[(Epoch, Content)]) -> Result<Output<M>, Fatal> {
-        assert_eq!(first, self.header.applied.next(), "entries are applied in slot order, without gaps");
+        let Header { applied, wall, version, .. } = self.header;
+        assert_invariant!(
+            first == applied.next(),
+            ApplyInOrder,
+            "applying slot {first} after slot {applied}"
+        );
         let mut output = Output {
             executed: Vec::new(),
             replies: Vec::new(),
@@ -153,13 +165,14 @@ impl<M: StateMachine> Applier<M> {
             return Ok(output);
         }
         self.machine.begin(&mut self.header)?;
+        let mut was_time_reset = false;
         for (epoch, content) in entries {
             self.header.applied = self.header.applied.next();
             self.header.epoch = *epoch;
             match content {
                 Content::Nothing => {}
                 Content::Commands(payload) => match Batch::from_bytes(payload.clone()) {
-                    Ok(batch) => self.commands(batch, &mut output)?,
+                    Ok(batch) => was_time_reset |= self.commands(batch, &mut output)?,
                     Err(error) => {
                         self.may_skip(&error)?;
                         output.undecodable.push(self.header.applied);
@@ -171,12 +184,34 @@ impl<M: StateMachine> Applier<M> {
                 }
             }
         }
+        // `begin` may have read the header back from the machine, so these also check what the last batch stored.
+        let (after, last) = (&self.header, applied.plus(entries.len() as u64));
+        assert_invariant!(
+            after.applied == last,
+            ApplyInOrder,
+            "slots {first} to {last} left the state at slot {}",
+            after.applied
+        );
+        assert_invariant!(
+            after.version >= version,
+            VersionNeverFalls,
+            "slots {first} to {last} took version {version} to {}",
+            after.version
+        );
+        assert_invariant!(
+            after.wall >= wall || was_time_reset,
+            GroupTimeNeverFalls,
+            "slots {first} to {last} took the time from {} ms to {} ms",
+            wall.0,
+            after.wall.0
+        );
         output.changes = self.machine.commit(&self.header)?;
         self.header.sessions.forget_changes();
         Ok(output)
     }
 
-    fn commands(&mut self, batch: Batch, output: &mut Output<M>) -> Result<(), Fatal> {
+    /// Executes the commands of one entry. Returns whether one of them reset the group's time.
+    fn commands(&mut self, batch: Batch, output: &mut Output<M>) -> Result<bool, Fatal> {
         self.header.wall = batch.wall.max(self.header.wall);
         let Header { applied: slot, wall, version, .. } = self.header;
         if output.executed.is_empty() || !self.expires_per_batch {
@@ -220,9 +255,14 @@ impl<M: StateMachine> Applier<M> {
             budget.begin_entry(done.map(|it| it.session));
         }
         self.machine.apply(&at, admitted, &mut output.replies)?;
-        assert_eq!(output.replies.len(), replies_due, "a machine replies once to each command");
+        let replies = output.replies.len();
+        assert_invariant!(
+            replies == replies_due,
+            OneReplyPerCommand,
+            "{replies} replies to {replies_due} commands, up to slot {slot}"
+        );
         self.header.version = next_version;
-        Ok(())
+        Ok(resets_time)
     }
 
     /// `None` if there is nothing for the machine to do. An empty command does nothing in any version.
@@ -291,7 +331,12 @@ impl<M: StateMachine> Applier<M> {
     pub fn restore(&mut self, chunks: &mut dyn StagedChunks) -> Result<(), InstallError> {
         let mut records = Records::new::<M>(chunks);
         self.header = self.machine.restore(&mut records)?;
-        assert!(records.next_chunk()?.is_none(), "a machine restores every record");
+        assert_invariant!(
+            records.next_chunk()?.is_none(),
+            RestoreReadsAll,
+            "the checkpoint at slot {} has unread records",
+            self.header.applied
+        );
         Ok(())
     }
 }

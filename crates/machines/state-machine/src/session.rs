@@ -1,9 +1,9 @@
 //! The session table: which commands were executed, so that a retry is not executed again.
 //!
-//! Promises:
-//! - S1  A pair `(session, number)` is executed at most once while its session is open.
-//! - S2  A command of a session that is not open is never executed.
-//! - S3  What expires when depends only on the times stamped on entries.
+//! Invariants:
+//! - `AtMostOnce`: a pair `(session, number)` is executed at most once while its session is open.
+//! - `OpenSessionsOnly`: a command of a session that is not open is never executed.
+//! - `ExpiryByLogTime`: when a session expires depends only on the times stamped on entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -77,7 +77,7 @@ impl Sessions {
         self.changed.clear();
     }
 
-    /// Forgets sessions that have been silent too long at `wall` (S3).
+    /// Forgets sessions that have been silent too long at `wall`, the group's time.
     pub(crate) fn expire(&mut self, wall: WallTime) {
         while let Some((heard_at, id)) = self.by_silence.first().copied() {
             if wall.0.saturating_sub(heard_at.0) <= IDLE_MAX_MS {

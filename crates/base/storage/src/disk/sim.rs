@@ -7,14 +7,14 @@
 //!   effect number ──▶ plan ──▶ fault, or none
 //! ```
 //!
-//! Promises:
-//! - S1  What was synced survives every crash. Of what was not, each 512-byte sector independently survives in
-//!   any version that was written, or not at all; a sector is never torn inside.
-//! - S2  A name that was not synced by `sync_dir` may be there or not; so may a removed one.
-//! - S3  A failed sync leaves its data readable and never durable, as kernels do: the pages are marked clean. They
-//!   stay so when only the process dies.
-//! - S4  Every choice comes from the caller's [`Rng`] or [`Plan`]: same calls, same bytes.
-//! - S5  Every request is one numbered [`Effect`], and every fault is counted by its kind.
+//! The model:
+//! - What was synced survives every crash. Of what was not, each 512-byte sector independently survives in any version that was
+//!   written, or not at all; a sector is never torn inside.
+//! - After a crash, a file whose creation or removal was not synced by `sync_dir` may exist or not.
+//! - A failed sync leaves its data readable and never durable, as kernels do: the pages are marked clean. They stay so when only
+//!   the process dies.
+//! - Every choice comes from the caller's [`Rng`] or [`Plan`]: the same calls give the same bytes.
+//! - Every request is one numbered [`Effect`], and every fault is counted by its kind.
 
 mod armed;
 mod fault;

@@ -159,16 +159,6 @@ pub enum WriteLogError {
     /// An earlier write or sync failed, so what is on the disk is unknown until the log is opened again.
     #[error("the log has failed before; it must be opened again")]
     Failed,
-    /// A put would leave a gap, or falls below the log's first slot: a bug of the caller.
-    #[error("slot {slot} cannot be written: the log holds slots {first} to {last}")]
-    OutOfOrder {
-        /// The slot that was to be written.
-        slot: Slot,
-        /// The log's first slot.
-        first: Slot,
-        /// The log's last slot.
-        last: Slot,
-    },
     /// The batch is too large to be written as one.
     #[error("a batch of {bytes} bytes was given; at most {bytes_max} can be written as one")]
     TooLarge {

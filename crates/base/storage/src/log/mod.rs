@@ -6,15 +6,20 @@
 //!   open ──▶ batches in order ──▶ Ok, Missing or Damaged, per slot
 //! ```
 //!
-//! Promises:
-//! - L1  What was appended is durable when `sync` returns; after an error the log refuses everything.
-//! - L2  What was appended between two syncs is there as a whole after a crash, or not at all.
-//! - L3  A record comes back as it was written, or its slot is `Damaged`; never another record, never a shorter
-//!   log. One damaged sector costs only the records in it.
-//! - L4  What a crash tore was never acknowledged: it is gone, and nothing is reported as damaged.
-//! - L5  Damage stays reported until its owner has repaired it; recovery only erases what was torn.
-//! - L6  A scrub finds what has become damaged since the log was opened, before a second fault makes it worse.
-//! - L7  No bytes on the disk make `open` panic, loop, or take more memory than the files are long.
+//! Invariants:
+//! - `DurableAfterSync`: what was appended is durable when `sync` returns; after an error the log refuses everything.
+//! - `AtomicBatch`: after a crash, what was appended between two syncs is there as a whole, or not at all.
+//! - `IntactOrDamaged`: a record is read back as it was written, or its slot is `Damaged`. Damage never yields another record or a
+//!   shorter log, and one damaged sector costs only the records in it.
+//! - `TornIsNotDamage`: a batch that a crash tore was never acknowledged, so it is dropped and not reported as damage.
+//! - `DamageOutlivesRecovery`: damage is reported until the log's owner has repaired it; recovery erases only what was torn.
+//! - `ScrubFindsDamage`: a scrub finds what was damaged after the log was opened, before a second fault makes it worse.
+//! - `OpenIsTotal`: no bytes on the disk make `open` panic, loop, or take more memory than the size of the files.
+//!
+//! Asserted at each write:
+//! - `LogContiguous`: a record is written at most one slot above the last, and not below the first.
+//! - `RecordsWithinBounds`: each append leaves the bounds that its operations imply, and no record outside them.
+//! - `SyncStoresAll`: a sync writes every pending record, into sectors that were allocated for the batch.
 //!
 //! The format is specified in `docs/internals/storage-format.md`.
 
@@ -64,9 +69,9 @@ pub struct Log<D: Disk> {
     chain: Chain,
     state: State<Entry>,
     pending: Pending,
-    /// Sectors that were damaged when the log was opened, and told then; by segment and number.
+    /// Sectors whose damage was reported when the log was opened, by segment and number.
     faulty: BTreeSet<(u64, u64)>,
-    /// Set while the disk is being written, and for ever if that fails (L1).
+    /// Set while the disk is being written, and for ever if that fails, so that the log refuses everything afterwards.
     failed: bool,
     /// What a planted bug writes instead of the meta record.
     #[cfg(feature = "planted")]

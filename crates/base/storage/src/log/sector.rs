@@ -5,12 +5,10 @@
 //!   │part │ 0 0 │ index │ batch │  low  │ stamp │  content  │ crc │
 //! ```
 //!
-//! Promises:
-//! - K1  A sector of zeros is never valid: it was never written (its `part` would be 0).
-//! - K2  A valid sector was written for this place: its checksum covers the segment's and its own number, so a
-//!   misdirected sector is seen.
-//! - K3  A valid sector says which writing of which batch it belongs to (`batch`, `stamp`), so a stale one is
-//!   seen; and the lowest slot that its batch touches, so that the damage is bounded if it alone survives.
+//! - A sector of zeros is never valid: it was never written (its `part` would be 0).
+//! - A valid sector was written for this place. Its checksum covers the segment's number and its own, so a misdirected write is detected.
+//! - A valid sector names its batch and the attempt that wrote it (`batch`, `stamp`), so a stale one is detected. It also names the
+//!   lowest slot that its batch touches, which bounds the damage if no other sector of the batch survives.
 
 use types::Wire;
 

@@ -82,8 +82,7 @@ impl<V> State<V> {
     }
 
     pub fn truncate_from(&mut self, slot: Slot) {
-        // Who cuts the log has decided what counts above it, and keeps what it still has to repair in its meta
-        // record.
+        // An owner that truncates has decided where the log ends. It notes in its meta record what it still has to repair.
         self.tail_damaged = false;
         if slot <= self.last {
             self.lose_from(slot.0);

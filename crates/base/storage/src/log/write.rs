@@ -1,7 +1,7 @@
 //! Appending batches and making them durable.
 
 use bytes::Bytes;
-use types::{Buggify, Slot, SlotState, Wire, buggify};
+use types::{Buggify, Slot, SlotState, Wire, assert_invariant, buggify};
 
 use super::api::{LogOp, WriteLogError};
 use super::description::{BatchOp, Description};
@@ -40,12 +40,15 @@ impl<D: Disk> Log<D> {
     /// next [`sync`](Log::sync) returns.
     ///
     /// # Errors
-    /// [`WriteLogError::OutOfOrder`] and [`WriteLogError::TooLarge`] refuse a batch and leave the log as it was.
+    /// [`WriteLogError::TooLarge`] refuses a batch and leaves the log as it was.
+    ///
+    /// # Panics
+    /// If a put would leave a gap or falls below the first slot (`LogContiguous`). Nothing of the batch is appended then.
     pub fn append(&mut self, ops: &[LogOp]) -> Result<(), WriteLogError> {
         if self.failed {
             return Err(WriteLogError::Failed);
         }
-        self.check(ops)?;
+        let bounds = self.check(ops)?;
         let state = &self.state;
         self.pending.before.get_or_insert(Before {
             first: state.first,
@@ -54,6 +57,7 @@ impl<D: Disk> Log<D> {
         });
         self.pending.any |= !ops.is_empty();
         ops.iter().for_each(|op| self.take(op));
+        self.assert_bounds(bounds);
         Ok(())
     }
 
@@ -76,21 +80,26 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    fn check(&self, ops: &[LogOp]) -> Result<(), WriteLogError> {
+    /// Checks the preconditions of `ops` without applying them. Returns the first and the last slot that they will leave.
+    fn check(&self, ops: &[LogOp]) -> Result<(Slot, Slot), WriteLogError> {
         let (mut first, mut last) = (self.state.first, self.state.last);
         let mut bytes = self.pending.records.len() as u64;
         for op in ops {
             match op {
                 LogOp::SetMeta(meta) => bytes += meta.len() as u64,
-                LogOp::Put(slot, record) if first <= *slot && *slot <= after(last) => {
+                LogOp::Put(slot, record) => {
+                    assert_invariant!(
+                        first <= *slot && *slot <= after(last),
+                        LogContiguous,
+                        "writing slot {slot} to a log that holds slots {first} to {last}"
+                    );
                     last = last.max(*slot);
                     bytes += record.len() as u64;
                 }
-                LogOp::Put(slot, _) => return Err(WriteLogError::OutOfOrder { slot: *slot, first, last }),
                 LogOp::TruncateFrom(slot) => last = last.min(slot.prev().max(first.prev())),
                 LogOp::CompactTo(slot) => {
                     first = first.max(after(*slot));
-                    last = last.max(first.prev());
+                    last = last.max(*slot);
                 }
                 LogOp::ResetTo { at } => (first, last) = (after(*at), *at),
             }
@@ -98,7 +107,27 @@ impl<D: Disk> Log<D> {
         if bytes > BATCH_BYTES_MAX {
             return Err(WriteLogError::TooLarge { bytes, bytes_max: BATCH_BYTES_MAX });
         }
-        Ok(())
+        Ok((first, last))
+    }
+
+    /// The postcondition of an append. A record that outlived a truncation or a compaction could be read back as if it were valid.
+    fn assert_bounds(&self, (first, last): (Slot, Slot)) {
+        let state = &self.state;
+        assert_invariant!(
+            (state.first, state.last) == (first, last),
+            RecordsWithinBounds,
+            "the log holds slots {} to {}, and its operations leave {first} to {last}",
+            state.first,
+            state.last
+        );
+        let (lowest, highest) = (state.records.first_key_value(), state.records.last_key_value());
+        for (slot, _) in lowest.into_iter().chain(highest) {
+            assert_invariant!(
+                first <= *slot && *slot <= last,
+                RecordsWithinBounds,
+                "slot {slot} has a record, and the log holds slots {first} to {last}"
+            );
+        }
     }
 
     fn take(&mut self, op: &LogOp) {
@@ -137,6 +166,12 @@ impl<D: Disk> Log<D> {
         self.make_room(total)?;
         let (stamp, data, bytes) =
             batch::encode(self.current, self.next_sector, self.chain.next, (&head, low), &pending.records);
+        assert_invariant!(
+            bytes.len() as u64 == total * SECTOR_LEN as u64,
+            SyncStoresAll,
+            "a batch of {} bytes was allocated {total} sectors",
+            bytes.len()
+        );
         let removes = pending.ops.iter().any(|op| matches!(op, BatchOp::CompactTo(_) | BatchOp::ResetTo(_)));
         if removes && plants!(self.options, RemovalBeforeSync) {
             self.remove_unused_segments()?;
@@ -145,7 +180,7 @@ impl<D: Disk> Log<D> {
         self.write_current(offset, &bytes)?;
         self.next_sector += total;
         self.chain.push(low, stamp);
-        self.settle(&pending.ops, data);
+        self.settle(&pending, data);
         let tidies = buggify!(self.options.buggify, "storage.remove.unasked");
         if tidies || (removes && !buggify!(self.options.buggify, "storage.remove.later")) {
             self.remove_unused_segments()?;
@@ -247,10 +282,10 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// The records of the batch are on disk now: remember where, and let go of their bytes.
-    fn settle(&mut self, ops: &[BatchOp], data: u64) {
+    /// The records of the batch are on disk now: remembers where, and frees their bytes.
+    fn settle(&mut self, pending: &Pending, data: u64) {
         let mut offset = 0;
-        for (at, op) in ops.iter().enumerate() {
+        for (at, op) in pending.ops.iter().enumerate() {
             let BatchOp::Put { slot, len, crc } = *op else { continue };
             let place = Location { segment: self.current, data, offset, len, crc };
             offset += len;
@@ -261,6 +296,12 @@ impl<D: Disk> Log<D> {
                 *entry = Entry::Stored(place);
             }
         }
+        assert_invariant!(
+            offset as usize == pending.records.len(),
+            SyncStoresAll,
+            "a batch describes {offset} bytes of records, and holds {}",
+            pending.records.len()
+        );
     }
 
     /// Removes the oldest segments that hold no record any more. One at a time and durably, so that a crash can
@@ -293,7 +334,7 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Writes a batch. Until the sync, in which pieces and in which order is the disk's own affair.
+/// Writes a batch. Until the sync, the disk may store its sectors in any order.
 fn put_down<F: DiskFile>(
     file: &mut F,
     offset: u64,

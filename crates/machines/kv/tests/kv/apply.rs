@@ -86,7 +86,7 @@ fn entries_that_are_no_batch_and_no_ops_change_nothing_but_the_slot() {
 }
 
 #[test]
-#[should_panic(expected = "without gaps")]
+#[should_panic(expected = "invariant ApplyInOrder is broken: applying slot 2 after slot 0")]
 fn a_gap_between_slots_is_our_own_bug() {
     let mut kv = open(&MemEngine::default());
     drop(kv.apply(Slot(2), &[(Epoch::of(1), Content::Nothing)]));

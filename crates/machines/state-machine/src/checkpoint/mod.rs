@@ -14,11 +14,12 @@
 //!
 //! Integers are little-endian, `bytes` has a `u32` length, `crc` is CRC-32C of everything before it, and
 //! `digest` covers all records: a chunk of another checkpoint has a good `crc` and still does not fit.
-//! Promises:
-//! - P1  Equal states give equal chunks; any chunk can be made again.
-//! - P2  Nothing but the whole sequence is accepted: no damaged, missing, repeated, reordered or foreign chunk, and no
-//!   record that the machine could not read.
-//! - P3  The old state is untouched until the new one has been verified.
+//!
+//! Invariants:
+//! - `DeterministicChunks`: equal states give equal chunks, so any chunk can be made again.
+//! - `WholeCheckpointOnly`: nothing but the whole sequence is accepted: no damaged, missing, repeated, reordered or foreign chunk, and
+//!   no record that the machine could not read.
+//! - `VerifyBeforeInstall`: the old state is untouched until the new one has been verified.
 
 mod install;
 mod tally;

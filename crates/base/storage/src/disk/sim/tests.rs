@@ -384,7 +384,6 @@ fn every_request_is_numbered_and_hit_by_number() {
     assert_eq!(effects[5], read);
 }
 
-/// Promise S4.
 #[test]
 fn a_plan_hits_the_same_effects_whatever_else_it_does() {
     let hits = |rates: &[(DiskFault, u32)]| {

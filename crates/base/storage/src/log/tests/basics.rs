@@ -4,7 +4,7 @@ use bytes::Bytes;
 use types::{NodeId, Slot, SlotState};
 
 use super::{IDENTITY, open_with};
-use crate::{Identity, Log, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, SimDisk, WriteLogError};
+use crate::{Identity, Log, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, SimDisk};
 
 fn open(disk: &SimDisk) -> (Log<SimDisk>, Recovery) {
     open_with(disk, 16 << 10).unwrap()
@@ -87,13 +87,16 @@ fn a_reset_starts_again_behind_the_checkpoint() {
 }
 
 #[test]
-fn a_put_that_leaves_a_gap_or_falls_below_the_first_slot_is_refused_without_effect() {
+fn a_put_that_leaves_a_gap_or_falls_below_the_first_slot_breaks_an_invariant_and_has_no_effect() {
     let disk = SimDisk::default();
     let (mut log, _) = open(&disk);
     log.append(&[LogOp::ResetTo { at: Slot(4) }, put(5)]).unwrap();
-    for slot in [4, 7] {
-        let refused = log.append(&[put(6), put(slot), put(slot + 2)]);
-        assert!(matches!(refused, Err(WriteLogError::OutOfOrder { .. })), "{refused:?}");
+    for slot in [4, 8] {
+        let append = std::panic::AssertUnwindSafe(|| log.append(&[put(6), put(slot)]));
+        let broken =
+            types::BrokenInvariant::from_panic(&*std::panic::catch_unwind(append).unwrap_err()).unwrap();
+        assert_eq!(broken.name, "LogContiguous");
+        assert_eq!(broken.detail, format!("writing slot {slot} to a log that holds slots 5 to 6"));
     }
     assert_eq!(log.last(), Slot(5));
     log.sync().unwrap();

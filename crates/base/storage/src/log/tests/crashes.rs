@@ -1,4 +1,5 @@
-//! L1, L2 and L4: at whatever write the power fails, and whichever of its sectors survive.
+//! A power failure at any write, with any subset of its sectors surviving, keeps all that was synced, keeps or drops a batch as a
+//! whole, and is not reported as damage (`DurableAfterSync`, `AtomicBatch`, `TornIsNotDamage`).
 
 use types::{Rng, Slot};
 

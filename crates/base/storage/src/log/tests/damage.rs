@@ -1,4 +1,5 @@
-//! L3 and L5: whatever a disk does to what was synced, the log never answers with anything else.
+//! Whatever a disk does to synced records, the log returns them intact or reports them as damaged, also after another recovery
+//! (`IntactOrDamaged`, `DamageOutlivesRecovery`).
 
 use std::collections::BTreeSet;
 

@@ -32,7 +32,7 @@ fn a_full_disk_is_an_error_and_leaves_what_was_synced() {
     assert_eq!(Model::of(&recovery), Some(model), "opening needs no space");
 }
 
-/// Promise L1. What a failed sync left in memory may look fine and never reach the disk.
+/// What a failed sync left in memory may look fine and never reach the disk (`DurableAfterSync`).
 #[test]
 fn after_a_failed_sync_the_log_refuses_everything() {
     let disk = SimDisk::default();

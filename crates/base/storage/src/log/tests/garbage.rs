@@ -1,4 +1,4 @@
-//! L7: `open` ends, with an answer or an error, whatever the files hold.
+//! `open` ends, with an answer or an error, whatever the files hold (`OpenIsTotal`).
 
 use bytes::Bytes;
 use types::{Rng, Slot, SlotState, Wire};

@@ -1,4 +1,4 @@
-//! L6: a scrub finds new damage, of whatever kind, and nothing else.
+//! A scrub finds new damage, of whatever kind, and nothing else (`ScrubFindsDamage`).
 
 use bytes::Bytes;
 use types::{Rng, Slot};
