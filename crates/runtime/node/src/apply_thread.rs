@@ -6,12 +6,15 @@
 //!                                                                └──▶ AppliedReport ──▶ core ──▶ clients
 //! ```
 //!
-//! - Y1  Entries are applied in slot order, each once; duplicates are skipped.
-//! - Y2  The binding hears of a batch before any client gets a reply from it.
-//! - Y3  The leader's timers propose commands, and never change the state themselves.
-//! - Y4  A combiner with [`BlockingBudget::Medium`] applies only small commands: it does no maintenance and never waits for the engine.
-//! - Y5  No combiner handles a checkpoint. A peer reader that installed one would read nothing for minutes; the leader would drop the
-//!   log that it kept for this member, and would have to send the state again.
+//! The leader's timers only propose commands; they never change the state themselves.
+//!
+//! Invariants:
+//! - `ApplyInOrder`: entries are applied in slot order, each once. Those that the state already holds are skipped.
+//! - `BindingBeforeReply`: the binding is told of a batch before any client gets a reply from it.
+//! - `InlineApplyIsSmall`: a combiner with [`BlockingBudget::Medium`] applies only small commands. It does no maintenance and never
+//!   waits for the engine.
+//! - `CheckpointsOnOwnThread`: no combiner handles a checkpoint. A peer reader that installed one would read nothing for minutes; the
+//!   leader would drop the log that it kept for this member, and would have to send the state again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,7 +27,7 @@ use state_machine::{
     Applier, Content, Executed, Fatal, LeaderTimers, Outcome, StateMachine, is_unknown_entry,
 };
 use transport::Peers;
-use types::{Epoch, SessionId, Slot, Time};
+use types::{Epoch, SessionId, Slot, Time, assert_invariant};
 
 use crate::binding::{Binding, encode_checked};
 use crate::checkpoints::Checkpoints;
@@ -47,36 +50,36 @@ pub(crate) struct ApplyThread<B: Binding> {
     binding: B,
     applier: Applier<B::Machine>,
     timers: Box<dyn LeaderTimers<B::Machine>>,
-    /// In which epoch this node leads, as far as this thread has heard.
+    /// The epoch in which this node leads, as last reported by the core thread.
     leads_in: Option<Epoch>,
-    group: ApplyBatch,
+    pending: ApplyBatch,
     /// Under BFT a proxy asks every member for its reply.
     builds_all_replies: bool,
     node: ApplyStart,
-    /// Between two batches empty; keeps its memory.
+    /// Empty between batches; kept to reuse its allocation.
     inputs: Vec<ApplyInput>,
-    /// Of whoever runs the batch.
+    /// The budget of the thread that runs the current batch.
     budget: BlockingBudget,
 }
 
 /// What an apply thread gets from its node.
 pub(crate) struct ApplyStart {
     pub(crate) checkpoints: Checkpoints,
-    /// The session that this run of the node began with; it may have moved on to the ids right above.
+    /// The first session of this run of the node. Each session that expires is replaced by the next id.
     pub(crate) session: SessionId,
     pub(crate) inbox: Arc<Mailbox<ApplyInput>>,
     pub(crate) core: Arc<dyn StatePort>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) shared: Arc<Shared>,
-    /// Who compares states; `None`: nobody.
+    /// `None` if audits are off.
     pub(crate) audits: Option<Audits>,
-    /// Where the state is, for messages.
+    /// The state's directory, for error messages.
     pub(crate) path: String,
 }
 
-/// When the state is digested, and who does it.
+/// When the state is digested, and by which thread.
 pub(crate) struct Audits {
-    /// At the slots that are multiples of this.
+    /// The state is digested at each slot that is a multiple of this.
     pub(crate) every: u64,
     pub(crate) to: OnDemandThread<Checkpoint>,
 }
@@ -89,10 +92,10 @@ struct ApplyBatch {
     bytes: u64,
 }
 
-/// Sessions of this run have ids in this many above the first: one more for each that expired.
+/// How many session ids one run of the node may use, counted from its first.
 const SESSIONS_OF_A_RUN: u128 = 1 << 32;
 
-/// How long a timer's command is tried.
+/// How long a timer's command is retried.
 const TIMER_WRITE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl<B: Binding> ApplyThread<B> {
@@ -109,7 +112,7 @@ impl<B: Binding> ApplyThread<B> {
             applier,
             leads_in: None,
             builds_all_replies: fault_model == Some(FaultModel::Byzantine),
-            group: ApplyBatch::default(),
+            pending: ApplyBatch::default(),
             node,
             inputs: Vec::new(),
             budget: BlockingBudget::Short,
@@ -120,7 +123,7 @@ impl<B: Binding> ApplyThread<B> {
         for input in inputs.drain(..) {
             self.input(input)?;
         }
-        self.apply_group()?;
+        self.apply_pending()?;
         let now = self.node.shared.clock.mono();
         self.fire_timers(now);
         self.binding.maintain(self.applier.machine_mut(), now).map_err(|error| self.failed(&error))
@@ -130,11 +133,16 @@ impl<B: Binding> ApplyThread<B> {
         match input {
             ApplyInput::Committed { first, entries } => return self.collect(first, entries),
             other => {
-                self.apply_group()?;
+                self.apply_pending()?;
                 match other {
                     ApplyInput::Committed { .. } => {}
                     ApplyInput::Checkpoint(event) => {
-                        assert_eq!(self.budget, BlockingBudget::Short, "Y5");
+                        let budget = self.budget;
+                        assert_invariant!(
+                            budget == BlockingBudget::Short,
+                            CheckpointsOnOwnThread,
+                            "a combiner with budget {budget:?} got a checkpoint"
+                        );
                         self.checkpoint(event)?;
                     }
                     ApplyInput::Leading(epoch) => self.lead(epoch)?,
@@ -145,35 +153,37 @@ impl<B: Binding> ApplyThread<B> {
         Ok(())
     }
 
-    /// Adds entries to the group. What has been applied before is skipped (Y1).
+    /// Adds entries to the pending batch, and skips those that were applied before.
     fn collect(&mut self, first: Slot, entries: Vec<CommittedEntry>) -> Result<(), NodeError> {
-        let next = match self.group.entries.len() {
+        let next = match self.pending.entries.len() {
             0 => self.applier.applied().0.next(),
-            len => self.group.first.plus(len as u64),
+            len => self.pending.first.plus(len as u64),
         };
-        if first > next {
-            let reason = format!("entries from slot {first} on follow slot {}", next.prev());
-            return Err(NodeError::State { path: self.node.path.clone(), reason });
-        }
+        assert_invariant!(
+            first <= next,
+            ApplyInOrder,
+            "entries from slot {first} on follow slot {}",
+            next.prev()
+        );
         for (entry, slot) in entries.into_iter().zip(first.0..) {
-            self.group.bytes += entry.entry.payload.len() as u64;
+            self.pending.bytes += entry.entry.payload.len() as u64;
             if slot >= next.0 {
-                if self.group.entries.is_empty() {
-                    self.group.first = Slot(slot);
+                if self.pending.entries.is_empty() {
+                    self.pending.first = Slot(slot);
                 }
-                self.group.entries.push((entry.epoch, content(entry.entry)));
+                self.pending.entries.push((entry.epoch, content(entry.entry)));
                 self.audit_at(Slot(slot))?;
             }
         }
         Ok(())
     }
 
-    /// Hands the state over to be compared if this is a slot where all replicas do so.
+    /// Passes a snapshot to the audit thread if `slot` is one at which all replicas compare their states.
     fn audit_at(&mut self, slot: Slot) -> Result<(), NodeError> {
         if !self.node.audits.as_ref().is_some_and(|audits| slot.0.is_multiple_of(audits.every)) {
             return Ok(());
         }
-        self.apply_group()?;
+        self.apply_pending()?;
         let state = self.applier.checkpoint().map_err(|error| self.failed(&error))?.boxed();
         if let Some(audits) = &self.node.audits {
             audits.to.post(state);
@@ -181,9 +191,9 @@ impl<B: Binding> ApplyThread<B> {
         Ok(())
     }
 
-    fn apply_group(&mut self) -> Result<(), NodeError> {
-        let group = std::mem::take(&mut self.group);
-        if group.entries.is_empty() {
+    fn apply_pending(&mut self) -> Result<(), NodeError> {
+        let pending = std::mem::take(&mut self.pending);
+        if pending.entries.is_empty() {
             return Ok(());
         }
         let started = Instant::now();
@@ -196,7 +206,7 @@ impl<B: Binding> ApplyThread<B> {
                 budget::memory::buffer_bytes_max(),
             );
         }
-        let mut output = match self.applier.apply(group.first, &group.entries) {
+        let mut output = match self.applier.apply(pending.first, &pending.entries) {
             Err(error) if is_unknown_entry(&error) => {
                 return Err(NodeError::UnknownEntry { path: self.node.path.clone(), reason: error.reason });
             }
@@ -218,17 +228,17 @@ impl<B: Binding> ApplyThread<B> {
             self.timers.observe(self.node.shared.clock.now(), self.applier.machine(), &output.changes);
         }
         let members_changed = output.membership_changed || B::has_published(&output.changes);
-        let is_removed = members_changed && self.tell_members()?;
-        self.binding.committed(self.applier.machine(), &group.entries, &mut output);
+        let is_removed = members_changed && self.publish_members()?;
+        self.binding.committed(self.applier.machine(), &pending.entries, &mut output);
         self.node.shared.read_lease.set_applied(self.applier.applied().0);
 
         let own = own_outcomes(self.node.session, output.executed, output.replies);
         let report =
-            AppliedReport { upto: self.applier.applied().0, bytes: group.bytes, own, skipped: false };
+            AppliedReport { upto: self.applier.applied().0, bytes: pending.bytes, own, skipped: false };
         self.node.core.applied(report, self.budget);
-        self.node.checkpoints.applied(&self.applier, group.bytes).map_err(|error| self.failed(&error))?;
+        self.node.checkpoints.applied(&self.applier, pending.bytes).map_err(|error| self.failed(&error))?;
         if is_removed {
-            self.node.shared.removed(); // whoever asked for it gets an answer before the core ends
+            self.node.shared.removed(); // last, so that the client that requested the removal is answered before the core stops
         }
         Ok(())
     }
@@ -240,7 +250,7 @@ impl<B: Binding> ApplyThread<B> {
         self.node.shared.time_ms.store(self.applier.time().0, Ordering::Relaxed);
         self.node.shared.set_version(self.applier.version());
         self.node.checkpoints.report_version(self.applier.version());
-        let is_removed = self.tell_members()?;
+        let is_removed = self.publish_members()?;
         self.binding.restored(self.applier.machine());
         self.lead(self.leads_in)?;
         let report =
@@ -252,8 +262,8 @@ impl<B: Binding> ApplyThread<B> {
         Ok(())
     }
 
-    /// Before anyone is told that the change is applied. Returns whether this node was removed.
-    fn tell_members(&self) -> Result<bool, NodeError> {
+    /// Publishes the applied membership. Call it before any client learns of the change. Returns whether this node was removed.
+    fn publish_members(&self) -> Result<bool, NodeError> {
         let members = applied_members::<B>(&self.applier).map_err(|error| self.failed(&error))?.map(Arc::new);
         self.node.shared.members.send_replace(members.clone());
         let members = members.unwrap_or_default();
@@ -280,7 +290,7 @@ impl<B: Binding> ApplyThread<B> {
         self.leads_in.and_then(|_| self.timers.deadline())
     }
 
-    /// Y3.
+    /// Proposes the command of the leader's timers, if one is due.
     fn fire_timers(&mut self, now: Time) {
         if let Some(epoch) = self.leads_in
             && self.timers_due().is_some_and(|due| due <= now)
@@ -303,12 +313,12 @@ impl<B: Binding> Worker for ApplyThread<B> {
             if self.binding.maintenance_due(self.applier.machine()).is_some()
                 || self.node.shared.store.engine().is_some_and(StateEngine::is_busy)
             {
-                return true; // Y4
+                return true; // its own thread will do it (`InlineApplyIsSmall`)
             }
             self.node.inbox.take_if(&mut self.inputs, can_apply_inline::<B>);
         } else if budget == BlockingBudget::Long {
             let is_checkpoint = |input: &ApplyInput| matches!(input, ApplyInput::Checkpoint(_));
-            self.node.inbox.take_if(&mut self.inputs, |inputs| !inputs.iter().any(is_checkpoint)); // Y5
+            self.node.inbox.take_if(&mut self.inputs, |inputs| !inputs.iter().any(is_checkpoint));
         } else if !self.node.inbox.take_now(&mut self.inputs) {
             return false;
         }
@@ -326,6 +336,7 @@ impl<B: Binding> Worker for ApplyThread<B> {
     }
 
     fn end(mut self) {
+        self.node.inbox.discard();
         self.node.checkpoints.stop();
         let shared = &self.node.shared;
         if shared.checkpoints_at_end.load(Ordering::Relaxed) && !shared.has_failed() {
@@ -345,7 +356,7 @@ pub(crate) fn applied_members<B: Binding>(
     Ok(Some(AppliedMembers { membership, published: B::publications(applier.machine())? }))
 }
 
-/// What became of the commands of the run whose first session is `first_session`.
+/// Returns the outcomes of this run's own commands. `first_session` is the run's first session.
 fn own_outcomes<R: Send + 'static>(
     first_session: SessionId,
     executed: Vec<Executed>,
@@ -372,7 +383,7 @@ fn own_outcomes<R: Send + 'static>(
     executed.into_iter().filter_map(own).collect()
 }
 
-/// What the state machine makes of an entry.
+/// Converts a log entry to the applier's input.
 fn content(entry: Entry) -> Content {
     match entry.kind {
         EntryKind::Noop => Content::Nothing,

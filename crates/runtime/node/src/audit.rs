@@ -7,10 +7,10 @@
 //!
 //! Reading the whole state also finds damage in the engine's files before a client does.
 //!
-//! - A1  A replica whose state differs from a majority's exits: it must neither answer nor serve as a source for repairs.
-//! - A2  Without a majority for one digest, the members raise the machine's alarm (etcd's `CORRUPT`), and no key is read or written until an operator
-//!   has decided (`docs/decisions/0011-diverged-member-exits.md`).
-//! - A3  A diverged member tells the others before it exits, and they count the mismatch: it may have been the last to compute its
+//! - A replica whose state differs from a majority's stops: it must neither answer clients nor serve as a source for repairs.
+//! - Without a majority for one digest, the members raise the machine's alarm (etcd's `CORRUPT`). No key is read or written until an
+//!   operator has decided (`docs/decisions/0011-diverged-member-exits.md`).
+//! - A diverged member notifies the others before it stops, and they count the mismatch. It may have been the last to compute its
 //!   digest, and its own metrics vanish with it.
 //!
 //! An audit is skipped if the previous one is still running.
@@ -26,30 +26,30 @@ use tokio::sync::oneshot::error::TryRecvError as NoAnswer;
 use transport::{PeerRpc, Peers, question_frame};
 use types::{NodeId, Slot};
 
-use crate::digests::found_by;
+use crate::digests::decode_digests;
 use crate::errors::NodeError;
 use crate::inputs::{StatePort, WriteReply};
-use crate::shared::{PanicGuard, Shared};
+use crate::shared::Shared;
 use crate::state_store::Checkpoint;
 
-/// The question for [`Digests`](crate::digests::Digests); no question to a machine's timers begins with this.
+/// Requests a peer's [`Digests`](crate::digests::Digests). No question to a machine's timers begins with this byte.
 pub(crate) const QUESTION: &[u8] = &[0xd1];
 
-/// The same question, from a member that ends because its state has diverged (A3).
-pub(crate) const LAST_QUESTION: &[u8] = &[0xd3];
+/// The same request, from a member that is about to stop because its state has diverged.
+pub(crate) const DIVERGED_QUESTION: &[u8] = &[0xd3];
 
 /// How long a peer may take to answer.
-const ANSWER: Duration = Duration::from_secs(1);
-/// From one comparison to the next, as long as something is left to compare.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between comparisons while a slot is undecided.
 const COMPARE_EVERY: Duration = Duration::from_secs(2);
-/// Comparisons of one slot: a peer that has nothing to say about it by then has left it out.
+/// How often one slot is compared at most. A peer that has no digest for it by then has skipped that audit.
 const COMPARISONS: u32 = 150;
 /// How long an alarm may take to be raised; if it is not, the next audit raises it.
 const ALARM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Bytes that are digested between two pauses.
 const PIECE_BYTES: u64 = 256 << 10;
 
-/// The disk has to keep what merges replace until a digest is done. So it goes at twice the speed for every so many tables that wait.
+/// Tables that merges have replaced stay on disk until the digest is done, so its speed doubles for every so many of them.
 const TABLES_PER_DOUBLING: usize = 256;
 
 /// The audit thread.
@@ -58,34 +58,33 @@ pub(crate) struct Auditor {
     pub(crate) shared: Arc<Shared>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) peer_rpc: Arc<PeerRpc>,
-    /// The command that raises this member's alarm (A2), if the machine has one.
+    /// The command that raises this member's alarm, if the machine has one.
     pub(crate) alarm: Option<Bytes>,
     pub(crate) core: Arc<dyn StatePort>,
-    /// Where the state is, for messages.
+    /// The state's directory, for error messages.
     pub(crate) path: String,
 }
 
-/// What comparing comes to.
+/// The result of comparing the members' digests at one slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Everybody has the same.
+    /// All members have the same digest.
     Equal,
-    /// Nobody differs, and somebody has not answered for this slot.
+    /// No digest differs so far, but some member has not answered for this slot.
     Open,
-    /// A majority has the same as this replica, and somebody else has not.
+    /// A majority agrees with this replica, and another member differs.
     OtherDiverged,
-    /// Somebody differs, and those who have not answered may yet tell who is right.
+    /// The digests differ, and the missing answers may still form a majority.
     Differs,
-    /// Everybody has answered, and no majority has the same.
+    /// All members have answered, and no digest has a majority.
     Split,
-    /// A majority of the members has something else than this replica.
+    /// A majority agrees on another digest than this replica's.
     Diverged,
 }
 
 impl Auditor {
     /// Audits `first`, and the states that arrive meanwhile, until nothing is left to compare.
     pub(crate) fn run(&self, first: Checkpoint, inbox: &Receiver<Checkpoint>) {
-        let _guard = PanicGuard::new("audit", self.shared.clone());
         let begin = |state| {
             let newest = inbox.try_iter().last().unwrap_or(state);
             self.digest(&newest, inbox).map(|(slot, digest)| (slot, digest, COMPARISONS))
@@ -100,15 +99,15 @@ impl Auditor {
         }
     }
 
-    /// `None` if the node ends, or has to.
+    /// Digests a state at the scrub's pace. Returns `None` if the node is stopping, or the state cannot be read.
     fn digest(&self, state: &Checkpoint, inbox: &Receiver<Checkpoint>) -> Option<(Slot, u128)> {
-        let (mut piece, mut goes_on) = (0, true);
+        let (mut piece, mut is_running) = (0, true);
         let digest = state.digest(|bytes| {
             piece += bytes;
             if piece >= PIECE_BYTES {
-                goes_on = self.rest(std::mem::take(&mut piece), inbox);
+                is_running = self.throttle(std::mem::take(&mut piece), inbox);
             }
-            goes_on
+            is_running
         });
         let (slot, _) = state.at();
         match digest {
@@ -127,8 +126,8 @@ impl Auditor {
         }
     }
 
-    /// Waits as long as reading `bytes` should take. Returns whether to go on.
-    fn rest(&self, bytes: u64, inbox: &Receiver<Checkpoint>) -> bool {
+    /// Sleeps for as long as reading `bytes` should take. Returns `false` if the node is stopping.
+    fn throttle(&self, bytes: u64, inbox: &Receiver<Checkpoint>) -> bool {
         let replaced = self.shared.store.engine().map_or(0, StateEngine::replaced_tables);
         let until = Instant::now() + pause(bytes, self.bytes_per_second, replaced);
         while Instant::now() < until {
@@ -142,7 +141,7 @@ impl Auditor {
         !self.shared.has_failed()
     }
 
-    /// Compares once. Returns what is left to compare.
+    /// Compares digests with all peers once. Returns the slot, the digest and the attempts left if the slot is still undecided.
     fn compare(&self, slot: Slot, digest: u128, left: u32) -> Option<(Slot, u128, u32)> {
         let members: Vec<NodeId> = self.shared.status().membership.members.keys().copied().collect();
         let peers = || members.iter().copied().filter(|member| *member != self.shared.id);
@@ -154,7 +153,7 @@ impl Auditor {
             Verdict::Open => again,
             Verdict::OtherDiverged => {
                 self.shared.metrics.state_mismatches.add(1);
-                tracing::error!(%slot, "another member's state is not what most have; it ends when it notices");
+                tracing::error!(%slot, "another member's state differs from the majority's; it will stop when it notices");
                 again
             }
             Verdict::Differs if again.is_some() => {
@@ -171,7 +170,7 @@ impl Auditor {
                 tracing::error!(
                     %slot,
                     "the states of the members differ, and no majority says whose is right: nothing is served until \
-                     somebody has removed those that are wrong, and disarmed the alarm"
+                     an operator has removed the diverged members and disarmed the alarm"
                 );
                 self.core.propose(alarm, ALARM_TIMEOUT, WriteReply::Alarm);
                 None
@@ -179,7 +178,7 @@ impl Auditor {
             Verdict::Diverged => {
                 self.shared.metrics.state_mismatches.add(1);
                 for (peer, _) in peers().zip(others).filter(|(_, answer)| answer.is_some()) {
-                    self.ask(peer, LAST_QUESTION);
+                    self.ask(peer, DIVERGED_QUESTION);
                 }
                 self.shared.fail(NodeError::Diverged { path: self.path.clone(), slot });
                 None
@@ -190,10 +189,10 @@ impl Auditor {
     fn ask(&self, peer: NodeId, question: &'static [u8]) -> BTreeMap<Slot, u128> {
         let (id, mut answer) = self.peer_rpc.open();
         self.peers.send_control(peer, question_frame(id, &Bytes::from_static(question)));
-        let until = Instant::now() + ANSWER;
+        let until = Instant::now() + ANSWER_TIMEOUT;
         let answered = loop {
             match answer.try_recv() {
-                Ok(answer) => break found_by(answer),
+                Ok(answer) => break decode_digests(answer),
                 Err(NoAnswer::Empty) if Instant::now() < until => {
                     std::thread::sleep(Duration::from_millis(5));
                 }
@@ -205,22 +204,22 @@ impl Auditor {
     }
 }
 
-/// How long reading `bytes` should take while `replaced` tables wait.
+/// How long reading `bytes` should take while the digest keeps `replaced` tables on disk.
 fn pause(bytes: u64, bytes_per_second: u64, replaced: usize) -> Duration {
     let steady = Duration::from_micros(bytes.saturating_mul(1_000_000) / bytes_per_second);
     hurried(steady, replaced, TABLES_PER_DOUBLING)
 }
 
-/// Compares one's own digest with what the other members have at that slot, as far as they say.
+/// Compares this replica's digest with those of the other members at the same slot; `None` stands for no answer.
 fn judge(own: u128, others: &[Option<u128>]) -> Verdict {
     let members = others.len() + 1;
     let mut votes: BTreeMap<u128, usize> = BTreeMap::from([(own, 1)]);
     for digest in others.iter().flatten() {
         *votes.entry(*digest).or_default() += 1;
     }
-    let of_most = votes.iter().find(|(_, count)| **count * 2 > members).map(|(digest, _)| *digest);
+    let majority = votes.iter().find(|(_, count)| **count * 2 > members).map(|(digest, _)| *digest);
     let have_all_answered = others.iter().all(Option::is_some);
-    match (of_most, votes.len()) {
+    match (majority, votes.len()) {
         (Some(digest), _) if digest != own => Verdict::Diverged,
         (_, 1) if have_all_answered => Verdict::Equal,
         (_, 1) => Verdict::Open,

@@ -1,4 +1,4 @@
-//! What a node must know of a state machine besides [`StateMachine`]: where it lives, its timers, and who hears of its changes.
+//! What a node must know of a state machine besides [`StateMachine`]: where it is stored, its timers, and hooks for its changes.
 
 use bytes::Bytes;
 use consensus_dispatch::ProtocolNumber;
@@ -11,7 +11,7 @@ use crate::member::Publication;
 /// The command of a binding's machine.
 pub type CommandOf<B> = <<B as Binding>::Machine as StateMachine>::Command;
 
-/// A command as it is proposed. One that its own decoder refuses would stop every replica, so it becomes the empty command, which the
+/// Encodes a command for the log. One that its own decoder refuses would stop every replica, so it becomes the empty command, which the
 /// machine answers as undecodable.
 pub(crate) fn encode_checked<C: Wire>(command: &C) -> Bytes {
     let body = command.to_bytes();
@@ -64,7 +64,7 @@ pub trait Binding: Send + 'static {
     /// Does a short step of local work that leaves the replicated state as it is. Called after every batch, and when due.
     ///
     /// # Errors
-    /// [`Fatal`] ends the node.
+    /// [`Fatal`] stops the node.
     fn maintain(&mut self, _machine: &mut Self::Machine, _now: Time) -> Result<(), Fatal> {
         Ok(())
     }

@@ -29,16 +29,16 @@ use crate::join;
 use crate::member_file::MemberIdentity;
 use crate::member_key;
 
-/// How long all initial members together may take to turn up.
+/// How long to wait for all initial members to start.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(120);
-/// Between two rounds of questions.
+/// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Between two looks for who wants to know something.
+/// How often the listeners are polled for connections.
 const LISTEN_EVERY: Duration = Duration::from_millis(5);
-/// How long somebody may take who asks.
+/// The timeout for reading a peer's request and writing the response.
 const HELLO_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Returns this member's keys, and writes into `identified` those that it has learned, if the cluster is being bootstrapped.
+/// Returns this member's keys. During a bootstrap it also records the other members' public keys in `identified`.
 ///
 /// # Errors
 /// [`StartError::Key`] and [`StartError::KeyExchange`].
@@ -50,9 +50,9 @@ pub(crate) fn keys(
     let identity = &mut identified.identity;
     let secret = member_key::secret(config)?;
     if !identified.is_written {
-        learn(&mut identity.known, identity.member, Keys::public(secret));
+        record_key(&mut identity.known, identity.member, Keys::public(secret));
         if identity.is_initial_member {
-            meet(config, identity, listeners)?;
+            exchange_keys(config, identity, listeners)?;
         }
     }
     let of = |node: &NodeId| Some((*node, key_of(&identity.known, *node)?));
@@ -63,35 +63,39 @@ pub(crate) fn keys(
     Ok(Keys::ed25519(secret, replicas)?)
 }
 
-/// Talks to the other initial members until all know all keys.
-fn meet(config: &Config, identity: &mut MemberIdentity, listeners: &[Listening]) -> Result<(), StartError> {
+/// Exchanges keys with the other initial members until each knows all of them.
+fn exchange_keys(
+    config: &Config,
+    identity: &mut MemberIdentity,
+    listeners: &[Listening],
+) -> Result<(), StartError> {
     let known = Mutex::new(identity.known.clone());
-    let is_over = AtomicBool::new(false);
+    let is_done = AtomicBool::new(false);
     let answer = |known: Membership| JoinResponse {
         cluster: identity.cluster,
         protocol: identity.protocol,
         membership: known,
         started: Vec::new(),
     };
-    let met = std::thread::scope(|scope| {
+    let exchanged = std::thread::scope(|scope| {
         scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
+            while !is_done.load(Ordering::Relaxed) {
                 for Listening { socket, is_secure } in listeners {
                     let tls = config.peer_tls.as_ref().filter(|_| *is_secure);
                     while let Ok((stream, _)) = socket.accept() {
-                        // It asks again.
-                        tell(&stream, tls, &answer(lock(&known).clone())).ok();
+                        // After an error the peer asks again.
+                        answer_members(&stream, tls, &answer(lock(&known).clone())).ok();
                     }
                 }
                 std::thread::sleep(LISTEN_EVERY);
             }
         });
-        let met = ask_all(config, identity.member, &known);
-        is_over.store(true, Ordering::Relaxed);
-        met
+        let exchanged = ask_all(config, identity.member, &known);
+        is_done.store(true, Ordering::Relaxed);
+        exchanged
     });
     identity.known = lock(&known).clone();
-    met
+    exchanged
 }
 
 fn ask_all(config: &Config, own: NodeId, known: &Mutex<Membership>) -> Result<(), StartError> {
@@ -101,12 +105,12 @@ fn ask_all(config: &Config, own: NodeId, known: &Mutex<Membership>) -> Result<()
     loop {
         let mut differing = Vec::new();
         for other in &others {
-            let said = other.peer_urls.iter().find_map(|url| join::ask(config, url).ok());
-            let said = said.filter(|said| said.cluster == config.cluster.id);
-            if let Some(key) = said.as_ref().and_then(|said| key_of(&said.membership, other.id)) {
-                learn(&mut lock(known), other.id, key);
+            let response = other.peer_urls.iter().find_map(|url| join::ask(config, url).ok());
+            let response = response.filter(|response| response.cluster == config.cluster.id);
+            if let Some(key) = response.as_ref().and_then(|response| key_of(&response.membership, other.id)) {
+                record_key(&mut lock(known), other.id, key);
             }
-            if said.is_none_or(|said| said.membership != *lock(known)) {
+            if response.is_none_or(|response| response.membership != *lock(known)) {
                 differing.push(other.name.clone());
             }
         }
@@ -124,8 +128,8 @@ fn ask_all(config: &Config, own: NodeId, known: &Mutex<Membership>) -> Result<()
     }
 }
 
-/// The first key of a member counts.
-fn learn(known: &mut Membership, node: NodeId, key: [u8; 32]) {
+/// Records a member's key, unless one is known already.
+fn record_key(known: &mut Membership, node: NodeId, key: [u8; 32]) {
     if let Some(member) = known.members.get_mut(&node)
         && let Ok(context) = MemberContext::from_bytes(member.context.clone())
         && context.key.is_none()
@@ -134,8 +138,8 @@ fn learn(known: &mut Membership, node: NodeId, key: [u8; 32]) {
     }
 }
 
-/// Answers one who wants to know who the members are; nobody else has any business here yet.
-fn tell(stream: &TcpStream, tls: Option<&PeerTls>, answer: &JoinResponse) -> io::Result<()> {
+/// Answers a request for the membership. Any other connection is closed, because consensus has not started.
+fn answer_members(stream: &TcpStream, tls: Option<&PeerTls>, answer: &JoinResponse) -> io::Result<()> {
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(Some(HELLO_TIMEOUT))?;
     stream.set_write_timeout(Some(HELLO_TIMEOUT))?;

@@ -28,7 +28,7 @@ const NAME_UNFINISHED: &str = "checkpoint.new";
 /// An optional checkpoint leaves this much of the disk to the logs, whose failed write would end the process.
 const FREE_BYTES_MIN: u64 = 64 << 20;
 
-/// See the module's description.
+/// The checkpoint file of one replica.
 #[derive(Debug)]
 pub(crate) struct CheckpointFile {
     directory: PathBuf,
@@ -38,15 +38,15 @@ pub(crate) struct CheckpointFile {
     size_bytes: AtomicU64,
 }
 
-/// The chunks of a file. They are read in order, so that is how they must be asked for.
+/// The chunks of a checkpoint file. They must be requested in order, because the file is read sequentially.
 pub(crate) struct SavedChunks {
     file: io::Take<BufReader<File>>,
     cipher: Option<Cipher>,
 }
 
 impl CheckpointFile {
-    /// Opens or creates `directory`. Returns the chunks of the checkpoint in it, if there is one. A file that does not have the
-    /// current one of `keys` is rewritten first.
+    /// Opens or creates `directory`. Returns the chunks of the checkpoint in it, if there is one. A file that is not encrypted with the
+    /// current key of `keys` is rewritten first.
     pub(crate) fn open(
         directory: &Path,
         keys: Option<&Keyring>,
@@ -159,7 +159,7 @@ impl CheckpointFile {
 }
 
 impl SavedChunks {
-    /// `None` only at the end of the file: a copy must not replace a file of which it lacks a part.
+    /// Returns `None` only at the end of the file. An unreadable chunk is an error, so that a partial copy never replaces the file.
     fn read_to_copy(&mut self, index: u64) -> Result<Option<Bytes>, Fatal> {
         if self.file.limit() == 0 {
             return Ok(None);
@@ -184,7 +184,7 @@ impl StagedChunks for SavedChunks {
     }
 }
 
-/// A chunk as it is stored.
+/// Encrypts a chunk for storage, if there is a cipher.
 pub(crate) fn seal_chunk(cipher: Option<&Cipher>, index: u64, chunk: Bytes) -> Bytes {
     match cipher {
         Some(cipher) => cipher.seal(&index.to_le_bytes(), &chunk).into(),
@@ -203,7 +203,7 @@ pub(crate) fn open_chunk(cipher: Option<&Cipher>, index: u64, stored: Vec<u8>) -
 fn open_in(directory: &Path) -> io::Result<Option<io::Take<BufReader<File>>>> {
     fs::create_dir_all(directory)?;
     fs::remove_file(directory.join(NAME_UNFINISHED)).ok(); // or there is none
-    // A killed process may have renamed the file without syncing, and the log is about to be trusted to end above it.
+    // A killed process may have renamed the file without syncing. The rename must be durable before the log is compacted up to it.
     sync_directory(directory)?;
     directory.parent().map_or(Ok(()), sync_directory)?;
     match File::open(directory.join(NAME)) {
@@ -216,7 +216,7 @@ fn open_in(directory: &Path) -> io::Result<Option<io::Take<BufReader<File>>>> {
     }
 }
 
-/// Returns the bytes written. They start on their way to the disk at once, so that the final sync does not stall the log's.
+/// Returns the number of bytes written. Starts their writeback at once, so that the final sync does not stall the log's syncs.
 fn append(file: &mut File, offset: u64, chunk: &[u8]) -> io::Result<u64> {
     let length = u32::try_from(chunk.len()).map_err(io::Error::other)?;
     file.write_all(&length.to_le_bytes())?;

@@ -6,11 +6,11 @@
 //!   StageChunk ──▶ <state>/../staged/N (or memory) ──▶ InstallCheckpoint ──▶ verify, restore
 //! ```
 //!
-//! The helper thread does what takes long, so that entries go on being applied beside it. A machine in memory is written
-//! out whole, so its checkpoint waits until the log has outgrown the last one: at most half of all writes are checkpoints.
+//! The helper thread does the slow work, so that entries are applied meanwhile. A machine in memory is written out whole, so its
+//! checkpoint waits until the log has outgrown the last one: at most half of all bytes written are checkpoints.
 //!
 //! Two checkpoints are taken without the core asking, so that a later program need not replay old entries: when the version is raised, and
-//! at a clean stop. The log is not cut for them, so one that cannot be written is only a warning.
+//! at a clean stop. The log is not compacted for them, so one that cannot be written is only a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,6 +24,7 @@ use types::{Epoch, NodeId, Slot};
 
 use crate::checkpoint_file::CheckpointFile;
 use crate::errors::NodeError;
+use crate::fail_stop::contain;
 use crate::inputs::StatePort;
 use crate::shared::Shared;
 use crate::staging::{StageError, Staged};
@@ -32,15 +33,15 @@ use crate::state_store::{Checkpoint, StateStore};
 /// How long a stop may spend on its checkpoint. Service managers kill a process after 30 seconds or more.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The apply thread's side.
+/// The part of checkpointing that runs on the apply thread.
 pub(crate) struct Checkpoints {
     helper: OnDemandThread<Job>,
     /// A checkpoint that is due once this slot is applied.
     due: Option<Slot>,
-    /// Transfers that have their view.
+    /// Outgoing transfers whose snapshot has been taken.
     open: BTreeSet<TransferId>,
     staged: Staged,
-    /// Whose checkpoint is being staged, since when.
+    /// The peer whose checkpoint is being staged, and when its first chunk arrived.
     receiving: Option<(NodeId, Instant)>,
     /// Bytes of entries applied since the last checkpoint.
     log_bytes: u64,
@@ -56,9 +57,9 @@ enum Job {
     Save { file: Arc<CheckpointFile>, writer: Box<Checkpoint> },
     /// As `Save`, or `Persist` if there is no file, without an answer to the core.
     Raised { version: Version, save: Option<(Arc<CheckpointFile>, Box<Checkpoint>)> },
-    /// The jobs before this one have left a checkpoint of this version.
+    /// Report that the state on disk has this version, now that the earlier jobs are done.
     Report { version: Version },
-    /// A transfer begins with this view.
+    /// Begin an outgoing transfer from this snapshot.
     Open { transfer: TransferId, writer: Box<Checkpoint> },
     /// Read a chunk.
     Read { transfer: TransferId, index: u64 },
@@ -120,7 +121,7 @@ impl Checkpoints {
         }
     }
 
-    /// The state on disk is of this version.
+    /// Reports the version of the state on disk, once the queued jobs are done.
     pub(crate) fn report_version(&self, version: Version) {
         self.helper.post(Job::Report { version });
     }
@@ -135,7 +136,7 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Entries of so many bytes were applied. Takes the checkpoint that is due.
+    /// Counts `bytes` of applied entries, and takes a checkpoint if one is due.
     pub(crate) fn applied<M: StateMachine>(&mut self, applier: &Applier<M>, bytes: u64) -> Result<(), Fatal> {
         self.log_bytes += bytes;
         let (at, _) = applier.applied();
@@ -154,10 +155,10 @@ impl Checkpoints {
         Ok(())
     }
 
-    /// Does what the core asks. Returns the answer to an installation that took place.
+    /// Handles a checkpoint event from the core. If it installed a checkpoint, it returns the answer for the caller to deliver.
     ///
     /// # Errors
-    /// [`CheckpointFailure`]: the node must end.
+    /// [`CheckpointFailure`]: the node must stop.
     pub(crate) fn event<M: StateMachine>(
         &mut self,
         event: Event,
@@ -169,7 +170,7 @@ impl Checkpoints {
                 self.applied(applier, 0)?;
             }
             Event::ReadChunk { transfer, index } => {
-                // The first chunk may be asked for again, and must then come from the same view.
+                // The first chunk may be requested again, and must then come from the same snapshot.
                 if index == 0 && self.open.insert(transfer) {
                     let writer = Box::new(applier.checkpoint()?.boxed());
                     self.helper.post(Job::Open { transfer, writer });
@@ -182,7 +183,7 @@ impl Checkpoints {
             }
             Event::StageChunk { from, transfer, index, chunk } => {
                 if index == 0 {
-                    self.received(false); // or what came before was never finished
+                    self.received(false); // an earlier transfer that is still open has failed
                     self.receiving = Some((from, Instant::now()));
                 }
                 self.staged.put(index, chunk)?;
@@ -230,7 +231,7 @@ impl Checkpoints {
         applier.restore(&mut self.staged)
     }
 
-    /// What was being staged, if anything, has come to its end.
+    /// Records the end of the incoming transfer, if there is one, in the sender's metrics.
     fn received(&mut self, installed: bool) {
         let Some((from, since)) = self.receiving.take() else { return };
         let peer = self.shared.metrics.peers.of(from);
@@ -253,10 +254,13 @@ struct Helper {
 
 impl Helper {
     fn run(&mut self, job: Job) {
-        if !self.has_failed
-            && let Err(error) = self.job(job)
-        {
-            self.has_failed = true;
+        if self.has_failed {
+            return;
+        }
+        let shared = self.shared.clone();
+        let done = contain(&shared, "checkpoints", || self.job(job));
+        self.has_failed = !matches!(done, Some(Ok(())));
+        if let Some(Err(error)) = done {
             self.shared.fail(NodeError::State { path: self.path.clone(), reason: error.to_string() });
         }
     }
@@ -296,7 +300,7 @@ impl Helper {
                 return Ok(());
             }
             Job::Read { transfer, index } => match self.read(transfer, index) {
-                // The peer that waits cannot vote: this member has to stay until another one leads.
+                // Do not stop for this: the waiting peer cannot vote, so this member is needed until another one leads.
                 Err(error) if is_damage(&error) => Request::ChunkLost { transfer },
                 read => read?,
             },

@@ -4,7 +4,7 @@
 //!   token + sorted peer URLs ──SHA-1──▶ member id        member ids, sorted ──SHA-1──▶ cluster id
 //! ```
 //!
-//! Every member computes the same ids from the same flags, so nobody has to hand them out.
+//! Every member computes the same ids from the same flags, so they need not be assigned.
 
 use consensus::{Member, Membership, Standing};
 use sha1::{Digest, Sha1};
@@ -27,7 +27,7 @@ pub struct InitialMember {
 pub struct Cluster {
     /// A digest of the members' ids.
     pub id: u64,
-    /// Tells this cluster from others with the same members.
+    /// Distinguishes this cluster from others with the same members.
     pub token: String,
     /// Sorted by id.
     pub members: Vec<InitialMember>,
@@ -36,7 +36,7 @@ pub struct Cluster {
 /// Why an initial cluster cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClusterError {
-    /// Nobody is in it.
+    /// It has no members.
     #[error("the initial cluster has no members; name at least this one, as NAME=http://HOST:2380")]
     Empty,
     /// An element is not `name=url`.
@@ -58,7 +58,7 @@ pub enum ClusterError {
     UnknownName {
         /// The name that was asked for.
         name: String,
-        /// The names there are.
+        /// The names of its members.
         known: String,
     },
 }
@@ -109,7 +109,7 @@ impl Cluster {
         Cluster::new(members, token)
     }
 
-    /// Who takes part when the cluster is bootstrapped.
+    /// The membership with which the cluster is bootstrapped.
     pub(crate) fn membership(&self) -> Membership {
         let voter = |member: &InitialMember| {
             let context = MemberContext::at(member.peer_urls.clone());
@@ -121,7 +121,7 @@ impl Cluster {
     /// Returns the member called `name`.
     ///
     /// # Errors
-    /// [`ClusterError::UnknownName`], with the names there are.
+    /// [`ClusterError::UnknownName`], which lists the members' names.
     pub fn member(&self, name: &str) -> Result<&InitialMember, ClusterError> {
         self.members.iter().find(|member| member.name == name).ok_or_else(|| {
             let mut known: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
@@ -146,11 +146,11 @@ pub fn member_id(peer_urls: &[String], token: &str) -> NodeId {
     NodeId(first_eight(&hash.finalize()))
 }
 
-/// Returns the id of a member that is added to a running cluster. Drawn from when it is added as well, so that a member
-/// which is removed and added again is another one.
+/// Returns the id of a member that is added to a running cluster. It also depends on the current time, so a member that is removed and
+/// added again gets a new id.
 ///
 /// # Source
-/// As `member_id`; etcd takes the second in the place of the token, in which two members may be added.
+/// As `member_id`. etcd hashes the time in whole seconds; we use nanoseconds, because two members may be added within one second.
 pub fn added_member_id(peer_urls: &[String], cluster: u64, nanos_since_epoch: u128) -> NodeId {
     member_id(peer_urls, &format!("{cluster:x}{nanos_since_epoch}"))
 }

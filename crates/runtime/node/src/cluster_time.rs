@@ -23,7 +23,7 @@ env::process_local! {
 pub struct Offset(pub i64);
 
 impl Offset {
-    /// Of a clock that showed `wall`, `ago`.
+    /// The offset of a clock that showed `wall` a duration of `ago` before now.
     pub fn of(wall: WallTime, ago: Duration) -> Offset {
         Offset(wall.0.saturating_sub(millis(since_boot().saturating_sub(ago))))
     }
@@ -39,7 +39,7 @@ pub fn since_epoch() -> Duration {
     Duration::from_millis(u64::try_from(now().0).unwrap_or(0))
 }
 
-/// The system's clock, right or wrong.
+/// The system's clock, without correction.
 pub fn system() -> WallTime {
     WallTime(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()))
 }

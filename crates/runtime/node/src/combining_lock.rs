@@ -7,73 +7,84 @@
 //!
 //! Waking a thread takes longer than most batches, and often as long as an fsync (`docs/decisions/0012-combining-lock.md`).
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
 
+use crate::fail_stop::contain;
 use crate::mailbox::{BlockingBudget, Mailbox};
-use crate::shared::{PanicGuard, Shared};
+use crate::shared::Shared;
 
-/// What is to be done with what arrives in an inbox, on whichever thread.
+/// Processes the inputs of one inbox, on its own thread or on a sender's.
 pub(crate) trait Worker: Send + 'static {
     /// The name of its own thread.
     const NAME: &'static str;
 
-    /// Works on everything that is in the inbox, or leaves all of it to its own thread. Returns `false` once nothing more will be done.
+    /// Processes everything in the inbox, or leaves all of it to its own thread. Returns `false` once it has finished for good.
     fn work(&mut self, budget: BlockingBudget) -> bool;
 
-    /// When there is something to do even if nothing comes.
+    /// When it must run again even if no input arrives.
     fn wakes_at(&self) -> Option<Instant>;
 
-    /// What is left to do after the last batch.
+    /// Cleans up after the last batch. That batch may have panicked, so this must not rely on the state of a core or a machine
+    /// once the node has failed.
     fn end(self);
 }
 
-/// Empty before its thread has begun, and after the last batch.
-pub(crate) struct CombiningLock<W>(Mutex<Option<W>>);
+/// Lets one thread at a time run a worker.
+pub(crate) struct CombiningLock<W> {
+    /// `None` before the worker's thread has started, and after the last batch.
+    worker: Mutex<Option<W>>,
+    /// Weak, because `Shared` holds the core's inbox, whose combiner runs this lock.
+    shared: Weak<Shared>,
+}
 
 impl<W: Worker> CombiningLock<W> {
-    /// A lock whose worker takes its input from `inbox`. Senders with at least the budget `needs` may run it.
+    /// Creates a lock whose worker takes its input from `inbox`. Senders with at least the budget `needs` may run it.
     pub(crate) fn new<T>(
         inbox: &Mailbox<T>,
         needs: BlockingBudget,
         shared: &Arc<Shared>,
     ) -> Arc<CombiningLock<W>> {
-        let lock = Arc::new(CombiningLock(Mutex::new(None)));
-        // The inbox may be held by what it would hold.
-        let (slot, shared) = (Arc::downgrade(&lock), Arc::downgrade(shared));
+        let lock = Arc::new(CombiningLock { worker: Mutex::new(None), shared: Arc::downgrade(shared) });
+        // Weak, because the worker holds the inbox.
+        let weak = Arc::downgrade(&lock);
         let combiner = move |budget| {
-            let _guard = PanicGuard::new(W::NAME, shared.upgrade()?);
-            // An owner that has just woken up may work for long, and looks into its inbox afterwards.
-            CombiningLock::serve(slot.upgrade()?.0.try_lock().ok()?, budget)?
+            let lock = weak.upgrade()?;
+            // Do not wait for an owner that has just woken up. It may work for long, and checks its inbox afterwards.
+            let slot = lock.worker.try_lock().ok()?;
+            lock.run_batch(slot, budget)?
         };
         inbox.set_combiner(needs, Box::new(combiner));
         lock
     }
 
-    /// Has `worker` work on its own thread, this one, whenever nobody else does.
+    /// Makes the calling thread the owner: it runs every batch of `worker` that no sender runs, until the worker has finished.
     pub(crate) fn run<T>(&self, worker: W, inbox: &Mailbox<T>) {
+        let lock = || self.worker.lock().unwrap_or_else(PoisonError::into_inner);
         let mut deadline = worker.wakes_at();
-        // A combiner that panics ends the node, and poisons the lock.
-        let Ok(mut slot) = self.0.lock() else { return };
-        *slot = Some(worker);
-        drop(slot);
+        *lock() = Some(worker);
         loop {
             inbox.wait(deadline);
-            let Ok(slot) = self.0.lock() else { return };
-            let Some(next) = CombiningLock::serve(slot, BlockingBudget::Short) else { return };
+            let Some(next) = self.run_batch(lock(), BlockingBudget::Short) else { return };
             deadline = next;
         }
     }
 
-    /// One batch. Returns when the next one is due even if nothing comes; `None` if there is no worker any more.
-    fn serve(mut slot: MutexGuard<'_, Option<W>>, budget: BlockingBudget) -> Option<Option<Instant>> {
-        let worker = slot.as_mut()?;
-        if worker.work(budget) {
-            return Some(worker.wakes_at());
+    /// Runs one batch. Returns the deadline of the next one, or `None` if the worker has finished. A panic stops the replica, and
+    /// never reaches the caller (`FailStop`).
+    fn run_batch(
+        &self,
+        mut slot: MutexGuard<'_, Option<W>>,
+        budget: BlockingBudget,
+    ) -> Option<Option<Instant>> {
+        let (worker, shared) = (slot.as_mut()?, self.shared.upgrade()?);
+        let batch = || (!shared.is_halted() && worker.work(budget)).then(|| worker.wakes_at());
+        if let Some(deadline) = contain(&shared, W::NAME, batch).flatten() {
+            return Some(deadline);
         }
-        let ended = slot.take();
+        let finished = slot.take()?;
         drop(slot);
-        ended.into_iter().for_each(W::end);
+        contain(&shared, W::NAME, || finished.end());
         None
     }
 }

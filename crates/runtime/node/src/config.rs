@@ -19,34 +19,34 @@ use crate::replica_hosts::ReplicaHosts;
 pub struct Config {
     /// This member's name in `cluster`.
     pub name: String,
-    /// The initial cluster: those who found it, or, if this member joins, some of those who are there.
+    /// The initial members; or, if this member joins, some of the current ones.
     pub cluster: Cluster,
-    /// With an empty data directory this member founds no cluster, but asks the others who it is: it has been added to
-    /// theirs.
+    /// Whether this member was added to a running cluster. With an empty data directory it then asks the others for its identity, instead
+    /// of bootstrapping.
     pub joins: bool,
-    /// Which protocol puts commands into order, the same at every member. `None`: the one that the data directory says, or
-    /// the cluster that this member joins; a new cluster runs the default.
+    /// The consensus protocol, the same at every member. `None`: the one in the data directory, or that of the cluster that this member
+    /// joins; a new cluster runs the default.
     pub consensus: Option<ProtocolName>,
     /// Where log and state are kept.
     pub storage: Storage,
     /// Encrypts what is kept in a directory; data with another of these keys, or with none, is rewritten at the start.
     pub encryption: Option<Keyring>,
-    /// Where peers are awaited: `http://host:port`, or `https://host:port` for those who speak over TLS.
+    /// The URLs to listen on for peers: `http://host:port`, or `https://host:port` for TLS.
     pub listen_peers: Vec<String>,
     /// Whether other sockets may listen on the same ports (etcd's `--socket-reuse-port`).
     pub reuse_port: bool,
-    /// What members show each other, wherever a peer URL is `https://`.
+    /// The certificates for peer URLs with `https://`.
     pub peer_tls: Option<PeerTls>,
-    /// What this member tells the others about where its clients reach it.
+    /// The client URLs that this member advertises.
     pub client_urls: Vec<String>,
-    /// How often a leader shows that it lives (etcd's `--heartbeat-interval`).
+    /// How often a leader sends heartbeats (etcd's `--heartbeat-interval`).
     pub heartbeat_interval: Duration,
     /// The least time without a leader before an election (etcd's `--election-timeout`).
     pub election_timeout: Duration,
-    /// A leader makes room for a member with a higher priority that could take over; whoever has 0 never leads.
+    /// A leader hands over to a member with a higher priority that has caught up. A member with priority 0 never leads.
     pub leader_priority: u64,
-    /// A cluster that had nothing to do for this long sends no heartbeats until something happens; `None`: it goes on.
-    /// The same at every member.
+    /// A cluster that was idle for this long sends no heartbeats until the next request; `None`: it always sends them. The same at every
+    /// member.
     pub quiesce_after: Option<Duration>,
     /// A checkpoint is due after this many applied log entries (etcd's `--snapshot-count`).
     pub checkpoint_entries: u64,
@@ -66,6 +66,9 @@ pub struct Config {
     pub port: Arc<PeerPort>,
     /// `None` for group 0, which listens for peers and finds its identity by itself.
     pub group: Option<GroupConfig>,
+    /// The consensus bug that a test plants in this replica.
+    #[cfg(feature = "planted")]
+    pub planted: Option<types::Bug>,
 }
 
 /// The identity of a replica of a group other than group 0. It is used only while the replica has no data.
@@ -116,17 +119,17 @@ pub enum Storage {
     Ephemeral,
 }
 
-/// Some minutes of a busy cluster, some hours of an idle one.
+/// This many entries take minutes in a busy cluster, and hours in an idle one.
 const AUDIT_ENTRIES: u64 = 1 << 16;
 
-/// Little beside what any disk can do, and a full segment in well under a minute.
+/// A small part of any disk's bandwidth, yet a full segment in well under a minute.
 const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 
 /// The least ratio of election time-out and heartbeat interval, as etcd demands.
 const ELECTION_PER_HEARTBEAT_MIN: u32 = 5;
 
 impl Config {
-    /// A node with etcd's times, listening where its peer URLs say.
+    /// A node with etcd's default timeouts, which listens on its own peer URLs.
     pub fn new(name: impl Into<String>, cluster: Cluster, storage: Storage) -> Config {
         let name = name.into();
         let own = cluster.members.iter().find(|member| member.name == name);
@@ -155,6 +158,8 @@ impl Config {
             durability: Durability::Disk,
             port: Arc::default(),
             group: None,
+            #[cfg(feature = "planted")]
+            planted: None,
         }
     }
 
@@ -177,7 +182,7 @@ impl Config {
         Ok(id)
     }
 
-    /// Where the others reach this member, as far as its flags say.
+    /// This member's peer URLs according to its flags.
     pub(crate) fn peer_urls(&self) -> Vec<String> {
         let own = self.cluster.members.iter().find(|member| member.name == self.name);
         own.map(|member| member.peer_urls.clone()).unwrap_or_default()

@@ -1,25 +1,29 @@
 //! The thread that owns the protocol core: it steps a batch of inputs, flushes once, and dispatches the outputs.
 //!
 //! ```text
-//!   take everything ──▶ step each ──▶ poll submitter, step each ──▶ flush ──▶ dispatch
-//!                                          ▲                                     │ a new leader, say
-//!                                          └─────────────────────────────────────┘
+//!   take everything ──▶ step each ──▶ poll submitter, step each ──▶ flush ──▶ check ──▶ dispatch
+//!                                          ▲                                               │ a new leader, say
+//!                                          └───────────────────────────────────────────────┘
 //! ```
 //!
 //! A sender that finds the thread asleep runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
 //! batch ([`crate::write_batcher`], [`crate::group_commit`]).
 //!
-//! - T1  The core sees nothing but `Input`s, the clocks and its seed.
-//! - T2  A batch's ungated outputs leave first: to the apply thread, because clients wait for that, and to peers. Then the disk
-//!   gets its work.
-//! - T3  The apply thread gets items in the order in which the core emitted them: an item also waits for the gates of all earlier ones.
-//! - T4  Every client request gets exactly one answer, even when the node stops.
-//! - T5  A timer's command is proposed only while the core leads, in the epoch in which the timer fired: another leader may have
-//!   renewed a lease. One that is already appended may still commit; the next leader sees it before it renews. The timers and this
-//!   thread's own view (T2) both learn of lost leadership after the core, so the core is asked.
-//! - T6  A leader that is about to answer its own clients does so before it tells its peers the commit slot: its bulk frames leave
-//!   with the next batch, at the latest with the apply thread's report. Control frames never wait.
-//! - T7  A command whose client has left is not attempted again: it could overwrite what that client has since written elsewhere.
+//! The core sees nothing but `Input`s, the clocks and its seed.
+//!
+//! Invariants:
+//! - `CheckBeforeOutput`: the core's invariants are checked after each flush, before that flush's outputs or its read lease leave.
+//! - `DispatchOrder`: a batch's ungated outputs leave first: to the apply thread, because clients wait for that, and then to peers.
+//!   The disk gets its work last.
+//! - `ApplyQueueOrder`: the apply thread gets items in the order in which the core emitted them, so an item also waits for the gates of
+//!   all earlier ones.
+//! - `OneAnswerPerRequest`: every client request gets exactly one answer, even when the node stops.
+//! - `TimerWritesInOwnEpoch`: a timer's command is proposed only while the core leads, in the epoch in which the timer fired, because
+//!   another leader may have renewed a lease. One that is already appended may still commit; the next leader sees it before it renews.
+//! - `ClientsBeforePeers`: a leader that is about to answer its own clients does so before it sends its peers the commit slot. Its bulk
+//!   frames leave with the next batch, at the latest with the apply thread's report. Control frames never wait.
+//! - `NoRetryWithoutClient`: a command whose client has left is not retried, because it could overwrite what that client has since
+//!   written through another member.
 
 mod commit_times;
 mod outputs;
@@ -46,6 +50,7 @@ use self::requests::Write;
 use self::waiting_log::WaitingLog;
 use crate::combining_lock::{CombiningLock, Worker};
 use crate::driven::Driven;
+use crate::fail_stop::contain;
 use crate::group_commit::GroupCommit;
 use crate::inline_apply::InlineCheck;
 use crate::inputs::{
@@ -63,10 +68,10 @@ pub(crate) struct CoreThread<P: Driven> {
     out: Out<P>,
     heartbeat_interval: Duration,
     submitter: Submitter,
-    /// Clients' writes that the submitter does not have yet.
+    /// Client writes that have not been passed to the submitter yet.
     write_batcher: WriteBatcher<Write>,
     group_commit: GroupCommit,
-    /// Followers' writes that the core does not have yet.
+    /// Writes from followers that wait for the next group commit.
     forwarded: Vec<Input<P>>,
     waiters: Waiters,
     outcomes: Vec<Outcome>,
@@ -76,39 +81,39 @@ pub(crate) struct CoreThread<P: Driven> {
     peers: Arc<Peers>,
     mailboxes: Mailboxes<P>,
     shared: Arc<Shared>,
-    /// What waits for a write before the apply thread gets it, and the last write that anything ever waited for (T3).
+    /// Items for the apply thread that wait for a write, and the latest write that any item has waited for (`ApplyQueueOrder`).
     apply_gated: GateQueue<ApplyInput>,
     apply_gate: WriteSeq,
     commit_times: CommitTimes,
     /// The last applied slot.
     applied: Slot,
-    /// Bytes of entries that the apply thread has and has not reported.
+    /// Bytes of entries that were passed to the apply thread and are not applied yet.
     applying_bytes: u64,
     applying_paused: bool,
-    /// This member's publication of itself, encoded; `None` if the machine keeps none.
+    /// The encoded command that publishes this member's name and URLs; `None` if the machine stores none.
     publication: Option<Bytes>,
     can_apply_inline: InlineCheck,
     lease_reads: bool,
-    /// When to publish again, if that is outstanding.
+    /// When to propose the publication next; `None` while it is in flight, and once it is applied.
     publish_at: Option<Time>,
     is_published: bool,
     restart_gate: RestartGate,
     /// `None` once the member serves clients.
     waiting_log: Option<WaitingLog>,
-    /// Clients are refused: the node stops.
+    /// Set while the node stops: new requests are refused.
     draining: bool,
-    /// Who waits for the last outcome.
+    /// Notified when the last outstanding write has its outcome.
     drained: Option<oneshot::Sender<()>>,
     was_leading: bool,
     was_role: Role,
-    /// The disks of the voters were not settled when last heard of.
+    /// Whether the last membership had a voter whose disk was not pinned yet.
     was_bootstrapping: bool,
     /// Work for the other threads, collected over a batch.
     disk: Vec<DiskInput<P>>,
     apply: Vec<ApplyInput>,
-    /// Between two batches empty; keeps its memory.
+    /// Empty between batches; kept to reuse its allocation.
     inputs: Vec<CoreInput<P>>,
-    /// Of whoever runs the batch.
+    /// The budget of the thread that runs the current batch.
     budget: BlockingBudget,
 }
 
@@ -116,8 +121,8 @@ pub(crate) struct CoreThread<P: Driven> {
 const APPLYING_BYTES_MAX: u64 = 32 << 20;
 const APPLYING_BYTES_RESUME: u64 = 8 << 20;
 
-/// How often reads that wait for their point to be applied are looked over for time-outs.
-const PLACED_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// How often reads that wait for their read index to be applied are checked for timeouts.
+const READ_EXPIRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// How long one attempt to publish may take, and the pause after a failed one.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,9 +131,9 @@ const PUBLISH_PAUSE: Duration = Duration::from_millis(100);
 /// What a core thread starts from.
 pub(crate) struct CoreStart<P: Driven> {
     pub(crate) core: P,
-    /// What recovery put out.
+    /// The outputs of recovery, which the first batch dispatches.
     pub(crate) out: Out<P>,
-    /// How often the leader says that it is there.
+    /// How often the leader sends heartbeats.
     pub(crate) heartbeat_interval: Duration,
     pub(crate) submitter: Submitter,
     pub(crate) outbox: Outbox,
@@ -184,10 +189,16 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Works until the inbox is closed and empty.
+    /// Dispatches the outputs of recovery, and then runs batches until the inbox is closed and empty.
     pub(crate) fn run(mut self, lock: &CombiningLock<CoreThread<P>>) {
-        self.on_membership(&self.core.status().membership);
-        self.settle(self.shared.clock.now());
+        let shared = self.shared.clone();
+        let first_batch = || {
+            self.on_membership(&self.core.status().membership);
+            self.finish_batch(shared.clock.now());
+        };
+        if contain(&shared, Self::NAME, first_batch).is_none() {
+            return self.end();
+        }
         let inbox = self.mailboxes.core.clone();
         lock.run(self, &inbox);
     }
@@ -203,7 +214,7 @@ impl<P: Driven> CoreThread<P> {
             self.abandon_unwanted_writes();
         }
         self.submitter.timer(now.mono, &mut self.outcomes);
-        if self.waiters.has_placed() {
+        if self.waiters.has_awaiting_apply() {
             self.waiters.expire(now.mono, &self.peers, &self.shared.metrics);
         }
         if self.publish_at.is_some_and(|at| at <= now.mono)
@@ -278,7 +289,7 @@ impl<P: Driven> CoreThread<P> {
                 timing.applied = clock.tick(now.mono);
                 Ok(applied)
             }
-            // Executed, but where the answer was seen nobody can say any more.
+            // It was executed before, and that reply is no longer available.
             CommandOutcome::Duplicate => Err(ProposeError::Unknown),
         };
         if let Some(ticket) = self.submitter.executed(session, number) {
@@ -289,7 +300,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn serve_read(&mut self, reply: ReadReply) {
         match reply {
-            ReadReply::Client(reply) => drop(reply.send(Ok(()))), // a client that went away misses nothing
+            ReadReply::Client(reply) => drop(reply.send(Ok(()))), // the client may have left
             ReadReply::Question(ask) => self.apply.push(ApplyInput::Question(ask)),
             ReadReply::AdminRequest(reply) => drop(reply.send(Ok(()))), // likewise
         }
@@ -303,8 +314,8 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Ends a batch.
-    fn settle(&mut self, now: Now) {
+    /// Flushes the core, checks its invariants and dispatches its outputs, until the submitter has nothing more to send.
+    fn finish_batch(&mut self, now: Now) {
         loop {
             self.abandon_timer_writes();
             self.release_writes(now);
@@ -315,9 +326,13 @@ impl<P: Driven> CoreThread<P> {
                 self.step(now, Input::Request(request));
             }
             self.core.flush(now, &mut self.out);
+            // Before the lease and every output, so that nobody acts on a broken state (`CheckBeforeOutput`).
+            if let Err(broken) = self.core.check_invariants() {
+                broken.panic();
+            }
             self.note_appended(now);
             if self.lease_reads {
-                // Before anything leaves: see `ReadLease`.
+                // Before any message leaves, so that the lease's slot covers every write that a peer may acknowledge.
                 self.shared.read_lease.publish(self.core.lease_until(now), self.core.status().committed);
             }
             self.dispatch(now);
@@ -335,7 +350,8 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// T5.
+    /// Abandons the writes that timers proposed in an epoch that this node no longer leads (`TimerWritesInOwnEpoch`). It asks the core,
+    /// because the timers and `was_leading` both learn of lost leadership later.
     fn abandon_timer_writes(&mut self) {
         if !self.waiters.has_timer_writes() {
             return;
@@ -360,10 +376,10 @@ impl<P: Driven> CoreThread<P> {
         if is_bootstrapping != self.was_bootstrapping {
             self.was_bootstrapping = is_bootstrapping;
             if is_bootstrapping {
-                let founders: Vec<u64> = membership.voters().map(|node| node.0).collect();
+                let initial_members: Vec<u64> = membership.voters().map(|node| node.0).collect();
                 tracing::warn!(
                     keyspace = self.shared.keyspace,
-                    ?founders,
+                    ?initial_members,
                     "the cluster is new: nothing is committed until all initial members are connected"
                 );
             } else {
@@ -399,7 +415,7 @@ impl<P: Driven> CoreThread<P> {
             self.restart_gate.handle_outcome(now.mono, &outcome, self.applied);
             let (ticket, refusal) = match outcome {
                 Outcome::ReadAt { ticket, at } => {
-                    if let Some(reply) = self.waiters.place(ticket, at, self.applied) {
+                    if let Some(reply) = self.waiters.set_read_index(ticket, at, self.applied) {
                         self.serve_read(reply);
                     }
                     continue;
@@ -417,10 +433,11 @@ impl<P: Driven> CoreThread<P> {
             self.ended(now, ended);
         }
         self.outcomes = outcomes;
-        self.pass_on(now);
+        self.send_to_apply(now);
     }
 
-    /// Besides the restart gate the member waits for its publication, so that no member list lacks its client URLs.
+    /// Publishes what the member waits for before it serves: the restart gate, and its publication, so that no member list lacks its
+    /// client URLs.
     fn publish_readiness(&mut self, now: Time) {
         let Some(log) = &mut self.waiting_log else { return };
         let has_leader = self.shared.leader.borrow().is_some();
@@ -466,29 +483,31 @@ impl<P: Driven> Worker for CoreThread<P> {
                 self.input(now, input);
             }
             self.timers(now);
-            self.settle(now);
+            self.finish_batch(now);
         }
         self.inputs = inputs;
         is_open
     }
 
     fn wakes_at(&self) -> Option<Instant> {
-        let placed = self.waiters.has_placed().then(|| self.shared.clock.mono() + PLACED_CHECK_INTERVAL);
+        let awaiting_apply =
+            self.waiters.has_awaiting_apply().then(|| self.shared.clock.mono() + READ_EXPIRY_INTERVAL);
         let all = [
             self.core.deadline(),
             self.submitter.deadline(),
             self.writes_deadline(),
             self.publish_at,
             self.restart_gate.deadline(),
-            placed,
+            awaiting_apply,
         ];
         all.into_iter().flatten().min().and_then(|time| self.shared.clock.instant(time))
     }
 
-    /// T4.
+    /// Answers every request that still waits (`OneAnswerPerRequest`), and drops the outputs that were not dispatched.
     fn end(self) {
-        // Handles outlive the replica, and its successor knows nothing of them.
-        self.shared.read_lease.publish(None, self.core.status().committed);
+        // Handles outlive the replica, and must not go on reading by its lease. The core may be broken, so it is not asked for a slot.
+        self.shared.read_lease.publish(None, Slot(u64::MAX));
+        self.mailboxes.core.discard();
         self.waiters.stop(&self.peers); // writes still in the batcher get the same answer when their reply is dropped
     }
 }

@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use types::{Slot, Wire};
 
-/// So many of the latest digests are kept.
+/// How many of the latest digests are kept.
 const KEPT: usize = 16;
 
-/// What this node has found, oldest first: what its state was at some slots.
+/// The digests of this replica's state with their slots, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Digests(Mutex<VecDeque<(Slot, u128)>>);
 
@@ -37,8 +37,8 @@ impl Digests {
     }
 }
 
-/// Reads an answer; an answer of another version says nothing.
-pub(crate) fn found_by(answer: Bytes) -> BTreeMap<Slot, u128> {
+/// Decodes a peer's digests. Bytes in an unknown format yield none.
+pub(crate) fn decode_digests(answer: Bytes) -> BTreeMap<Slot, u128> {
     let mut input = types::Reader::new(answer);
     let mut found = BTreeMap::new();
     while let (Ok(slot), Ok(digest)) = (Slot::decode(&mut input), u128::decode(&mut input)) {
@@ -57,9 +57,9 @@ mod tests {
         for number in 0..20u64 {
             digests.add(Slot(number), u128::from(number) << 70);
         }
-        let found = found_by(digests.answer());
+        let found = decode_digests(digests.answer());
         assert_eq!(found.len(), KEPT);
         assert_eq!(found[&Slot(19)], 19 << 70);
-        assert!(found_by(Bytes::from_static(b"another version")).is_empty());
+        assert!(decode_digests(Bytes::from_static(b"another version")).is_empty());
     }
 }

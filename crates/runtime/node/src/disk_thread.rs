@@ -6,11 +6,13 @@
 //!        during the last sync                                   └──▶ Durable 6 ──▶ core thread
 //! ```
 //!
-//! - D1  Nothing that names write `n` is released before a sync that covers `n` has returned (contract C1), unless the
-//!   group has chosen otherwise ([`crate::unsynced_log`]).
-//! - D2  `Durable` is posted after what it reports was released, so that what the core then sends or posts itself
-//!   comes after that.
-//! - D3  A failed write or sync ends the node (C3): nothing is released any more.
+//! Invariants:
+//! - `WritesInOrder`: the core's writes arrive in the order of their sequence numbers, so one number stands for all before it.
+//! - `GatedOutput`: a message that names write `n` is released only after a sync that covers `n` has returned, unless the group skips
+//!   syncs ([`crate::unsynced_log`]).
+//! - `ReleaseBeforeReport`: `Durable` is posted after the messages that waited for that write were released, so that whatever the core
+//!   sends in response follows them.
+//! - `WriteFailureIsCrash`: a failed write or sync stops the node, and nothing more is released.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use disk::KeyedLog;
 use spans::SyncLog;
 use storage::{Disk, LogOp, ReadLogError, WriteLogError};
 use transport::Outbox;
-use types::{Slot, Wire};
+use types::{Slot, Wire, assert_invariant};
 
 use crate::combining_lock::Worker;
 use crate::driven::Driven;
@@ -45,9 +47,9 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
     scrubber: Scrubber,
     /// For traces; `None` while tracing is off.
     syncs: Option<Arc<SyncLog>>,
-    /// Where the log is, for messages.
+    /// The log's directory, for error messages.
     path: String,
-    /// Between two batches empty; keeps its memory.
+    /// Empty between batches; kept to reuse its allocation.
     inputs: Vec<DiskInput<P>>,
 }
 
@@ -67,9 +69,9 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         DiskThread { log, unsynced, gates, outbox, mailboxes, shared, scrubber, syncs, path, inputs }
     }
 
-    /// Reads a piece of what nobody has asked for, if it is time. Damage ends the node: recovery has it repaired.
+    /// Scrubs the next piece of the log, if one is due. Damage stops the node, and the next start has peers repair it.
     fn scrub(&mut self) -> Result<(), NodeError> {
-        match self.scrubber.go_on(Instant::now(), self.log.stored(), &self.shared.metrics) {
+        match self.scrubber.advance(Instant::now(), self.log.stored(), &self.shared.metrics) {
             Some(damage) => Err(NodeError::Damaged { path: self.path.clone(), reason: damage.to_string() }),
             None => Ok(()),
         }
@@ -82,11 +84,19 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         for input in inputs.drain(..) {
             match input {
                 DiskInput::Write { seq, ops: more } => {
+                    let before = written.unwrap_or(self.gates.durable());
+                    assert_invariant!(
+                        seq > before,
+                        WritesInOrder,
+                        "write {} follows write {}",
+                        seq.0,
+                        before.0
+                    );
                     written = Some(seq);
                     ops.extend(more.into_iter().map(log_op::<P>));
                 }
                 DiskInput::Send { after, frame } => {
-                    // What it waits for may be durable by now: then it does not wait for this batch.
+                    // Its write may be durable already. Then it need not wait for this batch's sync.
                     if let Some(frame) = self.gates.admit(after, frame) {
                         push(&mut self.outbox, &frame);
                     }
@@ -97,14 +107,15 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         self.outbox.flush();
         if let Some(upto) = written {
             self.write(&ops)?;
-            self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame)); // D1
+            self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
             self.outbox.flush();
             self.report(upto, budget);
         }
         reads.into_iter().try_for_each(|(first, last, bytes_max)| self.read(first, last, bytes_max))
     }
 
-    /// D2. This thread already blocked on fsync, so it may apply small commands inline. A caller with a long budget dispatches later.
+    /// Reports a sync to the core. This thread already blocked on fsync, so it may apply small commands inline. A caller with a long
+    /// budget dispatches the follow-up work later.
     fn report(&self, upto: WriteSeq, budget: BlockingBudget) {
         let budget = budget.max(BlockingBudget::Medium);
         self.mailboxes.core.bring(CoreInput::Durable { upto }, budget);
@@ -137,7 +148,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             Ok(records) => records,
             // Compacted meanwhile: the core falls back to a checkpoint.
             Err(ReadLogError::Missing { .. }) => Vec::new(),
-            // Only recovery knows how to go on without a record that was acknowledged: it has it repaired by peers.
+            // The record may have been acknowledged. Only recovery can have it repaired by peers, so the node stops.
             Err(error @ ReadLogError::Damaged { .. }) => {
                 return Err(NodeError::Damaged { path: self.path.clone(), reason: with_sources(&error) });
             }
@@ -163,7 +174,6 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
 impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
     const NAME: &'static str = "disk";
 
-    /// D3.
     fn work(&mut self, budget: BlockingBudget) -> bool {
         let mut inputs = std::mem::take(&mut self.inputs);
         if !self.mailboxes.disk.take_now(&mut inputs) {

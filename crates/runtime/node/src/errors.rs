@@ -3,7 +3,7 @@
 use consensus_dispatch::ProtocolNumber;
 use disk::OpenDiskError;
 use transport::InvalidUrl;
-use types::NodeId;
+use types::{BrokenInvariant, NodeId};
 
 use crate::cluster::ClusterError;
 
@@ -16,12 +16,12 @@ pub enum StartError {
         /// The data directory.
         path: String,
     },
-    /// It could not be learned who this member is.
+    /// The member could not learn its identity from the cluster.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// The file that says who the data belongs to cannot be used.
+    /// The file `member/identity` cannot be read or written.
     #[error(
-        "cannot use {path}: {reason}; if it is damaged, move it away: the log says whose it is, and other members who"
+        "cannot use {path}: {reason}; if it is damaged, move it away: it is then restored from the log and the other members"
     )]
     Identity {
         /// The file.
@@ -29,10 +29,10 @@ pub enum StartError {
         /// What is wrong with it.
         reason: String,
     },
-    /// The data, or the cluster, is run by another protocol. What one has promised means something else to another.
+    /// The data or the cluster uses another protocol. One protocol cannot interpret another's votes and log.
     #[error("{whose} runs {found}, not {asked}; start this member with --consensus {found}")]
     OtherProtocol {
-        /// Who says so.
+        /// The data directory or the member that names the protocol.
         whose: String,
         /// What it runs.
         found: ProtocolNumber,
@@ -42,12 +42,12 @@ pub enum StartError {
     /// The data, or the cluster, is run by a protocol that this program does not have.
     #[error("{whose} runs {found} of althing; start this member with that version")]
     UnknownProtocol {
-        /// Who says so.
+        /// The data directory or the member that names the protocol.
         whose: String,
         /// What it runs.
         found: ProtocolNumber,
     },
-    /// The secret that this member signs with cannot be had.
+    /// This member's signing key cannot be read or written.
     #[error(
         "cannot use {path}, by which the other members know this one: {reason}; bring it back from a copy: another key \
          would be another member's"
@@ -66,12 +66,12 @@ pub enum StartError {
         /// This member.
         member: NodeId,
     },
-    /// Another initial member has a key that is none.
+    /// Another initial member's public key is invalid.
     #[error(transparent)]
     PeerKey(#[from] consensus::KeyError),
-    /// The initial members do not know each other yet.
+    /// The initial members did not agree on their keys in time.
     #[error(
-        "no agreement on keys with {missing}: a cluster whose members may lie is founded by all of them together; start \
+        "no agreement on keys with {missing}: a BFT cluster needs all of its initial members to bootstrap; start \
          the missing ones, then this one again"
     )]
     KeyExchange {
@@ -89,7 +89,7 @@ pub enum StartError {
         /// What is wrong with it.
         reason: &'static str,
     },
-    /// Times that contradict each other.
+    /// The election timeout is too short for the heartbeat interval.
     #[error(
         "--election-timeout is {election_timeout_ms} ms; it must be at least 5 times --heartbeat-interval, \
          which is {heartbeat_interval_ms} ms"
@@ -100,7 +100,7 @@ pub enum StartError {
         /// As given.
         heartbeat_interval_ms: u128,
     },
-    /// Nobody can listen there.
+    /// A peer address cannot be bound.
     #[error("cannot listen for peers on {address}; is another process using it?")]
     Listen {
         /// The address.
@@ -121,7 +121,7 @@ pub enum StartError {
         #[source]
         source: storage::OpenLogError,
     },
-    /// The log's key is missing, or the log cannot be brought under the current one.
+    /// The log's key is missing, or the log cannot be encrypted with the current key.
     #[error("cannot open the log in {path}")]
     EncryptedLog {
         /// The directory.
@@ -149,7 +149,7 @@ pub enum StartError {
         /// Why it is not rebuilt, and what to do.
         advice: String,
     },
-    /// A record of the log is whole but not one of ours.
+    /// A record of the log has a valid checksum, and cannot be decoded.
     #[error("the log in {path} holds a record that this program cannot read: {source}")]
     Record {
         /// The directory.
@@ -157,6 +157,15 @@ pub enum StartError {
         /// What is wrong with it.
         #[source]
         source: types::WireError,
+    },
+    /// The core broke an invariant, or panicked, while it recovered from the log.
+    #[error("cannot recover from the log in {path}")]
+    Recovery {
+        /// The directory.
+        path: String,
+        /// What happened.
+        #[source]
+        source: Box<NodeError>,
     },
     /// The system refused a thread or a descriptor.
     #[error("the system refuses {what}")]
@@ -170,7 +179,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// `whose` data or cluster is run by `found`, and this member would run `asked`.
+    /// The error for data or a cluster (`whose`) that uses the protocol `found`, where this member would run `asked`.
     pub(crate) fn other_protocol(whose: String, found: ProtocolNumber, asked: ProtocolNumber) -> StartError {
         match found.name() {
             Some(_) => StartError::OtherProtocol { whose, found, asked },
@@ -185,16 +194,16 @@ impl From<InvalidUrl> for StartError {
     }
 }
 
-/// What a removed member says, in etcd's words.
+/// etcd's message for a removed member.
 const MEMBER_REMOVED: &str = "the member has been permanently removed from the cluster";
 
-/// Why a running node ended by itself.
+/// Why a running node stopped by itself.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum NodeError {
     /// It was removed from its cluster.
     #[error("{MEMBER_REMOVED}")]
     Removed,
-    /// The log could not be written or synced, so nothing more may be promised.
+    /// The log could not be written or synced, so the replica can acknowledge nothing more.
     #[error(
         "the log in {path} cannot be written: {reason}; free space there or replace the disk, then restart"
     )]
@@ -225,7 +234,7 @@ pub enum NodeError {
         /// What the disk said.
         reason: String,
     },
-    /// The state is not what a majority of the members have.
+    /// The state differs from that of a majority of the members.
     #[error(
         "the state in {path} at slot {slot} is not what a majority of the members have there: this member ends, and must \
          be replaced: remove it, empty its data directory, and add it again"
@@ -256,7 +265,7 @@ pub enum NodeError {
         /// Which entry, and what is unknown.
         reason: String,
     },
-    /// The state is damaged. The next start rebuilds it, so whoever runs the node should start it again at once.
+    /// The state is damaged. The next start rebuilds it, so the caller should start the node again at once.
     #[error("the state in {path} is damaged ({reason}); it is rebuilt at the next start")]
     Rebuild {
         /// The directory.
@@ -274,7 +283,13 @@ pub enum NodeError {
         /// Why it is not rebuilt, and what to do.
         advice: String,
     },
-    /// A thread of the node ended by a bug.
+    /// One of our own invariants does not hold. Nothing of the batch that broke it was sent, stored or acknowledged.
+    #[error(
+        "{0}; the replica has stopped before acting on it, and recovers at its next start. This is a bug, please report it with \
+         the lines above"
+    )]
+    Invariant(BrokenInvariant),
+    /// A thread of the node panicked for another reason than a broken invariant.
     #[error("the {thread} thread panicked; this is a bug, please report it with the lines above")]
     Panic {
         /// Which thread.
@@ -285,19 +300,19 @@ pub enum NodeError {
 /// Why a member could not join.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {
-    /// Nobody else is named.
+    /// The flags name no other member.
     #[error("this member is to join a cluster, and --initial-cluster names none of its members")]
     NobodyToAsk,
-    /// Nobody answered.
+    /// No member answered.
     #[error(
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs \
          ({tried}); --initial-cluster must name a member that runs and can be reached"
     )]
     NobodyAnswers {
-        /// Whom it asked, and what came of it.
+        /// Each URL that was tried, with its error.
         tried: String,
     },
-    /// Nobody has added it.
+    /// The cluster has no member with these peer URLs.
     #[error(
         "error validating peerURLs: cluster {cluster:x} has no member with the peer URLs {urls}; \
          add it first: althing members add NAME --peer-urls {urls}"

@@ -15,13 +15,13 @@ use crate::inputs::{CoreInput, Mailboxes, Question, QuestionReply};
 use crate::mailbox::BlockingBudget;
 use crate::shared::{NOTICE, Notice, SERVICE_CALL, ServiceCall, Shared};
 
-/// Takes frames on the threads of the connections they came by.
+/// Routes each frame on the reader thread of its connection.
 pub(crate) struct FrameRouter<P: Driven> {
     mailboxes: Mailboxes<P>,
     peers: Arc<Peers>,
     peer_rpc: Arc<PeerRpc>,
     shared: Arc<Shared>,
-    /// What messages are checked by.
+    /// The core's configuration, with the keys that verify messages.
     config: P::Config,
 }
 
@@ -67,17 +67,19 @@ impl<P: Driven> Deliver for FrameRouter<P> {
             match frame {
                 Frame::Protocol(message) => {
                     let bytes = message.len();
-                    // Signatures are checked here, beside the core's thread. A Byzantine member is no reason to hang up on its link.
+                    // Signatures are checked here, off the core thread. A message that fails is dropped, and its connection stays open.
                     let message = P::verify(&self.config, from, P::Message::from_bytes(message)?);
                     inputs.extend(message.map(|message| match (lane, is_leading) {
                         (Lane::Bulk, true) => CoreInput::Forwarded { from, message, bytes },
                         _ => CoreInput::Recv { from, message },
                     }));
                 }
-                Frame::Question { id, body } if body == audit::QUESTION || body == audit::LAST_QUESTION => {
-                    if body == audit::LAST_QUESTION {
+                Frame::Question { id, body }
+                    if body == audit::QUESTION || body == audit::DIVERGED_QUESTION =>
+                {
+                    if body == audit::DIVERGED_QUESTION {
                         self.shared.metrics.state_mismatches.add(1);
-                        tracing::error!(peer = %from, "a member ends because its state is not what most have");
+                        tracing::error!(peer = %from, "a member is stopping because its state differs from the majority's");
                     }
                     self.peers.send_control(from, answer_frame(id, &self.shared.digests.answer()));
                 }
@@ -107,11 +109,12 @@ impl<P: Driven> Deliver for FrameRouter<P> {
         }
         if !inputs.is_empty() {
             let budget = match (lane, is_leading) {
-                // Mostly for its disk.
+                // Entries from the leader. This reader may as well write and sync them.
                 (Lane::Bulk, false) => BlockingBudget::Long,
                 // Acknowledgements, which clients wait for.
                 (Lane::Control, true) => BlockingBudget::Medium,
-                // Commands, which others can have committed however slow the leader's disk is; and a leader's heartbeats.
+                // Forwarded commands must not wait for the leader's disk, because followers can commit them without it. Nor must
+                // heartbeats.
                 (Lane::Bulk, true) | (Lane::Control, false) => BlockingBudget::Short,
             };
             self.mailboxes.core.post_when_room(lane, inputs, bytes, budget);

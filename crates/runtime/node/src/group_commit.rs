@@ -16,7 +16,7 @@ use types::{Slot, Time};
 const SYNCS_MAX: u32 = 5;
 const WAIT_MAX: Duration = Duration::from_millis(5);
 
-/// From here on the bytes cost more than the entry.
+/// Above this size the payload dominates the cost of an entry, so waiting saves little.
 const BYTES_MAX: usize = 64 << 10;
 
 /// Decides whether new writes wait.
@@ -27,7 +27,7 @@ pub(crate) struct GroupCommit {
     appended_at: Time,
     /// `None` while writes do not wait.
     deadline: Option<Time>,
-    /// Of the writes that have arrived since it was appended.
+    /// The size of the writes that have arrived since the newest entry was appended.
     bytes: usize,
 }
 
@@ -44,7 +44,7 @@ impl GroupCommit {
         self.bytes = self.bytes.saturating_add(bytes);
     }
 
-    /// Whether writes still wait, now that the log is `durable` here and `committed` so far.
+    /// Whether writes must still wait, given the leader's last durable slot and its last committed one.
     pub(crate) fn holds(&mut self, now: Time, durable: Slot, committed: Slot) -> bool {
         if durable >= self.last
             && let Some(deadline) = &mut self.deadline
@@ -56,7 +56,7 @@ impl GroupCommit {
         self.deadline.is_some()
     }
 
-    /// Until when writes wait at most, if they do.
+    /// When the waiting writes are released at the latest; `None` if writes do not wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadline
     }

@@ -25,7 +25,7 @@ use crate::mailbox::Rejected;
 use crate::metrics::Metrics;
 use crate::replies::{AdminError, Applied, IncompleteState, ProposeError, ReadError};
 use crate::shared::Shared;
-use crate::{MemberInfo, StateFault, member};
+use crate::{InvariantRecord, MemberInfo, StateFault, member};
 
 pub use health::{Health, Outage};
 pub use machine::MachineHandle;
@@ -39,7 +39,7 @@ pub struct Handle {
     peer_rpc: Arc<PeerRpc>,
 }
 
-/// Between two questions to the leader while there is no leader to answer.
+/// The pause before a request to the leader is retried.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
 /// Dispatches the queued requests when it is dropped.
@@ -61,16 +61,17 @@ impl Handle {
         Handle { shared, port, peers, peer_rpc }
     }
 
-    /// Queues a client request for the consensus core. Requests that are ready to run now add theirs first: then one batch serves them all.
+    /// Queues a client request for the consensus core. It yields once before it dispatches, so that other ready tasks add their requests
+    /// to the same batch.
     async fn offer(&self, input: ClientInput) -> Result<(), Rejected> {
         if !self.port.offer(input)? {
             return Ok(());
         }
         let _dispatch = DispatchOnDrop(&*self.port); // also if the client goes away in between
-        // One turn through the run queue. Tokio's `yield_now` waits until nobody else is ready, which under load is long.
-        let mut is_back = false;
+        // Goes through the run queue once. Tokio's `yield_now` waits until no other task is ready, which takes long under load.
+        let mut has_yielded = false;
         std::future::poll_fn(|cx| {
-            if std::mem::replace(&mut is_back, true) {
+            if std::mem::replace(&mut has_yielded, true) {
                 return Poll::Ready(());
             }
             cx.waker().wake_by_ref();
@@ -185,7 +186,7 @@ impl Handle {
         answer.map_err(|_| ReadError::TimedOut)?.map_err(|_| ReadError::Stopped)
     }
 
-    /// Asks the leader's timers ([`state_machine::LeaderTimers::answer`]) until `read` makes sense of an answer. Any node may be asked.
+    /// Asks the leader's timers ([`state_machine::LeaderTimers::answer`]) until `read` accepts an answer. It works on any node.
     ///
     /// # Errors
     /// [`ReadError`] if no leader answered in time.
@@ -219,7 +220,7 @@ impl Handle {
     /// `None` if no leader is known.
     async fn ask_known_leader(&self, question: Bytes, timeout: Duration) -> Option<Result<Bytes, ReadError>> {
         let leader = (*self.shared.leader.borrow())?;
-        // A question that got lost with a leader is asked again of the next one.
+        // A short timeout, so that a question that was lost with its leader is soon sent to the next one.
         let timeout = timeout.min(Duration::from_secs(1));
         if leader != self.shared.id {
             return Some(self.ask(leader, question, timeout).await);
@@ -235,8 +236,7 @@ impl Handle {
     /// The members as this node has applied them, ascending by id.
     pub fn members(&self) -> Vec<MemberInfo> {
         let applied = self.shared.members.borrow().clone().unwrap_or_default();
-        // Until the first leader has written down who takes part, or while a checkpoint is awaited, what is in force
-        // is all that is known.
+        // No membership is applied before the first leader has logged one, or while a checkpoint is awaited. Use the core's then.
         if applied.membership.members.is_empty() {
             let in_force = self.shared.status().membership.clone();
             return self.with_member_ids(member::infos(&in_force, &applied.published));
@@ -271,7 +271,12 @@ impl Handle {
             .or(is_rebuilding.then_some(StateFault::Rebuilding))
     }
 
-    /// Whether this member takes part without a vote, as its operator asked.
+    /// The invariant that stopped an earlier run of this replica, as long as it should be reported.
+    pub fn invariant_record(&self) -> Option<&InvariantRecord> {
+        self.shared.invariant_record.as_ref().filter(|record| record.is_current())
+    }
+
+    /// Whether this member is a learner because its operator added it as one.
     pub fn is_learner(&self) -> bool {
         self.shared.is_learner.load(Ordering::Relaxed) && !self.shared.is_full_member.load(Ordering::Relaxed)
     }
@@ -282,7 +287,7 @@ impl Handle {
         self.shared.is_full_member.store(is_full_member, Ordering::Relaxed);
     }
 
-    /// Lets another voter lead, `None`: whoever is furthest. Only the leader can be asked.
+    /// Transfers leadership to the voter `to`, or to the most up-to-date one if that is `None`. Only the leader accepts this.
     ///
     /// # Errors
     /// [`AdminError`].
@@ -293,11 +298,11 @@ impl Handle {
         self.admin(AdminRequest::TransferLeadership(to.map(|member| self.replica_on(member))), timeout).await
     }
 
-    /// If this node leads and another could, lets it: whoever stops in good order need not cost the others an election
-    /// time-out.
+    /// Transfers leadership if this node leads and there is another voter, so that a clean stop does not cost the group an election
+    /// timeout.
     pub async fn hand_over(&self, timeout: Duration) {
-        let has_heir = self.shared.status().membership.voters().any(|voter| voter != self.shared.id);
-        if has_heir && self.leader() == Some(self.id()) {
+        let has_successor = self.shared.status().membership.voters().any(|voter| voter != self.shared.id);
+        if has_successor && self.leader() == Some(self.id()) {
             match self.transfer_leadership(None, timeout).await {
                 Ok(()) => tracing::info!("handed leadership over"),
                 Err(error) => tracing::warn!("leadership was not handed over: {error}"),
@@ -330,7 +335,7 @@ impl Handle {
         self.shared.status().epoch.number
     }
 
-    /// Where the consensus core stands now. Cheap. Its membership has replica ids.
+    /// The core's status as of its last batch. Cheap. Its membership has replica ids.
     pub fn replication(&self) -> consensus::Status {
         let mut status = self.shared.status().clone();
         status.leader = status.leader.map(|replica| self.shared.host_of(replica));
@@ -342,7 +347,7 @@ impl Handle {
         self.shared.store.size_bytes()
     }
 
-    /// Whether the node is ending by itself.
+    /// Whether the node has failed, and is stopping.
     pub fn has_failed(&self) -> bool {
         self.shared.has_failed()
     }
@@ -364,7 +369,7 @@ impl Handle {
         }
     }
 
-    /// What the node counts about itself.
+    /// The node's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }
@@ -378,7 +383,7 @@ impl fmt::Debug for Handle {
 
 fn read_rejected(rejected: Rejected) -> ReadError {
     match rejected {
-        // There is nothing better to say of a read that was shed.
+        // `ReadError` has no variant for overload, and clients retry after a timeout.
         Rejected::Full => ReadError::TimedOut,
         Rejected::Closed => ReadError::Stopped,
     }

@@ -1,8 +1,8 @@
 //! Determines a member's identity at start-up.
 //!
 //! ```text
-//!   member/identity ──▶ that        (the flags only must not contradict it)
-//!   empty directory ──▶ joins: ask the members     founds: as the flags say, unless the members know that it ran before
+//!   member/identity exists ──▶ use it; the flags must not contradict it
+//!   empty directory ──▶ joining: ask the members      bootstrapping: use the flags, unless a member knows that it ran before
 //! ```
 
 use std::path::Path;
@@ -16,38 +16,37 @@ use crate::errors::{JoinError, StartError};
 use crate::join;
 use crate::member_file::MemberIdentity;
 
-/// Who this member is.
+/// This member's identity, and where it came from.
 pub(crate) struct Identified {
     pub(crate) identity: MemberIdentity,
-    /// Whether its data directory says so.
+    /// Whether the identity is stored in the data directory.
     pub(crate) is_written: bool,
 }
 
-/// Finds out who this member is and which protocol it runs: its data directory says so, or other members, or its flags.
-/// Writes nothing.
+/// Determines this member's identity and protocol from its data directory, from other members, or from its flags. Writes nothing.
 ///
 /// # Errors
-/// [`StartError`] if the data is somebody else's, nobody can tell, or the protocol is not the one of the flags.
+/// [`StartError`] if the data is another member's, no member knows this one, or the protocol differs from the flags'.
 pub(crate) fn identify(config: &Config) -> Result<(ProtocolName, Identified), StartError> {
-    let identified = find_out(config)?;
+    let identified = resolve(config)?;
     let found = identified.identity.protocol;
     let asked = config.consensus.map_or(found, ProtocolName::number);
     match found.name() {
         Some(protocol) if asked == found => Ok((protocol, identified)),
         _ => {
-            let says_so = match &config.storage {
+            let whose = match &config.storage {
                 Storage::Directory(path) if identified.is_written => {
                     format!("the member whose data is in {}", path.display())
                 }
                 _ => "the cluster".to_owned(),
             };
-            Err(StartError::other_protocol(says_so, found, asked))
+            Err(StartError::other_protocol(whose, found, asked))
         }
     }
 }
 
-/// As [`identify`], whatever the protocol.
-fn find_out(config: &Config) -> Result<Identified, StartError> {
+/// As [`identify`], without checking the protocol.
+fn resolve(config: &Config) -> Result<Identified, StartError> {
     if let Some(group) = &config.group {
         return group_member(config, group);
     }
@@ -67,7 +66,7 @@ fn find_out(config: &Config) -> Result<Identified, StartError> {
         }
         return Ok(Identified { identity: found, is_written: true });
     }
-    // Without a log it can have forgotten what it voted for; a log says itself whether it is this member's.
+    // A member without a log may have forgotten its votes, so it must be new. An existing log names its owner in its header.
     let is_new = !holds_log(&log_path);
     let identity = match (config.joins, is_new) {
         (true, true) => join::discover(config)?.without_data()?,
@@ -77,7 +76,8 @@ fn find_out(config: &Config) -> Result<Identified, StartError> {
         (false, _) => initial_member(config)?,
     };
     if is_new {
-        join::others_say(config, identity.member).try_for_each(|answer| check_is_new(&identity, &answer))?;
+        join::ask_other_members(config, identity.member)
+            .try_for_each(|answer| check_is_new(&identity, &answer))?;
     }
     Ok(Identified { identity, is_written: false })
 }
@@ -112,19 +112,19 @@ fn group_member(config: &Config, group: &GroupConfig) -> Result<Identified, Star
     Ok(Identified { identity, is_written: false })
 }
 
-/// Checks that another member of the cluster does not know better than an empty data directory.
+/// Checks an empty data directory against another member's response: this member must never have started, and must run the same protocol.
 fn check_is_new(identity: &MemberIdentity, other: &JoinResponse) -> Result<(), StartError> {
     if other.started.contains(&identity.member) {
         return Err(JoinError::StartedBefore { id: identity.member }.into());
     }
     if other.protocol != identity.protocol {
-        let says_so = "another member of the cluster".to_owned();
-        return Err(StartError::other_protocol(says_so, other.protocol, identity.protocol));
+        let whose = "another member of the cluster".to_owned();
+        return Err(StartError::other_protocol(whose, other.protocol, identity.protocol));
     }
     Ok(())
 }
 
-/// Who a member is that founds the cluster of its flags.
+/// The identity of an initial member, according to its flags.
 fn initial_member(config: &Config) -> Result<MemberIdentity, StartError> {
     Ok(MemberIdentity {
         cluster: config.cluster.id,
@@ -137,8 +137,7 @@ fn initial_member(config: &Config) -> Result<MemberIdentity, StartError> {
     })
 }
 
-/// Checks that the flags do not speak of another member or cluster. Otherwise what they say of members is of no
-/// importance any more.
+/// Checks that the flags do not describe another member or cluster. Apart from that, the stored identity overrides their member list.
 fn check_same_member(found: &MemberIdentity, config: &Config, log_path: &Path) -> Result<(), StartError> {
     let refused = |source| StartError::Log { path: log_path.display().to_string(), source };
     let by_flags = config.cluster.member(&config.name)?.id;
@@ -153,7 +152,7 @@ fn check_same_member(found: &MemberIdentity, config: &Config, log_path: &Path) -
     if found.is_initial_member && !config.joins && found.cluster != config.cluster.id {
         tracing::warn!(
             path = %log_path.display(),
-            "the flags describe another initial cluster than this member was founded with; its data counts"
+            "the flags describe another initial cluster than this member was bootstrapped with; its data takes precedence"
         );
     }
     Ok(())

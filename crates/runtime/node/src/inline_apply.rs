@@ -9,13 +9,13 @@ use types::{Batch, Wire};
 use crate::binding::{Binding, CommandOf};
 use crate::inputs::ApplyInput;
 
-/// [`can_apply_inline`] of some machine.
+/// [`can_apply_inline`] with its machine's type erased.
 pub(crate) type InlineCheck = fn(&[ApplyInput]) -> bool;
 
-/// Keys and leases that are looked up.
+/// How many keys and leases one inline batch may look up.
 const LOOKUPS_MAX: usize = 8;
 
-/// A larger entry is not looked into.
+/// A larger entry is never applied inline, and is not decoded to find out.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
 /// Whether all of `inputs` together are small enough to apply inline.
@@ -28,7 +28,7 @@ pub(crate) fn can_apply_inline<B: Binding>(inputs: &[ApplyInput]) -> bool {
     })
 }
 
-/// What is left. Each method takes what something costs, and returns whether there was as much.
+/// The lookups that remain. Each method subtracts a cost, and returns whether the budget covered it.
 struct LookupBudget {
     lookups: usize,
 }

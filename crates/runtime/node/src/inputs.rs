@@ -25,11 +25,11 @@ use crate::driven::Driven;
 use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 
-/// What happens to the core thread.
+/// An input of the core thread.
 pub(crate) enum CoreInput<P: Consensus> {
     /// A peer's message.
     Recv { from: NodeId, message: P::Message },
-    /// A message of so many bytes on the bulk lane to a leader: as a rule, a follower's writes.
+    /// A message on the bulk lane to a leader, usually a follower's writes, with its size.
     Forwarded { from: NodeId, message: P::Message, bytes: usize },
     /// A client's request.
     Client(ClientInput),
@@ -47,34 +47,34 @@ pub(crate) enum CoreInput<P: Consensus> {
     Reply(Request),
 }
 
-/// What clients of this node ask of its core.
+/// A request from a client of this node.
 pub(crate) enum ClientInput {
     /// Execute a command, encoded.
     Write { body: Bytes, timeout: Duration, reply: WriteReply },
-    /// Say when all that was acknowledged anywhere before is applied here.
+    /// Reply once every write that was acknowledged anywhere before is applied here.
     Read { timeout: Duration, reply: oneshot::Sender<Result<(), ReadError>> },
     /// A question for the leader's timers.
     Question(Question),
-    /// Change the membership, or who leads.
+    /// Change the membership, or transfer leadership.
     AdminRequest { admin: AdminRequest, timeout: Duration, reply: AdminReply },
-    /// End every command and read that waits.
+    /// Fail every waiting command and read, as if its deadline had passed.
     ExpireAll,
-    /// Take nothing more from clients, and confirm when the last outcome is known.
+    /// Refuse new requests, and confirm when every outstanding write has its outcome.
     Drain { drained: oneshot::Sender<()> },
 }
 
-/// Who waits for an admin request.
+/// The recipient of an admin request's outcome.
 pub(crate) type AdminReply = oneshot::Sender<Result<(), AdminError>>;
 
-/// Who waits for a command.
+/// The recipient of a command's outcome.
 pub(crate) enum WriteReply {
     /// A client.
     Client(oneshot::Sender<Result<Applied, ProposeError>>),
-    /// The node itself: its publication of its name.
+    /// The node itself, which publishes its name and client URLs.
     Publication,
-    /// The node itself: an alarm, which it raises again while there is reason to.
+    /// The audit thread, which ignores the outcome: the next audit raises the alarm again.
     Alarm,
-    /// The timers of the leader of this epoch, which fire again when they need to.
+    /// The timers of this epoch's leader, which ignore the outcome: they fire again if they need to.
     Timer(Epoch),
 }
 
@@ -97,19 +97,19 @@ pub(crate) enum QuestionReply {
     Peer { to: NodeId, id: u64 },
 }
 
-/// What the apply thread did.
+/// The result of one batch of the apply thread.
 pub(crate) struct AppliedReport {
     /// The last applied slot.
     pub(crate) upto: Slot,
-    /// Bytes of payload that were taken off its hands.
+    /// Bytes of payload that were applied or skipped, for flow control.
     pub(crate) bytes: u64,
-    /// What became of commands of this node's sessions.
+    /// The outcomes of the commands of this node's sessions.
     pub(crate) own: Vec<OwnOutcome>,
-    /// Entries were jumped over by installing a checkpoint.
+    /// Whether entries were skipped by installing a checkpoint.
     pub(crate) skipped: bool,
 }
 
-/// What became of one command of this node.
+/// The outcome of one command of this node.
 pub(crate) struct OwnOutcome {
     pub(crate) session: SessionId,
     pub(crate) number: u64,
@@ -124,7 +124,7 @@ pub(crate) enum CommandOutcome {
     SessionOpened,
 }
 
-/// What the disk thread is asked, in order.
+/// An input of the disk thread. They are handled in order.
 pub(crate) enum DiskInput<P: Consensus> {
     /// Write and sync.
     Write { seq: WriteSeq, ops: Vec<StoreOp<P>> },
@@ -141,19 +141,19 @@ pub(crate) struct HeldFrame {
     pub(crate) bytes: Bytes,
 }
 
-/// What the apply thread is told, in order.
+/// An input of the apply thread. They are handled in order.
 pub(crate) enum ApplyInput {
     /// Entries to apply.
     Committed { first: Slot, entries: Vec<CommittedEntry> },
     /// A checkpoint to take, send, stage or install.
     Checkpoint(Event),
-    /// In which epoch this node leads now, if it does.
+    /// The epoch in which this node now leads; `None` if it does not lead.
     Leading(Option<Epoch>),
     /// A question to the timers; leadership was confirmed after it was asked.
     Question(Question),
 }
 
-/// A core's inbox, whatever its protocol: what front-ends hold.
+/// The core's inbox as front-ends use it, with the protocol's type erased.
 pub(crate) trait ClientPort: Send + Sync {
     /// Queues a client request for the consensus core. Returns whether [`dispatch`](ClientPort::dispatch) must follow.
     ///
@@ -175,7 +175,7 @@ impl<P: Driven> ClientPort for Mailbox<CoreInput<P>> {
     }
 }
 
-/// A core's inbox, whatever its protocol: what the threads that work on the state hold.
+/// The core's inbox as the apply, checkpoint and audit threads use it, with the protocol's type erased.
 pub(crate) trait StatePort: Send + Sync {
     /// Reports a batch.
     fn applied(&self, report: AppliedReport, budget: BlockingBudget);
@@ -221,7 +221,7 @@ impl<P: Consensus> Mailboxes<P> {
         match budget {
             BlockingBudget::Short => {}
             BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
-            // Not `||`: both have their turn. Applying comes first, or this member's clients would wait for the sync of later entries.
+            // Not `||`, because both must run. Applying comes first, or this member's clients would wait for the sync of later entries.
             BlockingBudget::Long => while self.apply.dispatch(budget) | self.disk.dispatch(budget) {},
         }
     }

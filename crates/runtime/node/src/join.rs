@@ -24,14 +24,14 @@ use crate::config::Config;
 use crate::errors::JoinError;
 use crate::member_file::MemberIdentity;
 
-/// How long the others may take altogether.
+/// How long a joining member tries in total.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two rounds of questions.
+/// The pause between two rounds of requests.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How long one of them may take.
+/// The timeout of each connect, read and write.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Who this member is.
+/// This member's identity, as the cluster reports it.
 pub(crate) struct Found {
     pub(crate) identity: MemberIdentity,
     /// Whether it ran before.
@@ -51,7 +51,7 @@ impl Found {
     }
 }
 
-/// Learns from the members in `config.cluster` who this one is.
+/// Asks the members in `config.cluster` for this member's identity.
 ///
 /// # Errors
 /// [`JoinError`], after a few seconds.
@@ -67,7 +67,7 @@ pub(crate) fn discover(config: &Config) -> Result<Found, JoinError> {
             Ok(found) => return Ok(found),
             Err(refusal) => refusal,
         };
-        // A member that has not heard of the addition yet soon will have.
+        // Retry, because the members that answered may not have applied the addition yet.
         if Instant::now() + PAUSE >= deadline {
             return Err(refusal);
         }
@@ -75,9 +75,9 @@ pub(crate) fn discover(config: &Config) -> Result<Found, JoinError> {
     }
 }
 
-/// What the members of the cluster say that `config` describes, but for the member `id`; each is asked when its turn comes.
-/// Nobody may answer: when a cluster is bootstrapped, somebody has to be the first.
-pub(crate) fn others_say(config: &Config, id: NodeId) -> impl Iterator<Item = JoinResponse> {
+/// Lazily asks each member in `config.cluster` but `id` for the membership. There may be no response at all: during a bootstrap, one
+/// member starts first.
+pub(crate) fn ask_other_members(config: &Config, id: NodeId) -> impl Iterator<Item = JoinResponse> {
     let others = config.cluster.members.iter().filter(move |member| member.id != id);
     let answers = others.flat_map(|member| &member.peer_urls).filter_map(|url| ask(config, url).ok());
     answers.filter(|answer| answer.cluster == config.cluster.id)
@@ -89,7 +89,7 @@ fn ask_all(config: &Config, others: &[String]) -> Result<Found, JoinError> {
     for url in others {
         match ask(config, url) {
             Err(error) => failures.push(format!("{url}: {error}")),
-            Ok(answer) => match recognise(config, answer) {
+            Ok(answer) => match find_self(config, answer) {
                 Err(JoinError::NotAdded { cluster, urls }) => unknown_at = Some((cluster, urls)),
                 known => return known,
             },
@@ -101,8 +101,8 @@ fn ask_all(config: &Config, others: &[String]) -> Result<Found, JoinError> {
     })
 }
 
-/// Finds this member in what another one says.
-fn recognise(config: &Config, answer: JoinResponse) -> Result<Found, JoinError> {
+/// Finds this member in another member's response, by its peer URLs.
+fn find_self(config: &Config, answer: JoinResponse) -> Result<Found, JoinError> {
     let own = config.peer_urls();
     let ids = answer.membership.members.keys();
     let Some(id) = ids.copied().find(|id| peer_urls(&answer.membership, *id) == own) else {
@@ -120,7 +120,7 @@ fn recognise(config: &Config, answer: JoinResponse) -> Result<Found, JoinError> 
     Ok(Found { identity, has_run: answer.started.contains(&id) })
 }
 
-/// Asks a member who the members are.
+/// Asks the member at `url` for the membership.
 pub(crate) fn ask(config: &Config, url: &str) -> io::Result<JoinResponse> {
     let nobody = NodeId(0);
     let hello = Hello {
@@ -151,7 +151,7 @@ pub(crate) fn exchange(config: &Config, url: &str, hello: &Hello) -> io::Result<
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for resolved in address.authority.to_socket_addrs()? {
         let connected = TcpStream::connect_timeout(&resolved, ANSWER_TIMEOUT);
-        match connected.and_then(|stream| converse(&stream, &address, config, hello)) {
+        match connected.and_then(|stream| request_members(&stream, &address, config, hello)) {
             Ok(answer) => return Ok(answer),
             Err(error) => last = error,
         }
@@ -159,7 +159,12 @@ pub(crate) fn exchange(config: &Config, url: &str, hello: &Hello) -> io::Result<
     Err(last)
 }
 
-fn converse(stream: &TcpStream, address: &Address, config: &Config, hello: &Hello) -> io::Result<Answer> {
+fn request_members(
+    stream: &TcpStream,
+    address: &Address,
+    config: &Config,
+    hello: &Hello,
+) -> io::Result<Answer> {
     stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     let mut stream = PeerStream::dial(stream, address, config.peer_tls.as_ref())?;

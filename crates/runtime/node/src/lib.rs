@@ -10,8 +10,10 @@
 //! The node runs any [`state_machine::StateMachine`] that has a [`Binding`]. The core thread is generic over the protocol only, and the
 //! apply thread over the machine only.
 //!
-//! **Invariant:** a core sees nothing but recordable inputs; what it names as a gate is held until the log is
-//! synced; a failed write or sync ends the process.
+//! Invariants:
+//! - `GatedOutput`: an output that names a write is held until that write is synced.
+//! - `WriteFailureIsCrash`: a failed write or sync stops the replica, which then recovers as after a crash.
+//! - `FailStop`: a broken invariant stops this replica and no other, and none of that batch's outputs is released.
 
 mod apply_thread;
 mod audit;
@@ -28,12 +30,14 @@ mod digests;
 mod disk_thread;
 mod driven;
 mod errors;
+mod fail_stop;
 mod frame_router;
 mod group_commit;
 mod handle;
 mod identify;
 mod inline_apply;
 mod inputs;
+mod invariant_record;
 mod join;
 mod mailbox;
 mod member;
@@ -67,6 +71,7 @@ pub use encryption::Keyring;
 pub use errors::{JoinError, NodeError, StartError};
 pub use handle::{Handle, Health, MachineHandle, Outage};
 pub use identify::{holds_member, stored_token};
+pub use invariant_record::InvariantRecord;
 pub use member::{MemberInfo, Publication};
 pub use metrics::Metrics;
 pub use net::{BindError, bind_tcp};

@@ -8,13 +8,13 @@
 //!
 //! One lock and at most one wake-up per batch, however many items it holds. These rules prevent deadlocks:
 //!
-//! - M1  The node's own threads `post`, which never blocks. What they post is bounded by their input.
-//! - M2  Readers of peer connections `post_when_room`, so TCP slows the peer down. Nothing waits for a reader.
-//! - M3  Clients `offer`, and are refused at once when the inbox is full.
-//! - M4  A sender that finds the owner asleep does its work, if the inbox has a [`Combiner`] and the sender's [`BlockingBudget`]
+//! - The node's own threads `post`, which never blocks. What they post is bounded by their input.
+//! - Readers of peer connections `post_when_room`, so TCP slows the peer down. Nothing waits for a reader.
+//! - Clients `offer`, and are refused at once when the inbox is full.
+//! - A sender that finds the owner asleep does its work, if the inbox has a [`Combiner`] and the sender's [`BlockingBudget`]
 //!   suffices: a wake-up takes longer than most work. Items that are only `post`ed are left to the owner.
-//! - M5  A combiner whose budget also covers the follow-up work uses `pass`, which wakes nobody, and then calls `dispatch`.
-//! - M6  The owner is woken for whatever a combiner leaves in the inbox.
+//! - A combiner whose budget also covers the follow-up work uses `pass`, which wakes no thread, and then calls `dispatch`.
+//! - `OwnerGetsLeftovers`: the owner is woken for whatever a combiner leaves in the inbox.
 
 use std::sync::{Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -36,18 +36,18 @@ pub(crate) enum BlockingBudget {
     Long,
 }
 
-/// Batches that a combiner does in a row while more comes. Then the owner is woken: a combiner has work of its own.
+/// How many batches a combiner runs in a row. Then it wakes the owner, because it has work of its own.
 const BATCHES_MAX: usize = 4;
 
-/// Deadlines that differ by less are the same one: each is reckoned from two clocks, and they are read one after the other.
-const CLOCKS_DIFFER: Duration = Duration::from_micros(50);
+/// Deadlines closer than this count as equal: each is computed from two clocks, which are not read at the same instant.
+const DEADLINE_TOLERANCE: Duration = Duration::from_micros(50);
 
 /// The inbox of one thread.
 pub(crate) struct Mailbox<T> {
     inner: Mutex<Inner<T>>,
     ready: Condvar,
     room: Condvar,
-    /// With the least budget that a sender needs to run it.
+    /// The combiner, with the least budget that a sender needs to run it.
     combiner: OnceLock<(BlockingBudget, Combiner)>,
     /// Bytes that `post_when_room` lets in before it waits for the owner.
     weight_max: u64,
@@ -59,16 +59,16 @@ pub(crate) struct Mailbox<T> {
 struct Inner<T> {
     items: Vec<T>,
     weight: u64,
-    /// While set, bulk waits in `post_when_room`.
+    /// While set, senders on the bulk lane wait in `post_when_room`.
     paused: bool,
     closed: bool,
     owner_sleeps: bool,
-    /// Until when, if nothing comes.
+    /// When the sleeping owner wakes up by itself.
     sleeps_until: Option<Instant>,
-    /// The owner must not sleep before it has looked at its deadline again.
-    is_early: bool,
-    /// A combiner is at work.
-    is_served: bool,
+    /// The owner must run a batch, and so recompute its deadline, before it sleeps again.
+    must_wake: bool,
+    /// A combiner is running batches.
+    is_combining: bool,
     senders_sleeping: u32,
 }
 
@@ -83,8 +83,8 @@ impl<T> Mailbox<T> {
             closed: false,
             owner_sleeps: false,
             sleeps_until: None,
-            is_early: false,
-            is_served: false,
+            must_wake: false,
+            is_combining: false,
             senders_sleeping: 0,
         };
         Mailbox {
@@ -97,9 +97,9 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Lets senders with at least the budget `needs` do the owner's work while it sleeps (M4). Only the first call counts.
+    /// Lets senders with at least the budget `needs` do the owner's work while it sleeps. Only the first call has an effect.
     pub(crate) fn set_combiner(&self, needs: BlockingBudget, combiner: Combiner) {
-        self.combiner.set((needs, combiner)).ok(); // it has one
+        self.combiner.set((needs, combiner)).ok(); // or one was set before
     }
 
     /// Adds one item. Never blocks; after `close` the item is dropped.
@@ -116,7 +116,7 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// As `post_all`, but a sender whose budget suffices wakes nobody and dispatches afterwards (M5).
+    /// As `post_all`, but a sender whose budget suffices does not wake the owner. It must call `dispatch` afterwards.
     pub(crate) fn pass(&self, items: impl IntoIterator<Item = T>, budget: BlockingBudget) {
         let mut inner = self.lock();
         if !inner.closed {
@@ -127,12 +127,12 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// As `post`, from somebody who can do the owner's work (M4).
+    /// As `post`, but if the owner is asleep and `budget` suffices, the caller runs the batch.
     pub(crate) fn bring(&self, item: T, budget: BlockingBudget) {
         let mut inner = self.lock();
         if !inner.closed {
             inner.items.push(item);
-            self.serve(inner, budget);
+            self.combine(inner, budget);
         }
     }
 
@@ -157,11 +157,11 @@ impl<T> Mailbox<T> {
         }
         inner.weight += weight;
         inner.items.extend(items);
-        self.serve(inner, budget);
+        self.combine(inner, budget);
         true
     }
 
-    /// Adds an item if there is room. Returns whether nobody is on it yet: then [`dispatch`](Mailbox::dispatch) must follow.
+    /// Adds an item if there is room. Returns `true` if no other thread will process it: then [`dispatch`](Mailbox::dispatch) must follow.
     ///
     /// # Errors
     /// If the inbox is full or closed.
@@ -174,49 +174,56 @@ impl<T> Mailbox<T> {
             return Err(Rejected::Full);
         }
         // The sender that found it empty dispatches what others add.
-        let is_first = inner.items.is_empty() && inner.owner_sleeps && !inner.is_served;
+        let is_first = inner.items.is_empty() && inner.owner_sleeps && !inner.is_combining;
         inner.items.push(item);
         Ok(is_first)
     }
 
-    /// Works on the queued items here, or wakes the owner (M4). Returns whether it was done here.
+    /// Processes the queued items on this thread, or wakes the owner. Returns whether this thread ran the combiner.
     pub(crate) fn dispatch(&self, budget: BlockingBudget) -> bool {
         let inner = self.lock();
-        // Callers with a long budget loop until nothing is done here. They must not spin on what the owner has been woken for (M6).
-        let is_left = inner.is_early && budget == BlockingBudget::Long;
-        !inner.items.is_empty() && !is_left && self.serve(inner, budget)
+        // Callers with a long budget loop until this returns `false`. They must not spin on items that were left to the owner.
+        let is_left = inner.must_wake && budget == BlockingBudget::Long;
+        !inner.items.is_empty() && !is_left && self.combine(inner, budget)
     }
 
-    /// Waits until there is something or `deadline` has passed, then moves everything into `items`, which must
+    /// Waits until there is an item or `deadline` has passed, then moves everything into `items`, which must
     /// be empty. Returns `false` once the inbox is closed and empty.
     #[cfg(test)]
     pub(crate) fn take(&self, items: &mut Vec<T>, deadline: Option<Instant>) -> bool {
         let inner = self.sleep(deadline);
-        self.hand_out(inner, items)
+        self.swap_out(inner, items)
     }
 
-    /// Waits until there is something, or `deadline` has passed, or a combiner has set another.
+    #[cfg(test)]
+    pub(crate) fn wait_until_owner_sleeps(&self) {
+        while !self.lock().owner_sleeps {
+            std::thread::yield_now();
+        }
+    }
+
+    /// Waits until there is an item, or `deadline` has passed, or a combiner has found an earlier deadline.
     pub(crate) fn wait(&self, deadline: Option<Instant>) {
         drop(self.sleep(deadline));
     }
 
-    /// As `take`, without waiting.
+    /// Moves everything into `items`, which must be empty. Returns `false` once the inbox is closed and empty.
     pub(crate) fn take_now(&self, items: &mut Vec<T>) -> bool {
-        self.hand_out(self.lock(), items)
+        self.swap_out(self.lock(), items)
     }
 
-    /// Moves everything into `items`, which must be empty, if it `suits` as a whole; else nothing (M6).
+    /// Moves everything into `items`, which must be empty, if `suits` accepts the whole. Otherwise all is left to the owner.
     pub(crate) fn take_if(&self, items: &mut Vec<T>, suits: impl FnOnce(&[T]) -> bool) {
         let inner = self.lock();
         if suits(&inner.items) {
-            self.hand_out(inner, items);
+            self.swap_out(inner, items);
         }
     }
 
     fn sleep(&self, deadline: Option<Instant>) -> MutexGuard<'_, Inner<T>> {
         let mut inner = self.lock();
         inner.sleeps_until = deadline;
-        while inner.items.is_empty() && !inner.closed && !inner.is_early {
+        while inner.items.is_empty() && !inner.closed && !inner.must_wake {
             let left = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
             if left.is_some_and(|left| left.is_zero()) {
                 break;
@@ -228,11 +235,11 @@ impl<T> Mailbox<T> {
             };
             inner.owner_sleeps = false;
         }
-        inner.is_early = false;
+        inner.must_wake = false;
         inner
     }
 
-    fn hand_out(&self, mut inner: MutexGuard<'_, Inner<T>>, items: &mut Vec<T>) -> bool {
+    fn swap_out(&self, mut inner: MutexGuard<'_, Inner<T>>, items: &mut Vec<T>) -> bool {
         std::mem::swap(&mut inner.items, items);
         inner.weight = 0;
         if inner.senders_sleeping > 0 {
@@ -241,7 +248,7 @@ impl<T> Mailbox<T> {
         !(inner.closed && items.is_empty())
     }
 
-    /// Makes bulk wait in `post_when_room`, or go on.
+    /// Pauses or resumes the senders on the bulk lane in `post_when_room`.
     pub(crate) fn pause(&self, paused: bool) {
         let mut inner = self.lock();
         inner.paused = paused;
@@ -257,28 +264,35 @@ impl<T> Mailbox<T> {
         self.room.notify_all();
     }
 
+    /// Closes the inbox and drops what is in it. A client that waits for a reply to one of those items sees its channel close.
+    pub(crate) fn discard(&self) {
+        self.close();
+        self.take_now(&mut Vec::new());
+    }
+
     fn combiner_for(&self, budget: BlockingBudget) -> Option<&Combiner> {
         self.combiner.get().filter(|(needs, _)| budget >= *needs).map(|(_, combiner)| combiner)
     }
 
     fn wake_owner(&self, inner: MutexGuard<'_, Inner<T>>) {
-        let asleep = inner.owner_sleeps && !inner.is_served;
+        let asleep = inner.owner_sleeps && !inner.is_combining;
         drop(inner); // woken with the lock held, the owner would only go back to sleep on it
         if asleep {
             self.ready.notify_one();
         }
     }
 
-    /// M4. Whoever is at work looks for more before it ends. Returns whether it was done here.
-    fn serve<'a>(&'a self, mut inner: MutexGuard<'a, Inner<T>>, budget: BlockingBudget) -> bool {
-        if !inner.owner_sleeps || inner.is_served {
+    /// Runs the combiner if the owner is asleep, and returns whether it did. An owner or a combiner that is already working checks the
+    /// inbox again before it stops, so the caller can leave its items to it.
+    fn combine<'a>(&'a self, mut inner: MutexGuard<'a, Inner<T>>, budget: BlockingBudget) -> bool {
+        if !inner.owner_sleeps || inner.is_combining {
             return false;
         }
         let Some(combiner) = self.combiner_for(budget) else {
             self.wake_owner(inner);
             return false;
         };
-        inner.is_served = true;
+        inner.is_combining = true;
         let mut deadline = None;
         for _ in 0..BATCHES_MAX {
             drop(inner);
@@ -288,12 +302,12 @@ impl<T> Mailbox<T> {
                 break;
             }
         }
-        inner.is_served = false;
+        inner.is_combining = false;
         let is_earlier =
-            |deadline: Instant| inner.sleeps_until.is_none_or(|until| deadline + CLOCKS_DIFFER < until);
+            |deadline: Instant| inner.sleeps_until.is_none_or(|until| deadline + DEADLINE_TOLERANCE < until);
         // An owner that has woken up meanwhile may be about to sleep until a deadline from before this batch.
         if !inner.items.is_empty() || !inner.owner_sleeps || deadline.is_some_and(is_earlier) {
-            inner.is_early = true;
+            inner.must_wake = true;
             self.wake_owner(inner);
         }
         true
@@ -307,9 +321,9 @@ impl<T> Mailbox<T> {
 /// Why an offer was not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rejected {
-    /// Too much is waiting.
+    /// The inbox is full.
     Full,
-    /// The owner is gone.
+    /// The inbox is closed.
     Closed,
 }
 
@@ -384,11 +398,11 @@ mod tests {
         assert!(!mailbox.take(&mut items, None));
     }
 
-    /// Who worked on what, in which order.
+    /// The items in the order in which they were processed, each with its thread.
     type Done = Arc<Mutex<Vec<(ThreadId, u32)>>>;
 
-    /// An owner whose work needs this budget of a combiner, and is due again at this time.
-    fn staffed(
+    /// Starts an owner whose combiner needs the budget `needs`, and returns `deadline`.
+    fn with_owner(
         needs: BlockingBudget,
         deadline: Option<Instant>,
     ) -> (Arc<Mailbox<u32>>, Done, JoinHandle<()>) {
@@ -422,10 +436,8 @@ mod tests {
 
     #[test]
     fn a_sender_does_the_work_of_a_sleeping_owner() {
-        let (mailbox, done, owner) = staffed(BlockingBudget::Short, Some(Instant::now()));
-        while !mailbox.lock().owner_sleeps {
-            std::thread::yield_now();
-        }
+        let (mailbox, done, owner) = with_owner(BlockingBudget::Short, Some(Instant::now()));
+        mailbox.wait_until_owner_sleeps();
         mailbox.bring(7, BlockingBudget::Short);
         assert_eq!(*done.lock().unwrap(), [(std::thread::current().id(), 7)]);
         mailbox.close();
@@ -434,14 +446,9 @@ mod tests {
 
     #[test]
     fn blocking_work_is_left_to_senders_with_the_budget_for_it() {
-        let (mailbox, done, owner) = staffed(BlockingBudget::Long, None);
+        let (mailbox, done, owner) = with_owner(BlockingBudget::Long, None);
         let (here, there) = (std::thread::current().id(), owner.thread().id());
-        let await_sleep = || {
-            while !mailbox.lock().owner_sleeps {
-                std::thread::yield_now();
-            }
-        };
-        await_sleep();
+        mailbox.wait_until_owner_sleeps();
         mailbox.bring(1, BlockingBudget::Long);
         mailbox.pass([2], BlockingBudget::Long);
         assert_eq!(*done.lock().unwrap(), [(here, 1)], "it is passed on, and nobody is woken");
@@ -453,7 +460,7 @@ mod tests {
         assert_eq!(*done.lock().unwrap(), [(here, 1), (here, 2), (there, 3)]);
     }
 
-    /// M6.
+    /// The owner is woken for what a combiner leaves (`OwnerGetsLeftovers`).
     #[test]
     fn what_a_combiner_declines_reaches_the_owner_whole() {
         let mailbox = Arc::new(Mailbox::new(10, 10));
@@ -473,9 +480,7 @@ mod tests {
                 items
             }
         });
-        while !mailbox.lock().owner_sleeps {
-            std::thread::yield_now();
-        }
+        mailbox.wait_until_owner_sleeps();
         mailbox.bring(1, BlockingBudget::Medium);
         mailbox.pass([2, 3], BlockingBudget::Medium);
         mailbox.dispatch(BlockingBudget::Medium);
@@ -501,12 +506,10 @@ mod tests {
                 let mailbox = mailbox.clone();
                 move || mailbox.wait(Some(until))
             });
-            while !mailbox.lock().owner_sleeps {
-                std::thread::yield_now();
-            }
+            mailbox.wait_until_owner_sleeps();
             mailbox.bring(7, BlockingBudget::Short);
             if !wakes {
-                assert!(!mailbox.lock().is_early);
+                assert!(!mailbox.lock().must_wake);
                 mailbox.close();
             }
             owner.join().unwrap();
@@ -515,7 +518,7 @@ mod tests {
 
     #[test]
     fn nothing_is_lost_or_reordered_between_owner_and_combiners() {
-        let (mailbox, done, owner) = staffed(BlockingBudget::Short, Some(Instant::now()));
+        let (mailbox, done, owner) = with_owner(BlockingBudget::Short, Some(Instant::now()));
         let bring = |from: u32| {
             let mailbox = mailbox.clone();
             std::thread::spawn(move || {

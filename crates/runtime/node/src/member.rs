@@ -20,18 +20,18 @@ pub struct MemberInfo {
 }
 
 impl MemberInfo {
-    /// Whether clients are told that it is a learner. One that is about to vote is not: they asked for a voter.
+    /// Whether clients see it as a learner. A member that was added as a voter and is still catching up is shown as a voter.
     pub fn is_learner(&self) -> bool {
         self.standing == Standing::Learner
     }
 
-    /// Whether it has ever told its name.
+    /// Whether it has published its name, which it does at its first start.
     pub fn is_started(&self) -> bool {
         !self.name.is_empty()
     }
 }
 
-/// What a member tells about itself. Its peer URLs are in the membership.
+/// What a member publishes about itself. Its peer URLs are in the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publication {
     /// Its id.
@@ -71,7 +71,7 @@ pub(crate) fn infos(membership: &Membership, published: &[Publication]) -> Vec<M
     membership.members.iter().map(info).collect()
 }
 
-/// What the state keeps about who takes part; nobody if no entry ever said it.
+/// Decodes the membership that the state holds. It is empty if no membership entry was applied.
 pub(crate) fn membership(stored: Option<bytes::Bytes>) -> Membership {
     stored.and_then(|bytes| Membership::from_bytes(bytes).ok()).unwrap_or_default()
 }
@@ -85,8 +85,8 @@ mod tests {
         let mut membership = Membership::of([NodeId(1), NodeId(2)]);
         membership.members.get_mut(&NodeId(2)).unwrap().standing = Standing::Joining;
         let published = [Publication { id: NodeId(1), name: "one".to_owned(), client_urls: Vec::new() }];
-        let told = infos(&membership, &published);
-        assert!(told.iter().all(|member| !member.is_learner()));
-        assert_eq!(told.iter().map(MemberInfo::is_started).collect::<Vec<_>>(), [true, false]);
+        let listed = infos(&membership, &published);
+        assert!(listed.iter().all(|member| !member.is_learner()));
+        assert_eq!(listed.iter().map(MemberInfo::is_started).collect::<Vec<_>>(), [true, false]);
     }
 }

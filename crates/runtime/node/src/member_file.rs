@@ -18,7 +18,7 @@ use types::{NodeId, Reader, Wire, WireError};
 
 use crate::errors::StartError;
 
-/// Who a member is, and how it came to be.
+/// A member's identity, and how it entered the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MemberIdentity {
     /// The cluster's id.
@@ -33,14 +33,14 @@ pub(crate) struct MemberIdentity {
     pub is_initial_member: bool,
     /// It was removed, and must never take part again.
     pub is_removed: bool,
-    /// An initial member: who takes part at first. Else: whom to tell that it is here, until the log says who takes part.
+    /// For an initial member, the initial membership. For one that joined, the members to contact until its log has a membership.
     pub known: Membership,
 }
 
 const NAME: &str = "identity";
 const MAGIC: [u8; 8] = *b"ALTHMEMB";
 const FORMAT: u8 = 2;
-/// It had no protocol: there was only one.
+/// The first format names no protocol, because Raft was the only one.
 const FORMAT_WITHOUT_PROTOCOL: u8 = 1;
 
 env::process_local! {
@@ -147,7 +147,7 @@ impl MemberIdentity {
     }
 }
 
-/// Writes a file whole, durably, and for its owner's eyes.
+/// Replaces a file atomically and durably. Only its owner may read it.
 pub(crate) fn replace(directory: &Path, path: &Path, bytes: &[u8]) -> io::Result<()> {
     let beside: PathBuf = path.with_extension("new");
     let mut file = File::options().write(true).create(true).truncate(true).mode(0o600).open(&beside)?;

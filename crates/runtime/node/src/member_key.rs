@@ -15,7 +15,7 @@ use crate::member_file::replace;
 const NAME: &str = "key";
 const MAGIC: [u8; 8] = *b"ALTHKEY1";
 
-/// Reads this member's secret; makes one if it never ran.
+/// Reads this member's secret key, or generates one at the first start.
 ///
 /// # Errors
 /// [`StartError::Key`] if there was one that is gone or damaged, or none can be written.

@@ -29,20 +29,20 @@ pub struct Metrics {
     pub reads_failed: Counter,
     /// Linearizable reads that were not served in time (`etcd_server_slow_read_indexes_total`).
     pub reads_slow: Counter,
-    /// Groups of entries that took longer than [`SLOW_APPLY`] (`etcd_server_slow_apply_total`).
+    /// Batches of entries that took longer than [`SLOW_APPLY`] to apply (`etcd_server_slow_apply_total`).
     pub applies_slow: Counter,
-    /// Times that the leader was held up for longer than a heartbeat may be late
+    /// How often the leader's timer ran more than one heartbeat interval late
     /// (`etcd_server_heartbeat_send_failures_total`).
     pub heartbeats_late: Counter,
     /// How long a sync of the log takes (`etcd_disk_wal_fsync_duration_seconds`).
     pub log_sync: Histogram<14>,
-    /// How long the state engine takes to write one group (`etcd_disk_backend_commit_duration_seconds`).
+    /// How long one batch takes to apply and commit (`etcd_disk_backend_commit_duration_seconds`).
     pub state_write: Histogram<14>,
     /// Bytes written to the log (`etcd_disk_wal_write_bytes_total`).
     pub log_bytes: Counter,
     /// Bytes of the log that were read again to find damage (`althing_scrub_bytes_total`).
     pub scrub_bytes: Counter,
-    /// Damaged sectors that were found so (`althing_scrub_damage_total`).
+    /// Damaged sectors that the scrub found (`althing_scrub_damage_total`).
     pub scrub_damage: Counter,
     /// Bytes of the state's tables that were read again to find damage (`althing_state_scrub_bytes_total`).
     pub state_scrub_bytes: Counter,
@@ -52,13 +52,13 @@ pub struct Metrics {
     pub state_rebuilds: Counter,
     /// States that were digested, to be compared with the other members' (`althing_state_audits_total`).
     pub state_audits: Counter,
-    /// Comparisons that found another state at some member (`althing_state_mismatches_total`).
+    /// Comparisons in which the members' digests differed (`althing_state_mismatches_total`).
     pub state_mismatches: Counter,
     /// Records of the log that could not be read when this run began (`althing_log_damaged_at_start`).
     pub damaged_at_start: Counter,
-    /// Whether a checkpoint is being put in the place of the state (`etcd_server_snapshot_apply_in_progress_total`).
+    /// Whether a peer's checkpoint is being installed (`etcd_server_snapshot_apply_in_progress_total`).
     pub installing: AtomicBool,
-    /// How long that takes (`etcd_snap_db_save_total_duration_seconds`).
+    /// How long an installation takes (`etcd_snap_db_save_total_duration_seconds`).
     pub install: Histogram<10, 100_000_000>,
     pub(crate) peers: Arc<PeerRegistry>,
 }
@@ -75,5 +75,5 @@ impl Metrics {
     }
 }
 
-/// Applying one group of entries should take less. As in etcd.
+/// A batch that takes longer counts as slow, as in etcd.
 pub(crate) const SLOW_APPLY: Duration = Duration::from_millis(100);

@@ -1,10 +1,11 @@
 //! Starts and stops a node's threads, in order.
 //!
 //! ```text
-//!   start: check ─▶ who are we? ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ threads
+//!   start: check ─▶ identify ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ threads
 //!   stop:  drain clients ─▶ core ─▶ connections ─▶ disk (writes and syncs the rest) ─▶ apply ─▶ checkpoint, or state synced
 //! ```
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
@@ -33,6 +34,7 @@ use crate::core_thread::{CoreStart, CoreThread};
 use crate::disk_thread::DiskThread;
 use crate::driven::Driven;
 use crate::errors::{NodeError, StartError};
+use crate::fail_stop::{self, contain};
 use crate::frame_router::FrameRouter;
 use crate::handle::{Handle, MachineHandle};
 use crate::identify::{Identified, identify};
@@ -42,12 +44,12 @@ use crate::member::Publication;
 use crate::member_file::MemberIdentity;
 use crate::net::{BindError, bind_tcp};
 use crate::rebuild::{Monitor, Rebuilder};
-use crate::shared::{Clock, PanicGuard, Shared};
+use crate::shared::{Clock, Shared};
 use crate::state::{Body, OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::unsynced_log::UnsyncedLog;
 
-/// A running node. Dropping it ends it as a crash would; [`stop`](Node::stop) ends it in good order.
+/// A running node. Dropping it stops it as a crash would; [`stop`](Node::stop) stops it cleanly.
 pub struct Node {
     handle: Handle,
     shared: Arc<Shared>,
@@ -56,9 +58,9 @@ pub struct Node {
     stages: Vec<Stage>,
 }
 
-/// Threads that end together.
+/// Threads that are stopped together.
 struct Stage {
-    /// Tells them to.
+    /// Signals the threads to stop.
     close: Box<dyn Fn() + Send + Sync>,
     threads: Vec<JoinHandle<()>>,
 }
@@ -69,7 +71,7 @@ const CORE_BYTES_MAX: u64 = 16 << 20;
 /// Client requests that may wait for the core before more are refused.
 const CORE_ITEMS_MAX: usize = 65_536;
 
-/// How long `stop` waits for the outcome of what clients have asked.
+/// How long `stop` waits for the outcomes of outstanding writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Node {
@@ -91,7 +93,7 @@ impl Node {
     /// Not generic, so that each protocol is compiled once.
     fn start_any(config: &Config, opener: &mut dyn OpenState) -> Result<Node, StartError> {
         config.check()?;
-        // Before this member listens: those who start at the same time would wait for each other's answers.
+        // Identify before listening. Otherwise members that start together would accept each other's requests and not answer them.
         let (protocol, identified) = identify(config)?;
         dispatch!(protocol, P => launch::<P>(config, identified, opener))
     }
@@ -101,8 +103,8 @@ impl Node {
         self.handle.clone()
     }
 
-    /// Waits until the node ends by itself, and says why. The process must then end too: what this node has
-    /// promised is safe on disk, but it can promise nothing more.
+    /// Waits until the node stops by itself, and returns the reason. What it has acknowledged is safe on disk, but it serves nothing
+    /// more: the caller must drop it, and may then start it again.
     pub async fn failed(&self) -> NodeError {
         let mut failure = self.shared.failure.subscribe();
         let error = failure.wait_for(Option::is_some).await.ok().and_then(|error| error.clone());
@@ -114,7 +116,7 @@ impl Node {
         }
     }
 
-    /// Stops in good order: clients get their outcomes (within two seconds), everything is written and synced. A machine in memory
+    /// Stops cleanly: clients get their outcomes (within two seconds), and everything is written and synced. A machine in memory
     /// writes a checkpoint if there is time and room, so that the next start, perhaps of another version, has nothing to replay.
     pub async fn stop(self) {
         self.shared.checkpoints_at_end.store(true, Ordering::Relaxed);
@@ -145,7 +147,7 @@ impl Node {
         for stage in self.stages.drain(..) {
             (stage.close)();
             for thread in stage.threads {
-                thread.join().ok(); // a panic has been reported by the thread's guard
+                thread.join().ok(); // it reports its own panics
             }
         }
     }
@@ -194,7 +196,13 @@ fn launch<P: Driven>(
     let damaged = recovery.damaged;
     let disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
     let core_config: P::Config = core_config(config, &identity, keys.clone()).into();
-    let core = P::recover(core_config.clone(), rand::random(), disk, clock.now(), &mut out);
+    let keyspace = config.group.as_ref().map(|group| group.keyspace.clone());
+    let recover = || P::recover(core_config.clone(), rand::random(), disk, clock.now(), &mut out);
+    let core = catch_unwind(AssertUnwindSafe(recover)).map_err(|payload| {
+        let source =
+            Box::new(fail_stop::report(&*payload, "core", keyspace.as_deref(), member_dir.as_deref()));
+        StartError::Recovery { path: log_path.clone(), source }
+    })?;
     let (initial_members, contacts) = match identity.is_initial_member {
         true => (identity.known.clone(), Membership::default()),
         false => (Membership::default(), identity.known.clone()),
@@ -202,7 +210,7 @@ fn launch<P: Driven>(
     let status = core.status();
     let (leader, leading) = (status.leader, status.role == Role::Leader);
     let mut shared = Shared::new(identity, member_dir, clock, state.store, state.members, status);
-    shared.keyspace = config.group.as_ref().map(|group| group.keyspace.clone());
+    shared.keyspace = keyspace;
     if let Some(group) = &config.group {
         shared.host = group.hosts.member_of(id);
         shared.hosts = group.hosts.clone();
@@ -213,7 +221,7 @@ fn launch<P: Driven>(
     shared.metrics.damaged_at_start.add(damaged);
     let rebuilder = rebuilder.map(|rebuilder| rebuilder.attached(&shared));
     if leader.is_some() {
-        shared.leadership(leader, leading); // by who is in turn, without an election
+        shared.leadership(leader, leading); // some protocols know their leader without an election
     }
 
     let mailboxes = Mailboxes::<P> {
@@ -223,10 +231,10 @@ fn launch<P: Driven>(
     };
     let Connections { peers, acceptor, peer_rpc } =
         connect(config, &contacts, (keys, core_config), shared.clone(), &mailboxes)?;
-    // Until who takes part is applied, other initial members ask for it.
+    // Until a membership is applied, answer other members' requests with the initial one.
     let applied = if members.membership.members.is_empty() { &initial_members } else { &members.membership };
     if peers.apply(applied, members.started()) {
-        shared.removed(); // a crash came before that was written down
+        shared.removed(); // the last run crashed before it recorded the removal
     }
 
     let session = SessionId::of(id, rand::random());
@@ -262,7 +270,9 @@ fn launch<P: Driven>(
         core: mailboxes.core.clone(),
         path: state_path.clone(),
     };
-    let auditor = OnDemandThread::new("audit", move |state, inbox| auditor.run(state, inbox));
+    let auditor = OnDemandThread::new("audit", move |state, inbox| {
+        contain(&auditor.shared, "audit", || auditor.run(state, inbox));
+    });
     let audits = Audits { every: config.audit_entries, to: auditor.clone() };
     let apply_body = (state.apply_thread)(ApplyStart {
         checkpoints,
@@ -274,7 +284,7 @@ fn launch<P: Driven>(
         audits: (config.scrub_bytes_per_second > 0).then_some(audits),
         path: state_path,
     });
-    // The last stage to end is started first.
+    // Stages stop in the reverse order of their start.
     threads.stage(Box::new(move || auditor.stop()), [])?;
     threads.stage(closer(&mailboxes.apply), [("apply", apply_body)])?;
     let outbox = Outbox::new(peers.clone());
@@ -323,7 +333,7 @@ fn launch<P: Driven>(
     });
 
     let port: Arc<dyn ClientPort> = mailboxes.core.clone();
-    // A machine in memory has no tables to watch.
+    // A machine in memory has no tables to scrub, and needs the monitor only to finish a rebuild.
     let needs_monitor =
         shared.store.engine().is_some() || shared.metrics.state_rebuilding.load(Ordering::Relaxed);
     if needs_monitor && let Some(rebuilder) = &rebuilder {
@@ -335,7 +345,7 @@ fn launch<P: Driven>(
     Ok(Node { handle, shared, port, rebuilder, stages: threads.stages })
 }
 
-/// What a core is told, by whichever protocol.
+/// The core's configuration, common to all protocols.
 fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -> consensus::Config {
     let mut core = consensus::Config::new(identity.member, []);
     core.keys = keys.unwrap_or(core.keys);
@@ -351,17 +361,21 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.quiesce_after = config.quiesce_after;
     core.checkpoint_entries = config.checkpoint_entries;
     core.retained_entries = config.retained_entries;
+    #[cfg(feature = "planted")]
+    {
+        core.planted = config.planted;
+    }
     core
 }
 
-/// What peers are talked to by.
+/// A node's connections to its peers.
 struct Connections<P: Driven> {
     peers: Arc<Peers>,
     acceptor: Arc<Acceptor<FrameRouter<P>>>,
     peer_rpc: Arc<PeerRpc>,
 }
 
-/// Dials `contacts` and whoever turns up later; what arrives goes to the core.
+/// Dials `contacts`, and members that are added later. Incoming messages go to the core.
 fn connect<P: Driven>(
     config: &Config,
     contacts: &Membership,
@@ -403,7 +417,7 @@ fn connect<P: Driven>(
     Ok(Connections { peers, acceptor: Arc::new(acceptor), peer_rpc })
 }
 
-/// The threads started so far. Dropped before the node exists, it ends them.
+/// The threads started so far. If one cannot be spawned, all are stopped.
 struct Threads {
     shared: Arc<Shared>,
     stages: Vec<Stage>,
@@ -418,10 +432,9 @@ impl Threads {
         let mut stage = Stage { close, threads: Vec::new() };
         let mut result = Ok(());
         for (name, body) in bodies {
-            let guard = PanicGuard::new(name, self.shared.clone());
+            let shared = self.shared.clone();
             let spawned = std::thread::Builder::new().name(name.into()).spawn(move || {
-                let _guard = guard;
-                body();
+                contain(&shared, name, body);
             });
             match spawned {
                 Ok(thread) => stage.threads.push(thread),
@@ -439,7 +452,7 @@ impl Threads {
     }
 }
 
-/// What links tell goes to the core.
+/// Reports the events of peer connections to the core and the node.
 struct LinkObserver<P: Driven> {
     core: Arc<Mailbox<CoreInput<P>>>,
     shared: Arc<Shared>,

@@ -1,13 +1,12 @@
-//! Repair after the loss of a quorum: one survivor goes on alone, by a person's decision.
+//! Repair after the loss of a quorum: an operator makes one survivor the only member.
 //!
 //! ```text
 //!   log:  … │ slot 41 │ slot 42 │ ◀── last that is readable
 //!                                └── written here: a new epoch, and a membership of this member alone, slot 43
 //! ```
 //!
-//! What the survivor holds counts as decided from then on, and what it does not hold is lost, acknowledged or not: a
-//! majority without this member may have decided more. That is why no server ever does this by itself. Members that are
-//! left out and reach the survivor are told that they have been removed.
+//! From then on, what the survivor holds counts as committed. What it lacks is lost, even if a majority without it had acknowledged that.
+//! So no server ever does this by itself. If one of the other members reaches the survivor, it is told that it was removed.
 //!
 //! # Source
 //! etcd's `--force-new-cluster`; Ongaro's dissertation §4.2 on why a quorum cannot be given up without a person.
@@ -30,7 +29,7 @@ use crate::binding::Binding;
 use crate::errors::{StartError, with_sources};
 use crate::member::{AppliedMembers, MemberInfo, infos};
 use crate::member_file::MemberIdentity;
-use crate::repair::rules::{Beginning, Rules};
+use crate::repair::rules::{NewEpoch, Rules};
 use crate::state::{OpenError, OpenState, Opener, State, open_machine};
 use crate::stores::{log_failure, log_owner};
 use crate::unsynced_log::forget_lost_tail;
@@ -44,7 +43,7 @@ pub struct Survey {
     pub protocol: ProtocolNumber,
     /// The member's id.
     pub member: NodeId,
-    /// Who takes part, as far as this member knows.
+    /// The members, as far as this one knows them.
     pub members: Vec<MemberInfo>,
     /// The epoch (Raft's term) of the last slot that is readable.
     pub last_epoch: u64,
@@ -71,13 +70,13 @@ pub enum RepairError {
         /// The data directory.
         path: String,
     },
-    /// Its protocol has no rules for it.
+    /// Its protocol cannot continue with a single member.
     #[error("{protocol} cannot go on with one member; bring back as many members as a quorum needs")]
     Protocol {
         /// The protocol.
         protocol: ProtocolNumber,
     },
-    /// The state is not whole.
+    /// The state is incomplete.
     #[error("the state of this member waits for a checkpoint; repair another survivor")]
     NoState,
     /// Entries between the state and the log are missing.
@@ -88,7 +87,7 @@ pub enum RepairError {
         /// The log's first slot.
         first: Slot,
     },
-    /// It is not one of the members that it knows.
+    /// It is not in its own latest membership.
     #[error("member {member} does not take part in the cluster that it knows; repair another survivor")]
     NotMember {
         /// The member.
@@ -102,7 +101,7 @@ pub enum RepairError {
     },
 }
 
-/// A stopped member's data, opened for nobody else.
+/// A stopped member's data, locked against other processes.
 pub struct OfflineMember {
     /// The directory `member`.
     path: PathBuf,
@@ -112,9 +111,9 @@ pub struct OfflineMember {
     log: KeyedLog<RealDisk>,
     membership: Membership,
     survey: Survey,
-    /// What makes room for the new entry.
+    /// The operation that must precede the new entry: it drops the unusable tail, or moves the log up to the state.
     clearing: Option<LogOp>,
-    beginning: Beginning,
+    new_epoch: NewEpoch,
 }
 
 /// What a stopped member's machine would hold after a repair.
@@ -138,11 +137,11 @@ struct Kept {
 }
 
 impl OfflineMember {
-    /// Opens the data of a stopped member, whose machine is that of `binding`, and changes nothing that matters. Each part stays
-    /// under the one of `keys` that it has.
+    /// Opens the data of a stopped member, whose machine is that of `binding`, without changing its contents. The log and the state each
+    /// stay encrypted with the key of `keys` that they have.
     ///
     /// # Errors
-    /// [`RepairError`] if there is none, or it cannot go on from what it holds.
+    /// [`RepairError`] if the directory holds no member, or the member cannot continue from its data.
     pub fn open(
         directory: &Path,
         binding: impl Binding,
@@ -220,10 +219,10 @@ impl OfflineMember {
             applied,
             damaged: kept.damaged,
         };
-        let beginning = (rules.begin)(meta, kept.last_epoch);
+        let new_epoch = (rules.next_epoch)(meta, kept.last_epoch);
         let (path, clearing) = (directory.join("member"), kept.clearing);
         let member =
-            OfflineMember { path, command: None, identity, log, membership, survey, clearing, beginning };
+            OfflineMember { path, command: None, identity, log, membership, survey, clearing, new_epoch };
         let batches = kept.unapplied.into_iter().filter_map(|(_, content)| match content {
             Content::Commands(payload) => Batch::from_bytes(payload).ok(),
             Content::Nothing | Content::Membership(_) => None,
@@ -241,18 +240,18 @@ impl OfflineMember {
         &self.survey
     }
 
-    /// Makes this member the only one, durably and in one write. The member can then be started as ever.
+    /// Makes this member the only one, durably and in one write. It can then be started as usual.
     ///
     /// # Errors
-    /// [`RepairError::Write`]; nothing is changed then, or all.
+    /// [`RepairError::Write`]. The log then has either the whole change or none of it.
     pub fn go_on_alone(mut self) -> Result<(), RepairError> {
         let me = self.identity.member;
-        let Beginning { epoch, incarnation, meta } = self.beginning;
+        let NewEpoch { epoch, incarnation, meta } = self.new_epoch;
         self.membership.members.retain(|node, _| *node == me);
         self.membership.outgoing.clear();
         if let Some(member) = self.membership.members.get_mut(&me) {
             member.standing = Standing::Voter;
-            // Whatever disk this is, from now on it is the member's.
+            // Pin the member to this disk, even if it had another one before.
             member.incarnation = incarnation;
         }
         let entry = Entry { kind: EntryKind::Membership, payload: self.membership.to_bytes() };
@@ -294,8 +293,8 @@ fn open_log(
     Ok((identity, rules, log, recovery))
 }
 
-/// Finds the part of the log that can be kept: up to the first slot that is not readable, or, in a log that `is_ordered`,
-/// older than the one before. What is `applied` comes from the state.
+/// Finds the part of the log that can be kept. It ends before the first unreadable slot and, in a log that `is_ordered`, before the first
+/// entry whose epoch is older than its predecessor's. Slots up to `applied` come from the state.
 fn keep(
     is_ordered: bool,
     recovery: Recovery,

@@ -6,7 +6,7 @@ use consensus::Refusal;
 use spans::WriteTiming;
 use types::Slot;
 
-/// A command's slot, the reply of whichever machine executed it, and its stages, which the core thread fills in.
+/// An applied command: its slot, the machine's reply with its type erased, and timings that the core thread fills in.
 pub(crate) struct Applied {
     pub(crate) slot: Slot,
     pub(crate) reply: Box<dyn Any + Send>,
@@ -24,7 +24,7 @@ pub enum ProposeError {
     /// It was never proposed, because no leader was known in time.
     #[error("no leader")]
     NoLeader,
-    /// It was never proposed, because too much is under way.
+    /// It was never proposed, because too many commands are in flight.
     #[error("too many requests")]
     Busy,
     /// The time is up; it may or may not be executed.
@@ -49,7 +49,7 @@ pub enum ReadError {
     Stopped,
 }
 
-/// Why a change of membership, or of who leads, did not happen or is not known to have.
+/// Why a change of membership or a transfer of leadership did not happen, or is not known to have happened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AdminError {
     /// Nothing happened, and nothing will.

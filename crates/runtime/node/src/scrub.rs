@@ -8,16 +8,16 @@ use crate::metrics::Metrics;
 
 /// Bytes read at a time: the disk thread does nothing else meanwhile.
 const PIECE_BYTES: u64 = 256 << 10;
-/// From the end of one round to the begin of the next.
-const REST: Duration = Duration::from_secs(600);
+/// The pause between two rounds.
+const ROUND_PAUSE: Duration = Duration::from_secs(600);
 
-/// Where the scrub of a log is, and when it goes on.
+/// The position and the schedule of a log's scrub.
 #[derive(Debug)]
 pub(crate) struct Scrubber {
     cursor: ScrubCursor,
-    /// `None`: never.
+    /// When the next piece is due; `None` if scrubbing is off.
     due: Option<Instant>,
-    /// Between two pieces.
+    /// The pause between two pieces.
     gap: Duration,
 }
 
@@ -35,7 +35,7 @@ impl Scrubber {
     }
 
     /// Reads a piece if it is due. Returns the first damage that it finds.
-    pub(crate) fn go_on<D: Disk>(
+    pub(crate) fn advance<D: Disk>(
         &mut self,
         now: Instant,
         log: &Log<D>,
@@ -44,7 +44,7 @@ impl Scrubber {
         self.due.filter(|due| *due <= now)?;
         let scrubbed = log.scrub(self.cursor, PIECE_BYTES);
         self.cursor = if scrubbed.finished { ScrubCursor::default() } else { scrubbed.next };
-        self.due = now.checked_add(if scrubbed.finished { REST } else { self.gap });
+        self.due = now.checked_add(if scrubbed.finished { ROUND_PAUSE } else { self.gap });
         metrics.scrub_bytes.add(scrubbed.bytes);
         metrics.scrub_damage.add(scrubbed.damage.len() as u64);
         for damage in &scrubbed.damage {
@@ -73,12 +73,12 @@ mod tests {
         }
         let (metrics, start) = (Metrics::default(), Instant::now());
         let mut scrubber = Scrubber::new(start, PIECE_BYTES);
-        assert_eq!(scrubber.go_on(start, &log, &metrics), None);
+        assert_eq!(scrubber.advance(start, &log, &metrics), None);
         assert_eq!(metrics.scrub_bytes.get(), 0, "not due yet");
 
         disk.flip_bit("log-0000000000000001", 700_000, 1);
         let found =
-            (1..60).find_map(|second| scrubber.go_on(start + Duration::from_secs(second), &log, &metrics));
+            (1..60).find_map(|second| scrubber.advance(start + Duration::from_secs(second), &log, &metrics));
         assert_eq!(found.unwrap().slots.len(), 1);
         assert_eq!(metrics.scrub_damage.get(), 1);
         assert!(metrics.scrub_bytes.get() > 700_000);

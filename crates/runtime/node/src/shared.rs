@@ -20,6 +20,7 @@ use crate::cluster_time;
 use crate::digests::Digests;
 use crate::errors::NodeError;
 use crate::handle::Health;
+use crate::invariant_record::InvariantRecord;
 use crate::member::AppliedMembers;
 use crate::member_file::MemberIdentity;
 use crate::metrics::Metrics;
@@ -27,7 +28,7 @@ use crate::replica_hosts::ReplicaHosts;
 use crate::state_store::StateStore;
 
 /// Both clocks of this run of the node. The monotonic one counts the time that the machine is suspended:
-/// a lease must not outlive its time because nobody was awake.
+/// otherwise a lease could outlast its duration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     pub(crate) started: Duration,
@@ -47,34 +48,14 @@ impl Clock {
         Time(u64::try_from(since_boot().saturating_sub(self.started).as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// A time of this clock, as spans take it.
+    /// Converts a time of this clock to a timestamp for tracing.
     pub(crate) fn tick(self, time: Time) -> Tick {
         Tick(u64::try_from(self.started.as_nanos()).unwrap_or(u64::MAX).saturating_add(time.0))
     }
 
-    /// The instant of a deadline, unless the machine is suspended meanwhile; `None` for one that is out of reach.
+    /// Converts a deadline to an `Instant`, assuming that the machine is not suspended meanwhile. Returns `None` if it overflows.
     pub(crate) fn instant(self, time: Time) -> Option<Instant> {
         Instant::now().checked_add(time.since(self.mono()))
-    }
-}
-
-/// Reports a panic of the thread that holds it.
-pub(crate) struct PanicGuard {
-    thread: &'static str,
-    shared: Arc<Shared>,
-}
-
-impl PanicGuard {
-    pub(crate) fn new(thread: &'static str, shared: Arc<Shared>) -> PanicGuard {
-        PanicGuard { thread, shared }
-    }
-}
-
-impl Drop for PanicGuard {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.shared.fail(NodeError::Panic { thread: self.thread });
-        }
     }
 }
 
@@ -103,7 +84,7 @@ pub struct Notice {
     pub body: Bytes,
 }
 
-/// See the module's description.
+/// The state that a node's threads and handles share.
 pub(crate) struct Shared {
     /// This replica's id in its group.
     pub(crate) id: NodeId,
@@ -113,8 +94,10 @@ pub(crate) struct Shared {
     /// For log lines; `None` in group 0.
     pub(crate) keyspace: Option<String>,
     identity: MemberIdentity,
-    /// Where the identity is kept, if it is kept.
-    member_dir: Option<PathBuf>,
+    /// The directory `member`; `None` for an ephemeral node.
+    pub(crate) member_dir: Option<PathBuf>,
+    /// The invariant that stopped an earlier run of this replica, if one did.
+    pub(crate) invariant_record: Option<InvariantRecord>,
     pub(crate) clock: Clock,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) store: StateStore,
@@ -140,10 +123,12 @@ pub(crate) struct Shared {
     pub(crate) refuses: AtomicBool,
     /// The group's time as of the last applied entry.
     pub(crate) time_ms: AtomicI64,
+    /// Set by a panic. No worker starts another batch then.
+    is_halted: AtomicBool,
     status: Mutex<Status>,
     service: Mutex<Option<mpsc::Sender<ServiceCall>>>,
     channels: Mutex<BTreeMap<u8, mpsc::Sender<Notice>>>,
-    /// The last leader there was, known now or not.
+    /// The last known leader. It stays set while there is none.
     last_leader: Mutex<Option<NodeId>>,
     /// Stops the node when it fails.
     on_failure: OnceLock<Box<dyn Fn() + Send + Sync>>,
@@ -164,6 +149,7 @@ impl Shared {
             hosts: Arc::default(),
             keyspace: None,
             identity,
+            invariant_record: member_dir.as_deref().and_then(InvariantRecord::read),
             member_dir,
             clock,
             metrics: Arc::default(),
@@ -182,6 +168,7 @@ impl Shared {
             health: watch::Sender::default(),
             refuses: AtomicBool::new(false),
             time_ms: AtomicI64::new(i64::MIN),
+            is_halted: AtomicBool::new(false),
             status: Mutex::new(status),
             service: Mutex::default(),
             channels: Mutex::default(),
@@ -210,19 +197,19 @@ impl Shared {
         has_changed
     }
 
-    /// This member was removed: it ends, and never starts again on this data.
+    /// Records that this member was removed, and stops it. It never starts again on this data.
     pub(crate) fn removed(&self) {
         if self.has_failed() {
             return;
         }
         let identity = MemberIdentity { is_removed: true, ..self.identity.clone() };
         if let Some(error) = self.member_dir.as_ref().and_then(|directory| identity.write(directory).err()) {
-            tracing::error!("that this member was removed cannot be written down: {error}");
+            tracing::error!("cannot record that this member was removed: {error}");
         }
         self.fail(NodeError::Removed);
     }
 
-    /// Where the core stands.
+    /// The core's status as of its last batch.
     pub(crate) fn status(&self) -> MutexGuard<'_, Status> {
         self.status.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -242,7 +229,7 @@ impl Shared {
         if replica == self.id { self.host } else { self.hosts.member_of(replica) }
     }
 
-    /// The known leader, or whether it is this node, changed.
+    /// Publishes a change of the known leader, or of whether this node leads.
     pub(crate) fn leadership(&self, leader: Option<NodeId>, leading: bool) {
         self.metrics.has_leader.store(leader.is_some(), Ordering::Relaxed);
         self.metrics.is_leader.store(leading, Ordering::Relaxed);
@@ -256,7 +243,7 @@ impl Shared {
         }
     }
 
-    /// Whether this node leads, as it last said.
+    /// Whether this node led at the end of the core's last batch.
     pub(crate) fn is_leading(&self) -> bool {
         self.metrics.is_leader.load(Ordering::Relaxed)
     }
@@ -265,14 +252,14 @@ impl Shared {
         self.last_leader.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What to do when the node fails, besides telling the world.
+    /// Registers the action that stops the node when it fails. It runs at once if the node has failed already.
     pub(crate) fn on_failure(&self, act: impl Fn() + Send + Sync + 'static) {
         if self.on_failure.set(Box::new(act)).is_ok() && self.has_failed() {
             self.act_on_failure();
         }
     }
 
-    /// Reports what ends this node. The first report stands.
+    /// Stops the node with this error. Only the first error is kept.
     pub(crate) fn fail(&self, error: NodeError) {
         self.failure.send_if_modified(|failure| {
             let first = failure.is_none();
@@ -284,14 +271,25 @@ impl Shared {
         self.act_on_failure();
     }
 
+    /// Stops every worker before its next batch, and refuses new requests. Returns `false` if the node was halted already.
+    pub(crate) fn halt(&self) -> bool {
+        let is_first = !self.is_halted.swap(true, Ordering::AcqRel);
+        self.act_on_failure();
+        is_first
+    }
+
+    pub(crate) fn is_halted(&self) -> bool {
+        self.is_halted.load(Ordering::Acquire)
+    }
+
     fn act_on_failure(&self) {
         if let Some(act) = self.on_failure.get() {
             act();
         }
     }
 
-    /// Whether the node is ending by itself.
+    /// Whether the node has failed, and is stopping.
     pub(crate) fn has_failed(&self) -> bool {
-        self.failure.borrow().is_some()
+        self.is_halted() || self.failure.borrow().is_some()
     }
 }

@@ -11,7 +11,7 @@ use state_machine::StagedChunks;
 
 use crate::checkpoint_file::{open_chunk, seal_chunk};
 
-/// Staged chunks that the disk reads while an earlier one is worked on.
+/// How many chunks ahead of the current one are prefetched.
 const CHUNKS_AHEAD: u64 = 4;
 
 /// Where chunks from a peer are kept until all are there.
@@ -53,7 +53,7 @@ impl Staged {
         }
     }
 
-    /// Throws everything away that is staged; also what an earlier run left behind.
+    /// Removes all staged chunks, including those that an earlier run left behind.
     pub(crate) fn clear(&mut self) -> Result<(), StageError> {
         match self {
             Staged::Memory(chunks) => chunks.clear(),
@@ -86,14 +86,14 @@ impl StagedChunks for Staged {
         let chunk = self.read(index);
         match self {
             Staged::Memory(chunks) => drop(chunks.remove(&index)),
-            // What cannot be removed now goes with the directory.
+            // A file that cannot be removed now is removed later with the directory.
             Staged::Files(directory, _) => drop(fs::remove_file(directory.join(index.to_string()))),
         }
         chunk
     }
 }
 
-/// Writes a chunk, and sends it on its way to the disk. Else hundreds of megabytes would gather and go at once, before any sync.
+/// Writes a chunk and starts its writeback. Otherwise hundreds of megabytes of dirty pages could pile up and delay the next sync.
 fn stage(path: &Path, chunk: &[u8]) -> io::Result<()> {
     let mut file = fs::File::create(path)?;
     file.write_all(chunk)?;

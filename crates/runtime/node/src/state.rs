@@ -19,7 +19,7 @@ use crate::mailbox::BlockingBudget;
 use crate::member::{AppliedMembers, Publication};
 use crate::state_store::StateStore;
 
-/// What a thread does.
+/// The function that a thread runs.
 pub(crate) type Body = Box<dyn FnOnce() + Send>;
 
 /// An open state of any machine.
@@ -58,7 +58,7 @@ pub(crate) struct Opener<B: Binding> {
 }
 
 impl<B: Binding> Opener<B> {
-    /// A state on disk is brought under the current one of `keys`.
+    /// A state on disk is encrypted with the current key of `keys` when it is opened, if it has another.
     pub(crate) fn new(binding: B, keys: Option<Keyring>) -> Opener<B> {
         Opener { binding: Some(binding), keys, reader: None }
     }
@@ -69,7 +69,7 @@ impl<B: Binding> OpenState for Opener<B> {
         let source = self.binding.as_ref().expect("a state is opened once").source();
         let (applier, store) = open_machine(source, directory, self.keys.as_ref())?;
         let members = applied_members::<B>(&applier)?;
-        // What a killed process left in the system's cache is shown as well, and the log is trusted to end above it.
+        // The state may include unsynced writes of a killed process. They must be durable before the log is compacted up to them.
         store.persist_engine()?;
         let binding = self.binding.take().expect("it was there above");
         self.reader = Some(applier.machine().reader());

@@ -11,7 +11,7 @@ use crate::checkpoint_file::CheckpointFile;
 /// A checkpoint of any machine.
 pub(crate) type Checkpoint = CheckpointWriter<Box<dyn Snapshot>>;
 
-/// See the module's description.
+/// The durable home of a node's state: an engine, a checkpoint file, or none.
 #[derive(Clone)]
 pub(crate) enum StateStore {
     /// The machine writes to this engine.

@@ -26,7 +26,7 @@ pub(crate) enum AnyLog {
 /// Everything that outlives a run of the node.
 pub(crate) struct Stores {
     pub(crate) identity: MemberIdentity,
-    /// Where the identity is kept, if it is kept.
+    /// The directory `member`; `None` for an ephemeral node.
     pub(crate) member_dir: Option<PathBuf>,
     pub(crate) log: AnyLog,
     pub(crate) recovery: Recovery,
@@ -34,7 +34,7 @@ pub(crate) struct Stores {
     pub(crate) staged: Staged,
     /// `None` in memory.
     pub(crate) rebuilder: Option<Rebuilder>,
-    /// Where the log and the state are, for messages.
+    /// The directories of the log and the state, for error messages.
     pub(crate) log_path: String,
     pub(crate) state_path: String,
 }
@@ -67,10 +67,10 @@ impl Stores {
         let Identified { identity, is_written } = identified;
         let member = directory.join("member");
         let (log_path, state_path) = (member.join("log"), member.join("state"));
-        // The log's directory is locked first, and tells whose it is: nothing is touched that is not ours.
+        // Lock the log's directory first. Its header names its owner, so another member's files are never changed.
         let disk = RealDisk::open(&log_path)?;
         if !is_written && !identity.is_initial_member {
-            identity.write(&member)?; // before there is a log that the flags do not explain
+            identity.write(&member)?; // before the log exists, because the flags alone do not give a joining member's id
         }
         let unsynced =
             (config.durability == Durability::Memory).then(|| UnsyncedLog::new(disk.sync_switch(), &member));
@@ -79,11 +79,11 @@ impl Stores {
             KeyedLog::open(disk, log_owner(&identity), log_options(config.log_segment_bytes), keys)
                 .map_err(|error| log_failure(error, &identity, &log_path))?;
         if !is_written && identity.is_initial_member {
-            identity.write(&member)?; // after the log has turned out to be ours
+            identity.write(&member)?; // only after the log's header has confirmed the identity
         }
         let state_text = state_path.display().to_string();
         let (state, rebuilder) = rebuild::open_state(&member, &recovery, opener)?;
-        // A sole member has nobody to repair it, and nobody to disagree with.
+        // A sole member has no peer to repair its log, and none that could hold entries that it lacks.
         let is_alone = state.members.as_ref().is_some_and(|members| members.membership.members.len() == 1);
         if may_have_lost_tail(&member) && !is_alone {
             tracing::warn!(path = %log_path.display(), "the machine went down while the log was not synced");
@@ -132,7 +132,7 @@ impl Stores {
         })
     }
 
-    /// Tells the operator what the log has to say about its past.
+    /// Logs what recovery found torn, damaged or incomplete.
     pub(crate) fn log_report(&self) {
         for fact in &self.recovery.report {
             tracing::warn!(path = self.log_path, "{fact}");
@@ -143,7 +143,7 @@ impl Stores {
     }
 }
 
-/// What the headers of a member's log say.
+/// The identity in the segment headers of a member's log.
 pub(crate) fn log_owner(identity: &MemberIdentity) -> Identity {
     Identity { cluster: identity.cluster, node: identity.member, protocol: identity.protocol.0 }
 }
@@ -169,7 +169,7 @@ pub(crate) fn log_failure(error: OpenKeyedLogError, identity: &MemberIdentity, p
 /// Turns what the log holds into what a core recovers from.
 ///
 /// # Errors
-/// [`StartError::Record`] if a record is whole but not one of this protocol's.
+/// [`StartError::Record`] if an intact record cannot be decoded by this protocol.
 pub(crate) fn recovered<P: Consensus>(
     recovery: Recovery,
     applied: (Slot, Epoch),

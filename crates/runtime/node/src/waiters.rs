@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 use tokio::sync::oneshot;
 
-/// Everyone who waits.
+/// The requests that have no answer yet.
 #[derive(Default)]
 pub(crate) struct Waiters {
     /// With the time at which each was submitted.
@@ -25,11 +25,11 @@ pub(crate) struct Waiters {
     timer_writes: BTreeMap<u64, Epoch>,
     reads: HashMap<u64, ReadWaiter>,
     admin_requests: HashMap<u64, AdminWaiter>,
-    /// Reads whose point is known, by that point, with the time at which they give up.
-    placed: BTreeMap<Slot, Vec<(Time, ReadReply)>>,
+    /// Requests that wait for a slot to be applied, by that slot, each with its deadline.
+    awaiting_apply: BTreeMap<Slot, Vec<(Time, ReadReply)>>,
 }
 
-/// A read that waits for its point in the log.
+/// A read that waits for its read index.
 pub(crate) struct ReadWaiter {
     pub(crate) deadline: Time,
     pub(crate) reply: ReadReply,
@@ -41,17 +41,17 @@ pub(crate) struct AdminWaiter {
     pub(crate) reply: AdminReply,
 }
 
-/// Who wants to know that something is applied here: everything acknowledged before, or what an admin request did.
+/// A request that is answered once a slot is applied here: a read's index, or the entry of an admin request.
 pub(crate) enum ReadReply {
     /// A reading client.
     Client(oneshot::Sender<Result<(), ReadError>>),
     /// A question to the timers.
     Question(Question),
-    /// Whoever asked for a change of membership.
+    /// The client of an admin request.
     AdminRequest(AdminReply),
 }
 
-/// What the core thread has to do about an ended request besides what has been done here.
+/// What the core thread must still do after a request has ended.
 pub(crate) enum Ended {
     /// Nothing.
     Answered,
@@ -82,9 +82,9 @@ impl Waiters {
         self.writes.len()
     }
 
-    /// Whether a read waits for its point to be applied.
-    pub(crate) fn has_placed(&self) -> bool {
-        !self.placed.is_empty()
+    /// Whether any request waits for a slot to be applied.
+    pub(crate) fn has_awaiting_apply(&self) -> bool {
+        !self.awaiting_apply.is_empty()
     }
 
     /// A command was executed.
@@ -104,23 +104,23 @@ impl Waiters {
         Ended::Answered
     }
 
-    /// A read's point is known. Returns what may be served at once, `applied` being the last applied slot.
-    pub(crate) fn place(&mut self, ticket: u64, at: Slot, applied: Slot) -> Option<ReadReply> {
+    /// Sets a read's index to `at`. Returns the read if that slot is `applied` already, and otherwise keeps it until it is.
+    pub(crate) fn set_read_index(&mut self, ticket: u64, at: Slot, applied: Slot) -> Option<ReadReply> {
         let read = self.reads.remove(&ticket)?;
         if at <= applied {
             return Some(read.reply);
         }
-        self.placed.entry(at).or_default().push((read.deadline, read.reply));
+        self.awaiting_apply.entry(at).or_default().push((read.deadline, read.reply));
         None
     }
 
-    /// An admin request is done, and the entry at `at` tells of it. Returns whom to tell at once.
+    /// Completes an admin request whose entry, if it has one, is at `at`. Returns its reply if there is nothing left to apply.
     pub(crate) fn done(&mut self, ticket: u64, at: Option<Slot>, applied: Slot) -> Option<ReadReply> {
         let AdminWaiter { deadline, reply } = self.admin_requests.remove(&ticket)?;
         let reply = ReadReply::AdminRequest(reply);
         match at {
             Some(at) if at > applied => {
-                self.placed.entry(at).or_default().push((deadline, reply));
+                self.awaiting_apply.entry(at).or_default().push((deadline, reply));
                 None
             }
             _ => Some(reply),
@@ -129,11 +129,11 @@ impl Waiters {
 
     /// Everything up to `applied` is applied: returns the reads that waited for it.
     pub(crate) fn reached(&mut self, applied: Slot) -> Vec<ReadReply> {
-        if self.placed.first_key_value().is_none_or(|(first, _)| *first > applied) {
+        if self.awaiting_apply.first_key_value().is_none_or(|(first, _)| *first > applied) {
             return Vec::new();
         }
-        let later = self.placed.split_off(&applied.next());
-        let reached = std::mem::replace(&mut self.placed, later);
+        let later = self.awaiting_apply.split_off(&applied.next());
+        let reached = std::mem::replace(&mut self.awaiting_apply, later);
         reached.into_values().flatten().map(|(_, reply)| reply).collect()
     }
 
@@ -160,16 +160,16 @@ impl Waiters {
         Ended::Answered
     }
 
-    /// Gives up reads whose point is known but was not applied in time.
+    /// Fails the requests whose slot was not applied before their deadline.
     pub(crate) fn expire(&mut self, now: Time, peers: &Peers, metrics: &Metrics) {
-        for waiting in self.placed.values_mut() {
+        for waiting in self.awaiting_apply.values_mut() {
             let (over, rest): (Vec<_>, Vec<_>) =
                 std::mem::take(waiting).into_iter().partition(|(deadline, _)| *deadline <= now);
             *waiting = rest;
             metrics.reads_slow.add(over.len() as u64);
             over.into_iter().for_each(|(_, reply)| refuse_read(reply, ReadError::TimedOut, peers));
         }
-        self.placed.retain(|_, waiting| !waiting.is_empty());
+        self.awaiting_apply.retain(|_, waiting| !waiting.is_empty());
     }
 
     /// Forgets a command if its client has left, and returns whether it has.
@@ -183,12 +183,11 @@ impl Waiters {
         !self.timer_writes.is_empty()
     }
 
-    /// Forgets the timers' commands that were decided in another epoch than the one in which this node leads, if it does, and
-    /// returns their tickets.
+    /// Forgets the commands that timers proposed in any epoch but `leads_in`, and returns their tickets.
     pub(crate) fn forget_timer_writes(&mut self, leads_in: Option<Epoch>) -> Vec<u64> {
         let mut forgotten = Vec::new();
-        self.timer_writes.retain(|ticket, decided_in| {
-            let is_ours = Some(*decided_in) == leads_in;
+        self.timer_writes.retain(|ticket, proposed_in| {
+            let is_ours = Some(*proposed_in) == leads_in;
             if !is_ours {
                 forgotten.push(*ticket);
             }
@@ -200,18 +199,18 @@ impl Waiters {
         forgotten
     }
 
-    /// The node stops: everyone is told.
+    /// Answers every waiting request with `Stopped`.
     pub(crate) fn stop(self, peers: &Peers) {
         for (reply, _) in self.writes.into_values() {
             if let WriteReply::Client(reply) = reply {
                 drop(reply.send(Err(ProposeError::Stopped)));
             }
         }
-        let unplaced = self.reads.into_values().map(|read| read.reply);
-        let placed = self.placed.into_values().flatten().map(|(_, reply)| reply);
+        let awaiting_index = self.reads.into_values().map(|read| read.reply);
+        let awaiting_apply = self.awaiting_apply.into_values().flatten().map(|(_, reply)| reply);
         let admin_requests =
             self.admin_requests.into_values().map(|admin| ReadReply::AdminRequest(admin.reply));
-        let replies = unplaced.chain(placed).chain(admin_requests);
+        let replies = awaiting_index.chain(awaiting_apply).chain(admin_requests);
         replies.for_each(|reply| refuse_read(reply, ReadError::Stopped, peers));
     }
 }

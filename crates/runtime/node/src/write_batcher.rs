@@ -3,21 +3,20 @@
 //! Each batch costs every member a message and a sync, however small it is. Hundreds of clients would make dozens of small
 //! batches that queue behind each other. The rules resemble Nagle's algorithm (RFC 896):
 //!
-//! - G1  A write does not wait if this node has none in flight, or if recent concurrency is low.
-//! - G2  Otherwise writes wait until they number half the recent concurrency.
-//! - G3  No write waits longer than [`WAIT_MAX`]: with a long round trip, waiting would cost more than it saves.
+//! - A write does not wait if this node has none in flight, or if recent concurrency is low.
+//! - Otherwise writes wait until they number half the recent concurrency.
+//! - No write waits longer than [`WAIT_MAX`]: with a long round trip, waiting would cost more than it saves.
 
 use std::time::Duration;
 
 use types::Time;
 
-/// G1.
-const FEW: usize = 32;
+/// Below this concurrency, writes never wait.
+const CONCURRENCY_MIN: usize = 32;
 
-/// G3.
 const WAIT_MAX: Duration = Duration::from_millis(5);
 
-/// What "lately" means: with each batch, one of so many writes is forgotten.
+/// Each released batch lowers the recent concurrency by one part in this many.
 const DECAY: usize = 16;
 
 /// Writes that wait, in the order in which they came.
@@ -26,7 +25,7 @@ pub(crate) struct WriteBatcher<W> {
     writes: Vec<W>,
     /// When the first of them has waited long enough.
     deadline: Option<Time>,
-    /// The most that have lately waited or been under way at a time. Those who were just answered are about to come back.
+    /// The recent peak of waiting and in-flight writes. It decays slowly, because clients that were just answered will soon write again.
     concurrency: usize,
 }
 
@@ -51,12 +50,13 @@ impl<W> WriteBatcher<W> {
         self.deadline
     }
 
-    /// Those that go on now, where so many are `under_way`: all, or none.
-    pub(crate) fn due(&mut self, now: Time, under_way: usize) -> impl Iterator<Item = W> {
+    /// Returns the writes to submit now, given the number `in_flight`: all of them, or none.
+    pub(crate) fn due(&mut self, now: Time, in_flight: usize) -> impl Iterator<Item = W> {
         let waiting = self.writes.len();
-        self.concurrency = self.concurrency.max(under_way + waiting);
-        let may_go = under_way == 0 || self.concurrency < FEW || 2 * waiting >= self.concurrency;
-        let are_due = self.deadline.take_if(|deadline| may_go || *deadline <= now).is_some();
+        self.concurrency = self.concurrency.max(in_flight + waiting);
+        let may_release =
+            in_flight == 0 || self.concurrency < CONCURRENCY_MIN || 2 * waiting >= self.concurrency;
+        let are_due = self.deadline.take_if(|deadline| may_release || *deadline <= now).is_some();
         if are_due {
             self.concurrency -= self.concurrency.div_ceil(DECAY);
         }
@@ -70,7 +70,7 @@ mod tests {
 
     const START: Time = Time(0);
 
-    /// A hundred writes have just gone on, and so many wait.
+    /// A batcher that has just released a hundred writes, and holds `waiting` more.
     fn under_load(waiting: usize) -> WriteBatcher<usize> {
         let mut write_batcher = WriteBatcher::default();
         (0..100).for_each(|write| write_batcher.add(START, write));
@@ -79,20 +79,18 @@ mod tests {
         write_batcher
     }
 
-    /// G1.
     #[test]
     fn a_write_does_not_wait_among_few_or_where_none_is_under_way() {
-        let goes_on = |mut write_batcher: WriteBatcher<usize>, under_way| {
+        let is_released = |mut write_batcher: WriteBatcher<usize>, in_flight| {
             write_batcher.add(START, 0);
-            write_batcher.due(START, under_way).count() == 1
+            write_batcher.due(START, in_flight).count() == 1
         };
-        assert!(goes_on(WriteBatcher::default(), FEW - 2));
-        assert!(!goes_on(WriteBatcher::default(), FEW - 1));
-        assert!(goes_on(under_load(0), 0));
-        assert!(!goes_on(under_load(0), 1));
+        assert!(is_released(WriteBatcher::default(), CONCURRENCY_MIN - 2));
+        assert!(!is_released(WriteBatcher::default(), CONCURRENCY_MIN - 1));
+        assert!(is_released(under_load(0), 0));
+        assert!(!is_released(under_load(0), 1));
     }
 
-    /// G1.
     #[test]
     fn a_crowd_that_has_left_is_forgotten() {
         let mut write_batcher = under_load(0);
@@ -105,7 +103,6 @@ mod tests {
         assert_eq!((0..100).take_while(waits).count(), 15);
     }
 
-    /// G2.
     #[test]
     fn writes_go_on_together_and_in_order_once_they_are_half_of_the_crowd() {
         let mut write_batcher = under_load(46);
@@ -115,7 +112,6 @@ mod tests {
         assert_eq!((write_batcher.len(), write_batcher.deadline()), (0, None));
     }
 
-    /// G3.
     #[test]
     fn later_writes_do_not_make_the_first_wait_longer() {
         let mut write_batcher = under_load(1);

@@ -65,7 +65,7 @@ async fn all_three_may_die_at_once_in_the_middle_of_writes() {
     }
 }
 
-/// S1: retries of the submitter never execute a command twice. Every put of one key raises its version by one.
+/// The submitter's retries never execute a command twice (`AtMostOnce`). Every put of one key raises its version by one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_command_retried_across_leaders_executes_once() {
     let mut cluster = TestCluster::started(3).await;
@@ -169,7 +169,7 @@ fn flip_a_bit_of_the_log(cluster: &TestCluster, index: usize) {
     fs::write(&segments[0], bytes).expect("the segment is writable");
 }
 
-/// A1 of the acceptor: whatever arrives ends its connection and nothing else.
+/// Arbitrary bytes on the peer port close that connection, and affect nothing else.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn garbage_on_the_peer_port_is_hung_up_on() {
     let cluster = TestCluster::started(3).await;
@@ -206,7 +206,7 @@ async fn a_member_of_another_cluster_is_not_listened_to() {
     stranger.cluster = Cluster::new(members.collect(), "another token").unwrap();
     stranger.storage = Storage::Ephemeral;
     let stranger = Node::start(&stranger).unwrap();
-    put_until_done(&cluster.handle(0), "k", "v").await; // whoever was killed may have led
+    put_until_done(&cluster.handle(0), "k", "v").await; // the killed member may have been the leader
     let ready = tokio::time::timeout(Duration::from_secs(2), stranger.handle().wait_ready()).await;
     assert!(ready.is_err(), "nobody votes for a stranger");
     drop(stranger);
@@ -251,7 +251,7 @@ async fn a_data_directory_of_someone_else_is_refused_by_name() {
     assert_eq!(get_local(&cluster.handle(0), "k").as_deref(), Some("v"), "nothing was harmed");
 }
 
-/// A state that is not what the log makes of it is found by comparing it with the others', and ends its member.
+/// A state that differs from what its log produces is found by comparing digests, and its member stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_whose_state_is_odd_ends_and_the_others_go_on() {
     let mut cluster = TestCluster::new(3);
@@ -275,7 +275,7 @@ async fn a_member_whose_state_is_odd_ends_and_the_others_go_on() {
     assert!(cluster.handle(0).metrics().state_audits.get() > 0);
 }
 
-/// A3: the others have compared before it could say anything, and it is gone when they ask again.
+/// The others compare before the diverged member has a digest, and it has stopped when they ask again. So it must notify them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_others_learn_of_an_odd_member_that_is_the_last_to_compare() {
     let mut cluster = TestCluster::new(3);
@@ -295,7 +295,7 @@ async fn the_others_learn_of_an_odd_member_that_is_the_last_to_compare() {
     assert!((0..2).all(|index| cluster.handle(index).metrics().state_mismatches.get() > 0));
 }
 
-/// With one against one nobody can tell who is right, so nobody answers for a key. Both can still be told what to do.
+/// With one against one there is no majority, so neither member serves keys. Both still accept administrative requests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_members_that_differ_raise_an_alarm_and_serve_no_key() {
     let mut cluster = TestCluster::new(2);

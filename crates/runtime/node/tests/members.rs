@@ -46,7 +46,7 @@ async fn one_grows_to_three_and_survives_its_founder() {
     for key in ["before", "by1", "by2", "without the founder"] {
         assert_eq!(get(&cluster.handle(2), key).await.as_deref(), Some("v"), "{key}");
     }
-    // What counts for all of them from now on is on their disks: the flags still say what they said at first.
+    // The new membership is on their disks. Their flags still name the initial one.
     for index in 0..3 {
         cluster.kill(index);
     }
@@ -102,7 +102,7 @@ async fn a_removed_member_ends_and_never_starts_again_on_its_data() {
     put_ok(&cluster.handle(asked), "k", "v").await;
 }
 
-/// Nobody tells it while it is down; whoever it dials does.
+/// A member that was removed while it was down learns that from the first peer that it dials.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_removed_while_it_was_down_is_told_by_the_others() {
     let mut cluster = TestCluster::started(3).await;
@@ -169,7 +169,7 @@ async fn a_follower_that_is_asked_to_remove_itself_answers() {
 async fn every_member_is_replaced_by_another_and_one_that_slept_through_it_wakes_up() {
     let mut cluster = TestCluster::started(3).await;
     put_ok(&cluster.handle(0), "old", "v").await;
-    cluster.kill(2); // sleeps, and knows nobody who will be there when it wakes up
+    cluster.kill(2); // every member that it knows will be replaced before it restarts
     for goes in 0..2 {
         let joined = cluster.join(goes, false).await;
         votes(&cluster, joined, cluster.id(joined)).await;
@@ -249,7 +249,7 @@ async fn whoever_was_not_added_or_lost_its_data_is_told_so() {
     assert!(matches!(refused, StartError::Join(JoinError::NobodyAnswers { .. })), "{refused}");
 }
 
-/// What `member/identity` says, the log and the other members say as well.
+/// A lost `member/identity` is restored from the log and the other members.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_damaged_identity_is_named_and_can_be_moved_away() {
     let mut cluster = TestCluster::started(1).await;
@@ -282,7 +282,7 @@ async fn a_leader_that_stops_hands_over_first() {
     assert_eq!(cluster.leader().await, next);
 }
 
-/// It may have voted for what it has forgotten.
+/// A member without its data may have forgotten a vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_founder_that_lost_its_data_is_not_let_in_again() {
     let mut cluster = TestCluster::started(3).await;
@@ -293,7 +293,7 @@ async fn a_founder_that_lost_its_data_is_not_let_in_again() {
     put_ok(&cluster.handle(0), "k", "v").await;
 }
 
-/// Quorum loss: one of three is left, and a person decides that it goes on alone.
+/// Quorum loss: one of three is left, and an operator makes it the only member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lone_survivor_goes_on_when_it_is_told_to_and_the_others_are_told_so() {
     let mut cluster = TestCluster::started(3).await;

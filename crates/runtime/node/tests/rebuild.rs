@@ -38,7 +38,7 @@ async fn a_state_that_does_not_open_is_rebuilt_from_peers_under_every_protocol()
     }
 }
 
-/// Its founding membership says that it is alone.
+/// Its initial membership has no other member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_founder_of_a_grown_cluster_rebuilds_from_those_who_joined() {
     let mut cluster = filled(compacting(1)).await;

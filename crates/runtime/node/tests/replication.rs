@@ -55,7 +55,7 @@ async fn concurrent_writers_each_get_their_own_revision() {
     }
 }
 
-/// Promises of `Subscription`: in order, without gaps, and never behind `Handle::revision`.
+/// A `Subscription` delivers events in order, without gaps, and never lags behind `Handle::revision`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn subscribers_see_every_revision_in_order() {
     let cluster = TestCluster::started(3).await;
@@ -89,7 +89,7 @@ async fn a_slow_subscriber_learns_that_it_missed_something() {
     assert!(matches!(subscription.next().await, Some(Next::Events(_))));
 }
 
-/// etcd-api.md §4.6: any node takes keep-alives, an unknown lease has no times, and what runs out is revoked.
+/// Any node accepts keep-alives, an unknown lease has no time to live, and an expired one is revoked.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_live_while_renewed_and_then_take_their_keys_with_them() {
     let cluster = TestCluster::started(3).await;
@@ -120,7 +120,7 @@ async fn leases_live_while_renewed_and_then_take_their_keys_with_them() {
     assert_eq!(cluster.handle(1).lease_renew(7, TIMEOUT).await.unwrap(), None);
 }
 
-/// More than are revoked at a time: the others follow.
+/// More leases expire than one command revokes. The rest are revoked by later commands.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leases_that_run_out_together_all_go() {
     let cluster = TestCluster::started(1).await;
@@ -144,7 +144,7 @@ async fn members_publish_their_names_and_client_urls() {
     assert!(members.iter().all(|member| member.client_urls.len() == 1 && member.peer_urls.len() == 1));
 }
 
-/// The checkpoint of a stop in good order is whole: a start replays little and loses nothing.
+/// A clean stop leaves a complete checkpoint: the next start replays little and loses nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_cluster_comes_back_with_everything() {
     let mut cluster = TestCluster::started(3).await;

@@ -52,7 +52,7 @@ async fn members_replicate_in_secret_through_deaths_and_large_values() {
     assert_eq!(get(&cluster.handle(leader), "k7").await, Some(large));
 }
 
-/// Their initial members tell each other keys before anything else runs.
+/// Under BFT the initial members exchange keys before consensus starts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_that_may_lie_are_founded_in_secret_too() {
     let mut cluster = encrypted(4, &Authority::new());
@@ -81,7 +81,7 @@ async fn a_member_with_a_strangers_certificate_is_none() {
     cluster.configs[2].peer_tls = shows(&Authority::named("stranger"), "n2");
     cluster.start(2);
     cluster.kill(1);
-    // One member is no quorum, and the other is not believed.
+    // One member is no quorum, and the other's certificate is not trusted.
     assert!(cluster.handle(0).propose(put("k", "w"), Duration::from_secs(2)).await.is_err());
     cluster.kill(2);
     cluster.configs[2].peer_tls = shows(&authority, "n2");

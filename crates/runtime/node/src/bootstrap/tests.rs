@@ -8,7 +8,7 @@ use super::*;
 use crate::toy::{self, ToyNode};
 use crate::{Cluster, Storage};
 
-/// How long a cluster may take to found itself, and to execute something.
+/// How long a cluster may take to bootstrap and execute a command.
 const ENOUGH: Duration = Duration::from_secs(60);
 
 /// The members `n0` to `n3` of one cluster, with their data below `directory`.
@@ -46,7 +46,7 @@ async fn founders_learn_each_others_keys_and_keep_them() {
     put(&nodes[1], "first").await;
     assert!(nodes.iter().all(|(_, handle)| handle.leader().is_some()));
 
-    // Whoever has another key is nobody, whatever its data says.
+    // A member with another key is refused, even though the rest of its data is intact.
     drop(nodes.remove(3));
     let key = directory.path().join("n3/member/key");
     let secret = std::fs::read(&key).unwrap();
@@ -54,7 +54,7 @@ async fn founders_learn_each_others_keys_and_keep_them() {
     let refused = toy::start(&configs[3]).unwrap_err();
     assert!(matches!(refused, StartError::OtherKey { .. }), "{refused}");
 
-    // The right one needs nobody's word: two of the others are away.
+    // With the right key it starts without asking its peers, two of which are down.
     std::fs::write(&key, secret).unwrap();
     drop(nodes.remove(2));
     nodes.push(toy::start(&configs[3]).unwrap());
@@ -65,7 +65,7 @@ async fn founders_learn_each_others_keys_and_keep_them() {
 fn the_first_key_of_a_member_counts() {
     let mut known = configs(Path::new("/"))[0].cluster.membership();
     let node = *known.members.keys().next().unwrap();
-    learn(&mut known, node, [1; 32]);
-    learn(&mut known, node, [2; 32]);
+    record_key(&mut known, node, [1; 32]);
+    record_key(&mut known, node, [2; 32]);
     assert_eq!(key_of(&known, node), Some([1; 32]));
 }

@@ -1,4 +1,4 @@
-//! Sends a batch's outputs to the apply thread, the peers and the disk, in the order that T2, T3 and T6 require.
+//! Sends a batch's outputs to the apply thread, the peers and the disk.
 
 use consensus::{Action, CommittedEntry, Event, WriteSeq};
 use transport::protocol_frame;
@@ -10,15 +10,15 @@ use crate::inputs::{ApplyInput, DiskInput, HeldFrame};
 use crate::mailbox::BlockingBudget;
 
 impl<P: Driven> CoreThread<P> {
-    /// T2.
+    /// Sends the core's outputs: first to the apply thread, then to peers, then to the disk (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
         let mut actions = std::mem::take(&mut self.out.actions);
         for action in actions.drain(..) {
             self.action(action);
         }
-        self.out.actions = actions; // keeps its memory
+        self.out.actions = actions; // reuses the allocation
         let are_clients_first = self.is_about_to_answer();
-        self.pass_on(now);
+        self.send_to_apply(now);
         if are_clients_first {
             self.outbox.flush_control();
         } else {
@@ -29,7 +29,8 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// T6. With work for the disk there are new entries, which peers should have at once.
+    /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait
+    /// (`ClientsBeforePeers`). Never if the batch has work for the disk: then there are new entries, which peers need at once.
     pub(super) fn is_about_to_answer(&self) -> bool {
         let Some(ApplyInput::Committed { first, .. }) = self.apply.first() else { return false };
         self.was_leading
@@ -40,7 +41,7 @@ impl<P: Driven> CoreThread<P> {
             && (self.can_apply_inline)(&self.apply)
     }
 
-    pub(super) fn pass_on(&mut self, now: Now) {
+    pub(super) fn send_to_apply(&mut self, now: Now) {
         if self.apply.is_empty() {
             return;
         }
@@ -68,10 +69,10 @@ impl<P: Driven> CoreThread<P> {
             }
             Action::Event { event: Event::Committed { first, entries }, after } => {
                 self.count_applying(&entries);
-                self.pass_to_apply(ApplyInput::Committed { first, entries }, after);
+                self.queue_for_apply(ApplyInput::Committed { first, entries }, after);
             }
             Action::Event { event, after } if is_for_checkpoints(&event) => {
-                self.pass_to_apply(ApplyInput::Checkpoint(event), after);
+                self.queue_for_apply(ApplyInput::Checkpoint(event), after);
             }
             Action::Event { event, after } => {
                 if let Some(event) = self.gated.admit(after, event) {
@@ -89,14 +90,14 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// T3.
-    pub(super) fn pass_to_apply(&mut self, input: ApplyInput, after: WriteSeq) {
+    /// Queues an item for the apply thread, behind its own gate and those of all earlier items (`ApplyQueueOrder`).
+    pub(super) fn queue_for_apply(&mut self, input: ApplyInput, after: WriteSeq) {
         self.apply_gate = self.apply_gate.max(after);
         self.apply.extend(self.apply_gated.admit(self.apply_gate, input));
     }
 }
 
-/// Whether an event is about a checkpoint: the apply thread's business.
+/// Whether an event concerns a checkpoint. The apply thread handles those.
 fn is_for_checkpoints(event: &Event) -> bool {
     matches!(
         event,

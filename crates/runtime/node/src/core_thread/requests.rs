@@ -16,7 +16,7 @@ use crate::waiters::{AdminWaiter, ReadReply, ReadWaiter, Waiters, answer_questio
 /// Commands of this node's clients that may be outstanding; beyond this they are told to try again.
 const WRITES_OUTSTANDING_MAX: usize = 16_384;
 
-/// A command, until when it is tried, and who hears of it.
+/// An encoded command, its deadline, and the recipient of its outcome.
 pub(super) struct Write {
     body: Bytes,
     deadline: Time,
@@ -54,13 +54,13 @@ impl<P: Driven> CoreThread<P> {
         match reply {
             WriteReply::Client(reply) if is_full || self.draining => {
                 let error = if is_full { ProposeError::Busy } else { ProposeError::Stopped };
-                drop(reply.send(Err(error))); // a client that went away misses nothing
+                drop(reply.send(Err(error))); // the client may have left
             }
             WriteReply::Client(_) => {
                 self.group_commit.add(body.len());
                 self.write_batcher.add(now.mono, Write { body, deadline, reply });
             }
-            // The node's own do not wait: a timer's command must be where it can be abandoned (T5).
+            // The node's own commands skip the batcher: a timer's command can only be abandoned once the submitter has it.
             _ => Write { body, deadline, reply }.submit(
                 now,
                 self.shared.clock,
@@ -70,7 +70,7 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Passes on the writes that have waited long enough.
+    /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them.
     pub(super) fn release_writes(&mut self, now: Now) {
         if self.group_commit.deadline().is_some() {
             let Status { durable, committed, .. } = self.core.status();
@@ -79,11 +79,11 @@ impl<P: Driven> CoreThread<P> {
             }
         }
         // If there is a new entry anyway, waiting saves nothing.
-        let under_way = if self.forwarded.is_empty() { self.waiters.writes() } else { 0 };
+        let in_flight = if self.forwarded.is_empty() { self.waiters.writes() } else { 0 };
         for input in self.forwarded.drain(..) {
             self.core.step(now, input, &mut self.out);
         }
-        for write in self.write_batcher.due(now.mono, under_way) {
+        for write in self.write_batcher.due(now.mono, in_flight) {
             write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);
         }
     }
@@ -94,7 +94,8 @@ impl<P: Driven> CoreThread<P> {
         self.group_commit.deadline().filter(|_| has_writes).or(self.write_batcher.deadline())
     }
 
-    /// A sole member has no messages to save, and under BFT the bulk lane to the leader carries more than writes.
+    /// Starts a group commit if the leader has appended an entry. A sole member has no messages to save, and under BFT the bulk lane to
+    /// the leader carries more than writes, so neither uses group commit.
     pub(super) fn note_appended(&mut self, now: Now) {
         let Status { role, last, membership, .. } = self.core.status();
         if role == Role::Leader && membership.members.len() > 1 && P::CAPABILITIES.fault == FaultModel::Crash
@@ -103,7 +104,7 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// T7.
+    /// Stops retrying the commands whose clients have left (`NoRetryWithoutClient`).
     pub(super) fn abandon_unwanted_writes(&mut self) {
         self.submitter.abandon_if(|ticket| self.waiters.forget_if_unwanted(ticket));
     }
@@ -125,7 +126,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn admin(&mut self, now: Now, admin: AdminRequest, timeout: Duration, reply: AdminReply) {
         if self.draining {
-            reply.send(Err(AdminError::Stopped)).ok(); // a client that went away misses nothing
+            reply.send(Err(AdminError::Stopped)).ok(); // the client may have left
             return;
         }
         let deadline = now.mono + timeout;
@@ -133,7 +134,7 @@ impl<P: Driven> CoreThread<P> {
         self.waiters.add_admin(ticket, AdminWaiter { deadline, reply });
     }
 
-    /// Only the leader goes on to ask itself.
+    /// Starts a read round for a question to the timers. A node that does not lead refuses it at once.
     pub(super) fn question(&mut self, now: Now, ask: Question) {
         if self.was_leading {
             self.read(now, ask.timeout, ReadReply::Question(ask));

@@ -9,6 +9,7 @@ use transport::{Hello, LinkEvents, PeersConfig, Purpose, Roster, UNSIGNED};
 use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 
 use super::*;
+use crate::errors::NodeError;
 use crate::inline_apply::can_apply_inline;
 use crate::inline_apply::tests::{committed, put};
 use crate::inputs::ClientInput;
@@ -18,21 +19,21 @@ use crate::shared::Clock;
 use crate::state_store::StateStore;
 use crate::toy::ToyBinding;
 
-/// A core that leads and follows as its messages say: an odd epoch is its own.
+/// A core whose epoch is set by its messages. It leads in odd epochs.
 #[derive(Clone, Debug)]
-struct Told {
+struct Scripted {
     epoch: u64,
-    /// What was proposed to it, by the epoch that it was in.
-    asked: Vec<(u64, Command)>,
+    /// The commands that were proposed to it, each with its epoch at the time.
+    proposed: Vec<(u64, Command)>,
 }
 
-impl Told {
+impl Scripted {
     fn role(&self) -> Role {
         if self.epoch % 2 == 1 { Role::Leader } else { Role::Follower }
     }
 }
 
-impl Protocol for Told {
+impl Protocol for Scripted {
     type Config = consensus::Config;
     type Message = u64;
     type Meta = u64;
@@ -41,11 +42,17 @@ impl Protocol for Told {
     type Event = Event;
     type Membership = consensus::Membership;
 
-    fn recover(_: consensus::Config, _: u64, _: Recovered<Told>, _: Now, _: &mut Out<Told>) -> Told {
-        Told { epoch: 0, asked: Vec::new() }
+    fn recover(
+        _: consensus::Config,
+        _: u64,
+        _: Recovered<Scripted>,
+        _: Now,
+        _: &mut Out<Scripted>,
+    ) -> Scripted {
+        Scripted { epoch: 0, proposed: Vec::new() }
     }
 
-    fn step(&mut self, _: Now, input: Input<Told>, out: &mut Out<Told>) {
+    fn step(&mut self, _: Now, input: Input<Scripted>, out: &mut Out<Scripted>) {
         match input {
             Input::Recv { message, .. } => {
                 self.epoch = message;
@@ -55,13 +62,13 @@ impl Protocol for Told {
                 out.actions.push(Action::Event { event, after: WriteSeq::NONE });
             }
             Input::Request(Request::Propose { commands, .. }) => {
-                self.asked.extend(commands.into_iter().map(|command| (self.epoch, command)));
+                self.proposed.extend(commands.into_iter().map(|command| (self.epoch, command)));
             }
             _ => {}
         }
     }
 
-    fn flush(&mut self, _: Now, _: &mut Out<Told>) {}
+    fn flush(&mut self, _: Now, _: &mut Out<Scripted>) {}
 
     fn deadline(&self) -> Option<Time> {
         None
@@ -70,12 +77,13 @@ impl Protocol for Told {
     fn digest(&self, _: &mut Fingerprinter) {}
 
     fn check_invariants(&self) -> Result<(), types::BrokenInvariant> {
+        types::ensure_invariant!(self.epoch != BROKEN_EPOCH, ScriptHolds, "epoch {}", self.epoch);
         Ok(())
     }
 }
 
-impl Consensus for Told {
-    const NAME: &'static str = "told";
+impl Consensus for Scripted {
+    const NAME: &'static str = "scripted";
 
     const CAPABILITIES: Capabilities =
         Capabilities { fault: FaultModel::Crash, reads: &[], reconfigure: &[], extras: &[] };
@@ -124,14 +132,17 @@ impl LinkEvents for NoEvents {
     fn panicked(&self) {}
 }
 
+/// The scripted core leads in this epoch, and fails its check.
+const BROKEN_EPOCH: u64 = 13;
+
 const REVOKE: &[u8] = b"revoke";
 
 fn at(ms: u64) -> Now {
     Now { mono: Time(ms * 1_000_000), wall: WallTime(0) }
 }
 
-/// The thread of a member without peers, which does nothing by itself.
-fn thread() -> CoreThread<Told> {
+/// The core thread of a member without peers. The test runs each batch.
+fn thread() -> CoreThread<Scripted> {
     let identity = MemberIdentity {
         cluster: 1,
         member: NodeId(1),
@@ -141,7 +152,7 @@ fn thread() -> CoreThread<Told> {
         is_removed: false,
         known: Membership::default(),
     };
-    let core = Told { epoch: 0, asked: Vec::new() };
+    let core = Scripted { epoch: 0, proposed: Vec::new() };
     let shared =
         Arc::new(Shared::new(identity, None, Clock::start(), StateStore::Nowhere, None, core.status()));
     let me = Hello {
@@ -184,13 +195,13 @@ fn thread() -> CoreThread<Told> {
     })
 }
 
-/// The core hears that this epoch has begun.
-fn hears_of(epoch: u64) -> CoreInput<Told> {
+/// A message that moves the core to this epoch.
+fn new_epoch(epoch: u64) -> CoreInput<Scripted> {
     CoreInput::Recv { from: NodeId(2), message: epoch }
 }
 
-/// The lessor of `epoch` says that a lease has run out.
-fn revoke(epoch: u64) -> CoreInput<Told> {
+/// The command with which the leader of `epoch` revokes an expired lease.
+fn revoke(epoch: u64) -> CoreInput<Scripted> {
     CoreInput::Client(ClientInput::Write {
         body: Bytes::from_static(REVOKE),
         timeout: Duration::from_secs(3),
@@ -198,16 +209,16 @@ fn revoke(epoch: u64) -> CoreInput<Told> {
     })
 }
 
-impl CoreThread<Told> {
-    fn batch(&mut self, ms: u64, inputs: impl IntoIterator<Item = CoreInput<Told>>) {
+impl CoreThread<Scripted> {
+    fn batch(&mut self, ms: u64, inputs: impl IntoIterator<Item = CoreInput<Scripted>>) {
         for input in inputs {
             self.input(at(ms), input);
         }
         self.timers(at(ms));
-        self.settle(at(ms));
+        self.finish_batch(at(ms));
     }
 
-    /// Where the entries begin that the apply thread has got since it was last asked.
+    /// The first slot of each run of entries that was passed to the apply thread since the last call.
     fn passed(&self) -> Vec<u64> {
         let mut inputs = Vec::new();
         self.mailboxes.apply.take_now(&mut inputs);
@@ -218,32 +229,32 @@ impl CoreThread<Told> {
         inputs.into_iter().filter_map(first).collect()
     }
 
-    /// The epochs in which the core was asked for the revoke.
-    fn asked_in(&self) -> Vec<u64> {
-        let asked = self.core.asked.iter();
-        asked.filter(|(_, command)| command.body == REVOKE).map(|(epoch, _)| *epoch).collect()
+    /// The epochs in which the revoke was proposed.
+    fn revoked_in(&self) -> Vec<u64> {
+        let proposed = self.core.proposed.iter();
+        proposed.filter(|(_, command)| command.body == REVOKE).map(|(epoch, _)| *epoch).collect()
     }
 }
 
 #[test]
 fn a_leader_asks_for_what_its_lessor_wants_revoked_until_it_is_done() {
     let mut thread = thread();
-    thread.batch(0, [hears_of(1)]);
+    thread.batch(0, [new_epoch(1)]);
     thread.batch(1, [revoke(1)]);
-    assert_eq!(thread.asked_in(), [1]);
+    assert_eq!(thread.revoked_in(), [1]);
     thread.batch(1_000, []);
-    assert_eq!(thread.asked_in(), [1, 1], "no answer: once more");
+    assert_eq!(thread.revoked_in(), [1, 1], "no answer: once more");
 }
 
-/// T7.
+/// A retry could overwrite what the client has since written elsewhere (`NoRetryWithoutClient`).
 #[test]
 fn a_command_is_attempted_again_only_while_its_client_waits() {
     for (client_waits, attempts) in [(true, &[2, 4, 4][..]), (false, &[2])] {
         let (mut thread, answer) = with_a_waiting_client();
         let _answer = client_waits.then_some(answer);
-        thread.batch(11, [hears_of(4)]);
+        thread.batch(11, [new_epoch(4)]);
         thread.batch(1_000, []);
-        assert_eq!((&thread.asked_in()[..], thread.writes()), (attempts, client_waits.into()));
+        assert_eq!((&thread.revoked_in()[..], thread.writes()), (attempts, client_waits.into()));
     }
 }
 
@@ -252,15 +263,52 @@ fn a_command_that_was_sent_and_is_given_up_has_an_unknown_outcome() {
     let (mut thread, mut answer) = with_a_waiting_client();
     thread.batch(11, [CoreInput::Client(ClientInput::ExpireAll)]);
     assert!(matches!(answer.try_recv(), Ok(Err(ProposeError::Unknown))));
-    thread.batch(1_000, [hears_of(4)]);
-    assert_eq!(thread.asked_in(), [2]);
+    thread.batch(1_000, [new_epoch(4)]);
+    assert_eq!(thread.revoked_in(), [2]);
+}
+
+/// The broken batch has a write for the disk, and news of leadership for the apply thread (`CheckBeforeOutput`).
+#[test]
+fn a_broken_invariant_stops_the_replica_and_releases_nothing() {
+    let (mut thread, mut answer) = with_a_waiting_client();
+    thread.passed();
+    thread.mailboxes.core.post(new_epoch(BROKEN_EPOCH));
+    thread.out.actions.push(Action::Persist { seq: WriteSeq(1), ops: Vec::new() });
+    let (shared, mailboxes) = (thread.shared.clone(), thread.mailboxes.clone());
+    CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared).run(thread, &mailboxes.core);
+
+    let failure = shared.failure.borrow().clone();
+    let Some(NodeError::Invariant(broken)) = failure else { panic!("{failure:?}") };
+    assert_eq!(broken.to_string(), "invariant ScriptHolds is broken: epoch 13");
+    assert!(matches!(answer.try_recv(), Ok(Err(ProposeError::Stopped))));
+    let (mut writes, mut to_apply) = (Vec::new(), Vec::new());
+    mailboxes.disk.take_now(&mut writes);
+    mailboxes.apply.take_now(&mut to_apply);
+    assert_eq!((writes.len(), to_apply.len(), shared.is_leading()), (0, 0, false));
+}
+
+#[test]
+fn a_sender_that_runs_the_broken_batch_does_not_panic() {
+    let thread = thread();
+    let (shared, inbox) = (thread.shared.clone(), thread.mailboxes.core.clone());
+    let lock = CombiningLock::new(&inbox, BlockingBudget::Short, &shared);
+    std::thread::scope(|scope| {
+        scope.spawn(|| lock.run(thread, &inbox));
+        inbox.wait_until_owner_sleeps();
+        inbox.bring(new_epoch(BROKEN_EPOCH), BlockingBudget::Short);
+        assert!(
+            matches!(*shared.failure.borrow(), Some(NodeError::Invariant(_))),
+            "this thread ran the batch"
+        );
+    });
+    assert!(inbox.offer(new_epoch(1)).is_err(), "later requests are refused");
 }
 
 fn with_a_waiting_client()
--> (CoreThread<Told>, oneshot::Receiver<Result<crate::replies::Applied, ProposeError>>) {
+-> (CoreThread<Scripted>, oneshot::Receiver<Result<crate::replies::Applied, ProposeError>>) {
     let (mut thread, (reply, answer)) = (thread(), oneshot::channel());
     let (body, timeout) = (Bytes::from_static(REVOKE), Duration::from_secs(3));
-    thread.batch(0, [hears_of(2)]);
+    thread.batch(0, [new_epoch(2)]);
     thread.batch(
         1,
         [CoreInput::Client(ClientInput::Write { body, timeout, reply: WriteReply::Client(reply) })],
@@ -269,73 +317,73 @@ fn with_a_waiting_client()
     (thread, answer)
 }
 
-/// T5: in one batch the core learns that it was deposed, and the thread that a lease has run out. The new leader may
-/// have renewed it.
+/// One batch both deposes the core and brings a revoke. The new leader may have renewed the lease (`TimerWritesInOwnEpoch`).
 #[test]
 fn a_revoke_is_not_passed_on_by_a_deposed_leader() {
     for reversed in [false, true] {
         let mut thread = thread();
-        thread.batch(0, [hears_of(1)]);
-        let mut inputs = [hears_of(2), revoke(1)];
+        thread.batch(0, [new_epoch(1)]);
+        let mut inputs = [new_epoch(2), revoke(1)];
         if reversed {
             inputs.reverse();
         }
         thread.batch(1, inputs);
-        // The lessor has not heard of it yet.
+        // The timers do not know yet that this node was deposed.
         thread.batch(2, [revoke(1)]);
         thread.batch(1_000, []);
-        assert_eq!(thread.asked_in(), [0; 0], "reversed: {reversed}");
+        assert_eq!(thread.revoked_in(), [0; 0], "reversed: {reversed}");
         assert!(!thread.waiters.has_timer_writes());
     }
 }
 
-/// T5: what the lessor wanted before this node was deposed, and led again.
+/// The timer fired before this node was deposed and elected again (`TimerWritesInOwnEpoch`).
 #[test]
 fn a_revoke_of_an_earlier_leadership_is_not_asked_for() {
     let mut thread = thread();
-    thread.batch(0, [hears_of(1)]);
-    thread.batch(1, [hears_of(2)]);
-    thread.batch(2, [hears_of(3)]);
+    thread.batch(0, [new_epoch(1)]);
+    thread.batch(1, [new_epoch(2)]);
+    thread.batch(2, [new_epoch(3)]);
     thread.batch(3, [revoke(1)]);
-    assert_eq!(thread.asked_in(), [0; 0]);
+    assert_eq!(thread.revoked_in(), [0; 0]);
     thread.batch(4, [revoke(3)]);
-    assert_eq!(thread.asked_in(), [3]);
+    assert_eq!(thread.revoked_in(), [3]);
 }
 
-/// T5: nothing came of the first attempt, and the second is due just when the core is deposed.
+/// The first attempt gets no answer, and the retry is due just when the core is deposed (`TimerWritesInOwnEpoch`).
 #[test]
 fn a_revoke_is_not_tried_elsewhere() {
     let mut thread = thread();
-    thread.batch(0, [hears_of(1)]);
+    thread.batch(0, [new_epoch(1)]);
     thread.batch(1, [revoke(1)]);
-    thread.batch(1_000, [hears_of(2)]);
+    thread.batch(1_000, [new_epoch(2)]);
     thread.batch(2_000, []);
-    assert_eq!(thread.asked_in(), [1]);
+    assert_eq!(thread.revoked_in(), [1]);
 }
 
-/// T4, T5: nothing is ever answered here, so that forty writes stay under way.
+/// The scripted core answers nothing, so forty writes stay in flight and the batcher delays the next one.
 #[test]
 fn a_write_that_waits_for_company_goes_on_in_time_and_a_revoke_does_not_wait() {
     let write = |body| {
         let reply = WriteReply::Client(oneshot::channel().0);
         CoreInput::Client(ClientInput::Write { body, timeout: Duration::from_secs(3), reply })
     };
-    let is_asked = |thread: &CoreThread<Told>| thread.core.asked.iter().any(|(_, it)| it.body == "late");
+    let is_proposed =
+        |thread: &CoreThread<Scripted>| thread.core.proposed.iter().any(|(_, it)| it.body == "late");
     let mut thread = thread();
-    thread.batch(0, [hears_of(1)]);
+    thread.batch(0, [new_epoch(1)]);
     thread.batch(1, (0..40).map(|_| write("early".into())));
     thread.batch(2, [write("late".into()), revoke(1)]);
-    assert_eq!((is_asked(&thread), thread.asked_in()), (false, vec![1]));
+    assert_eq!((is_proposed(&thread), thread.revoked_in()), (false, vec![1]));
     assert_eq!(thread.shared.metrics.proposals_pending.get(), 42);
     assert!(thread.wakes_at().is_some_and(|at| at <= Instant::now() + Duration::from_millis(7)));
     thread.batch(7, []);
-    assert!(is_asked(&thread));
+    assert!(is_proposed(&thread));
 }
 
 #[test]
 fn a_forwarded_message_waits_for_the_entry_in_flight_and_wakes_the_thread_in_time() {
     let mut thread = thread();
-    thread.batch(0, [hears_of(1)]);
+    thread.batch(0, [new_epoch(1)]);
     thread.group_commit.appended(at(1).mono, Slot(1));
     assert_eq!(thread.writes_deadline(), None, "nothing waits");
     thread.batch(2, [CoreInput::Forwarded { from: NodeId(2), message: 3, bytes: 1 }]);
@@ -344,14 +392,14 @@ fn a_forwarded_message_waits_for_the_entry_in_flight_and_wakes_the_thread_in_tim
     assert_eq!((thread.core.epoch, thread.writes_deadline()), (3, None));
 }
 
-/// T3: and does not wait for what the disk does after that.
+/// Entries wait for their own gate and for earlier ones, but not for later writes (`ApplyQueueOrder`).
 #[test]
 fn entries_are_applied_as_soon_as_they_are_durable() {
     let mut thread = thread();
     let entries_from = |slot| ApplyInput::Committed { first: Slot(slot), entries: Vec::new() };
-    thread.pass_to_apply(entries_from(1), WriteSeq(1));
-    thread.pass_to_apply(entries_from(2), WriteSeq::NONE);
-    thread.pass_to_apply(entries_from(3), WriteSeq(2));
+    thread.queue_for_apply(entries_from(1), WriteSeq(1));
+    thread.queue_for_apply(entries_from(2), WriteSeq::NONE);
+    thread.queue_for_apply(entries_from(3), WriteSeq(2));
     thread.batch(0, []);
     assert_eq!(thread.passed(), [0; 0]);
     thread.batch(1, [CoreInput::Durable { upto: WriteSeq(1) }]);
@@ -360,12 +408,12 @@ fn entries_are_applied_as_soon_as_they_are_durable() {
     assert_eq!(thread.passed(), [3]);
 }
 
-/// T6.
+/// Bulk frames are held back only when the leader is about to answer a local client (`ClientsBeforePeers`).
 #[test]
 fn peers_wait_only_for_an_answer_that_is_about_to_be_given() {
-    let do_peers_wait = |change: fn(&mut CoreThread<Told>)| {
+    let do_peers_wait = |change: fn(&mut CoreThread<Scripted>)| {
         let mut thread = thread();
-        thread.batch(0, [hears_of(1)]);
+        thread.batch(0, [new_epoch(1)]);
         thread.waiters.add_write(1, WriteReply::Client(oneshot::channel().0), spans::Tick(0));
         thread.budget = BlockingBudget::Medium;
         thread.apply = vec![committed(1, put(1))];

@@ -1,4 +1,4 @@
-//! Whether a replica serves. Its member judges that, by comparing the replicas' progress, and the node acts on it.
+//! Whether a replica serves clients. Its member decides that by comparing the replicas' progress, and the node acts on the result.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub enum Outage {
     Stalled,
 }
 
-/// What a member has found out about one group.
+/// A member's assessment of one group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Health {
     /// Why this replica does not serve, if it does not.
@@ -36,7 +36,7 @@ pub struct Health {
 }
 
 impl Handle {
-    /// Takes the member's latest judgement. If it refuses requests, those that wait are ended too.
+    /// Stores the member's latest assessment. If that refuses requests, the waiting ones are failed too.
     pub fn set_health(&self, health: Health) {
         self.shared.refuses.store(health.refuses && health.outage.is_some(), Ordering::Relaxed);
         self.shared.health.send_replace(health);
@@ -69,7 +69,7 @@ impl Handle {
         (voters, quorum)
     }
 
-    /// Whether what other members say about themselves can be believed.
+    /// Whether other members' reports about themselves can be trusted. Under BFT they cannot.
     pub fn trusts_peers(&self) -> bool {
         self.fault_model() == FaultModel::Crash
     }

@@ -11,13 +11,14 @@ use crate::shared::{NOTICE, Notice};
 const QUEUED_MAX: usize = 65_536;
 
 impl Handle {
-    /// Sends a notice to a peer, once. It is lost if the connection breaks or nobody listens there. Released members ignore notices.
+    /// Sends a notice to a peer, once. It is lost if the connection breaks or the channel has no receiver. Members of the first release
+    /// ignore notices.
     pub fn send_notice(&self, peer: NodeId, channel: u8, body: &[u8]) {
         let body = [&[channel], body].concat().into();
         self.peers.send_control(self.replica_on(peer), answer_frame(NOTICE, &body));
     }
 
-    /// The notices of one channel from now on. An earlier receiver of that channel gets no more.
+    /// Subscribes to the notices of one channel. This replaces an earlier receiver of that channel.
     pub fn notices(&self, channel: u8) -> mpsc::Receiver<Notice> {
         let (sender, receiver) = mpsc::channel(QUEUED_MAX);
         self.shared.channels().insert(channel, sender);

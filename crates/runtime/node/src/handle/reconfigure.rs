@@ -1,4 +1,4 @@
-//! A change of membership from request to known outcome, also when the leader changes meanwhile.
+//! Drives a change of membership until its outcome is known, even if the leader changes meanwhile.
 //!
 //! The leader's answer can be lost, and a leader that removes itself loses it often: its successor may be elected, and its
 //! connections closed, before the answer arrives. So after an unanswered attempt this member reads the membership behind a read
@@ -90,7 +90,7 @@ fn is_transient(error: AdminError) -> bool {
     )
 }
 
-/// Whether `members` are as `change` leaves them.
+/// Whether `members` already reflect `change`.
 fn shows(members: &[MemberInfo], change: &Change) -> bool {
     let find = |node: &NodeId| members.iter().find(|member| member.id == *node);
     match change {

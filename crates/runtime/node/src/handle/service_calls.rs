@@ -35,14 +35,14 @@ impl Handle {
         answer.await.map_err(|_| ReadError::Stopped)
     }
 
-    /// The requests of peers from now on. An earlier receiver gets no more.
+    /// Subscribes to the requests of peers. This replaces an earlier receiver.
     pub fn service_calls(&self) -> mpsc::Receiver<ServiceCall> {
         let (sender, receiver) = mpsc::channel(QUEUED_MAX);
         *self.shared.service() = Some(sender);
         receiver
     }
 
-    /// Answers one of them.
+    /// Answers a peer's request.
     pub fn answer_service_call(&self, call: &ServiceCall, answer: &Bytes) {
         self.peers.send_control(call.from, answer_frame(call.id, answer));
     }

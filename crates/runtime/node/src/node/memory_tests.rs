@@ -104,7 +104,8 @@ async fn the_leaders_timers_propose_and_answer_for_every_member() {
         assert_eq!(length.await, Ok(3));
         until(|| handle.metrics().state_audits.get() > 0).await;
     }
-    let digests = |(node, _): &ToyNode| crate::digests::found_by(node.shared.digests.answer()).pop_first();
+    let digests =
+        |(node, _): &ToyNode| crate::digests::decode_digests(node.shared.digests.answer()).pop_first();
     assert!(nodes.iter().all(|node| digests(node) == digests(&nodes[0])));
 }
 

@@ -1,5 +1,5 @@
-//! Two protocols do not meet: not on a disk, not between members. The other one here is Raft under another number, as a newer
-//! version may have it.
+//! A member refuses the data and the peers of another protocol. The other protocol here is Raft under an unknown number, as a newer
+//! version might have one.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -18,7 +18,7 @@ use crate::{Cluster, Storage};
 const RAFT: ProtocolNumber = ProtocolName::Raft.number();
 const OTHER: ProtocolNumber = ProtocolNumber(100);
 
-/// How long a member may take that is expected to do something.
+/// How long a test waits for a member.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// The members `n0`, `n1`, … of one cluster, with their data below `directory`.
@@ -56,7 +56,7 @@ fn the_data_of_another_protocol_is_refused() {
         let refused = toy::start(&config).unwrap_err();
         assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");
     }
-    // The log itself says it too.
+    // The log's header names the protocol too.
     forget_identity(directory.path());
     let refused = toy::start(&config).unwrap_err();
     assert!(matches!(refused, StartError::UnknownProtocol { found: OTHER, .. }), "{refused}");

@@ -32,7 +32,7 @@ impl Directory {
         replace(&self.state(), &marker(&self.state(), source), reason.as_bytes())
     }
 
-    /// What [`request`](Directory::request) was given.
+    /// The source and the reason of a pending [`request`](Directory::request).
     pub(super) fn requested(&self) -> Option<(Source, String)> {
         let read = |source| Some((source, fs::read_to_string(marker(&self.state(), source)).ok()?));
         read(Source::Peers).or_else(|| read(Source::Log))

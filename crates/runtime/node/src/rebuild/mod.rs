@@ -9,10 +9,10 @@
 //! ```
 //!
 //! Invariants:
-//! - KeepsOnlyCopy: damaged files are removed only after the member serves again.
-//! - KeepsQuorum: a member that can still run gives up its state only if its own log has everything, or the others have a leader and
+//! - `KeepsOnlyCopy`: damaged files are removed only after the member serves again.
+//! - `KeepsQuorum`: a member that can still run gives up its state only if its own log has everything, or the others have a leader and
 //!   a quorum without it. It cannot vote until it has a state again.
-//! - BoundedRebuilds: at most [`REBUILDS_MAX`] an hour.
+//! - `BoundedRebuilds`: a replica rebuilds its state at most [`REBUILDS_MAX`] times an hour.
 //!
 //! Not here: fetching a checkpoint, which the core does for any member whose state ends below its log.
 
@@ -72,7 +72,7 @@ pub(crate) struct Rebuilder {
     directory: Directory,
     /// Whether the log had every entry since the first when it was opened.
     was_log_complete: bool,
-    /// Where the core's log began then. It moves when the log is compacted.
+    /// The first slot of the core's log at that time. A different one later means that the log was compacted.
     log_first: Slot,
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn open_state(
     Ok((state, Rebuilder::new(directory, source)))
 }
 
-/// An open state, or what is damaged in it.
+/// Opens the state. The inner error describes damage; the outer one is any other failure.
 fn try_open(opener: &mut dyn OpenState, path: &Path) -> Result<Result<State, String>, Fatal> {
     match opener.open(Some(path)) {
         Ok(state) => Ok(Ok(state)),
@@ -167,7 +167,7 @@ impl Rebuilder {
         let (NodeError::State { path, .. }, Some(reason)) = (&error, shared.store.damage()) else {
             return error;
         };
-        // The node has ended, so the quorum has lost it anyway.
+        // The node has stopped, so the quorum has lost it anyway.
         let has_peers = shared.status().membership.voters().any(|voter| voter != shared.id);
         let source = match self.is_log_complete(shared) {
             true => Ok(Source::Log),
@@ -183,12 +183,12 @@ impl Rebuilder {
         self.was_log_complete && shared.status().first == self.log_first
     }
 
-    /// BoundedRebuilds.
+    /// Refuses a rebuild if there were too many in the last hour (`BoundedRebuilds`).
     fn check_rate(&self) -> Result<(), Obstacle> {
         if self.directory.recent_rebuilds() < REBUILDS_MAX { Ok(()) } else { Err(Obstacle::TooOften) }
     }
 
-    /// Has the next start rebuild the state. Returns what the node must end with.
+    /// Marks the state to be rebuilt at the next start. Returns the error with which the node must stop.
     fn request(&self, source: Source, reason: &str) -> Result<NodeError, Obstacle> {
         self.check_rate()?;
         self.directory.request(source, reason).map_err(|error| Obstacle::Unwritable(error.to_string()))?;
@@ -200,7 +200,7 @@ impl Rebuilder {
 }
 
 impl Source {
-    /// What happens next, for the log.
+    /// Describes the rebuild for a log line.
     fn plan(self) -> String {
         match self {
             Source::Log => "rebuilding it from the log".to_owned(),

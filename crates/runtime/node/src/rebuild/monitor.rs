@@ -17,11 +17,11 @@ use crate::inputs::{ClientInput, ClientPort};
 use crate::join;
 use crate::shared::Shared;
 
-/// How often it looks for damage that other threads met.
+/// How often the monitor checks for damage that other threads have found.
 const POLL: Duration = Duration::from_millis(100);
 
 /// From the end of one scrub to the start of the next.
-const REST: Duration = Duration::from_secs(600);
+const ROUND_PAUSE: Duration = Duration::from_secs(600);
 
 /// Election timeouts between two attempts to hand over leadership: one that fails holds up writes. The pause doubles, or two damaged
 /// members would pass leadership back and forth at this rate.
@@ -31,7 +31,7 @@ const DOUBLINGS_MAX: u32 = 7;
 /// Election timeouts before the lack of another leader is worth a log line.
 const QUIET_TIMEOUTS: u32 = 10;
 
-/// See the module's description.
+/// The state of the monitor thread.
 pub(crate) struct Monitor {
     rebuilder: Rebuilder,
     shared: Arc<Shared>,
@@ -54,9 +54,9 @@ impl Monitor {
         (monitor, move || stopper.send(()).unwrap_or_default())
     }
 
-    /// Works until the node ends.
+    /// Scrubs until the node stops or damage is found, and then requests a rebuild.
     pub(crate) fn run(self) {
-        while self.scrub() && self.watch_for(REST) {}
+        while self.scrub() && self.watch_for(ROUND_PAUSE) {}
         if let Some(reason) = self.shared.store.damage()
             && let Some(error) = self.request_rebuild(&reason)
         {
@@ -66,18 +66,18 @@ impl Monitor {
 
     /// Reads every table once. Returns what [`watch_for`](Monitor::watch_for) does.
     fn scrub(&self) -> bool {
-        let mut goes_on = true;
+        let mut is_running = true;
         if self.config.scrub_bytes_per_second > 0
             && let Some(engine) = self.shared.store.engine()
         {
             engine.scrub(|bytes| {
                 self.shared.metrics.state_scrub_bytes.add(bytes);
-                goes_on = self
+                is_running = self
                     .watch_for(Duration::from_micros(bytes * 1_000_000 / self.config.scrub_bytes_per_second));
-                goes_on
+                is_running
             });
         }
-        goes_on
+        is_running
     }
 
     /// Waits. Returns `false`, early, if the state is damaged or the node ends.
@@ -101,7 +101,7 @@ impl Monitor {
         self.stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout) && !self.shared.has_failed()
     }
 
-    /// KeepsOnlyCopy: a member that serves has everything that was committed before.
+    /// Removes the damaged files once the member serves again, because it then has everything that was committed (`KeepsOnlyCopy`).
     fn finish_rebuild(&self) {
         let metrics = &self.shared.metrics;
         if !metrics.state_rebuilding.load(Ordering::Relaxed) || self.shared.waiting.borrow().is_some() {
@@ -127,9 +127,9 @@ impl Monitor {
             if may_rebuild.is_ok()
                 && self.shared.is_leading()
                 && Instant::now() >= hand_over_at
-                && let Some(heir) = self.voters_with_state().into_iter().cycle().nth(hand_overs as usize)
+                && let Some(successor) = self.voters_with_state().into_iter().cycle().nth(hand_overs as usize)
             {
-                self.hand_over(heir)?;
+                self.hand_over(successor)?;
                 let timeouts = HAND_OVER_TIMEOUTS << hand_overs.min(DOUBLINGS_MAX);
                 (hand_over_at, hand_overs) =
                     (Instant::now() + self.config.election_timeout * timeouts, hand_overs + 1);
@@ -144,9 +144,9 @@ impl Monitor {
             };
             if let Some(obstacle) = obstacle {
                 blocked_at = Instant::now();
-                let may_pass = obstacle == Obstacle::NeededForQuorum
+                let may_be_transient = obstacle == Obstacle::NeededForQuorum
                     && found_at.elapsed() < self.config.election_timeout * QUIET_TIMEOUTS;
-                if !may_pass && reported.as_ref() != Some(&obstacle) {
+                if !may_be_transient && reported.as_ref() != Some(&obstacle) {
                     let path = self.rebuilder.directory.state();
                     tracing::error!(path = %path.display(), "the state is damaged ({reason}); {obstacle}");
                     reported = Some(obstacle);
@@ -156,7 +156,7 @@ impl Monitor {
         }
     }
 
-    /// KeepsQuorum.
+    /// Chooses where the new state comes from. Peers qualify only if they have a leader and a quorum without this member (`KeepsQuorum`).
     fn source(&self) -> Result<Source, Obstacle> {
         if self.rebuilder.is_log_complete(&self.shared) {
             return Ok(Source::Log);
@@ -178,7 +178,8 @@ impl Monitor {
         }
     }
 
-    /// How long a rebuild must have been safe. It differs from member to member, so that two that are damaged do not leave together.
+    /// How long a rebuild must have been safe before it is requested. It differs for each member, so that two damaged ones do not leave
+    /// the quorum together.
     fn stagger(&self) -> Duration {
         self.voters()
             .iter()
@@ -187,10 +188,10 @@ impl Monitor {
             .sum()
     }
 
-    /// Asks `heir` to lead, and waits until it does or the attempt is over. `None` if the node ends.
-    fn hand_over(&self, heir: NodeId) -> Option<()> {
+    /// Transfers leadership to `successor`, and waits for the outcome. Returns `None` if the node stops.
+    fn hand_over(&self, successor: NodeId) -> Option<()> {
         let (reply, mut answer) = oneshot::channel();
-        let admin = AdminRequest::TransferLeadership(Some(heir));
+        let admin = AdminRequest::TransferLeadership(Some(successor));
         if self
             .port
             .offer(ClientInput::AdminRequest { admin, timeout: self.config.election_timeout, reply })
@@ -208,7 +209,7 @@ impl Monitor {
         self.shared.status().membership.voters().collect()
     }
 
-    /// The connected voters that are not rebuilding themselves. A member with an empty state knows of nobody who ever started.
+    /// The connected voters that are not rebuilding themselves. A member with an empty state reports that no member has ever started.
     fn voters_with_state(&self) -> Vec<NodeId> {
         let membership = self.shared.status().membership.clone();
         let has_state = |voter: &NodeId| {
