@@ -140,6 +140,7 @@ impl Collector for Api {
         for store in self.stores.all() {
             let status = store.status();
             report.conditions.extend(crate::conditions::of(&store, &status));
+            report.conditions.extend(crate::conditions::invariant_broken(&store));
             let (count, errors) = (status.requests, status.quorum_failures);
             report.count(Requests { service: "eventual".to_owned(), count, errors, seconds: 0.0 });
         }

@@ -1,4 +1,4 @@
-//! Tells the health model why this member's replica counts for no quorum.
+//! The conditions of this member's replica: why it counts for no quorum, and whether a broken invariant has stopped it.
 
 use eventual_store::{Status, Store};
 use serving::health::Condition;
@@ -10,6 +10,14 @@ pub(crate) fn of(store: &Store, status: &Status) -> Option<Condition> {
         false => return None,
     };
     Some(condition.in_keyspace(store.name()))
+}
+
+pub(crate) fn invariant_broken(store: &Store) -> Option<Condition> {
+    let record = store.invariant_record()?;
+    Some(
+        Condition::warning("invariant_broken", record.cause(store.name()), record.advice())
+            .in_keyspace(store.name()),
+    )
 }
 
 fn rolled_back(store: &Store) -> Condition {

@@ -1,4 +1,4 @@
-//! Reports the replicas that have stopped alone.
+//! Reports the replicas that have stopped alone, and those that have started again after a broken invariant.
 
 use keyspaces::FailedReplica;
 use serving::health::{Condition, Report};
@@ -31,6 +31,13 @@ impl Collector for FailedReplicas {
             };
             let cause = format!("the replica of keyspace {keyspace} has stopped: {cause}");
             report.add(Condition::critical("replica_failed", cause, advice).in_keyspace(&keyspace));
+        }
+        for group in self.0.keyspaces.groups() {
+            if let Some(record) = group.node.invariant_record() {
+                let condition =
+                    Condition::warning("invariant_broken", record.cause(&group.keyspace), record.advice());
+                report.add(condition.in_keyspace(&group.keyspace));
+            }
         }
     }
 }

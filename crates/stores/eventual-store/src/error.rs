@@ -87,7 +87,10 @@ pub enum Fault {
     /// The catalog describes it in a way that this program does not understand.
     #[error("{0}")]
     Definition(String),
-    /// One of its threads panicked.
+    /// One of our own invariants does not hold.
+    #[error("{0}; this is a bug, please report it")]
+    Invariant(types::BrokenInvariant),
+    /// One of its threads panicked for another reason.
     #[error("a thread panicked")]
     Panic,
 }

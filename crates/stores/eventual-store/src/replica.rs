@@ -1,16 +1,18 @@
 //! This member's replica of one keyspace, from start to stop.
 
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use anti_entropy::{Config, Member, Node, Ring};
 use keyspaces::{Catalog, GroupId, Keyspace, Keyspaces};
-use node::MemberInfo;
+use node::{InvariantRecord, MemberInfo};
 use rpc::Registration;
 use storage::Identity;
 use tokio::task::JoinSet;
-use types::NodeId;
+use types::{BrokenInvariant, NodeId};
 
 use crate::core_thread::{Clock, CoreThread, Input};
 use crate::error::{Fault, FaultCell};
@@ -107,9 +109,10 @@ impl Replica {
 
         let driver = CoreThread::new(id, (core, clock), wal, links.clone(), settings.election_timeout);
         let published = driver.subscribe();
+        let invariant_record = InvariantRecord::read(&fault.path);
         let thread = std::thread::Builder::new().name("eventual".into()).spawn(move || {
             let ended = catch_unwind(AssertUnwindSafe(|| driver.run(&inbox)));
-            if let Err(error) = ended.unwrap_or(Err(Fault::Panic)) {
+            if let Err(error) = ended.unwrap_or_else(|payload| Err(fault_of_panic(&*payload, &fault.path))) {
                 fault.set(error);
             }
         })?;
@@ -121,6 +124,7 @@ impl Replica {
             local,
             links,
             published,
+            invariant_record,
             listings: tokio::sync::Semaphore::new(crate::store::LISTINGS_MAX),
             requests: Default::default(),
             quorum_failures: Default::default(),
@@ -159,5 +163,30 @@ impl Replica {
         self.store.0.links.close();
         self.store.0.local.core.send(Input::Stop).ok(); // or it has reported a fault
         self.thread.join().ok(); // it catches its own panics
+    }
+}
+
+/// Returns the fault for a caught panic. A broken invariant is also recorded in the replica's directory.
+fn fault_of_panic(payload: &(dyn Any + Send), directory: &Path) -> Fault {
+    let Some(broken) = BrokenInvariant::from_panic(payload) else { return Fault::Panic };
+    InvariantRecord::write(directory, &broken);
+    Fault::Invariant(broken)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_broken_invariant_is_named_and_recorded() {
+        let directory = tempfile::tempdir().unwrap();
+        assert!(matches!(fault_of_panic(&"another panic", directory.path()), Fault::Panic));
+        assert_eq!(InvariantRecord::read(directory.path()), None);
+
+        let payload = catch_unwind(|| BrokenInvariant::new("LogContiguous", format_args!("slot 7")).panic())
+            .unwrap_err();
+        let expected = "invariant LogContiguous is broken: slot 7";
+        assert!(fault_of_panic(&*payload, directory.path()).to_string().starts_with(expected));
+        assert!(InvariantRecord::read(directory.path()).unwrap().cause("carts").ends_with(expected));
     }
 }

@@ -8,6 +8,7 @@ use anti_entropy::{Record, Request, RequestError, Response, Update, local_record
 use crossbeam_channel::TrySendError;
 use futures_util::future::{join_all, try_join_all};
 use metrics::Counter;
+use node::InvariantRecord;
 use storage::Engine;
 use tokio::sync::{oneshot, watch};
 use types::NodeId;
@@ -38,6 +39,7 @@ pub(crate) struct Shared {
     pub(crate) local: Respondent,
     pub(crate) links: Arc<Links>,
     pub(crate) published: watch::Receiver<Published>,
+    pub(crate) invariant_record: Option<InvariantRecord>,
     /// Each listing holds a page from every member, so only [`LISTINGS_MAX`] run at a time.
     pub(crate) listings: tokio::sync::Semaphore,
     pub(crate) requests: Counter,
@@ -91,6 +93,11 @@ impl Store {
     /// Where this member keeps its files.
     pub fn directory(&self) -> &Path {
         &self.0.local.fault.path
+    }
+
+    /// The invariant that stopped an earlier run of this replica, as long as it should be reported.
+    pub fn invariant_record(&self) -> Option<&InvariantRecord> {
+        self.0.invariant_record.as_ref().filter(|record| record.is_current())
     }
 
     /// How it replicates.

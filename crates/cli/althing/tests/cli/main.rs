@@ -7,6 +7,7 @@ mod commands;
 mod detect;
 mod dev;
 mod extension;
+mod invariants;
 mod keyspace_operations;
 mod keyspace_update;
 mod lock;
