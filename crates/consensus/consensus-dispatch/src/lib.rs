@@ -1,22 +1,22 @@
-//! The list of all protocols: their names, their numbers, and the step from a name to a core's type.
+//! The list of all protocols: their names, their numbers, and a macro that turns a name chosen at run time into a core's type.
 //!
 //! ```text
 //!   --consensus raft ──FromStr──▶ ProtocolName::Raft ──dispatch!──▶ launch::<raft::Raft>(…)
 //! ```
 //!
-//! A protocol is added by a line in `protocols!` below, and by its crate in `Cargo.toml`. Both drivers, the server and the
-//! simulator, know protocols by this list alone.
+//! To add a protocol, add a line to `protocols!` below, and its crate to `Cargo.toml`. The server and the simulator find protocols only
+//! through this list.
 
 use std::fmt;
 use std::str::FromStr;
 
 use consensus::{Capabilities, Consensus, FaultModel};
 
-/// Makes of one line for each protocol the enum [`ProtocolName`] and the macro `dispatch!`. The first argument is a dollar
-/// sign: that is how a macro writes another one.
+/// Generates the enum [`ProtocolName`] and the macro `dispatch!` from one line per protocol. The first argument must be a dollar sign,
+/// because a macro cannot otherwise write the metavariables of a nested macro.
 macro_rules! protocols {
     ($dollar:tt $($(#[$doc:meta])* $name:ident($core:path) = $number:literal,)+) => {
-        /// Which protocol puts commands into order.
+        /// A consensus protocol.
         #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum ProtocolName {
             $($(#[$doc])* $name,)+
@@ -26,7 +26,7 @@ macro_rules! protocols {
             /// Every protocol, in the order of this list.
             pub const ALL: &'static [ProtocolName] = &[$(ProtocolName::$name),+];
 
-            /// What stands for it on disks and between members.
+            /// The number that identifies it on disk and between members.
             pub const fn number(self) -> ProtocolNumber {
                 match self {
                     $(ProtocolName::$name => ProtocolNumber($number),)+
@@ -69,10 +69,10 @@ protocols! { $
     Pbft(pbft::Pbft) = 5,
 }
 
-/// What stands for a protocol on disks and between members: the number in the list above, which is never given to another.
-/// Raft's is 0, because that is what is read where older programs wrote nothing.
+/// The number that identifies a protocol on disk and between members. Numbers come from the list above and are never reused. Raft's is
+/// 0, the value that is read from data that predates the field.
 ///
-/// Not every number has a name here: data and members of a newer program may say one that this program does not know.
+/// Data or members of a newer release may name a number that this release does not know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProtocolNumber(pub u8);
 
@@ -93,12 +93,12 @@ impl fmt::Display for ProtocolNumber {
 }
 
 impl ProtocolName {
-    /// What the command line and files call it.
+    /// Its name on the command line and in files.
     pub const fn name(self) -> &'static str {
         dispatch!(self, P => <P as Consensus>::NAME)
     }
 
-    /// The least number of nodes that survive one fault of the kind that it is for.
+    /// The size of the smallest group that survives one fault under its fault model.
     pub const fn nodes(self) -> u8 {
         match self.capabilities().fault {
             FaultModel::Crash => 3,
@@ -106,7 +106,7 @@ impl ProtocolName {
         }
     }
 
-    /// What it offers.
+    /// The features that it declares.
     pub const fn capabilities(self) -> Capabilities {
         dispatch!(self, P => <P as Consensus>::CAPABILITIES)
     }
@@ -118,11 +118,11 @@ impl fmt::Display for ProtocolName {
     }
 }
 
-/// A name that is no protocol.
+/// The error for a name that no protocol has.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no protocol is called `{name}`; there is: {}", names())]
 pub struct UnknownProtocol {
-    /// What was asked for.
+    /// The unknown name.
     pub name: String,
 }
 
@@ -165,13 +165,17 @@ mod tests {
             assert_eq!(protocol.number().name(), Some(*protocol));
             assert_eq!(protocol.number().to_string(), protocol.name());
         }
-        assert_eq!(ProtocolNumber(0).name(), Some(ProtocolName::Raft), "data that says nothing is Raft's");
+        assert_eq!(
+            ProtocolNumber(0).name(),
+            Some(ProtocolName::Raft),
+            "data without the field belongs to Raft"
+        );
         assert_eq!(ProtocolNumber(u8::MAX).name(), None);
         assert_eq!(ProtocolNumber(u8::MAX).to_string(), "protocol 255 of a newer version");
     }
 
     #[test]
-    fn an_unknown_name_is_told_the_known_ones() {
+    fn the_error_for_an_unknown_name_lists_the_known_ones() {
         let refusal = "paxos-ish".parse::<ProtocolName>().unwrap_err().to_string();
         assert!(refusal.contains("`paxos-ish`") && refusal.contains("raft"), "{refusal}");
     }

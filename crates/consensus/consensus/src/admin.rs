@@ -17,25 +17,25 @@ pub enum AdminRequest {
     TransferLeadership(Option<NodeId>),
 }
 
-/// The admin requests under way.
+/// The outstanding administrative requests of one [`Submitter`](crate::Submitter).
 #[derive(Debug, Default)]
 pub(crate) struct AdminRequests {
-    /// Accepted and not asked yet.
+    /// The ticket, request and deadline of each request that has not been sent to the core yet.
     due: Vec<(u64, AdminRequest, Time)>,
-    asked: BTreeMap<Token, Asked>,
+    sent: BTreeMap<Token, Sent>,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct Sent {
     ticket: u64,
     deadline: Time,
-    /// Done as soon as somebody else leads; `None` for any other admin request.
+    /// For a leadership transfer, its target: `Some(None)` accepts any other leader. `None` for a membership change.
     transfer: Option<Option<NodeId>>,
 }
 
 impl AdminRequests {
     pub fn is_empty(&self) -> bool {
-        self.due.is_empty() && self.asked.is_empty()
+        self.due.is_empty() && self.sent.is_empty()
     }
 
     pub fn has_due(&self) -> bool {
@@ -46,7 +46,7 @@ impl AdminRequests {
         self.due.push((ticket, admin, deadline));
     }
 
-    /// What to ask of the core now.
+    /// Returns the requests to send to the core now. `token` must return a new token on each call.
     pub fn poll(&mut self, mut token: impl FnMut() -> Token) -> Vec<Request> {
         let mut requests = Vec::new();
         for (ticket, admin, deadline) in self.due.drain(..) {
@@ -55,46 +55,46 @@ impl AdminRequests {
                 AdminRequest::Reconfigure(changes) => (Request::Reconfigure { token, changes }, None),
                 AdminRequest::TransferLeadership(to) => (Request::TransferLeadership { token, to }, Some(to)),
             };
-            self.asked.insert(token, Asked { ticket, deadline, transfer });
+            self.sent.insert(token, Sent { ticket, deadline, transfer });
             requests.push(request);
         }
         requests
     }
 
-    /// Takes an event of the core and appends what it decides to `outcomes`.
+    /// Handles an event of the core, and appends the outcomes of the requests that it completes.
     pub fn event(&mut self, event: &Event, outcomes: &mut Vec<Outcome>) {
         match event {
             Event::Reconfigured { token, at } => {
                 outcomes.extend(
-                    self.asked.remove(token).map(|it| Outcome::Done { ticket: it.ticket, at: Some(*at) }),
+                    self.sent.remove(token).map(|it| Outcome::Done { ticket: it.ticket, at: Some(*at) }),
                 );
             }
             Event::Refused { token, refusal } => {
-                let refused = |it: Asked| Outcome::Refused { ticket: it.ticket, refusal: *refusal };
-                outcomes.extend(self.asked.remove(token).map(refused));
+                let refused = |it: Sent| Outcome::Refused { ticket: it.ticket, refusal: *refusal };
+                outcomes.extend(self.sent.remove(token).map(refused));
             }
             Event::Leadership { role, leader: Some(leader), .. } if *role != Role::Leader => {
-                let is_done = |it: &Asked| it.transfer.is_some_and(|to| to.is_none_or(|to| to == *leader));
-                let done = |it: &Asked| Outcome::Done { ticket: it.ticket, at: None };
+                let is_done = |it: &Sent| it.transfer.is_some_and(|to| to.is_none_or(|to| to == *leader));
+                let done = |it: &Sent| Outcome::Done { ticket: it.ticket, at: None };
                 self.end(is_done, done, outcomes);
             }
             _ => {}
         }
     }
 
-    /// Gives up what nobody answered.
+    /// Completes the requests whose deadline has passed with [`Outcome::Unknown`].
     pub fn expire(&mut self, now: Time, outcomes: &mut Vec<Outcome>) {
         self.end(|it| now >= it.deadline, |it| Outcome::Unknown { ticket: it.ticket }, outcomes);
     }
 
     fn end(
         &mut self,
-        is_over: impl Fn(&Asked) -> bool,
-        outcome: impl Fn(&Asked) -> Outcome,
+        is_over: impl Fn(&Sent) -> bool,
+        outcome: impl Fn(&Sent) -> Outcome,
         outcomes: &mut Vec<Outcome>,
     ) {
-        outcomes.extend(self.asked.values().filter(|it| is_over(it)).map(outcome));
-        self.asked.retain(|_, it| !is_over(it));
+        outcomes.extend(self.sent.values().filter(|it| is_over(it)).map(outcome));
+        self.sent.retain(|_, it| !is_over(it));
     }
 }
 
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_ends_with_its_answer_its_refusal_or_its_time() {
+    fn a_change_succeeds_is_refused_or_times_out() {
         let change = || asked(AdminRequest::Reconfigure(vec![Change::Remove { node: NodeId(3) }]));
         let done = Event::Reconfigured { token: Token(1), at: Slot(9) };
         assert_eq!(outcomes(&mut change(), done), [Outcome::Done { ticket: 7, at: Some(Slot(9)) }]);
@@ -142,7 +142,7 @@ mod tests {
             leader: Some(NodeId(leader)),
         };
         let mut admin_requests = asked(AdminRequest::TransferLeadership(Some(NodeId(3))));
-        assert_eq!(outcomes(&mut admin_requests, follows(2)), [], "somebody else was faster");
+        assert_eq!(outcomes(&mut admin_requests, follows(2)), [], "node 2 is not the target");
         assert_eq!(outcomes(&mut admin_requests, follows(3)), [Outcome::Done { ticket: 7, at: None }]);
         let mut admin_requests = asked(AdminRequest::TransferLeadership(None));
         assert_eq!(outcomes(&mut admin_requests, follows(2)), [Outcome::Done { ticket: 7, at: None }]);

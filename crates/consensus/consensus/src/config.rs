@@ -1,4 +1,4 @@
-//! What a replica is told about itself, its group, its time-outs and its windows.
+//! The configuration of one replica: its identity, its initial membership, its timeouts and its flow control limits.
 
 use std::time::Duration;
 
@@ -6,30 +6,31 @@ use types::{Buggify, NodeId};
 
 use crate::{Keys, Membership};
 
-/// Identity, membership, time-outs and windows of one replica.
+/// The settings that all protocols share.
 #[derive(Clone, Debug, Hash)]
 pub struct Config {
     /// This replica.
     pub id: NodeId,
-    /// Who takes part in a group that is new, the same at every replica; nobody at a replica that joins a group.
-    /// Whatever the log or the state machine say is later, and counts instead.
+    /// The initial membership of a new group, which must be the same at every replica. It is empty at a replica that joins an existing
+    /// group. A membership in the log or in the state machine overrides it.
     pub membership: Membership,
-    /// How often a leader that has nothing else to say shows that it lives.
+    /// How often an idle leader sends a heartbeat.
     pub heartbeat_interval: Duration,
     /// The least time `T` without a leader before an election; each wait is drawn from `[T, 2T)`.
     /// A leader that did not hear from a quorum for `T` steps down.
     pub election_timeout: Duration,
-    /// Commands proposed together become entries of at most this many bytes (or a single command).
+    /// Commands that are proposed together are packed into entries of at most this many bytes. A larger command gets an entry of its
+    /// own.
     pub entry_bytes_max: u64,
     /// One `Append` carries at most this many bytes of entries (or a single entry).
     pub append_bytes_max: u64,
-    /// Unacknowledged `Append`s under way to one peer.
+    /// The most unacknowledged `Append`s in flight to one peer.
     pub inflight_messages_max: u64,
-    /// Bytes of entries in unacknowledged `Append`s under way to one peer.
+    /// The most bytes of entries in unacknowledged `Append`s to one peer.
     pub inflight_bytes_max: u64,
     /// Bytes of entries that a leader holds above its own applied slot before it answers `Busy`.
     pub unapplied_bytes_max: u64,
-    /// Bytes of applied entries kept in memory for peers that are a little behind; older ones are read back.
+    /// Bytes of applied entries cached in memory for lagging peers. Older entries are read from disk.
     pub cache_bytes_max: u64,
     /// A checkpoint is due after this many applied entries.
     pub checkpoint_entries: u64,
@@ -39,29 +40,30 @@ pub struct Config {
     pub retained_entries: u64,
     /// Bytes of entries kept below a checkpoint for peers that are behind.
     pub retained_bytes: u64,
-    /// Chunks of a checkpoint under way to one peer.
+    /// The most unacknowledged checkpoint chunks in flight to one peer.
     pub chunks_inflight_max: u64,
-    /// Lease reads, and how far from true the rate of each replica's clock may be, in parts per million; `None` turns
-    /// them off. The same at every replica: who does not keep promises must not be counted on.
+    /// Enables lease reads, and bounds the error in each replica's clock rate, in parts per million. It must be the same at every
+    /// replica, because a lease relies on the followers withholding their votes while it lasts.
     pub lease_drift_ppm: Option<u64>,
-    /// The leader's lease also serves reads at followers. A follower does not say which level it wants, so this is only for groups
-    /// whose linearizable reads are all lease reads.
+    /// Lets the leader answer followers' read requests from its lease. Those requests do not name a read level, so set this only if all
+    /// linearizable reads of the group are lease reads.
     pub lease_serves_followers: bool,
-    /// A group that had nothing to do for this long falls silent; `None` for never. The same at every replica.
+    /// A group that has been idle this long stops its heartbeats and timers; `None` for never. It must be the same at every replica.
     pub quiesce_after: Option<Duration>,
-    /// A leader that trusts its peers stamps entries with its clock even if that is behind earlier entries. State machines keep their
-    /// own time from going back, until they are told to take an entry's.
+    /// Under a crash-fault protocol, lets the leader timestamp entries with its wall clock even if that is behind the timestamps of
+    /// earlier entries. The state machine must then keep its own time monotonic. This allows a group to recover from a leader whose
+    /// clock was far ahead.
     pub stamps_may_go_back: bool,
-    /// A leader makes room for a voter with a higher priority that could take over; whoever has priority 0 never leads.
+    /// A leader hands over to a caught-up voter with a higher priority. A replica with priority 0 never leads.
     pub priority: u64,
-    /// A learner lacks at most this many entries when it is made a voter.
+    /// A learner can be promoted to voter only if it lags by at most this many entries.
     pub promotion_lag_max: u64,
-    /// What this replica signs with, and knows the others by, where replicas may lie. [`Keys::simulated`] protect nothing: a
-    /// driver with real peers brings others.
+    /// This replica's signing key and its peers' public keys, for Byzantine protocols. The default, [`Keys::simulated`], is insecure: a
+    /// driver with real peers must replace it.
     pub keys: Keys,
-    /// What is done more often than usual, for the simulator.
+    /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
     pub buggify: Buggify,
-    /// The bug that this replica suffers from.
+    /// The bug that a test has planted in this replica.
     #[cfg(feature = "planted")]
     pub planted: Option<types::Bug>,
 }

@@ -3,15 +3,15 @@
 /// Which faults a protocol survives, and how many replicas that takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultModel {
-    /// Replicas stop or lose messages, but do not lie: `2f + 1` replicas survive `f` faults.
+    /// Replicas may crash and lose messages, but follow the protocol: `2f + 1` replicas survive `f` faults.
     Crash,
     /// Replicas may do anything: `3f + 1` replicas survive `f` faults.
     Byzantine,
 }
 
 impl FaultModel {
-    /// How many of so many voters are a quorum: any two quorums share a voter that is not faulty, and those that are not
-    /// faulty are one.
+    /// Returns the size of a quorum of `voters`. Any two quorums share a voter that is not Byzantine, and the correct voters alone form
+    /// a quorum.
     ///
     /// # Source
     /// A majority (Raft §5.3); `2f + 1` of `3f + 1` (Castro & Liskov 1999, §4).
@@ -19,7 +19,7 @@ impl FaultModel {
         (voters + self.liars_max(voters)) / 2 + 1
     }
 
-    /// How many of so many voters may lie.
+    /// Returns how many of `voters` may be Byzantine.
     pub const fn liars_max(self, voters: u64) -> u64 {
         match self {
             FaultModel::Crash => 0,
@@ -27,7 +27,7 @@ impl FaultModel {
         }
     }
 
-    /// How many replicas survive so many faults.
+    /// Returns the size of the smallest group that survives `faults` faulty replicas.
     pub const fn replicas(self, faults: u64) -> u64 {
         match self {
             FaultModel::Crash => 2 * faults + 1,

@@ -1,10 +1,10 @@
-//! Signatures of replicas that do not believe each other: real ones, and cheap ones for the simulator.
+//! Signatures for Byzantine protocols: Ed25519 in the server, and a cheap insecure substitute in simulations.
 //!
-//! A replica holds its own secret and everybody's public key. Signing is deterministic, so that a core that signs is
-//! still a pure function of its inputs.
+//! A replica holds its own secret key and every replica's public key. Signing is deterministic, so a core that signs is still a pure
+//! function of its inputs.
 //!
-//! The same signature arrives many times: in the proofs of every peer that helps a replica back, and a replica's own in
-//! batches and proofs. It is checked once; that changes what it costs, and no answer.
+//! The same signature arrives many times, because peers relay it inside certificates and batches. Valid signatures are therefore
+//! cached. The cache saves time and never changes a result.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,30 +16,30 @@ use quick_cache::sync::Cache;
 use sha2::{Digest, Sha256};
 use types::{Fingerprinter, NodeId, Reader, Wire, WireError};
 
-/// A signature, as long as Ed25519's.
+/// A signature, in Ed25519's size.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Signature(pub [u8; 64]);
 
-/// What one replica signs with, and what it checks the signatures of others with.
+/// One replica's signing key, and the public keys that verify its peers.
 #[derive(Clone)]
 pub struct Keys(Arc<Kind>);
 
 enum Kind {
-    /// Nobody in a simulation computes the signature of another, although anybody could.
+    /// A hash of the signer's id and the message. It is easy to forge, but simulated Byzantine replicas never do so.
     Simulated { own: NodeId },
     Ed25519 {
         own: Box<SigningKey>,
         replicas: BTreeMap<NodeId, VerifyingKey>,
-        /// Signatures that are known to be good.
-        known: Cache<SignatureName, ()>,
+        /// Signatures that have already been verified.
+        verified: Cache<CacheKey, ()>,
     },
 }
 
-/// SHA-256 of a public key, a signature, and what is signed.
-type SignatureName = [u8; 32];
+/// The SHA-256 of a public key, a signature and the signed bytes.
+type CacheKey = [u8; 32];
 
-/// Signatures that are remembered: more than a replica is told of at a time, in 2 MiB.
-const KNOWN_MAX: usize = 32_768;
+/// The capacity of the cache, about 2 MiB. It exceeds the number of signatures that a replica handles at one time.
+const VERIFIED_MAX: usize = 32_768;
 
 /// A public key that cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,26 +47,26 @@ const KNOWN_MAX: usize = 32_768;
 pub struct KeyError(pub NodeId);
 
 impl Keys {
-    /// Signatures that protect nothing but a simulation: whoever knows how they are made can forge them.
+    /// Returns insecure keys, for simulations and tests only.
     pub fn simulated(own: NodeId) -> Keys {
         Keys(Arc::new(Kind::Simulated { own }))
     }
 
-    /// Ed25519 (RFC 8032): this replica's secret, and the public key of every replica, its own too.
+    /// Builds Ed25519 keys (RFC 8032) from this replica's secret key and the public keys of all replicas, including this one.
     ///
     /// # Errors
-    /// [`KeyError`] names whose key cannot be used.
+    /// [`KeyError`] names the replica whose public key is malformed or weak.
     pub fn ed25519(
         secret: [u8; 32],
         replicas: impl IntoIterator<Item = (NodeId, [u8; 32])>,
     ) -> Result<Keys, KeyError> {
-        let sound = |(node, bytes): (NodeId, [u8; 32])| {
+        let parse = |(node, bytes): (NodeId, [u8; 32])| {
             let key = VerifyingKey::from_bytes(&bytes).ok().filter(|key| !key.is_weak());
             Ok((node, key.ok_or(KeyError(node))?))
         };
-        let replicas = replicas.into_iter().map(sound).collect::<Result<_, _>>()?;
+        let replicas = replicas.into_iter().map(parse).collect::<Result<_, _>>()?;
         let own = Box::new(SigningKey::from_bytes(&secret));
-        Ok(Keys(Arc::new(Kind::Ed25519 { own, replicas, known: Cache::new(KNOWN_MAX) })))
+        Ok(Keys(Arc::new(Kind::Ed25519 { own, replicas, verified: Cache::new(VERIFIED_MAX) })))
     }
 
     /// The public key that belongs to a secret.
@@ -78,9 +78,9 @@ impl Keys {
     pub fn sign(&self, bytes: &[u8]) -> Signature {
         match &*self.0 {
             Kind::Simulated { own } => simulated(*own, bytes),
-            Kind::Ed25519 { own, known, .. } => {
+            Kind::Ed25519 { own, verified, .. } => {
                 let signature = Signature(own.sign(bytes).to_bytes());
-                known.insert(name(&own.verifying_key(), bytes, &signature), ());
+                verified.insert(cache_key(&own.verifying_key(), bytes, &signature), ());
                 signature
             }
         }
@@ -90,15 +90,15 @@ impl Keys {
     pub fn verify(&self, by: NodeId, bytes: &[u8], signature: &Signature) -> bool {
         match &*self.0 {
             Kind::Simulated { .. } => simulated(by, bytes) == *signature,
-            Kind::Ed25519 { replicas, known, .. } => replicas.get(&by).is_some_and(|key| {
-                let name = name(key, bytes, signature);
-                if known.get(&name).is_some() {
+            Kind::Ed25519 { replicas, verified, .. } => replicas.get(&by).is_some_and(|key| {
+                let cached = cache_key(key, bytes, signature);
+                if verified.get(&cached).is_some() {
                     return true;
                 }
                 let signature = ed25519_dalek::Signature::from_bytes(&signature.0);
                 let is_good = key.verify_strict(bytes, &signature).is_ok();
                 if is_good {
-                    known.insert(name, ());
+                    verified.insert(cached, ());
                 }
                 is_good
             }),
@@ -106,7 +106,7 @@ impl Keys {
     }
 }
 
-fn name(key: &VerifyingKey, bytes: &[u8], signature: &Signature) -> SignatureName {
+fn cache_key(key: &VerifyingKey, bytes: &[u8], signature: &Signature) -> CacheKey {
     Sha256::new().chain_update(key.as_bytes()).chain_update(signature.0).chain_update(bytes).finalize().into()
 }
 
@@ -118,7 +118,7 @@ fn simulated(by: NodeId, bytes: &[u8]) -> Signature {
     Signature(signature)
 }
 
-/// Adds nothing: a replica's keys never change, and its secret stays where it is.
+/// Hashes nothing: a replica's keys never change, and its secret must not reach a fingerprint.
 impl Hash for Keys {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
@@ -153,37 +153,37 @@ mod tests {
 
     fn real(own: u8) -> Keys {
         let public = |node: u8| (NodeId(node.into()), Keys::public([node; 32]));
-        Keys::ed25519([own; 32], [public(1), public(2)]).expect("sound keys")
+        Keys::ed25519([own; 32], [public(1), public(2)]).expect("valid keys")
     }
 
     #[test]
-    fn a_signature_is_of_one_replica_and_one_text() {
+    fn a_signature_is_valid_for_one_replica_and_one_message() {
         for (one, two) in [(Keys::simulated(NodeId(1)), Keys::simulated(NodeId(2))), (real(1), real(2))] {
             let signature = one.sign(b"text");
-            assert_eq!(signature, one.sign(b"text"), "nothing random");
+            assert_eq!(signature, one.sign(b"text"), "signing is deterministic");
             assert!(two.verify(NodeId(1), b"text", &signature));
             assert!(!two.verify(NodeId(2), b"text", &signature));
             assert!(!two.verify(NodeId(1), b"another", &signature));
         }
-        assert!(!real(1).verify(NodeId(3), b"text", &real(1).sign(b"text")), "of whom no key is known");
+        assert!(!real(1).verify(NodeId(3), b"text", &real(1).sign(b"text")), "node 3 has no key");
     }
 
     #[test]
     fn a_good_signature_is_checked_once_and_a_bad_one_each_time() {
         let (one, two) = (real(1), real(2));
-        let known = |keys: &Keys| match &*keys.0 {
-            Kind::Ed25519 { known, .. } => known.len(),
+        let verified = |keys: &Keys| match &*keys.0 {
+            Kind::Ed25519 { verified, .. } => verified.len(),
             Kind::Simulated { .. } => 0,
         };
         let signature = one.sign(b"text");
-        assert_eq!((known(&one), known(&two)), (1, 0), "its own is good");
+        assert_eq!((verified(&one), verified(&two)), (1, 0), "a replica caches its own signatures");
         let bad = Signature([7; 64]);
         for _ in 0..2 {
             assert!(two.verify(NodeId(1), b"text", &signature));
             assert!(!two.verify(NodeId(1), b"text", &bad));
             assert!(!two.verify(NodeId(1), b"another", &signature));
             assert!(!two.verify(NodeId(2), b"text", &signature));
-            assert_eq!(known(&two), 1);
+            assert_eq!(verified(&two), 1);
         }
     }
 

@@ -1,12 +1,9 @@
 //! What every consensus protocol shares: the [`Consensus`] trait, membership, and the client-side pieces that both drivers use.
 //!
-//! [`Consensus`] extends [`Protocol`], whose types are re-exported here. The [`protocol`] crate states the contract between a core
-//! and its driver (C1 to C10).
+//! [`Consensus`] extends [`Protocol`], whose types are re-exported here. The [`protocol`] crate states the contract between a core (the
+//! pure state machine of one replica) and its driver (the server or a simulator, which does the I/O).
 //!
-//! A driver serves no client until its [`RestartGate`] is open.
-
-#[macro_use]
-mod planted;
+//! A driver passes client requests to the core through a [`Submitter`], and serves no client until its [`RestartGate`] is open.
 
 mod admin;
 mod config;
@@ -15,6 +12,7 @@ pub mod conformance;
 mod fault_model;
 mod keys;
 mod membership;
+mod memory_disk;
 mod pacing;
 mod replication;
 mod restart_gate;
@@ -25,12 +23,13 @@ pub use config::Config;
 pub use fault_model::FaultModel;
 pub use keys::{KeyError, Keys, Signature};
 pub use membership::{Change, ChangeRefusal, Member, Membership, Standing};
-#[cfg(feature = "planted")]
-pub use planted::Planted;
+pub use memory_disk::MemoryDisk;
 pub use protocol::{Action, Dest, GateQueue, Input, Lane, Out, Protocol, Recovered, StoreOp, WriteSeq};
 pub use replication::{
     Capabilities, CheckpointMeta, CommittedEntry, Consensus, Entry, EntryKind, Event, Extra, ReadLevel,
     ReconfigureMode, Refusal, Request, Role, Status, Token, TransferId,
 };
 pub use restart_gate::{RestartGate, Waiting};
+#[cfg(feature = "planted")]
+pub use submitter::Planted;
 pub use submitter::{Outcome, SubmitRequest, Submitter, SubmitterConfig};

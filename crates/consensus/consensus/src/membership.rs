@@ -1,10 +1,15 @@
-//! Who takes part, and what makes a quorum of them.
+//! A group's membership: who votes, what counts as a quorum, and how both change.
 //!
 //! ```text
 //!   C_old ──change──▶ C_old,new  (joint: a majority of each)  ──committed──▶ C_new
 //! ```
 //!
-//! Only changes of the voters pass through a joint configuration; whoever does not vote comes and goes in one step.
+//! A change to the set of voters passes through a joint configuration. Learners are added and removed in one step.
+//!
+//! Invariants, asserted when a membership is derived from another:
+//!
+//! - `OutgoingAreMembers`: every outgoing voter is still a member, so the leader keeps replicating to it.
+//! - `SettlingKeepsVoters`: leaving a joint configuration does not change the voters of its new half.
 //!
 //! # Source
 //! Raft (Ongaro & Ousterhout 2014) §6; learners: Ongaro's dissertation §4.2.1.
@@ -12,16 +17,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use types::{NodeId, Reader, Wire, WireError};
+use types::{NodeId, Reader, Wire, WireError, assert_invariant};
 
 use crate::FaultModel;
 
-/// Who takes part in a group, at one slot of its log.
+/// The members of a group at one slot of its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
-    /// Everybody, by id.
+    /// All members, by id.
     pub members: BTreeMap<NodeId, Member>,
-    /// While the configuration is joint, who voted before; a quorum needs a majority of these too. Else empty.
+    /// In a joint configuration, the voters of the old configuration; a quorum needs a majority of them too. Otherwise empty.
     pub outgoing: BTreeSet<NodeId>,
 }
 
@@ -30,9 +35,10 @@ pub struct Membership {
 pub struct Member {
     /// Whether it votes.
     pub standing: Standing,
-    /// The number of its disk; 0 while it is not known. Another disk under the same id is not this member.
+    /// The random number that identifies its disk, or 0 while that is unknown. A replica with the same id and another incarnation has
+    /// lost its disk, and with it its votes and acknowledgements, so it does not count as this member.
     pub incarnation: u64,
-    /// What the driver knows it by: names, addresses. Opaque to the protocol.
+    /// The driver's data about the member, such as its name and addresses. Opaque to the protocol.
     pub context: Bytes,
 }
 
@@ -41,15 +47,15 @@ pub struct Member {
 pub enum Standing {
     /// It votes.
     Voter,
-    /// It is sent the log and does not vote.
+    /// It receives the log and does not vote.
     Learner,
     /// A learner that is made a voter as soon as it has caught up.
     Joining,
-    /// It votes as one of the outgoing configuration, and is no member of the next.
+    /// It is being removed: it still votes in the old half of a joint configuration.
     Leaving,
 }
 
-/// One wish about one member.
+/// A change to one member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Change {
     /// Add a member that does not vote.
@@ -59,7 +65,7 @@ pub enum Change {
         /// As [`Member::context`].
         context: Bytes,
     },
-    /// Add a member that votes as soon as it has caught up, so that no quorum ever waits for an empty disk.
+    /// Add a learner that is promoted automatically once it has caught up, so that no quorum waits for an empty replica.
     AddVoter {
         /// An id that was never used before in this group.
         node: NodeId,
@@ -76,12 +82,12 @@ pub enum Change {
         /// The voter.
         node: NodeId,
     },
-    /// Remove a member for good.
+    /// Remove a member permanently.
     Remove {
         /// The member.
         node: NodeId,
     },
-    /// Replace what the driver knows a member by.
+    /// Replace a member's [`Member::context`].
     Describe {
         /// The member.
         node: NodeId,
@@ -90,13 +96,13 @@ pub enum Change {
     },
 }
 
-/// Why a change of membership cannot be.
+/// Why a membership change is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum ChangeRefusal {
     /// An earlier change is still under way.
     #[error("another change of membership is under way")]
     Pending,
-    /// There is such a member.
+    /// A member with this id already exists.
     #[error("member {0} exists already")]
     Exists(NodeId),
     /// There is no such member.
@@ -105,48 +111,48 @@ pub enum ChangeRefusal {
     /// Only a learner can be promoted.
     #[error("member {0} is not a learner")]
     NotLearner(NodeId),
-    /// It does not hold enough of the log yet.
+    /// The learner lags too far to be promoted.
     #[error("member {0} has not caught up with the leader")]
     NotCaughtUp(NodeId),
-    /// Nobody would be left to vote.
+    /// No voter would remain.
     #[error("the last voter cannot be removed")]
     LastVoter,
-    /// A quorum of the new configuration has not been heard from of late.
+    /// The leader has not recently heard from a quorum of the new configuration.
     #[error("too few of the remaining voters can be reached")]
     Unhealthy,
 }
 
 impl Membership {
-    /// A group of voters of which nothing else is known.
+    /// Returns a membership of these voters, with unknown incarnations.
     pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Membership {
         let member = |node| (node, Member::new(Standing::Voter, Bytes::new()));
         Membership { members: voters.into_iter().map(member).collect(), outgoing: BTreeSet::new() }
     }
 
-    /// A group of voters whose disks are known, each with its [`Member::incarnation`].
+    /// Returns a membership of these voters, each with its [`Member::incarnation`].
     pub fn of_disks(voters: impl IntoIterator<Item = (NodeId, u64)>) -> Membership {
         let voter = |incarnation| Member { incarnation, ..Member::new(Standing::Voter, Bytes::new()) };
         let members = voters.into_iter().map(|(node, incarnation)| (node, voter(incarnation))).collect();
         Membership { members, outgoing: BTreeSet::new() }
     }
 
-    /// By which disk a member is known, if that is settled.
+    /// Returns a member's incarnation, if it is known.
     #[inline]
     pub fn disk(&self, node: NodeId) -> Option<u64> {
         self.members.get(&node).map(|member| member.incarnation).filter(|incarnation| *incarnation != 0)
     }
 
-    /// Whether the disk of everybody who votes is known.
+    /// Whether the incarnation of every voter, including the outgoing ones, is known.
     pub fn is_pinned(&self) -> bool {
         self.voters().chain(self.outgoing.iter().copied()).all(|node| self.disk(node).is_some())
     }
 
-    /// Who votes in the configuration that is coming, or the only one.
+    /// The voters. In a joint configuration, these are the voters of the new half.
     pub fn voters(&self) -> impl Iterator<Item = NodeId> + Clone + '_ {
         self.with(Standing::Voter)
     }
 
-    /// Who is sent the log and does not vote.
+    /// The learners, including those that wait for automatic promotion.
     pub fn learners(&self) -> impl Iterator<Item = NodeId> + '_ {
         let is_learner = |member: &Member| matches!(member.standing, Standing::Learner | Standing::Joining);
         self.members.iter().filter(move |(_, member)| is_learner(member)).map(|(node, _)| *node)
@@ -162,23 +168,22 @@ impl Membership {
         self.standing(node) == Some(Standing::Voter) || self.outgoing.contains(&node)
     }
 
-    /// How a node stands; `None` if it is no member.
+    /// A node's standing, or `None` if it is not a member.
     pub fn standing(&self, node: NodeId) -> Option<Standing> {
         self.members.get(&node).map(|member| member.standing)
     }
 
-    /// Whether two configurations decide together.
+    /// Whether this is a joint configuration.
     pub fn is_joint(&self) -> bool {
         !self.outgoing.is_empty()
     }
 
-    /// Whether those of whom `has` is true are a quorum: a majority, of both configurations if it is joint.
+    /// Whether the nodes that satisfy `has` form a majority of the voters, in both halves if the configuration is joint.
     pub fn is_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
         self.quorum_value(has).unwrap_or(false)
     }
 
-    /// Whether those of whom `has` is true are a quorum of a protocol that survives such faults, of both configurations if
-    /// this one is joint.
+    /// As [`is_quorum`](Membership::is_quorum), with the quorum size of the given fault model.
     pub fn is_quorum_of(&self, fault: FaultModel, has: impl Fn(NodeId) -> bool) -> bool {
         let is_quorum = |voters: &mut dyn Iterator<Item = NodeId>| {
             let (all, with) = voters.fold((0, 0), |(all, with), node| (all + 1, with + u64::from(has(node))));
@@ -201,17 +206,17 @@ impl Membership {
         }
     }
 
-    /// This configuration with `changes` made to it; joint if the voters change.
+    /// Returns the membership that results from `changes`. It is joint if the set of voters changes.
     ///
     /// # Errors
-    /// [`ChangeRefusal`], and nothing is changed. Whether a learner has caught up, and whether enough voters can be
-    /// reached, is the caller's to judge.
+    /// A change is invalid, or this configuration is still joint. The caller must check that a promoted learner has caught up, and that
+    /// enough voters are reachable.
     pub fn changed(&self, changes: &[Change]) -> Result<Membership, ChangeRefusal> {
         if self.is_joint() {
             return Err(ChangeRefusal::Pending);
         }
         let mut next = self.clone();
-        changes.iter().try_for_each(|change| next.change(change))?;
+        changes.iter().try_for_each(|change| next.change(change, self))?;
         if next.voters().next().is_none() {
             return Err(ChangeRefusal::LastVoter);
         }
@@ -220,19 +225,28 @@ impl Membership {
         } else {
             next.members.retain(|_, member| member.standing != Standing::Leaving);
         }
+        assert_invariant!(
+            next.outgoing.iter().all(|node| next.members.contains_key(node)),
+            OutgoingAreMembers,
+            "outgoing voters {:?}, members {:?}",
+            next.outgoing,
+            next.members.keys()
+        );
         Ok(next)
     }
 
-    /// What follows a joint configuration: the new one alone.
+    /// Returns the membership that follows a joint configuration: its new half alone.
     #[must_use]
     pub fn settled(&self) -> Membership {
         let mut next = self.clone();
         next.outgoing.clear();
         next.members.retain(|_, member| member.standing != Standing::Leaving);
+        assert_invariant!(next.voters().eq(self.voters()), SettlingKeepsVoters, "{self:?} became {next:?}");
         next
     }
 
-    fn change(&mut self, change: &Change) -> Result<(), ChangeRefusal> {
+    /// Applies one change of a step that started from the membership `before`.
+    fn change(&mut self, change: &Change, before: &Membership) -> Result<(), ChangeRefusal> {
         match change {
             Change::AddLearner { node, context } => self.add(*node, Standing::Learner, context),
             Change::AddVoter { node, context } => self.add(*node, Standing::Joining, context),
@@ -249,10 +263,11 @@ impl Membership {
             }
             Change::Remove { node } => {
                 let member = self.member(*node)?;
-                match member.standing {
-                    // Who voted is told how it ends, even if it is removed twice.
-                    Standing::Voter | Standing::Leaving => member.standing = Standing::Leaving,
-                    Standing::Learner | Standing::Joining => drop(self.members.remove(node)),
+                // The joint configuration needs the old voters, even one that an earlier change of this step demoted.
+                if before.votes(*node) || matches!(member.standing, Standing::Voter | Standing::Leaving) {
+                    member.standing = Standing::Leaving;
+                } else {
+                    self.members.remove(node);
                 }
                 Ok(())
             }
@@ -277,7 +292,7 @@ impl Membership {
 }
 
 impl Member {
-    /// A member whose disk is not known yet.
+    /// Returns a member whose incarnation is not known yet.
     pub fn new(standing: Standing, context: Bytes) -> Member {
         Member { standing, incarnation: 0, context }
     }
@@ -290,7 +305,7 @@ fn majority_value<T: Ord>(mut values: Vec<T>) -> Option<T> {
     (majority < values.len()).then(|| values.swap_remove(majority))
 }
 
-/// The count of members, and of each its id, standing, incarnation and context; then the outgoing voters.
+/// Encodes the member count; each member's id, standing, incarnation and context; and then the outgoing voters.
 impl Wire for Membership {
     fn encode(&self, out: &mut Vec<u8>) {
         (self.members.len() as u32).encode(out);
@@ -306,7 +321,7 @@ impl Wire for Membership {
             members.push((NodeId::decode(input)?, Member::decode(input)?));
         }
         let outgoing = Vec::<NodeId>::decode(input)?;
-        // One form only: replicas compare their states byte by byte.
+        // Accept only the canonical order, because replicas compare their states byte by byte.
         let ascends = |ids: &mut dyn Iterator<Item = NodeId>| ids.is_sorted_by(|a, b| a < b);
         if !ascends(&mut members.iter().map(|(node, _)| *node)) || !ascends(&mut outgoing.iter().copied()) {
             return Err(WireError::Range { what: "order of members" });

@@ -1,14 +1,13 @@
-//! When a submitter's next proposal may leave: batching by waiting for those before, without a fixed delay.
+//! Decides when a submitter sends its next proposal, so that commands are batched under load and not delayed otherwise.
 //!
 //! ```text
-//!   few proposals under way ──▶ send at once          (few clients: no delay at all)
-//!   `proposals_max` of them ──▶ collect until one is executed, or `hold_max` has passed
+//!   fewer than `proposals_max` in flight ──▶ send at once
+//!   otherwise                            ──▶ collect commands until a proposal is executed, or `hold_max` has passed
 //! ```
 //!
-//! The more clients there are, the more gather while proposals are under way, and the less each costs: every
-//! proposal wakes each thread of every replica once, however many commands it holds. Nagle's algorithm
-//! (RFC 896), with a bound for the case that a proposal is lost, and for disks so slow that they want several
-//! writes under way.
+//! Every proposal wakes each thread of every replica once, however many commands it holds, so larger batches cost less per command.
+//! This is Nagle's algorithm (RFC 896) with a time limit. The limit covers lost proposals, and slow disks that need several writes in
+//! flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -20,37 +19,36 @@ use types::Time;
 pub(crate) struct Pacing {
     proposals_max: usize,
     hold_max: Duration,
-    /// Proposals that are neither executed nor too old to wait for: the highest number each carried, and when
-    /// it left.
-    under_way: VecDeque<(u64, Time)>,
+    /// The highest command number and the send time of each proposal that is not yet executed and is younger than `hold_max`.
+    in_flight: VecDeque<(u64, Time)>,
 }
 
 impl Pacing {
-    /// Nothing is under way. A `hold_max` of zero never holds anything up.
+    /// A `hold_max` of zero disables pacing.
     pub(crate) fn new(proposals_max: usize, hold_max: Duration) -> Pacing {
-        Pacing { proposals_max, hold_max, under_way: VecDeque::new() }
+        Pacing { proposals_max, hold_max, in_flight: VecDeque::new() }
     }
 
-    /// Whether to send now. `lowest` is the lowest number without an outcome: all below have been executed.
+    /// Whether to send now. `lowest` is the lowest command number that is still outstanding.
     pub(crate) fn may_send(&mut self, now: Time, lowest: u64) -> bool {
         let hold_max = self.hold_max;
-        self.under_way.retain(|(last, sent_at)| *last >= lowest && now < *sent_at + hold_max);
-        self.under_way.len() < self.proposals_max
+        self.in_flight.retain(|(last, sent_at)| *last >= lowest && now < *sent_at + hold_max);
+        self.in_flight.len() < self.proposals_max
     }
 
-    /// A proposal left, with numbers up to `last`.
+    /// Records that a proposal with command numbers up to `last` was sent.
     pub(crate) fn sent(&mut self, now: Time, last: u64) {
-        self.under_way.push_back((last, now));
+        self.in_flight.push_back((last, now));
     }
 
-    /// What is under way may be lost: do not wait for it.
+    /// Stops waiting for the proposals in flight, because they may be lost.
     pub(crate) fn reset(&mut self) {
-        self.under_way.clear();
+        self.in_flight.clear();
     }
 
-    /// When to stop waiting.
+    /// When the oldest proposal in flight stops holding back new ones.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.under_way.front().map(|(_, sent_at)| *sent_at + self.hold_max)
+        self.in_flight.front().map(|(_, sent_at)| *sent_at + self.hold_max)
     }
 }
 
@@ -59,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_while_enough_is_under_way_but_not_for_long() {
+    fn a_full_window_holds_proposals_for_a_limited_time() {
         let mut pacing = Pacing::new(4, Duration::from_nanos(10));
         for number in 1..=4 {
             assert!(pacing.may_send(Time(number), 1));

@@ -1,4 +1,7 @@
-//! The [`Consensus`] trait: totally ordered replication of commands, by any protocol.
+//! The [`Consensus`] trait, and the requests and events that pass between a consensus core and its driver.
+//!
+//! The terms are protocol-neutral. A *slot* is a position in the log. An *epoch* is Raft's term, VSR's and PBFT's view, or Paxos'
+//! ballot. A *checkpoint* is a durable state of the state machine, which allows the log below it to be discarded.
 
 use std::sync::Arc;
 
@@ -11,41 +14,42 @@ use crate::{Change, ChangeRefusal, Config, FaultModel, Membership, Protocol};
 pub trait Consensus:
     Protocol<Config: From<Config>, Request = Request, Event = Event, Membership = Membership>
 {
-    /// What `--consensus` and `--protocol` call it.
+    /// The name that `--consensus` and `--protocol` accept.
     const NAME: &'static str;
 
-    /// What this protocol offers. The conformance suite exercises all of it; the API refuses the rest.
+    /// The features of this protocol. The conformance suite tests that these work and that all others are refused.
     const CAPABILITIES: Capabilities;
 
-    /// Where this replica stands.
+    /// Returns this replica's role, epoch and log positions.
     fn status(&self) -> Status;
 
-    /// What a slot holds by a durable record, whatever else the record says of how it came there; `None` if it names no
-    /// entry yet. Two replicas that agreed hold the same entry, perhaps in different records.
+    /// Extracts the entry from a durable record, or `None` if the record holds no entry yet. Two replicas that agreed on a slot hold
+    /// the same entry there, although their records may differ, for example in the ballot.
     fn entry(record: &Self::Record) -> Option<Entry>;
 
-    /// Bytes of new commands that this replica takes before it answers [`Refusal::Busy`]. The server sheds
-    /// load from this number, not from the length of a queue.
+    /// How many more bytes of commands this replica accepts before it answers [`Refusal::Busy`]. The server sheds load by this number,
+    /// not by the length of a queue.
     fn credit(&self) -> u64;
 
-    /// What a disk holds on which nothing stands yet but its number, which is not 0.
+    /// Returns the meta record of a new disk with this incarnation, which must not be 0.
     fn numbered(incarnation: u64) -> Self::Meta;
 
-    /// The number of this replica's disk, as configurations name it ([`Member::incarnation`](crate::Member)).
+    /// The random number that identifies this replica's disk. See [`Member::incarnation`](crate::Member).
     fn incarnation(&self) -> u64;
 
-    /// Whether this replica knows durably that the disks of the voters are settled, so that a quorum is less than
-    /// everybody.
+    /// Whether this replica has durably recorded that bootstrap is complete: a committed membership names every voter's incarnation.
+    /// Until then, a quorum takes all voters.
     fn is_founded(&self) -> bool;
 
-    /// Until when no other leader can be elected, if this replica leads and holds a lease at `now` ([`ReadLevel::Lease`]). A
-    /// driver that reads by it must ask again before it sends the output of any later step.
+    /// If this replica leads and holds a lease at `now`, returns the time until which no other leader can be elected
+    /// ([`ReadLevel::Lease`]). A later step may end the lease, so a driver that serves reads by it must ask again before it sends that
+    /// step's output.
     fn lease_until(&self, _now: types::Now) -> Option<types::Time> {
         None
     }
 }
 
-/// What a protocol offers, declared.
+/// The features that a protocol declares.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capabilities {
     /// Which faults it survives.
@@ -54,18 +58,18 @@ pub struct Capabilities {
     pub reads: &'static [ReadLevel],
     /// How its membership can change.
     pub reconfigure: &'static [ReconfigureMode],
-    /// What else it can do.
+    /// Its optional features.
     pub extras: &'static [Extra],
 }
 
-/// What a protocol can do beyond what every protocol must.
+/// An optional feature of a protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Extra {
     /// A leader can choose its successor ([`Request::TransferLeadership`]).
     Transfer,
-    /// Leadership goes to whom it should ([`Config::priority`]).
+    /// Leadership moves to the voter with the highest [`Config::priority`].
     Priorities,
-    /// An idle group falls silent ([`Config::quiesce_after`]).
+    /// An idle group stops its heartbeats and timers ([`Config::quiesce_after`]).
     Quiescence,
 }
 
@@ -74,10 +78,10 @@ pub enum Extra {
 pub enum ReadLevel {
     /// What this replica has applied: possibly stale.
     Local,
-    /// Linearizable as long as clocks run alike, without asking anybody while a lease lasts (Raft dissertation §6.4.1);
-    /// a round to a quorum when it does not.
+    /// Linearizable as long as clock rates stay within the configured drift. A leader with a valid lease answers without sending a
+    /// message (Raft dissertation §6.4.1); otherwise the read costs one round trip to a quorum.
     Lease,
-    /// Linearizable for the price of one round to a quorum, without a log write (Raft dissertation §6.4).
+    /// Linearizable. It costs one round trip to a quorum, and no log write (Raft dissertation §6.4).
     ReadIndex,
 }
 
@@ -92,45 +96,46 @@ pub enum ReconfigureMode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(pub u64);
 
-/// One transfer of one checkpoint to one peer; never reused by the replica that sends it.
+/// Identifies one transfer of a checkpoint to one peer. The sender never reuses an id.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransferId(pub u64);
 
 /// What a driver asks of a core.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
-    /// Replicate commands. A follower forwards them to the leader it knows. There is no positive answer: the
-    /// proposer sees its command applied. [`Event::Refused`], emitted ungated by the very `step` that takes the
-    /// request, says that this attempt went nowhere; without it the outcome is open (C8).
+    /// Replicate commands. A follower forwards them to the leader it knows.
+    ///
+    /// Success has no event: the proposer sees its command applied. [`Event::Refused`] means that this attempt will never commit. It is
+    /// emitted by the same `step` that takes the request, and waits for no write. An attempt that is not refused may or may not commit.
     Propose {
         /// Names this attempt in a refusal.
         token: Token,
         /// Proposed together, in this order.
         commands: Vec<Command>,
     },
-    /// Ask for a point in the log at which a read of `level` may be served: answered by [`Event::ReadReady`] or
-    /// [`Event::Refused`], or not at all if messages are lost. A retry carries a new token.
+    /// Ask for a read point: the slot that must be applied before a read of `level` may be served. Answered by [`Event::ReadReady`] or
+    /// [`Event::Refused`], or not at all if messages are lost. A retry must carry a new token.
     Read {
         /// Names this attempt.
         token: Token,
-        /// How fresh.
+        /// The consistency that the read needs.
         level: ReadLevel,
     },
-    /// Change the membership, all of `changes` in one step. A follower asks the leader it knows. Answered by
-    /// [`Event::Reconfigured`] or [`Event::Refused`], or not at all if messages are lost or the leader changes: the
-    /// outcome is then open (C8), and the membership tells.
+    /// Apply all of `changes` to the membership in one step. A follower forwards the request to the leader it knows. Answered by
+    /// [`Event::Reconfigured`] or [`Event::Refused`]. If messages are lost or the leader changes, there may be no answer; the caller
+    /// must then read the membership to learn the outcome.
     Reconfigure {
         /// Names this attempt.
         token: Token,
         /// What to change.
         changes: Vec<Change>,
     },
-    /// Let another voter lead. Only a leader can; [`Event::Refused`] says why it will not even try. Success is seen as
-    /// [`Event::Leadership`]; if it does not come within an election timeout, this replica goes on leading.
+    /// Hand leadership to another voter. Only the leader accepts this; [`Event::Refused`] means that no transfer was started. Success
+    /// shows as [`Event::Leadership`]. If the transfer takes more than an election timeout, this replica abandons it and keeps leading.
     TransferLeadership {
         /// Names this attempt.
         token: Token,
-        /// Who shall lead; `None` for whoever is furthest.
+        /// The successor, or `None` for the voter with the most complete log.
         to: Option<NodeId>,
     },
     /// The state machine has applied everything up to here.
@@ -164,10 +169,10 @@ pub enum Request {
     /// Answers [`Event::ReadChunk`] when the transfer cannot go on, for instance because the driver restarted
     /// its snapshot: the core begins a new transfer.
     ChunkLost {
-        /// The transfer that is over.
+        /// The failed transfer.
         transfer: TransferId,
     },
-    /// Answers [`Event::StageChunk`]: the chunk is kept.
+    /// Answers [`Event::StageChunk`]: the driver has stored the chunk.
     ChunkStaged {
         /// The transfer, as its sender numbered it.
         transfer: TransferId,
@@ -178,8 +183,8 @@ pub enum Request {
     CheckpointInstalled {
         /// The transfer, as its sender numbered it.
         transfer: TransferId,
-        /// Whether the state machine now stands there, durably. `false` if what was staged is not a whole,
-        /// intact checkpoint; it has then been thrown away.
+        /// Whether the checkpoint has durably replaced the state machine. `false` if the staged chunks were incomplete or corrupt; the
+        /// driver has then discarded them.
         installed: bool,
     },
 }
@@ -187,9 +192,9 @@ pub enum Request {
 /// What a core tells its driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Entries are committed, in slot order and without gaps since `recover`'s `applied` or the last installed
-    /// checkpoint. Gated on their own durability at this replica, so that a state machine is never durably
-    /// ahead of the log below it.
+    /// Entries are committed. These events come in slot order and without gaps, starting after the slot that was applied at recovery,
+    /// or after the last installed checkpoint. Each waits until its entries are durable here, so that the state machine is never
+    /// durably ahead of the log.
     Committed {
         /// The slot of the first entry.
         first: Slot,
@@ -210,15 +215,16 @@ pub enum Event {
         /// The slot of the final configuration.
         at: Slot,
     },
-    /// Another configuration is in force at this replica: for the driver to know whom to talk to. It may not be
-    /// committed yet, and may be taken back.
+    /// This replica now uses another membership, so the driver may have to connect to other peers. The membership may be uncommitted,
+    /// and may still be rolled back.
     MembershipChanged {
-        /// The slot of its entry, or a later one up to which it is settled; 0 if it stands in no log.
+        /// The slot of the membership's entry, or a later committed slot at which it still holds, such as a checkpoint's. 0 for an
+        /// initial membership that is in no log yet.
         at: Slot,
         /// The configuration.
         membership: Membership,
     },
-    /// An attempt to propose, read or change something went nowhere. The submitter may try again.
+    /// A request was refused and has no effect. The submitter may try again.
     Refused {
         /// The attempt.
         token: Token,
@@ -229,19 +235,18 @@ pub enum Event {
     Leadership {
         /// The new role.
         role: Role,
-        /// The epoch it holds in.
+        /// The current epoch.
         epoch: Epoch,
         /// The leader of that epoch, once known.
         leader: Option<NodeId>,
     },
-    /// The log has grown enough: make the state machine durable at or above `at`, then say
-    /// [`Request::CheckpointDurable`].
+    /// The log is due for compaction: make the state machine durable at or above `at`, then answer with [`Request::CheckpointDurable`].
     TakeCheckpoint {
         /// The least slot to be covered.
         at: Slot,
     },
-    /// Read chunk `index` of `transfer`. The first one opens a stable snapshot of the state machine; later ones
-    /// go on from it, and may ask for a chunk again. Answered by [`Request::ChunkRead`].
+    /// Read chunk `index` of `transfer`. Index 0 opens a stable snapshot of the state machine, and later requests read from that
+    /// snapshot. A chunk may be requested again. Answered by [`Request::ChunkRead`] or [`Request::ChunkLost`].
     ReadChunk {
         /// Names the snapshot.
         transfer: TransferId,
@@ -253,9 +258,9 @@ pub enum Event {
         /// The transfer.
         transfer: TransferId,
     },
-    /// Keep a chunk that a leader sent. Index 0 throws away what was staged before.
+    /// Store a chunk of a peer's checkpoint until all have arrived. Index 0 discards the chunks staged before.
     StageChunk {
-        /// Whose checkpoint it is.
+        /// The sender.
         from: NodeId,
         /// The transfer, as `from` numbered it.
         transfer: TransferId,
@@ -264,12 +269,12 @@ pub enum Event {
         /// Its bytes.
         chunk: Bytes,
     },
-    /// Every chunk is staged: verify them, and put them in the place of the state machine, durably and
-    /// atomically. Answered by [`Request::CheckpointInstalled`].
+    /// Every chunk is staged: verify them, and replace the state machine with the checkpoint, durably and atomically. Answered by
+    /// [`Request::CheckpointInstalled`].
     InstallCheckpoint {
         /// The transfer, as its sender numbered it.
         transfer: TransferId,
-        /// Where the new state stands.
+        /// The checkpoint's position in the log.
         meta: CheckpointMeta,
     },
 }
@@ -296,7 +301,7 @@ pub struct Entry {
 /// How to read an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum EntryKind {
-    /// Nothing: what a new leader writes to commit what it inherited.
+    /// An empty entry. A new leader appends one to commit the entries of earlier epochs.
     Noop,
     /// A [`types::Batch`] for the state machine.
     Commands,
@@ -304,7 +309,7 @@ pub enum EntryKind {
     Membership,
 }
 
-/// Where a checkpoint stands.
+/// A checkpoint's position in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct CheckpointMeta {
     /// The last slot whose effect it holds.
@@ -315,10 +320,10 @@ pub struct CheckpointMeta {
     pub membership: Membership,
 }
 
-/// What a replica does at the moment.
+/// A replica's current role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
-    /// Its disk lost something that it may have acknowledged; it takes part in nothing but its own repair.
+    /// Its disk lost data that it may have acknowledged. It neither votes nor counts in quorums until it is repaired or replaced.
     Recovering,
     /// Follows a leader, or waits for one.
     Follower,
@@ -330,22 +335,22 @@ pub enum Role {
     Leader,
 }
 
-/// Why an attempt went nowhere.
+/// Why a request was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Refusal {
     /// No leader is known here, or the known one stepped down; try again when one appears.
     #[error("no leader")]
     NoLeader,
-    /// More is under way than the replica takes: shed load.
+    /// Too many requests are in flight. The caller should shed load.
     #[error("too many requests under way")]
     Busy,
     /// Only a leader can do this, and this replica does not lead.
     #[error("not the leader")]
     NotLeader,
-    /// Leadership is on its way to another replica.
+    /// A leadership transfer is in progress.
     #[error("leadership is being transferred")]
     Transferring,
-    /// The membership cannot change like this.
+    /// The membership change is invalid, or not possible now.
     #[error("membership: {0}")]
     Change(#[from] ChangeRefusal),
     /// This protocol does not offer it.
@@ -353,7 +358,7 @@ pub enum Refusal {
     Unsupported,
 }
 
-/// Where a replica stands.
+/// A replica's role, epoch and log positions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     /// Its role.
@@ -374,7 +379,7 @@ pub struct Status {
     pub applied: Slot,
     /// Last slot that the state machine holds durably.
     pub checkpoint: Slot,
-    /// Who takes part. Shared, because drivers ask after every batch.
+    /// The membership in effect. It is in an `Arc` because drivers ask for the status after every batch.
     pub membership: Arc<Membership>,
 }
 
@@ -428,7 +433,7 @@ impl Entry {
         Entry { kind: EntryKind::Noop, payload: Bytes::new() }
     }
 
-    /// The membership that an entry puts in force, if it is such an entry and well-formed.
+    /// Decodes the membership in this entry. Returns `None` for another kind of entry, or a malformed payload.
     pub fn membership(&self) -> Option<Membership> {
         match self.kind {
             EntryKind::Membership => Membership::from_bytes(self.payload.clone()).ok(),

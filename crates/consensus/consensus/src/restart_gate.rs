@@ -1,4 +1,4 @@
-//! When a replica that has just started may serve clients.
+//! Keeps a restarted replica from serving clients until it has caught up with everything that it served before.
 //!
 //! ```text
 //!   start ──a leader is known──▶ ask for a read index ──answered──▶ apply up to it ──▶ open
@@ -6,23 +6,30 @@
 //!                 └──────────────────────┘
 //! ```
 //!
-//! A state machine is made durable only now and then, so a process starts from a state that is older than what it served
-//! before: older revisions, members and permissions. Everything it served was committed, and a read index obtained after the
-//! start is at or above all that was committed by then. A replica that has applied it has therefore caught up with its own past.
+//! A state machine is made durable only at checkpoints, so a process may start with older revisions, members and permissions than it
+//! served before the restart. Everything that it served was committed, and a read index obtained after the restart is at or above all
+//! of that. Once the replica has applied that index, clients cannot see its state go back.
 //!
 //! The rule trusts nothing on the local disk. The end of the local log would be the wrong target: its tail may never be
 //! committed, and it says nothing after damage or on an empty disk.
+//!
+//! Invariants:
+//!
+//! - `AppliedNeverFalls`: the applied slot that the driver reports never decreases. The gate relies on this to stay open.
+//! - `ReadEndsAsRead`: the gate's read never ends with the outcome of an administrative request.
 
 use std::time::Duration;
 
-use types::{Slot, Time};
+use types::{Slot, Time, assert_invariant};
 
 use crate::{Outcome, ReadLevel, SubmitRequest, Submitter};
 
-/// Closed when a process starts; open for good once it has applied all that it may have served before.
+/// A gate that is closed when a process starts, and opens permanently once the replica has applied all that it may have served before.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RestartGate {
     state: State,
+    /// The slot that the driver last reported as applied.
+    applied: Slot,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +48,7 @@ enum State {
     Open,
 }
 
-/// What a member that has started waits for before it serves clients.
+/// What a starting member waits for before it serves clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Waiting {
     /// No leader is known.
@@ -67,11 +74,11 @@ impl Waiting {
     }
 }
 
-/// The pause after a refusal.
+/// The delay before a refused read index is requested again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl RestartGate {
-    /// Asks for the read index if that is due. Call it in every batch, before [`Submitter::poll`].
+    /// Requests the read index if that is due. Call it in every batch, before [`Submitter::poll`].
     pub fn poll(&mut self, now: Time, has_leader: bool, submitter: &mut Submitter) {
         if self.deadline().is_some_and(|retry_at| retry_at <= now) {
             self.state = State::Idle;
@@ -83,9 +90,14 @@ impl RestartGate {
         }
     }
 
-    /// Takes an outcome of the submitter, and ignores those of other requests.
+    /// Handles an outcome of the submitter. Outcomes of other requests are ignored.
     pub fn handle_outcome(&mut self, now: Time, outcome: &Outcome, applied: Slot) {
         let State::Asked { ticket: asked } = self.state else { return };
+        assert_invariant!(
+            !matches!(outcome, Outcome::Done { ticket, .. } if *ticket == asked),
+            ReadEndsAsRead,
+            "the read with ticket {asked} ended as {outcome:?}"
+        );
         match *outcome {
             Outcome::ReadAt { ticket, at } if ticket == asked => {
                 self.state = State::Applying { target: at };
@@ -98,8 +110,15 @@ impl RestartGate {
         }
     }
 
-    /// Readers now see the state up to `applied`, from entries or from a checkpoint.
+    /// Reports that the state machine has reached `applied`, by applying entries or by installing a checkpoint.
     pub fn handle_applied(&mut self, applied: Slot) {
+        assert_invariant!(
+            applied >= self.applied,
+            AppliedNeverFalls,
+            "applied {applied} after {}",
+            self.applied
+        );
+        self.applied = applied;
         if matches!(self.state, State::Applying { target } if target <= applied) {
             self.state = State::Open;
         }
@@ -138,7 +157,7 @@ mod tests {
     #[test]
     fn the_gate_opens_when_the_read_index_is_applied_and_not_before() {
         let mut driver = Driver::new();
-        assert_eq!(driver.poll(Time(0), false), None, "there is nobody to ask");
+        assert_eq!(driver.poll(Time(0), false), None, "there is no leader to ask");
         driver.gate.handle_applied(Slot(100));
         assert!(!driver.gate.is_open(), "applying alone proves nothing");
         let token = driver.poll(Time(0), true).unwrap();
@@ -172,6 +191,14 @@ mod tests {
         assert!(driver.gate.is_open());
     }
 
+    #[test]
+    #[should_panic(expected = "invariant AppliedNeverFalls is broken")]
+    fn a_state_machine_that_goes_back_stops_the_replica() {
+        let mut gate = RestartGate::default();
+        gate.handle_applied(Slot(7));
+        gate.handle_applied(Slot(6));
+    }
+
     struct Driver {
         gate: RestartGate,
         submitter: Submitter,
@@ -183,7 +210,7 @@ mod tests {
             Driver { gate: RestartGate::default(), submitter }
         }
 
-        /// The token of the read index that is asked for, if one is.
+        /// Returns the token of the read index request, if one is sent.
         fn poll(&mut self, now: Time, has_leader: bool) -> Option<Token> {
             self.gate.poll(now, has_leader, &mut self.submitter);
             match self.submitter.poll(now)[..] {

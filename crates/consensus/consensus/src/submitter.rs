@@ -1,4 +1,4 @@
-//! The client half of replication: one submitter's writes and reads, from first attempt to known outcome.
+//! The client side of replication: numbers, batches and retries a node's writes and reads until their outcome is known.
 //!
 //! ```text
 //!   submit, read ──▶ waiting ──poll──▶ attempt ──▶ applied here / read point known ──▶ answered
@@ -6,17 +6,23 @@
 //!                       └─ refused, new leader, no answer in time
 //! ```
 //!
-//! Each node runs one for all of its clients, in the server and in the simulator alike. Promises:
+//! Each node runs one submitter for all of its clients, in the server and in the simulators. A *ticket* identifies a request to the
+//! driver. An *attempt* is one try at passing it through the core, and is identified by a [`Token`].
 //!
-//! - S1  A command is executed at most once, however often it is sent: every attempt carries the same
-//!   `(session, number)`.
-//! - S2  `Outcome::Refused` is said of a command only if no attempt of it can ever execute.
-//! - S3  A read's point is obtained after the read was asked for, and no token is ever used twice.
+//! Invariants:
 //!
-//! Not here: replies. The driver sees its command applied by its own state machine, and tells
-//! [`Submitter::executed`].
+//! - `AtMostOnce`: every attempt of a command carries the same session and number, and no other command does. The state machine uses
+//!   them to execute the command at most once.
+//! - `RefusedNeverExecutes`: a command ends as [`Outcome::Refused`] only if none of its attempts can still execute.
+//! - `FreshReadPoint`: a read's point is requested after the read was submitted, under a token that was never used before.
+//! - `AckedBelowOutstanding`: a proposal never lets the state machine forget a command that is still being sent.
+//! - `AttemptsCounted`: a command is never refused more often than it was attempted.
+//!
+//! The submitter does not see replies. The driver gets them from its own state machine, and calls [`Submitter::executed`].
 
 mod api;
+#[macro_use]
+mod planted;
 #[cfg(test)]
 mod tests;
 
@@ -24,15 +30,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use types::{Command, SessionId, Time, buggify};
+use types::{Command, SessionId, Time, assert_invariant, buggify};
 
 pub use api::{Outcome, SubmitRequest, SubmitterConfig};
+#[cfg(feature = "planted")]
+pub use planted::Planted;
 
 use crate::admin::AdminRequests;
 use crate::pacing::Pacing;
 use crate::{Event, ReadLevel, Refusal, Request, Token};
 
-/// One submitter: a session, its outstanding commands, and its outstanding reads.
+/// A client session with its outstanding commands, reads and administrative requests.
 #[derive(Debug)]
 pub struct Submitter {
     config: SubmitterConfig,
@@ -41,21 +49,24 @@ pub struct Submitter {
     number_next: u64,
     ticket_next: u64,
     token_next: u64,
+    /// The outstanding commands, by their number in the session.
     writes: BTreeMap<u64, Write>,
+    /// The outstanding reads, by ticket.
     reads: BTreeMap<u64, Read>,
-    /// Write numbers to be sent by the next poll, in order.
+    /// The numbers of the writes that the next poll sends, in order.
     writes_due: Vec<u64>,
     pacing: Pacing,
-    /// The latest poll kept `writes_due` back.
+    /// Whether the latest poll held `writes_due` back to batch them.
     held: bool,
     /// Read tickets to be sent by the next poll.
     reads_due: Vec<u64>,
-    /// What each `Propose` of the latest poll carried; refusals arrive before the next poll.
+    /// The command numbers in each `Propose` of the latest poll. Older ones are not needed, because a refusal arrives before the next
+    /// poll.
     proposed: Vec<(Token, Vec<u64>)>,
-    /// Which reads wait for each read token.
+    /// The tickets of the reads that wait for the answer to each token.
     read_rounds: BTreeMap<Token, Vec<u64>>,
     admin_requests: AdminRequests,
-    /// When to look for time-outs; set while anything is outstanding.
+    /// When to check for timeouts next. It is set while any request is outstanding.
     check_at: Option<Time>,
 }
 
@@ -66,9 +77,9 @@ struct Write {
     deadline: Time,
     /// When the latest attempt was made; `None` if it was refused, or none was made.
     sent_at: Option<Time>,
-    /// Attempts that were not refused: each may still execute.
+    /// How many attempts were not refused. Each of them may still execute.
     attempts_open: u32,
-    /// Why the latest refused attempt went nowhere.
+    /// Why the latest refused attempt was refused.
     refusal: Refusal,
 }
 
@@ -76,15 +87,17 @@ struct Write {
 struct Read {
     level: ReadLevel,
     deadline: Time,
+    /// When the latest attempt was made; `None` if it was refused, or none was made.
     asked_at: Option<Time>,
+    /// Why the latest refused attempt was refused.
     refusal: Refusal,
 }
 
-/// How often outstanding requests are looked over for time-outs.
+/// How often outstanding requests are checked for timeouts.
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Submitter {
-    /// Starts a session. `session` must never have been used before by anyone: draw it at random.
+    /// Starts a session. `session` must never have been used by any node: draw it at random.
     pub fn new(session: SessionId, config: SubmitterConfig) -> Submitter {
         Submitter {
             pacing: Pacing::new(config.proposals_max, config.hold_max),
@@ -133,8 +146,8 @@ impl Submitter {
         ticket
     }
 
-    /// Returns what to ask of the core now. Call it once per batch, before `flush`, and hand every
-    /// [`Event`] of that batch to [`event`](Submitter::event) before the next poll.
+    /// Returns the requests to pass to the core now. Call it once per batch, before `flush`, and hand every [`Event`] of that batch to
+    /// [`event`](Submitter::event) before the next poll.
     pub fn poll(&mut self, now: Time) -> Vec<Request> {
         let mut requests = Vec::new();
         self.proposed.clear();
@@ -148,7 +161,7 @@ impl Submitter {
         requests
     }
 
-    /// Takes an event of the core and appends what it decides to `outcomes`.
+    /// Handles an event of the core, and appends the outcomes of the requests that it completes.
     pub fn event(&mut self, event: &Event, outcomes: &mut Vec<Outcome>) {
         self.admin_requests.event(event, outcomes);
         match event {
@@ -163,13 +176,14 @@ impl Submitter {
             Event::Leadership { leader: Some(_), .. }
                 if !buggify!(self.config.buggify, "submitter.leader.not_noticed") =>
             {
-                self.attempt_everything_again();
+                self.retry_all();
             }
             _ => {}
         }
     }
 
-    /// A command of `session` was executed here; returns its ticket if it is one of ours and still wanted.
+    /// Reports that the local state machine executed a command. Returns its ticket if it is an outstanding command of this submitter.
+    /// Number 0 is the command that opens a session.
     pub fn executed(&mut self, session: SessionId, number: u64) -> Option<u64> {
         if session != self.session {
             return None;
@@ -181,8 +195,7 @@ impl Submitter {
         self.writes.remove(&number).map(|write| write.ticket)
     }
 
-    /// Nobody wants the outcome of a command any more: it is not attempted again, although an attempt that is
-    /// under way may still execute.
+    /// Stops retrying a command, and reports no outcome for it. An attempt that is in flight may still execute.
     pub fn abandon(&mut self, ticket: u64) {
         self.abandon_if(|other| other == ticket);
     }
@@ -192,34 +205,36 @@ impl Submitter {
         self.writes.retain(|_, write| !is_unwanted(write.ticket));
     }
 
-    /// Ends every command and read as if its time were up.
+    /// Completes every command and read as if its deadline had passed.
     pub fn expire_all(&mut self, outcomes: &mut Vec<Outcome>) {
         self.expire(Time(u64::MAX), outcomes);
     }
 
-    /// The state machine refused a command because its session is not open (never opened, or expired).
-    /// If the session is ours and was seen open, everything outstanding starts again under a session of its own.
+    /// Reports that the state machine rejected a command because its session is not open: it was never opened, or it expired. If that
+    /// is our session and we saw it open, all outstanding commands are resubmitted in a new session.
     ///
-    /// A session that was never seen open is not given up: an attempt that opens it may be on its way, and would
-    /// then execute what has been started again under another name.
+    /// A session that was never seen open is kept. An attempt that opens it may still be in flight, and its commands would then execute
+    /// twice: once in each session.
     pub fn session_missing(&mut self, session: SessionId) {
         if session != self.session || !self.session_opened {
             return;
         }
-        // A fresh id, so that a copy of an old attempt still on its way can never execute (S1).
+        // Reopening the old id would let a delayed copy of an old attempt execute a second time (`AtMostOnce`).
         self.session = SessionId(self.session.0.wrapping_add(1));
         self.session_opened = false;
         self.number_next = 1;
         self.pacing.reset();
         self.writes_due.clear();
+        // A late refusal names the old session's numbers, which now belong to other commands.
+        self.proposed.clear();
         for (_, write) in std::mem::take(&mut self.writes) {
-            // Attempts under the old session can only be refused from now on.
+            // Attempts in the expired session can no longer execute, so they do not count as open.
             self.enqueue_write(Write { sent_at: None, attempts_open: 0, ..write });
         }
     }
 
-    /// The state machine jumped over entries by installing a checkpoint: commands that may have been among
-    /// them can no longer be observed.
+    /// Reports that the state machine skipped entries by installing a checkpoint. Any command with an open attempt may have been among
+    /// them, so it ends as [`Outcome::Unknown`].
     pub fn skipped_entries(&mut self, outcomes: &mut Vec<Outcome>) {
         let lost: Vec<u64> = self
             .writes
@@ -234,7 +249,7 @@ impl Submitter {
         }
     }
 
-    /// Repeats attempts that got no answer, and gives up requests whose time is up. Harmless if early.
+    /// Retries unanswered attempts, and completes the requests whose deadline has passed. Calling it early is harmless.
     pub fn timer(&mut self, now: Time, outcomes: &mut Vec<Outcome>) {
         if self.check_at.is_none_or(|at| now < at) {
             return;
@@ -283,11 +298,13 @@ impl Submitter {
     fn enqueue_write(&mut self, write: Write) {
         let number = self.number_next;
         self.number_next += 1;
-        self.writes.insert(number, write);
+        let replaced = self.writes.insert(number, write);
+        assert_invariant!(replaced.is_none(), AtMostOnce, "two commands have number {number}");
         self.writes_due.push(number);
     }
 
     fn poll_writes(&mut self, now: Time, requests: &mut Vec<Request>) {
+        // No command below this number will be sent again, so the state machine may drop them from its session table.
         let mut acked_below = self.writes.keys().next().copied().unwrap_or(self.number_next);
         let may_send = self.pacing.may_send(now, acked_below)
             || buggify!(self.config.buggify, "submitter.hold.not_at_all");
@@ -310,8 +327,13 @@ impl Submitter {
         let mut numbers = Vec::with_capacity(due.len());
         let mut bytes = 0;
         for number in due {
-            let number = if planted!(self, RetriesAreNew) { self.renumbered(number) } else { number };
+            let number = if planted!(self, RetriesAreNew) { self.renumber(number) } else { number };
             let Some(write) = self.writes.get_mut(&number) else { continue };
+            assert_invariant!(
+                acked_below <= number,
+                AckedBelowOutstanding,
+                "sending {number}, acknowledged below {acked_below}"
+            );
             write.sent_at = Some(now);
             write.attempts_open += 1;
             let body = write.body.clone();
@@ -322,7 +344,7 @@ impl Submitter {
                 bytes = 0;
             }
             bytes += body.len() as u64;
-            // Every proposal opens the session until that is seen: proposals overtake each other.
+            // Proposals can overtake each other, so each one opens the session until we have seen it open.
             let opens =
                 !self.session_opened || buggify!(self.config.buggify, "submitter.session.opened_again");
             if commands.is_empty() && opens {
@@ -336,17 +358,7 @@ impl Submitter {
         }
     }
 
-    /// Another number for an outstanding command (`RetriesAreNew`).
-    fn renumbered(&mut self, number: u64) -> u64 {
-        let next = self.number_next;
-        match self.writes.remove(&number) {
-            Some(write) => self.writes.insert(next, write),
-            None => return number,
-        };
-        self.number_next += 1;
-        next
-    }
-
+    /// Emits `commands` as one proposal, and leaves `commands` and `numbers` empty for the next.
     fn propose(&mut self, commands: &mut Vec<Command>, numbers: &mut Vec<u64>, requests: &mut Vec<Request>) {
         if buggify!(self.config.buggify, "submitter.batch.twice") {
             let token = self.token();
@@ -376,35 +388,42 @@ impl Submitter {
             }
             if buggify!(self.config.buggify, "submitter.read.alone") {
                 let token = self.token();
-                self.read_rounds.insert(token, vec![ticket]);
-                requests.push(Request::Read { token, level });
+                requests.push(self.start_read_round(token, level, vec![ticket]));
                 continue;
             }
             by_level.entry(level).or_default().push(ticket);
         }
         for (level, tickets) in by_level {
             let token = if planted!(self, ReusesReadTokens) { Token(u64::MAX) } else { self.token() };
-            self.read_rounds.insert(token, tickets);
-            requests.push(Request::Read { token, level });
+            requests.push(self.start_read_round(token, level, tickets));
         }
+    }
+
+    /// Returns one request for a read point, whose answer serves all of `tickets`.
+    fn start_read_round(&mut self, token: Token, level: ReadLevel, tickets: Vec<u64>) -> Request {
+        let replaced = self.read_rounds.insert(token, tickets);
+        assert_invariant!(replaced.is_none(), FreshReadPoint, "two read rounds have {token:?}");
+        Request::Read { token, level }
     }
 
     fn refused(&mut self, token: Token, refusal: Refusal, outcomes: &mut Vec<Outcome>) {
         self.pacing.reset();
         self.held = false;
-        let is_hasty = planted!(self, RefusesTooEarly);
         let proposal = self.proposed.iter_mut().find(|(proposed, _)| *proposed == token);
         for number in proposal.map(|(_, numbers)| std::mem::take(numbers)).unwrap_or_default() {
             let Some(write) = self.writes.get_mut(&number) else { continue };
+            assert_invariant!(
+                write.attempts_open > 0,
+                AttemptsCounted,
+                "{token:?} refuses command {number}, which has no open attempt"
+            );
             write.sent_at = None;
             write.attempts_open -= 1;
             write.refusal = refusal;
-            // Having no leader passes; and while an earlier attempt is on its way only it can decide (S2).
+            // `NoLeader` is temporary, so the command is retried. So is a command with an earlier attempt that may still execute.
             let is_final = write.attempts_open == 0 && refusal != Refusal::NoLeader;
-            if is_final || is_hasty {
-                let ticket = write.ticket;
-                self.writes.remove(&number);
-                outcomes.push(Outcome::Refused { ticket, refusal });
+            if is_final || planted!(self, RefusesTooEarly) {
+                outcomes.extend(self.writes.remove(&number).map(Write::into_refused));
             }
         }
         for ticket in self.read_rounds.remove(&token).unwrap_or_default() {
@@ -418,7 +437,7 @@ impl Submitter {
         }
     }
 
-    fn attempt_everything_again(&mut self) {
+    fn retry_all(&mut self) {
         self.pacing.reset();
         self.held = false;
         self.writes_due = self.writes.keys().copied().collect();
@@ -435,10 +454,9 @@ impl Submitter {
             .collect();
         for number in over {
             let Some(write) = self.writes.remove(&number) else { continue };
-            let ticket = write.ticket;
             outcomes.push(match write.attempts_open {
-                0 => Outcome::Refused { ticket, refusal: write.refusal },
-                _ => Outcome::Unknown { ticket },
+                0 => write.into_refused(),
+                _ => Outcome::Unknown { ticket: write.ticket },
             });
         }
         let over: Vec<u64> =
@@ -458,6 +476,19 @@ impl Submitter {
 
     fn token(&mut self) -> Token {
         next_token(&mut self.token_next)
+    }
+}
+
+impl Write {
+    /// Returns the outcome that tells the client that this command will never execute.
+    fn into_refused(self) -> Outcome {
+        let Write { ticket, refusal, attempts_open, .. } = self;
+        assert_invariant!(
+            attempts_open == 0,
+            RefusedNeverExecutes,
+            "ticket {ticket} is refused with {attempts_open} attempts open"
+        );
+        Outcome::Refused { ticket, refusal }
     }
 }
 

@@ -1,15 +1,17 @@
-//! A state machine in memory on a consensus group, with checkpoints and leader timers. The Redis and ZooKeeper scenarios are each a
-//! [`Service`] on it.
+//! Simulates one consensus group that runs an in-memory state machine, with checkpoints and leader timers. The Redis and ZooKeeper
+//! scenarios each implement [`Service`] on top of it.
+//!
+//! The driver of `sim-consensus` cannot run these scenarios: it is tied to the `kv` machine and to the real log on a simulated disk.
+//! This one takes any machine, and keeps the log in a [`MemoryDisk`].
 
 mod checks;
-mod disk;
 mod replica;
 mod service;
 mod state;
 
 use std::time::Duration;
 
-use consensus::{Consensus, Role};
+use consensus::{Consensus, MemoryDisk, Role};
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::{self, CrashPoint, FaultProfile, Schedule, ScheduleParameters};
@@ -17,16 +19,16 @@ use storage::SimDisk;
 use types::NodeId;
 
 pub(crate) use self::checks::Checks;
-use self::disk::Disk;
 pub(crate) use self::replica::Replica;
 use self::replica::{ELECTION_TIMEOUT, HEARTBEAT_INTERVAL};
+use self::service::Disk;
 pub(crate) use self::service::{Context, Message, MessageOf, Oracle, Service, Timer};
 pub(crate) use self::state::Applied;
 use crate::Options;
 use crate::environment::{Step, index};
 use crate::simulation::{Env, Simulation, System};
 
-/// How long a healed group may take to serve again, and then to agree.
+/// How long a group may take to answer again after the faults end, and then how long its replicas may take to converge.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 
 pub(crate) struct Group<S: Service> {
@@ -54,7 +56,7 @@ impl<S: Service> System for Group<S> {
         Group {
             options,
             nodes: env.nodes().map(|_| None).collect(),
-            disks: env.nodes().map(|_| Disk::empty()).collect(),
+            disks: env.nodes().map(|_| Disk { log: MemoryDisk::new(0), checkpoint: Vec::new() }).collect(),
             oracle: S::Oracle::default(),
             checks: Checks::default(),
         }
@@ -125,7 +127,7 @@ impl<S: Service> Group<S> {
     }
 }
 
-/// Progress: a new write is answered, and then all replicas reach the same slot.
+/// Checks progress after the faults: a new write is answered, and then all replicas reach the same slot with the same state.
 fn settle<S: Service>(simulation: &mut Simulation<Group<S>>) -> Result<(), Violation> {
     let stuck = |detail: &str| Violation { check: "Progress", detail: detail.to_owned() };
     let first = simulation.system.oracle.requests();
@@ -136,8 +138,8 @@ fn settle<S: Service>(simulation: &mut Simulation<Group<S>>) -> Result<(), Viola
     simulation.system.oracle.close();
     simulation.settle(ELECTION_TIMEOUT, SETTLE_LIMIT, |group, _| {
         let slots: Vec<_> = group.nodes.iter().flatten().map(|node| node.replica.state.applied()).collect();
-        let are_level = slots.windows(2).all(|pair| pair[0] == pair[1]);
-        are_level.then_some(()).ok_or_else(|| stuck("the replicas do not reach the same slot"))?;
+        let are_equal = slots.windows(2).all(|pair| pair[0] == pair[1]);
+        are_equal.then_some(()).ok_or_else(|| stuck("the replicas do not reach the same slot"))?;
         group.oracle.unfinished().map_or(Ok(()), |detail| Err(stuck(&detail)))
     })?;
     let Group { nodes, oracle, checks, .. } = &mut simulation.system;
@@ -148,7 +150,7 @@ fn settle<S: Service>(simulation: &mut Simulation<Group<S>>) -> Result<(), Viola
     checks.violation.take().map_or(Ok(()), Err)
 }
 
-/// Faults of the network, the processes and the clocks.
+/// Draws the fault schedule of a seed: network, process and clock faults, but no disk damage and no membership changes.
 pub(crate) fn schedule<S: Service>(seed: u64, nodes: u64) -> Schedule {
     let drawn = FaultProfile::draw(&mut random::rng(seed, Purpose::Setup, [1, 0, 0]), ELECTION_TIMEOUT, seed);
     let profile = FaultProfile {

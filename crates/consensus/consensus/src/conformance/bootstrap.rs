@@ -1,26 +1,26 @@
-//! Claims: a member is its disk. A group is founded by all of its disks, and whoever comes back without its own is
-//! somebody else.
+//! Claims about bootstrap. A new group records the incarnation of each initial member's disk. A replica that later returns with another
+//! disk has lost its votes and acknowledgements, and no longer counts as that member.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness, elections::others, n};
 use crate::{Consensus, Membership, Role};
 
-/// Replicas that know each other's names and have not heard of each other's disks.
-fn strangers<P: Consensus>(harness: &Harness<P>) -> Cluster<P> {
+/// A new group whose replicas know each other's ids, but not yet their incarnations.
+fn new_group<P: Consensus>(harness: &Harness<P>) -> Cluster<P> {
     let replicas = harness.replicas(1);
     harness.cluster(replicas, 0, |config| config.membership = Membership::of((1..=replicas).map(n)))
 }
 
-/// Afterwards a quorum is enough; before, one that is missing could have been part of any.
+/// Until bootstrap is complete, a commit needs every initial member. Afterwards a majority is enough.
 pub fn bootstrap_needs_every_initial_member<P: Consensus>(harness: &Harness<P>) {
-    let mut cluster = strangers(harness);
+    let mut cluster = new_group(harness);
     let last = harness.replicas(1);
     cluster.isolate(last);
     assert!(!cluster.try_commit("too early", Duration::from_secs(20)));
     assert!(!cluster.up().any(|id| cluster.nodes[&n(id)].core.is_founded()));
     cluster.heal();
-    cluster.commit("founded");
+    cluster.commit("bootstrapped");
     cluster.until("all know it", |cluster| cluster.up().all(|id| cluster.nodes[&n(id)].core.is_founded()));
     cluster.crash(last);
     cluster.commit("without the last");
@@ -29,10 +29,10 @@ pub fn bootstrap_needs_every_initial_member<P: Consensus>(harness: &Harness<P>) 
     assert!((1..=last).all(|id| membership.disk(n(id)) == Some(disks(id))), "{membership:?}");
 }
 
-/// Before the founding is over, nothing is lost with a disk, and its successor may take part.
+/// A disk that is wiped before bootstrap completes held nothing committed, so its replacement becomes a full member.
 pub fn an_initial_member_may_lose_its_disk_before_bootstrap<P: Consensus>(harness: &Harness<P>) {
     for moment in [1, 5, 20, 50] {
-        let mut cluster = strangers(harness);
+        let mut cluster = new_group(harness);
         for _ in 0..moment {
             cluster.advance();
         }
@@ -45,10 +45,10 @@ pub fn an_initial_member_may_lose_its_disk_before_bootstrap<P: Consensus>(harnes
     }
 }
 
-/// It was one of the quorum that held a command. Its empty disk, and those who lag, decide nothing; nor do they found the
-/// group once more.
+/// The leader is wiped while the only other copy of a committed entry is down. It must not form a quorum with the lagging replica, or
+/// bootstrap the group a second time.
 pub fn a_wiped_replica_does_not_count<P: Consensus>(harness: &Harness<P>) {
-    let mut cluster = strangers(harness);
+    let mut cluster = new_group(harness);
     cluster.commit("before");
     cluster.await_agreement();
     let leader = cluster.await_leader();
@@ -64,27 +64,28 @@ pub fn a_wiped_replica_does_not_count<P: Consensus>(harness: &Harness<P>) {
     cluster.await_leader();
     cluster.commit("after");
     cluster.await_agreement();
-    assert!(cluster.up().all(|id| cluster.has(id, "acknowledged")), "the new disk is sent everything");
-    assert_eq!(cluster.role(leader), Role::Recovering, "and counts nowhere");
+    assert!(cluster.up().all(|id| cluster.has(id, "acknowledged")), "the new disk receives the whole log");
+    assert_eq!(cluster.role(leader), Role::Recovering, "the wiped replica counts in no quorum");
 }
 
-/// A founding that did not come to its end is no founding: it may be tried again with other disks.
+/// An incomplete bootstrap binds the group to no disk, so it can be retried after a wipe.
 pub fn a_failed_bootstrap_can_be_retried<P: Consensus>(harness: &Harness<P>) {
-    let mut cluster = strangers(harness);
+    let mut cluster = new_group(harness);
     let last = harness.replicas(1);
     cluster.isolate(last);
     cluster.try_commit("too early", Duration::from_secs(5));
     cluster.crash(2);
     cluster.wipe(1);
     cluster.heal();
-    assert!(!cluster.try_commit("too early again", Duration::from_secs(10)), "2 is not there");
+    assert!(!cluster.try_commit("too early again", Duration::from_secs(10)), "node 2 is down");
     cluster.restart(2);
-    cluster.commit("founded");
+    cluster.commit("bootstrapped");
     cluster.await_agreement();
     assert!(cluster.up().all(|id| cluster.role(id) != Role::Recovering));
 }
 
-/// Whom it voted for, what it promised: nobody knows. So it is as good as lost until it is replaced.
+/// A replica whose meta record is unreadable does not know how it voted. It receives the log, but counts in no quorum until it is
+/// replaced.
 pub fn a_replica_with_a_damaged_meta_record_does_not_count<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let id = cluster.follower();
@@ -93,14 +94,14 @@ pub fn a_replica_with_a_damaged_meta_record_does_not_count<P: Consensus>(harness
     cluster.restart(id);
     cluster.commit("after");
     cluster.await_agreement();
-    assert_eq!(cluster.role(id), Role::Recovering, "it has everything, and counts nowhere");
+    assert_eq!(cluster.role(id), Role::Recovering, "it has the whole log, but counts in no quorum");
     let leader = cluster.await_leader();
     let other = others(&cluster, leader).find(|other| *other != id).expect("a third replica");
     cluster.crash(other);
     assert!(!cluster.try_commit("too few", Duration::from_secs(20)));
     cluster.crash(id);
     cluster.restart(id);
-    assert_eq!(cluster.role(id), Role::Recovering, "what it has written since does not make it whole");
+    assert_eq!(cluster.role(id), Role::Recovering, "a second restart must not hide the damage");
     cluster.restart(other);
     cluster.commit("again");
 }

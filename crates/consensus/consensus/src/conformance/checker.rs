@@ -1,64 +1,70 @@
-//! What must hold at every moment, whatever a claim is about. The first promise that is broken is kept.
+//! Checks the invariants that every protocol shares, throughout every test. It keeps the first violation.
 //!
-//! - J1  All replicas commit the same entry at the same slot, for ever.
-//! - J2  An epoch has one leader.
-//! - J3  A read sees everything that anybody had applied when it was asked for.
-//! - J4  A command whose every attempt was refused is never applied.
-//! - J5  No state machine goes back, and the replica's own invariants hold.
+//! - `StateMachineSafety`: all replicas commit the same entry at a slot.
+//! - `ElectionSafety`: an epoch has at most one leader.
+//! - `LinearizableReads`: a read point is at or above every slot that was committed when the read was requested.
+//! - `RefusedNeverExecutes`: a command is not committed if all of its attempts were refused.
+//! - `CheckpointMovesForward`: an installed checkpoint is above the applied slot. The cluster checks this one.
+//! - `Validity`: a command in a correct replica's session is committed only if it was proposed. This one is optional.
+//!
+//! It also runs each core's own `check_all_invariants` after every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use bytes::Bytes;
 use types::{Command, Epoch, NodeId, SessionId, Slot};
 
 use super::node::batch;
-use crate::{CommittedEntry, Consensus, Entry, Event, Role, Token};
+use crate::{CommittedEntry, Consensus, Event, FaultModel, Role, Token};
 
-/// What a command is known by: its session, and its number there.
-type Name = (SessionId, u64);
+/// Identifies a command: its session, its number and its body.
+type CommandKey = (SessionId, u64, Bytes);
 
-/// Watches a cluster.
+/// Observes the replicas of one cluster.
 #[derive(Clone, Debug, Default)]
 pub struct Checker {
-    /// The first promise that was broken.
+    /// The first invariant that was broken.
     pub violation: Option<String>,
-    /// Somebody forges messages, which the protocol is not made for: only what a replica says of itself is judged (J5).
+    /// Set by a test that forges more messages than the protocol tolerates. Invariants that span replicas are then not checked.
     pub messages_are_forged: bool,
-    /// Replicas that lie: nothing that they say of themselves counts.
+    /// Enables `Validity`. It is off by default, because many tests write commands straight into logs and messages.
+    pub checks_validity: bool,
+    /// The Byzantine nodes, whose state and events are not checked.
     pub byzantine: BTreeSet<NodeId>,
-    committed: BTreeMap<Slot, Entry>,
+    committed: BTreeMap<Slot, CommittedEntry>,
     leaders: BTreeMap<Epoch, NodeId>,
+    /// The lowest valid read point of each read.
     floors: BTreeMap<Token, Slot>,
-    /// Which command an attempt was for, until it is refused.
-    attempts: BTreeMap<Token, Name>,
-    /// How many attempts at a command may still succeed.
-    open: BTreeMap<Name, u64>,
+    /// The commands of each proposal that has not been refused.
+    attempts: BTreeMap<Token, Vec<CommandKey>>,
+    /// How many attempts of each proposed command may still commit.
+    open: BTreeMap<CommandKey, u64>,
 }
 
 impl Checker {
-    /// Notes a broken promise, unless an earlier one is known.
+    /// Records a violation, unless there is an earlier one.
     pub fn report(&mut self, broken: String) {
         self.violation.get_or_insert(broken);
     }
 
-    /// The last slot that anybody has committed.
+    /// The highest slot that any replica has committed.
     pub fn committed_last(&self) -> Option<Slot> {
         self.committed.keys().last().copied()
     }
 
-    /// Somebody tries to have a command applied.
-    pub(super) fn on_propose(&mut self, token: Token, command: &Command) {
-        let name = (command.session, command.number);
-        *self.open.entry(name).or_default() += 1;
-        self.attempts.insert(token, name);
+    /// Records an attempt to commit these commands.
+    pub(super) fn on_propose(&mut self, token: Token, commands: &[Command]) {
+        commands.iter().for_each(|command| *self.open.entry(key(command)).or_default() += 1);
+        self.attempts.insert(token, commands.iter().map(key).collect());
     }
 
-    /// Somebody asks for a read point that is at least what is committed by now, or anything at all.
-    pub(super) fn on_read(&mut self, token: Token, is_fresh: bool) {
-        let floor = if is_fresh { self.committed_last().unwrap_or_default() } else { Slot::ZERO };
+    /// Records a read request. A linearizable one must see everything that is committed by now.
+    pub(super) fn on_read(&mut self, token: Token, is_linearizable: bool) {
+        let floor = if is_linearizable { self.committed_last().unwrap_or_default() } else { Slot::ZERO };
         self.floors.insert(token, floor);
     }
 
-    /// Looks at a replica after each of its steps (J2, J5).
+    /// Checks a core's own invariants, and that it is the only leader of its epoch.
     pub(super) fn on_step<P: Consensus>(&mut self, id: NodeId, core: &P) {
         if self.byzantine.contains(&id) {
             return;
@@ -70,51 +76,67 @@ impl Checker {
         if status.role == Role::Leader && !self.messages_are_forged {
             let first = *self.leaders.entry(status.epoch).or_insert(id);
             if first != id {
-                self.report(format!("{first:?} and {id:?} lead {:?}", status.epoch));
+                self.report(format!("ElectionSafety: {first:?} and {id:?} lead {:?}", status.epoch));
             }
         }
     }
 
-    /// Hears what a replica tells its driver.
-    pub(super) fn on_event(&mut self, id: NodeId, event: &Event) {
+    /// Checks an event that a core emits.
+    pub(super) fn on_event<P: Consensus>(&mut self, id: NodeId, event: &Event) {
         if self.messages_are_forged || self.byzantine.contains(&id) {
             return;
         }
         match event {
             Event::Committed { first, entries } => {
-                (first.0..).map(Slot).zip(entries).for_each(|(slot, it)| self.on_commit(id, slot, it));
+                (first.0..).map(Slot).zip(entries).for_each(|(slot, it)| self.on_commit::<P>(id, slot, it));
             }
             Event::ReadReady { token, at } => self.on_read_ready(id, *token, *at),
             Event::Refused { token, .. } => {
-                if let Some(name) = self.attempts.remove(token) {
-                    self.open.entry(name).and_modify(|open| *open -= 1);
+                for command in self.attempts.remove(token).unwrap_or_default() {
+                    self.open.entry(command).and_modify(|open| *open -= 1);
                 }
             }
             _ => (),
         }
     }
 
-    /// J1 and J4. The epoch is not compared: some protocols put what they inherit under their own.
-    fn on_commit(&mut self, id: NodeId, slot: Slot, CommittedEntry { entry, .. }: &CommittedEntry) {
+    /// Checks that a committed entry matches the other replicas', and that its commands were allowed to commit.
+    fn on_commit<P: Consensus>(&mut self, id: NodeId, slot: Slot, committed: &CommittedEntry) {
         if let Some(agreed) = self.committed.get(&slot) {
-            if agreed != entry {
-                self.report(format!("{id:?} commits {entry:?} at {slot:?}, elsewhere {agreed:?}"));
+            // Some crash-fault protocols commit an inherited entry under a new epoch. Byzantine ones must agree on the epoch too,
+            // because replicas sign digests of their states.
+            let may_differ_in_epoch = P::CAPABILITIES.fault == FaultModel::Crash;
+            if agreed.entry != committed.entry || (agreed.epoch != committed.epoch && !may_differ_in_epoch) {
+                self.report(format!(
+                    "StateMachineSafety: {id:?} commits {committed:?} at {slot:?}, elsewhere {agreed:?}"
+                ));
             }
             return;
         }
-        for command in batch(entry).commands {
-            if self.open.get(&(command.session, command.number)) == Some(&0) {
-                self.report(format!("{id:?} commits command {}, which was refused", command.number));
+        for command in batch(&committed.entry).commands {
+            match self.open.get(&key(&command)) {
+                Some(0) => self.report(format!(
+                    "RefusedNeverExecutes: {id:?} commits command {}, which was refused",
+                    command.number
+                )),
+                None if self.checks_validity && !self.byzantine.contains(&command.session.owner()) => {
+                    self.report(format!("Validity: {id:?} commits {command:?}, which nobody proposed"));
+                }
+                _ => (),
             }
         }
-        self.committed.insert(slot, entry.clone());
+        self.committed.insert(slot, committed.clone());
     }
 
-    /// J3.
+    /// Checks that a read sees everything that was committed before it was requested.
     fn on_read_ready(&mut self, id: NodeId, token: Token, at: Slot) {
         let floor = self.floors.get(&token).copied().unwrap_or_default();
         if at < floor {
-            self.report(format!("{id:?} reads at {at:?}, {floor:?} was applied before"));
+            self.report(format!("LinearizableReads: {id:?} reads at {at:?}, {floor:?} was applied before"));
         }
     }
+}
+
+fn key(command: &Command) -> CommandKey {
+    (command.session, command.number, command.body.clone())
 }

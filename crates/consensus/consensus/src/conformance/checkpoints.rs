@@ -1,17 +1,18 @@
-//! Claims: the log's old end goes, and those who needed it get a checkpoint, whatever happens to it on its way.
+//! Claims about checkpoints: logs are compacted, and a replica that needs compacted entries gets a checkpoint, even if the transfer is
+//! disrupted.
 
 use bytes::Bytes;
 
 use super::{Cluster, Harness, n};
 use crate::{Config, Consensus, Event, Request};
 
-/// Small checkpoints, and little kept below them.
+/// Takes checkpoints often, and retains few entries below them.
 pub(super) fn small(config: &mut Config) {
     config.checkpoint_entries = 10;
     config.retained_entries = 4;
 }
 
-/// A group that has compacted its log while one replica, the second value, was cut off.
+/// Returns a group that compacted its log while one replica was isolated, and that replica's id.
 #[track_caller]
 fn lagging<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     let mut cluster = harness.running_with(0, small);
@@ -22,7 +23,7 @@ fn lagging<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     (cluster, lagging)
 }
 
-/// The same, healed, and half of the checkpoint is there.
+/// As [`lagging`], but the partition has healed and the checkpoint transfer is partly done.
 #[track_caller]
 fn half_way<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     let (mut cluster, lagging) = lagging(harness);
@@ -31,16 +32,16 @@ fn half_way<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     (cluster, lagging)
 }
 
-/// Claims that the replica ends up with everything, and takes part.
+/// Asserts that the lagging replica catches up and applies a new command.
 #[track_caller]
-fn assert_whole<P: Consensus>(mut cluster: Cluster<P>, lagging: u64) {
+fn assert_catches_up<P: Consensus>(mut cluster: Cluster<P>, lagging: u64) {
     cluster.await_agreement();
     cluster.commit("after");
     cluster.await_agreement();
     assert_eq!(cluster.applied(lagging).len(), 43);
 }
 
-/// On no disk, however much is written.
+/// Every replica's log stays short, however many commands are committed.
 pub fn the_log_does_not_grow_for_ever<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(0, small);
     for number in 0..100 {
@@ -54,25 +55,25 @@ pub fn the_log_does_not_grow_for_ever<P: Consensus>(harness: &Harness<P>) {
     assert!(cluster.up().all(|id| cluster.applied(id).len() == 101));
 }
 
-/// What it lacks is no longer in anybody's log.
+/// A replica installs a checkpoint when the entries that it lacks are in no peer's log.
 pub fn a_lagging_replica_gets_a_checkpoint<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = lagging(harness);
     cluster.heal();
     cluster.await_agreement();
     let events = &cluster.nodes[&n(lagging)].events;
     assert!(events.iter().any(|event| matches!(event, Event::InstallCheckpoint { .. })));
-    assert_whole(cluster, lagging);
+    assert_catches_up(cluster, lagging);
 }
 
-/// What it had staged is gone.
+/// A restart loses the staged chunks, so the transfer starts again.
 pub fn a_replica_that_restarts_amid_a_checkpoint_gets_it_again<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = half_way(harness);
     cluster.crash(lagging);
     cluster.restart(lagging);
-    assert_whole(cluster, lagging);
+    assert_catches_up(cluster, lagging);
 }
 
-/// Somebody else has a checkpoint too, with other chunks.
+/// If the sender crashes, another replica sends its own checkpoint, whose chunks may differ.
 pub fn a_checkpoint_survives_the_loss_of_its_sender<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = half_way(harness);
     let sender = sender(&cluster);
@@ -84,14 +85,14 @@ pub fn a_checkpoint_survives_the_loss_of_its_sender<P: Consensus>(harness: &Harn
     cluster.assert_safe();
 }
 
-/// Who has read a chunk of its state for somebody.
+/// The first node that has read a chunk of its own state.
 fn sender<P: Consensus>(cluster: &Cluster<P>) -> u64 {
     let reads = |event: &Event| matches!(event, Event::ReadChunk { .. });
     let mut nodes = cluster.nodes.iter();
-    nodes.find(|(_, it)| it.events.iter().any(reads)).expect("somebody sends it").0.0
+    nodes.find(|(_, it)| it.events.iter().any(reads)).expect("a sender").0.0
 }
 
-/// The driver of the sender may lose it at any time.
+/// If the sender's driver loses its snapshot, a new transfer starts.
 pub fn a_lost_snapshot_is_replaced_by_another<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = half_way(harness);
     let sender = sender(&cluster);
@@ -100,17 +101,17 @@ pub fn a_lost_snapshot_is_replaced_by_another<P: Consensus>(harness: &Harness<P>
         _ => None,
     });
     cluster.request(sender, Request::ChunkLost { transfer: transfer.expect("a transfer") });
-    assert_whole(cluster, lagging);
+    assert_catches_up(cluster, lagging);
 }
 
-/// It is found out when it is whole, and not before; then all of it comes again.
+/// A corrupt chunk is detected only at installation. The whole checkpoint is then sent again.
 pub fn a_checkpoint_that_turns_out_broken_is_sent_again<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = half_way(harness);
     cluster.node(lagging).staged[3] = Bytes::from_static(b"not what was sent");
-    assert_whole(cluster, lagging);
+    assert_catches_up(cluster, lagging);
 }
 
-/// A slow state machine takes its time, while the group goes on and old messages come again.
+/// The receiver's state machine is slow, while the group keeps committing and old messages arrive again.
 pub fn the_group_goes_on_while_a_checkpoint_is_installed<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = half_way(harness);
     cluster.node(lagging).defers_events = true;
@@ -127,7 +128,7 @@ pub fn the_group_goes_on_while_a_checkpoint_is_installed<P: Consensus>(harness: 
     cluster.assert_safe();
 }
 
-/// What a compacted log says is only what came after the state machine's last durable moment.
+/// After a restart of all replicas, each recovers from its checkpoint and the rest of its log.
 pub fn a_group_with_compacted_logs_restarts<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = lagging(harness);
     for id in 1..=harness.replicas(1) {
@@ -135,5 +136,5 @@ pub fn a_group_with_compacted_logs_restarts<P: Consensus>(harness: &Harness<P>) 
     }
     cluster.heal();
     (1..=harness.replicas(1)).for_each(|id| cluster.restart(id));
-    assert_whole(cluster, lagging);
+    assert_catches_up(cluster, lagging);
 }

@@ -1,10 +1,10 @@
-//! The list of all claims, and what each is about.
+//! The list of all claims by topic, and the macros that turn it into tests and into a table for the docs.
 
 use super::refusals::what_is_not_declared_is_refused;
 use super::{Check, Harness};
 use crate::{Capabilities, Consensus, Extra, FaultModel, ReadLevel};
 
-/// Makes a test of each claim about a protocol: `consensus::conformance_suite!(crate::Raft);`.
+/// Generates one `#[test]` per claim for a protocol: `consensus::conformance_suite!(crate::Raft);`.
 #[macro_export]
 macro_rules! conformance_suite {
     ($protocol:ty) => {
@@ -12,7 +12,7 @@ macro_rules! conformance_suite {
     };
 }
 
-/// The list: a topic, the module of its claims, and the claims.
+/// Passes the list to `conformance_form!`. Each group is a topic, the module that defines its claims, and the claims.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_claims {
@@ -136,7 +136,7 @@ macro_rules! conformance_claims {
     };
 }
 
-/// What the list becomes: tests of one protocol, or a table.
+/// Expands the list into the tests of one protocol, or into [`CLAIMS`].
 #[doc(hidden)]
 #[macro_export]
 macro_rules! conformance_form {
@@ -171,57 +171,57 @@ pub const CLAIMS: &[Claim] = conformance_claims! { table };
 pub struct Claim {
     /// What it is about.
     pub topic: Topic,
-    /// Where it is made.
+    /// The module that defines it.
     pub module: &'static str,
-    /// What it says, as the name of a function.
+    /// The name of its function.
     pub name: &'static str,
 }
 
 /// What claims are about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
-    /// What a protocol does not declare it does not do.
+    /// Features that a protocol does not declare are refused.
     Refusals,
-    /// Somebody leads, whoever is lost.
+    /// A leader is elected, and replaced when it fails.
     Elections,
-    /// Commands get into one order, durably.
+    /// Commands are committed durably and in one order.
     Replication,
-    /// No more is taken than can be held.
+    /// A leader limits how much it accepts, and splits large batches.
     Load,
-    /// Reads that see everything that was committed before.
+    /// Linearizable reads.
     FreshReads,
-    /// Reads that ask nobody while a lease lasts.
+    /// Linearizable reads that need no message while the leader's lease lasts.
     LeaseReads,
-    /// Reads of what a replica happens to have.
+    /// Possibly stale reads of one replica's state.
     LocalReads,
-    /// Nothing durable is forgotten.
+    /// Crashes lose nothing that was acknowledged.
     Restarts,
-    /// The log's old end goes, and those who needed it get a checkpoint.
+    /// Logs are compacted, and lagging replicas receive checkpoints.
     Checkpoints,
-    /// Damage is made good from peers, and counts as nothing until then.
+    /// A damaged log is repaired from peers, and its replica counts in no quorum until then.
     Repair,
-    /// Whose disks make a group.
+    /// A new group records its members' disks, and a replica that lost its disk does not count.
     Bootstrap,
-    /// Members come and go.
+    /// Members are added, promoted and removed.
     Membership,
     /// The leader chooses its successor.
     Transfer,
-    /// Some replicas should lead rather than others.
+    /// Leadership follows the configured priorities.
     Priorities,
-    /// An idle group costs nothing.
+    /// An idle group sends no messages and sets no timers.
     Quiescence,
-    /// Whatever the network delivers is survived.
+    /// Corrupted and stale messages do no harm.
     BadMessages,
-    /// Whatever some replicas do is survived.
+    /// Byzantine replicas do no harm.
     ByzantineReplicas,
-    /// Everything at once.
+    /// Random combinations of network, disk and crash faults.
     RandomFaults,
 }
 
-/// Checks a claim about a protocol that offers what it is about; of one that does not, that it says so.
+/// Runs `claim` if the protocol offers its topic. Otherwise checks that the protocol refuses what it does not declare.
 ///
 /// # Panics
-/// If it is not so.
+/// If the check fails.
 pub fn check<P: Consensus>(harness: &Harness<P>, topic: Topic, claim: Check<P>) {
     if topic.is_offered(&P::CAPABILITIES) { claim(harness) } else { what_is_not_declared_is_refused(harness) }
 }
@@ -237,7 +237,7 @@ impl Topic {
             Topic::Transfer => capabilities.extras.contains(&Extra::Transfer),
             Topic::Priorities => capabilities.extras.contains(&Extra::Priorities),
             Topic::Quiescence => capabilities.extras.contains(&Extra::Quiescence),
-            // To lose a disk is one of the lies that are survived.
+            // A Byzantine protocol counts a lost disk among the faults that it tolerates, and needs no bootstrap.
             Topic::Bootstrap => capabilities.fault == FaultModel::Crash,
             Topic::ByzantineReplicas => capabilities.fault == FaultModel::Byzantine,
             _ => true,

@@ -1,4 +1,4 @@
-//! What clients and operators do in a cluster, and what they see.
+//! The test cluster as clients and operators use it: sending requests, waiting for results, and inspecting replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,21 +10,21 @@ use super::Cluster;
 use super::node::{batch, n};
 use crate::{Change, Consensus, Event, ReadLevel, Refusal, Request, Role, Status, Token};
 
-/// How long a healthy group may take for anything: many election time-outs.
+/// The longest that any operation of a healthy group may take: many election timeouts.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// After which a client asks again.
+/// How long a client waits for an answer before it retries.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// How long a client that was refused waits before it asks again.
+/// How long a client waits after a refusal before it retries.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
-/// How often a claim looks whether what it waits for has come.
-const GLANCE: Duration = Duration::from_millis(20);
+/// How often a wait checks its condition.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Requests: each returns the token that its answer bears.
+/// Requests. Those that return a token do not wait: pass the token to [`answer`](Cluster::answer).
 impl<P: Consensus> Cluster<P> {
-    /// Asks a replica for something.
+    /// Passes a request to a replica.
     pub fn request(&mut self, id: u64, request: Request) {
         self.step(id, crate::Input::Request(request));
     }
@@ -35,12 +35,17 @@ impl<P: Consensus> Cluster<P> {
         self.propose_again(id, number, text)
     }
 
-    /// One attempt at a command that this replica may have proposed before.
+    /// Proposes the command with this number, which may be a retry.
     fn propose_again(&mut self, id: u64, number: u64, text: &str) -> Token {
+        let owner = self.nodes[&n(id)].config.id.0;
+        self.propose_all(id, vec![command_of(owner, number, text)])
+    }
+
+    /// Proposes these commands in one request.
+    pub fn propose_all(&mut self, id: u64, commands: Vec<Command>) -> Token {
         let token = self.next_token();
-        let command = command_of(id, number, text);
-        self.checker.on_propose(token, &command);
-        self.request(id, Request::Propose { token, commands: vec![command] });
+        self.checker.on_propose(token, &commands);
+        self.request(id, Request::Propose { token, commands });
         token
     }
 
@@ -59,52 +64,52 @@ impl<P: Consensus> Cluster<P> {
         token
     }
 
-    /// Asks `id` to let somebody else lead.
+    /// Asks `id` to transfer its leadership.
     pub fn transfer(&mut self, id: u64, to: Option<u64>) -> Token {
         let token = self.next_token();
         self.request(id, Request::TransferLeadership { token, to: to.map(n) });
         token
     }
 
-    /// A token, and the number of a command, that nobody has used.
+    /// Returns an unused token. Its value also serves as an unused command number.
     pub fn next_token(&mut self) -> Token {
         self.tokens += 1;
         Token(self.tokens)
     }
 }
 
-/// Waiting for what takes several messages and time-outs.
+/// Operations that wait while messages are delivered and time passes.
 impl<P: Consensus> Cluster<P> {
-    /// Lets time pass until something is so, at most `limit`. Returns whether it came to be.
-    pub fn until_within(&mut self, limit: Duration, is_so: impl Fn(&Cluster<P>) -> bool) -> bool {
+    /// Runs the cluster until `condition` holds, for at most `limit`. Returns whether it holds.
+    pub fn until_within(&mut self, limit: Duration, condition: impl Fn(&Cluster<P>) -> bool) -> bool {
         let end = self.now + limit;
         self.deliver_all();
-        while !is_so(self) && self.now < end && self.is_safe() {
-            self.run_for(GLANCE);
+        while !condition(self) && self.now < end && self.is_safe() {
+            self.run_for(POLL_INTERVAL);
         }
-        is_so(self)
+        condition(self)
     }
 
-    /// Lets time pass until something is so.
+    /// Runs the cluster until `condition` holds. `what` describes it in a failure.
     ///
     /// # Panics
-    /// If it does not come to be.
+    /// If it does not hold within [`TIMEOUT`], or an invariant is broken.
     #[track_caller]
-    pub fn until(&mut self, what: &str, is_so: impl Fn(&Cluster<P>) -> bool) {
-        let came = self.until_within(TIMEOUT, is_so);
+    pub fn until(&mut self, what: &str, condition: impl Fn(&Cluster<P>) -> bool) {
+        let holds = self.until_within(TIMEOUT, condition);
         self.assert_safe();
-        assert!(came, "{TIMEOUT:?} later still not: {what}\n{}", self.describe());
+        assert!(holds, "{TIMEOUT:?} passed while waiting for: {what}\n{}", self.describe());
     }
 
-    /// Lets one thing happen after the other until something is so: no more than that has happened then.
+    /// As [`until`](Cluster::until), but checks after each message or timer, so that it stops as soon as `condition` holds.
     ///
     /// # Panics
-    /// If it does not come to be.
+    /// If it does not hold within [`TIMEOUT`], or an invariant is broken.
     #[track_caller]
-    pub fn advance_until(&mut self, what: &str, is_so: impl Fn(&Cluster<P>) -> bool) {
+    pub fn advance_until(&mut self, what: &str, condition: impl Fn(&Cluster<P>) -> bool) {
         let end = self.now + TIMEOUT;
-        while !is_so(self) {
-            assert!(self.now < end, "{TIMEOUT:?} later still not: {what}\n{}", self.describe());
+        while !condition(self) {
+            assert!(self.now < end, "{TIMEOUT:?} passed while waiting for: {what}\n{}", self.describe());
             self.advance();
             self.assert_safe();
         }
@@ -117,13 +122,13 @@ impl<P: Consensus> Cluster<P> {
             let leader = cluster.leader();
             leader.is_some() && cluster.members().all(|id| cluster.status(id).leader == leader.map(n))
         });
-        self.leader().expect("it was there just now")
+        self.leader().expect("the wait ended with a leader")
     }
 
-    /// Does what a client does to get something done: asks whoever seems to lead, and then one after the other. Returns
-    /// whether it was done within `limit`.
+    /// Commits a command as a client would: proposes it at the leader, and then retries at each running replica in turn. Returns
+    /// whether a proposer applied it within `limit`.
     pub fn try_commit(&mut self, text: &str, limit: Duration) -> bool {
-        // Every replica proposes in a session of its own, and repeats itself there.
+        // Each replica proposes in its own session. All attempts share one number, so that `applied` can drop duplicates.
         let number = self.next_token().0;
         let end = self.now + limit;
         for attempt in 0.. {
@@ -140,7 +145,7 @@ impl<P: Consensus> Cluster<P> {
         false
     }
 
-    /// As [`try_commit`](Cluster::try_commit), where it must succeed.
+    /// As [`try_commit`](Cluster::try_commit), but panics if it fails within [`TIMEOUT`].
     #[track_caller]
     pub fn commit(&mut self, text: &str) {
         let is_done = self.try_commit(text, TIMEOUT);
@@ -148,7 +153,7 @@ impl<P: Consensus> Cluster<P> {
         assert!(is_done, "{text:?} was not applied within {TIMEOUT:?}\n{}", self.describe());
     }
 
-    /// Asks for a read point until there is one.
+    /// Requests a read point, with retries, for at most `limit`.
     pub fn try_read(&mut self, id: u64, level: ReadLevel, limit: Duration) -> Option<Slot> {
         let end = self.now + limit;
         while self.now < end && self.is_safe() {
@@ -163,7 +168,7 @@ impl<P: Consensus> Cluster<P> {
         None
     }
 
-    /// As [`try_read`](Cluster::try_read), where it must succeed.
+    /// As [`try_read`](Cluster::try_read), but panics if it fails within [`TIMEOUT`].
     #[track_caller]
     pub fn read_within_timeout(&mut self, id: u64, level: ReadLevel) -> Slot {
         let at = self.try_read(id, level, TIMEOUT);
@@ -182,24 +187,24 @@ impl<P: Consensus> Cluster<P> {
     }
 }
 
-/// What can be seen.
+/// Inspection.
 impl<P: Consensus> Cluster<P> {
-    /// Where a replica stands.
+    /// A replica's status.
     pub fn status(&self, id: u64) -> Status {
         self.nodes[&n(id)].core.status()
     }
 
-    /// What a replica does at the moment.
+    /// A replica's role.
     pub fn role(&self, id: u64) -> Role {
         self.status(id).role
     }
 
-    /// Who runs.
+    /// The running nodes.
     pub fn up(&self) -> impl Iterator<Item = u64> + '_ {
         self.nodes.iter().filter(|(_, node)| node.is_up).map(|(id, _)| id.0)
     }
 
-    /// Who runs and takes part, as whoever knows most sees it.
+    /// The running nodes that are members, according to the running replica with the highest commit slot.
     pub fn members(&self) -> impl Iterator<Item = u64> + '_ {
         let views = self.up().map(|id| self.status(id)).filter(|it| !it.membership.members.is_empty());
         let membership = views.max_by_key(|it| it.committed).map(|it| it.membership).unwrap_or_default();
@@ -212,18 +217,18 @@ impl<P: Consensus> Cluster<P> {
         leaders.max_by_key(|id| self.status(*id).epoch)
     }
 
-    /// Somebody who runs and does not lead.
+    /// The first running node that does not lead.
     #[track_caller]
     pub fn follower(&self) -> u64 {
         self.up().find(|id| self.role(*id) != Role::Leader).expect("a follower")
     }
 
-    /// Who votes, as `id` sees it.
+    /// The voters in the membership of `id`.
     pub fn voters(&self, id: u64) -> Vec<u64> {
         self.status(id).membership.voters().map(|node| node.0).collect()
     }
 
-    /// The texts of the commands that `id` has applied, in order, each once however often it was proposed.
+    /// The texts of the commands that `id` has applied, in order. A retried command is listed once.
     pub fn applied(&self, id: u64) -> Vec<String> {
         let mut seen = BTreeSet::new();
         let commands = self.nodes[&n(id)].state.iter().flat_map(|it| batch(&it.entry).commands);
@@ -238,7 +243,7 @@ impl<P: Consensus> Cluster<P> {
         entries.flat_map(|it| batch(&it.entry).commands).any(|it| it.body == text.as_bytes())
     }
 
-    /// The answer to a question, or the refusal of an attempt.
+    /// The event that answered or refused the request with this token.
     pub fn answer(&self, id: u64, wanted: Token) -> Option<&Event> {
         self.nodes[&n(id)].events.iter().rev().find(|event| match event {
             Event::ReadReady { token, .. } | Event::Refused { token, .. } => *token == wanted,
@@ -255,18 +260,18 @@ impl<P: Consensus> Cluster<P> {
         }
     }
 
-    /// The last slot that anybody has committed.
+    /// The highest slot that any replica has committed.
     pub fn committed_last(&self) -> Option<Slot> {
         self.checker.committed_last()
     }
 
-    /// Claims that no promise was broken so far.
+    /// Asserts that no invariant has been broken so far.
     #[track_caller]
     pub fn assert_safe(&self) {
         assert_eq!(self.checker.violation, None, "\n{}", self.describe());
     }
 
-    /// Where everybody stands, for whoever reads a failure.
+    /// Describes the seed, the time and every replica's status, for failure messages.
     pub fn describe(&self) -> String {
         let line = |id: &u64| {
             let status = self.status(*id);
@@ -284,17 +289,18 @@ impl<P: Consensus> Cluster<P> {
         };
         let Time(now) = self.now;
         let ids: Vec<u64> = self.nodes.keys().map(|id| id.0).collect();
-        format!("at {} ms:\n{}", now / 1_000_000, ids.iter().map(line).collect::<String>())
+        let seed = self.seed.map(|seed| format!("seed {seed}, ")).unwrap_or_default();
+        format!("{seed}at {} ms:\n{}", now / 1_000_000, ids.iter().map(line).collect::<String>())
     }
 }
 
-/// A command of the session that node 1 has.
+/// A command in the session of node 1.
 pub fn command(number: u64, text: &str) -> Command {
     command_of(1, number, text)
 }
 
-/// A command of the session that `owner` has. Where replicas may lie, nobody else can speak in it.
+/// A command in the session of `owner`. Under a Byzantine protocol, only the owner may propose in it.
 pub fn command_of(owner: u64, number: u64, text: &str) -> Command {
-    let session = SessionId(u128::from(owner) << 64 | 1);
+    let session = SessionId::of(n(owner), 1);
     Command { session, number, acked_below: 0, body: Bytes::copy_from_slice(text.as_bytes()) }
 }

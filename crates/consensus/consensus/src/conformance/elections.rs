@@ -1,10 +1,7 @@
-//! Claims: somebody leads, whoever is lost, and whoever was lost disturbs nobody.
+//! Claims about elections: a failed leader is replaced, and a replica that returns does not disturb the group.
 
 use std::time::Duration;
 
-use types::Rng;
-
-use super::random_faults::{recover, some_message};
 use super::{Cluster, Harness};
 use crate::Consensus;
 
@@ -18,7 +15,7 @@ pub fn a_leader_is_elected<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// The others go on without it, and when it returns it has everything that it missed.
+/// The others commit without a crashed leader, and it catches up after its restart.
 pub fn a_lost_leader_is_replaced<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let old = cluster.await_leader();
@@ -30,14 +27,14 @@ pub fn a_lost_leader_is_replaced<P: Consensus>(harness: &Harness<P>) {
     assert!(cluster.has(old, "before") && cluster.has(old, "meanwhile"));
 }
 
-/// It cannot know that it was replaced; it must not get anything done, and follows once it hears.
+/// An isolated leader commits nothing, and catches up once the partition heals.
 pub fn a_leader_that_is_cut_off_is_replaced<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let old = cluster.await_leader();
     cluster.isolate(old);
     cluster.propose(old, "in vain");
     cluster.run_for(Duration::from_millis(10));
-    assert!(!cluster.has(old, "in vain"), "it is alone");
+    assert!(!cluster.has(old, "in vain"), "it has no quorum");
     cluster.commit("meanwhile");
     assert!(!cluster.has(old, "meanwhile"));
     cluster.heal();
@@ -45,7 +42,7 @@ pub fn a_leader_that_is_cut_off_is_replaced<P: Consensus>(harness: &Harness<P>) 
     assert!(cluster.has(old, "meanwhile"));
 }
 
-/// Half a connection is none: who hears nobody cannot lead, although all hear it.
+/// A leader that can send but not receive is replaced, although the followers still get its heartbeats.
 pub fn a_leader_that_cannot_receive_is_replaced<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let old = cluster.await_leader();
@@ -55,12 +52,12 @@ pub fn a_leader_that_cannot_receive_is_replaced<P: Consensus>(harness: &Harness<
     cluster.await_agreement();
 }
 
-/// A replica that was alone for long does not depose the leader that everybody else follows.
+/// A follower that returns from a long partition does not depose a healthy leader.
 pub fn a_follower_that_was_cut_off_does_not_disturb<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
-    let lonely = cluster.follower();
-    cluster.isolate(lonely);
+    let isolated = cluster.follower();
+    cluster.isolate(isolated);
     cluster.run_for(Duration::from_secs(30));
     let before = (cluster.leader(), cluster.status(leader).epoch);
     cluster.heal();
@@ -70,7 +67,7 @@ pub fn a_follower_that_was_cut_off_does_not_disturb<P: Consensus>(harness: &Harn
     cluster.assert_safe();
 }
 
-/// One more fault than a group survives stops it, and nothing worse.
+/// With one more crash than it tolerates, a group commits nothing. It resumes when the replicas restart.
 pub fn nothing_commits_without_a_quorum<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
@@ -82,7 +79,7 @@ pub fn nothing_commits_without_a_quorum<P: Consensus>(harness: &Harness<P>) {
     cluster.await_agreement();
 }
 
-/// Whoever leads is lost, again and again, and comes back when the next one is.
+/// Each leader in turn crashes, and restarts after its successor has committed. All commands are applied in order.
 pub fn repeated_leader_crashes_lose_nothing<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     for round in 0..10 {
@@ -96,18 +93,18 @@ pub fn repeated_leader_crashes_lose_nothing<P: Consensus>(harness: &Harness<P>) 
     assert_eq!(cluster.applied(1)[1..], rounds);
 }
 
-/// Everybody wants to lead, and the power goes here and there before a disk is done: nobody is promised the same twice,
-/// so that no epoch has two leaders, and nothing is decided twice.
+/// Replicas with slow disks time out together and crash at random. None may forget a vote that it has sent, or an epoch could have two
+/// leaders.
 pub fn votes_survive_crashes<P: Consensus>(harness: &Harness<P>) {
     for seed in 0..200 {
-        let mut rng = Rng::new(seed);
         let mut cluster = harness.group(1);
+        let mut rng = cluster.rng(seed);
         let replicas = harness.replicas(1);
         (1..=replicas).for_each(|id| cluster.node(id).auto_sync = false);
         for round in 0..400 {
             let id = rng.between(1, replicas);
             match rng.below(100) {
-                0..60 => some_message(&mut cluster, &mut rng),
+                0..60 => cluster.deliver_random(&mut rng),
                 60..75 => cluster.sync(id),
                 75..85 => {
                     cluster.crash(id);
@@ -121,15 +118,15 @@ pub fn votes_survive_crashes<P: Consensus>(harness: &Harness<P>) {
                     (1..=replicas).for_each(|id| cluster.timer(id));
                 }
             }
-            assert!(cluster.is_safe(), "seed {seed}: {:?}", cluster.checker.violation);
+            cluster.assert_safe();
         }
-        (1..=replicas).for_each(|id| recover(&mut cluster, id));
+        (1..=replicas).for_each(|id| cluster.restore(id));
         cluster.commit("after");
         cluster.await_agreement();
     }
 }
 
-/// All replicas but one.
+/// The running nodes other than `id`.
 pub(super) fn others<P: Consensus>(cluster: &Cluster<P>, id: u64) -> impl Iterator<Item = u64> + use<P> {
     cluster.up().filter(|other| *other != id).collect::<Vec<_>>().into_iter()
 }

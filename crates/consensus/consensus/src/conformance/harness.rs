@@ -1,12 +1,12 @@
-//! Where claims get their groups from: the size that a protocol needs, and what a test wants to be different.
+//! Builds the clusters that claims run on, in the size that the protocol's fault model needs.
 
 use std::fmt;
 use std::marker::PhantomData;
 
 use super::Cluster;
-use crate::{Config, Consensus, FaultModel, ReadLevel};
+use crate::{Config, Consensus, ReadLevel};
 
-/// Builds groups of one protocol.
+/// Builds clusters of one protocol, and applies one adjustment to every replica's configuration.
 pub struct Harness<P> {
     adjust: Box<dyn Fn(&mut Config)>,
     protocol: PhantomData<P>,
@@ -25,12 +25,12 @@ impl<P: Consensus> Default for Harness<P> {
 }
 
 impl<P: Consensus> Harness<P> {
-    /// A lab in which every replica's configuration is adjusted, for instance to plant a bug.
+    /// Returns a harness that applies `adjust` to every replica's configuration.
     pub fn with(adjust: impl Fn(&mut Config) + 'static) -> Harness<P> {
         Harness { adjust: Box::new(adjust), protocol: PhantomData }
     }
 
-    /// A lab in which every replica suffers from a bug.
+    /// Returns a harness that plants `bug` in every replica.
     #[cfg(feature = "planted")]
     pub fn planted(bug: types::Bug) -> Harness<P> {
         Harness::with(move |config| config.planted = Some(bug))
@@ -38,10 +38,7 @@ impl<P: Consensus> Harness<P> {
 
     /// How many replicas survive this many faults.
     pub fn replicas(&self, faults: u64) -> u64 {
-        match P::CAPABILITIES.fault {
-            FaultModel::Crash => 2 * faults + 1,
-            FaultModel::Byzantine => 3 * faults + 1,
-        }
+        P::CAPABILITIES.fault.replicas(faults)
     }
 
     /// How many of `replicas` may fail.
@@ -54,12 +51,12 @@ impl<P: Consensus> Harness<P> {
         self.cluster(self.replicas(faults), 0, |_| {})
     }
 
-    /// A group that survives one fault, with another configuration.
+    /// The smallest group that survives one fault, with an adjusted configuration.
     pub fn group_with(&self, adjust: impl Fn(&mut Config)) -> Cluster<P> {
         self.cluster(self.replicas(1), 0, adjust)
     }
 
-    /// `nodes` voters and `spares` that are no members, with what this claim needs to be different.
+    /// A cluster of `nodes` voters and `spares` non-members, with an adjusted configuration.
     pub fn cluster(&self, nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
         Cluster::with_spares(nodes, spares, |config| {
             adjust(config);
@@ -67,13 +64,13 @@ impl<P: Consensus> Harness<P> {
         })
     }
 
-    /// A group that survives one fault, with a leader and a first command, `before`.
+    /// A group that survives one fault, has a leader, and has applied the command `before` everywhere.
     #[track_caller]
     pub fn running(&self) -> Cluster<P> {
         self.running_with(0, |_| {})
     }
 
-    /// As [`led`](Harness::led), with spares and another configuration.
+    /// As [`running`](Harness::running), with spare nodes and an adjusted configuration.
     #[track_caller]
     pub fn running_with(&self, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
         let mut cluster = self.cluster(self.replicas(1), spares, adjust);
@@ -83,16 +80,16 @@ impl<P: Consensus> Harness<P> {
         cluster
     }
 
-    /// The kinds of reads that must see everything that was committed before.
+    /// The linearizable read levels that the protocol offers.
     pub fn fresh_levels(&self) -> impl Iterator<Item = ReadLevel> {
         P::CAPABILITIES.reads.iter().copied().filter(|level| *level != ReadLevel::Local)
     }
 }
 
-/// The function that makes a claim.
+/// The function of a claim. It panics if the claim does not hold.
 pub type Check<P> = fn(&Harness<P>);
 
-/// Whether a claim fails where every replica suffers from a bug: what proves the claim.
+/// Whether `claim` fails when `bug` is planted in every replica.
 #[cfg(feature = "planted")]
 pub fn catches<P: Consensus>(claim: Check<P>, bug: types::Bug) -> bool {
     std::panic::catch_unwind(|| claim(&Harness::planted(bug))).is_err()

@@ -1,11 +1,11 @@
-//! Claims: leadership can be moved, and ends up where it should be.
+//! Claims about leadership transfer and priorities.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness, elections::others, n};
 use crate::{Consensus, Refusal};
 
-/// At once, without waiting for anybody to be missed, to whom it is told or to whoever is best.
+/// A transfer takes less than half an election timeout, with or without a named target.
 pub fn leadership_moves_to_the_transfer_target<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let timeout = cluster.node(1).config.election_timeout;
@@ -26,7 +26,7 @@ pub fn leadership_moves_to_the_transfer_target<P: Consensus>(harness: &Harness<P
     cluster.await_agreement();
 }
 
-/// The target cannot be reached: the leader goes on.
+/// The group keeps committing after a transfer to an unreachable target.
 pub fn a_transfer_that_fails_costs_nothing<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
@@ -41,7 +41,7 @@ pub fn a_transfer_that_fails_costs_nothing<P: Consensus>(harness: &Harness<P>) {
     cluster.await_agreement();
 }
 
-/// And only to a member that could lead.
+/// A transfer is refused at a follower, and if its target is not a member.
 pub fn only_a_leader_can_hand_over<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(1, |_| {});
     let leader = cluster.leader().expect("a leader");
@@ -54,7 +54,7 @@ pub fn only_a_leader_can_hand_over<P: Consensus>(harness: &Harness<P>) {
     assert_eq!(cluster.leader(), Some(leader));
 }
 
-/// Whoever has priority 0 never leads, and the highest gets it back when it returns.
+/// A replica with priority 0 never leads. The one with the highest priority regains leadership after a restart.
 pub fn leadership_goes_to_the_highest_priority<P: Consensus>(harness: &Harness<P>) {
     let replicas = harness.replicas(1);
     let mut cluster = harness.cluster(replicas, 0, |config| {

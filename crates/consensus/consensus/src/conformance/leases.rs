@@ -1,21 +1,21 @@
-//! Claims: lease reads ask nobody while the lease lasts, and are never answered once somebody else may lead.
+//! Claims about leases: a leader with a lease serves reads without messages, and stops before another leader can be elected.
 
 use std::time::Duration;
 
-use super::reads::vouch_for_clocks;
+use super::reads::enable_leases;
 use super::{Cluster, Harness, elections::others};
 use crate::{Consensus, Event, ReadLevel, Refusal};
 
-/// A led group that has compared its clocks.
+/// A running group that has had time to compare its clock rates.
 #[track_caller]
 fn leased<P: Consensus>(harness: &Harness<P>) -> Cluster<P> {
     leased_with(harness, [1_000_000; 2])
 }
 
-/// The same, where the clocks of the leader and of all others run at these rates, in millionths.
+/// As [`leased`], with the clock rates of the leader and of all other replicas, in parts per million.
 #[track_caller]
 fn leased_with<P: Consensus>(harness: &Harness<P>, [leaders, rest]: [u64; 2]) -> Cluster<P> {
-    let mut cluster = harness.group_with(vouch_for_clocks);
+    let mut cluster = harness.group_with(enable_leases);
     let leader = cluster.await_leader();
     cluster.commit("before");
     cluster.set_rate(leader, leaders);
@@ -24,13 +24,13 @@ fn leased_with<P: Consensus>(harness: &Harness<P>, [leaders, rest]: [u64; 2]) ->
     cluster
 }
 
-/// Whether a lease read is answered without anybody else's help.
+/// Requests a lease read, and returns whether it is answered at once.
 fn reads_alone<P: Consensus>(cluster: &mut Cluster<P>, id: u64) -> bool {
     let token = cluster.read_with(id, ReadLevel::Lease);
     matches!(cluster.answer(id, token), Some(Event::ReadReady { .. }))
 }
 
-/// That is what a lease is for.
+/// A lease read at the leader is answered at once, and sends nothing.
 pub fn a_leader_with_a_lease_answers_without_a_message<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = leased(harness);
     let leader = cluster.await_leader();
@@ -40,7 +40,7 @@ pub fn a_leader_with_a_lease_answers_without_a_message<P: Consensus>(harness: &H
     cluster.assert_safe();
 }
 
-/// Nobody vouches for the clocks.
+/// Lease reads are refused unless a bound on clock drift is configured.
 pub fn without_a_bound_on_clocks_there_are_no_leases<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
@@ -48,7 +48,8 @@ pub fn without_a_bound_on_clocks_there_are_no_leases<P: Consensus>(harness: &Har
     assert_eq!(cluster.refusal(leader, token), Some(Refusal::Unsupported));
 }
 
-/// Within the bound, whichever clock is slow; and beyond it there is no lease, or its late end would show.
+/// An isolated leader's lease ends in time, whichever clock is slow. If the drift exceeds the bound, as in the last pair of rates, the
+/// leader must detect that and hold no lease.
 pub fn a_lease_is_over_before_another_leads<P: Consensus>(harness: &Harness<P>) {
     for rates in [[1_000_000; 2], [991_000, 1_009_000], [1_009_000, 991_000], [400_000, 1_200_000]] {
         let mut cluster = leased_with(harness, rates);
@@ -67,12 +68,12 @@ pub fn a_lease_is_over_before_another_leads<P: Consensus>(harness: &Harness<P>) 
     }
 }
 
-/// Whoever renewed a lease keeps to it, even if it does not remember.
+/// A restarted follower has forgotten that it renewed the leader's lease, and must still not vote before that lease ends.
 pub fn a_restart_does_not_end_a_lease_early<P: Consensus>(harness: &Harness<P>) {
     for wait_ms in (3_000..5_000).step_by(100) {
         let mut cluster = leased(harness);
         let old = cluster.await_leader();
-        // One that has not heard the leader for a while, and would like to see another.
+        // This follower loses contact with the leader first, so it is ready to start an election.
         let waiting = others(&cluster, old).last().expect("another");
         cluster.cut(old, waiting);
         cluster.run_for(Duration::from_millis(wait_ms));
@@ -94,14 +95,14 @@ pub fn a_restart_does_not_end_a_lease_early<P: Consensus>(harness: &Harness<P>) 
     }
 }
 
-/// The new leader does not wait for the old one's lease, so it must be over.
+/// The target of a transfer does not wait for the old lease to expire, so the old leader must give it up.
 pub fn a_lease_ends_when_leadership_is_handed_over<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = leased(harness);
     let old = cluster.await_leader();
     let next = others(&cluster, old).next().expect("another");
     cluster.transfer(old, Some(next));
     cluster.isolate(old);
-    // What it has said before is still heard.
+    // Deliver only the messages that the old leader has already sent.
     let late = std::mem::take(&mut cluster.in_flight);
     cluster.heal();
     late.into_iter().for_each(|it| cluster.deliver(it));

@@ -1,11 +1,11 @@
-//! Claims: a replica takes no more than it can hold, and says so at once.
+//! Claims about flow control, the splitting of large batches, and timestamps.
 
 use std::time::Duration;
 
 use super::{Harness, batch, command_of};
-use crate::{Consensus, Refusal, Request};
+use crate::{Consensus, Refusal};
 
-/// Nothing gets done, and clients go on asking.
+/// An isolated leader answers `Busy` once its credit is used up. The credit returns when the entries are applied.
 pub fn a_leader_takes_no_more_than_its_credit<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(0, |config| config.unapplied_bytes_max = 1_000);
     let leader = cluster.await_leader();
@@ -24,25 +24,24 @@ pub fn a_leader_takes_no_more_than_its_credit<P: Consensus>(harness: &Harness<P>
     assert_eq!(cluster.node(leader).core.credit(), credit, "everything is applied");
 }
 
-/// More than fits into one entry, from one client.
+/// A proposal that is too large for one entry is applied in its original order.
 pub fn a_big_batch_is_applied_in_order<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(0, |config| config.entry_bytes_max = 200);
     let leader = cluster.await_leader();
-    let token = cluster.next_token();
     let commands = (1_000..1_050).map(|number| command_of(leader, number, &format!("{number}"))).collect();
-    cluster.request(leader, Request::Propose { token, commands });
+    cluster.propose_all(leader, commands);
     cluster.until("all of it is applied", |cluster| cluster.has(leader, "1049"));
     cluster.await_agreement();
     let order: Vec<String> = (1_000..1_050).map(|number| number.to_string()).collect();
     assert!(cluster.up().all(|id| cluster.applied(id)[1..] == order));
 }
 
-/// The time on entries is the only one that a state machine knows: it never goes back, whoever leads.
+/// The timestamps of entries, a state machine's only clock, never decrease across changes of leader.
 pub fn time_on_entries_never_goes_back<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     for round in 0..6 {
         let leader = cluster.await_leader();
-        // Every other leader's clock has lost some minutes.
+        // Every second leader's wall clock is five minutes behind.
         cluster.node(leader).wall_lag_ms = (round % 2) * 300_000;
         cluster.commit(&format!("{round}"));
         cluster.crash(leader);

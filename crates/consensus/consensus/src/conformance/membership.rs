@@ -1,6 +1,6 @@
-//! Claims: members come and go while the group goes on.
+//! Claims about membership changes in a running group.
 //!
-//! Groups have one voter more than they need, so that one may go, and spares that are no members yet.
+//! Most claims use one voter more than the fault model needs, so that one can be removed, and spare nodes that are not members yet.
 
 use std::time::Duration;
 
@@ -27,9 +27,9 @@ pub(super) fn remove(node: u64) -> Change {
     Change::Remove { node: n(node) }
 }
 
-/// A led group with a voter to spare, the count of its voters, and three more replicas that are no members.
+/// Returns a running group with one extra voter and three spare nodes, and its number of voters.
 #[track_caller]
-fn roomy<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
+fn with_extra_voter<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     let voters = harness.replicas(1) + 1;
     let mut cluster = harness.cluster(voters, 3, small);
     cluster.await_leader();
@@ -39,12 +39,12 @@ fn roomy<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
 }
 
 impl<P: Consensus> Cluster<P> {
-    /// Changes the membership as an operator does: asks whoever leads until the members are as wanted.
+    /// Changes the membership as an operator would: retries at the current leader until the change succeeds.
     #[track_caller]
     pub fn change(&mut self, changes: &[Change]) {
         for _ in 0..20 {
             self.until("a leader", |cluster| cluster.leader().is_some());
-            let leader = self.leader().expect("it was there just now");
+            let leader = self.leader().expect("the wait ended with a leader");
             let token = self.reconfigure(leader, changes);
             self.until_within(Duration::from_secs(3), |cluster| cluster.answer(leader, token).is_some());
             self.assert_safe();
@@ -53,7 +53,7 @@ impl<P: Consensus> Cluster<P> {
             }
             self.run_for(PAUSE);
         }
-        panic!("{changes:?} never came to be\n{}", self.describe());
+        panic!("{changes:?} never succeeded\n{}", self.describe());
     }
 
     /// Whether a change of membership was answered with success.
@@ -77,9 +77,9 @@ fn refusal<P: Consensus>(cluster: &Cluster<P>, id: u64, token: Token) -> Option<
     }
 }
 
-/// No quorum ever waits for an empty disk, and nobody has to ask again.
+/// A new voter joins as a learner, and is promoted without a second request once it has caught up.
 pub fn a_voter_that_is_added_votes_once_it_has_caught_up<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let new = voters + 1;
     cluster.isolate(new);
     cluster.change(&[add_voter(new)]);
@@ -92,16 +92,16 @@ pub fn a_voter_that_is_added_votes_once_it_has_caught_up<P: Consensus>(harness: 
     assert_eq!(cluster.applied(new), cluster.applied(leader));
 }
 
-/// It is sent everything, and that is all.
+/// A learner receives the log, but counts in no quorum and never leads.
 pub fn a_learner_neither_counts_nor_leads<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let learner = voters + 1;
     cluster.change(&[add_learner(learner)]);
     cluster.await_agreement();
     assert!(cluster.has(learner, "before 4"));
-    let quorum_less = harness.faults(voters) + 1;
+    let too_many_faults = harness.faults(voters) + 1;
     let leader = cluster.leader().expect("a leader");
-    let lost: Vec<u64> = others(&cluster, leader).take(quorum_less as usize).collect();
+    let lost: Vec<u64> = others(&cluster, leader).take(too_many_faults as usize).collect();
     lost.iter().for_each(|id| cluster.crash(*id));
     assert!(!cluster.try_commit("too few", Duration::from_secs(20)));
     assert_ne!(cluster.role(learner), Role::Leader);
@@ -109,9 +109,9 @@ pub fn a_learner_neither_counts_nor_leads<P: Consensus>(harness: &Harness<P>) {
     cluster.commit("after");
 }
 
-/// Until then it would only be waited for.
+/// Promoting a lagging learner is refused, because quorums would have to wait for it.
 pub fn only_a_learner_that_has_caught_up_can_be_promoted<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let learner = voters + 1;
     cluster.isolate(learner);
     cluster.change(&[add_learner(learner)]);
@@ -125,9 +125,9 @@ pub fn only_a_learner_that_has_caught_up_can_be_promoted<P: Consensus>(harness: 
     cluster.await_voters(&(1..=learner).collect::<Vec<_>>());
 }
 
-/// An operator need not know who leads.
+/// A follower forwards a change to the leader, and returns the result or the refusal.
 pub fn any_member_can_be_asked_for_a_change<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     cluster.await_leader();
     let asked = cluster.follower();
     let gone = (1..=voters).rev().find(|id| *id != asked && cluster.leader() != Some(*id)).expect("another");
@@ -139,10 +139,10 @@ pub fn any_member_can_be_asked_for_a_change<P: Consensus>(harness: &Harness<P>) 
     assert_eq!(refusal(&cluster, asked, bad), Some(ChangeRefusal::Unknown(n(99))));
 }
 
-/// Told or not, it disturbs nobody, and the leader stays.
+/// A removed member does not depose the leader, whether or not it learned of its removal.
 pub fn a_removed_member_does_not_disturb<P: Consensus>(harness: &Harness<P>) {
     for is_told in [true, false] {
-        let (mut cluster, voters) = roomy(harness);
+        let (mut cluster, voters) = with_extra_voter(harness);
         let leader = cluster.await_leader();
         let gone = (1..=voters).rev().find(|id| *id != leader).expect("another");
         if !is_told {
@@ -160,9 +160,9 @@ pub fn a_removed_member_does_not_disturb<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// It ends the change, and makes room.
+/// A leader that is removed completes the change and then steps down.
 pub fn a_leader_can_be_removed<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let old = cluster.await_leader();
     cluster.change(&[remove(old)]);
     let left: Vec<u64> = (1..=voters).filter(|id| *id != old).collect();
@@ -173,9 +173,9 @@ pub fn a_leader_can_be_removed<P: Consensus>(harness: &Harness<P>) {
     assert!(left.iter().all(|id| cluster.has(*id, "after")));
 }
 
-/// The count of voters never changes. The former leader goes on as a learner, and can vote again.
+/// One step promotes a learner and demotes the leader. The former leader keeps replicating, and can be promoted again.
 pub fn a_leader_can_give_its_vote_to_a_learner<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let learner = voters + 1;
     cluster.change(&[add_learner(learner)]);
     cluster.await_agreement();
@@ -189,13 +189,13 @@ pub fn a_leader_can_give_its_vote_to_a_learner<P: Consensus>(harness: &Harness<P
     cluster.await_voters(&(1..=learner).collect::<Vec<_>>());
 }
 
-/// Nobody would be left, or two changes would meet.
+/// Removing the last voter is refused, and so is a change while another is in progress.
 pub fn the_last_voter_stays_and_one_change_goes_at_a_time<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.group(0);
     cluster.commit("a");
     let token = cluster.reconfigure(1, &[remove(1)]);
     assert_eq!(refusal(&cluster, 1, token), Some(ChangeRefusal::LastVoter));
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let leader = cluster.await_leader();
     cluster.isolate(leader);
     cluster.reconfigure(leader, &[add_learner(voters + 1)]);
@@ -203,7 +203,7 @@ pub fn the_last_voter_stays_and_one_change_goes_at_a_time<P: Consensus>(harness:
     assert_eq!(refusal(&cluster, leader, token), Some(ChangeRefusal::Pending));
 }
 
-/// A member that does not answer may go; one without which nothing could be decided may not.
+/// With one voter down, removing a healthy voter is refused. Removing the failed one succeeds.
 pub fn a_change_that_would_cost_the_quorum_is_refused<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
@@ -219,9 +219,9 @@ pub fn a_change_that_would_cost_the_quorum_is_refused<P: Consensus>(harness: &Ha
     cluster.commit("after");
 }
 
-/// All at once, and neither the old ones nor the new ones decide alone on the way.
+/// Two voters are replaced in one step. The change does not commit without a quorum of the old voters.
 pub fn several_members_are_replaced_in_one_step<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let leader = cluster.await_leader();
     let old: Vec<u64> = others(&cluster, leader).filter(|id| *id <= voters).take(2).collect();
     let new = [voters + 1, voters + 2];
@@ -232,7 +232,7 @@ pub fn several_members_are_replaced_in_one_step<P: Consensus>(harness: &Harness<
     let token = cluster.reconfigure(leader, &changes);
     cluster.run_for(Duration::from_millis(300));
     let is_enough = voters - 2 >= voters - harness.faults(voters);
-    assert_eq!(cluster.is_done(leader, token), is_enough, "the old ones have a say");
+    assert_eq!(cluster.is_done(leader, token), is_enough, "the change needs a quorum of the old voters");
     cluster.heal();
     let mut wanted: Vec<u64> = (1..=voters).filter(|id| !old.contains(id)).chain(new).collect();
     wanted.sort_unstable();
@@ -240,20 +240,24 @@ pub fn several_members_are_replaced_in_one_step<P: Consensus>(harness: &Harness<
     cluster.commit("after");
 }
 
-/// The new ones cannot be reached: the old ones alone do not end the change, nor anything after it.
+/// While the new voters are unreachable, the old ones alone commit neither the change nor any later entry.
 pub fn old_members_do_not_decide_for_new_ones<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let leader = cluster.await_leader();
     let new: Vec<u64> = (voters + 1..=voters + 3).collect();
     cluster.change(&new.iter().copied().map(add_learner).collect::<Vec<_>>());
     cluster.await_agreement();
-    // Of the next configuration the leader and one other are there, and that is too few.
+    // Only the leader and one other voter of the new configuration are reachable, which is no majority.
     let gone: Vec<u64> = others(&cluster, leader).filter(|id| *id <= voters).skip(1).collect();
     let changes = new.iter().copied().map(promote).chain(gone.iter().copied().map(remove));
     new.iter().for_each(|id| cluster.isolate(*id));
     let before = cluster.committed_last();
     let token = cluster.reconfigure(leader, &changes.collect::<Vec<_>>());
-    assert_eq!(cluster.refusal(leader, token), None, "nobody knows yet that the new ones are gone");
+    assert_eq!(
+        cluster.refusal(leader, token),
+        None,
+        "the leader does not know yet that the new voters are unreachable"
+    );
     cluster.propose(leader, "by the old ones alone");
     cluster.run_for(Duration::from_millis(500));
     assert_eq!(cluster.committed_last(), before);
@@ -262,9 +266,9 @@ pub fn old_members_do_not_decide_for_new_ones<P: Consensus>(harness: &Harness<P>
     cluster.await_agreement();
 }
 
-/// What a leader wrote down alone is nobody's membership once another leads.
+/// A membership that only an isolated leader appended is discarded once another leader takes over.
 pub fn an_uncommitted_change_is_rolled_back<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     let old = cluster.await_leader();
     cluster.isolate(old);
     cluster.reconfigure(old, &[add_learner(voters + 1)]);
@@ -277,9 +281,10 @@ pub fn an_uncommitted_change_is_rolled_back<P: Consensus>(harness: &Harness<P>) 
     assert_eq!(current.standing(n(voters + 1)), None);
 }
 
-/// The entries that say who takes part are compacted away; the state machine remembers them.
+/// A member joins by checkpoint, and the membership entries are compacted away. Each replica recovers the membership from its state
+/// machine.
 pub fn membership_survives_compaction_and_restarts<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     (0..40).for_each(|number| cluster.commit(&format!("{number}")));
     let new = voters + 1;
     cluster.change(&[add_voter(new)]);
@@ -295,9 +300,9 @@ pub fn membership_survives_compaction_and_restarts<P: Consensus>(harness: &Harne
     cluster.commit("after");
 }
 
-/// What it missed was a change, among other things that are in nobody's log any more.
+/// A replica that missed a compacted membership entry learns the new membership from the checkpoint.
 pub fn a_lagging_member_learns_of_changes_by_checkpoint<P: Consensus>(harness: &Harness<P>) {
-    let (mut cluster, voters) = roomy(harness);
+    let (mut cluster, voters) = with_extra_voter(harness);
     cluster.await_leader();
     let lagging = cluster.follower();
     cluster.isolate(lagging);
@@ -308,7 +313,7 @@ pub fn a_lagging_member_learns_of_changes_by_checkpoint<P: Consensus>(harness: &
     assert_eq!(cluster.status(lagging).membership.standing(n(voters + 1)), Some(Standing::Learner));
 }
 
-/// One disk after the other, until nobody of the first members is left.
+/// The members are replaced one at a time, until none of the initial ones is left.
 pub fn a_group_can_move_to_other_disks<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(harness.replicas(1), small);
     let size = harness.replicas(1);
@@ -325,7 +330,7 @@ pub fn a_group_can_move_to_other_disks<P: Consensus>(harness: &Harness<P>) {
     assert!((size + 1..=2 * size).all(|id| cluster.has(id, "before")));
 }
 
-/// The remedy for a disk that is lost: another id.
+/// A wiped member is removed, and a node with a new id takes its place in quorums.
 pub fn a_wiped_member_is_replaced<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(1, small);
     let size = harness.replicas(1);

@@ -1,32 +1,31 @@
-//! Everybody comes and goes in any weather: changes of membership, transfers, loss, cuts and crashes at once. In the end those
-//! who are left agree and go on.
+//! A randomised claim: membership changes and leadership transfers, mixed with message loss, partitions and crashes. Once the faults
+//! end, the remaining members must agree and make progress.
 
 use std::time::Duration;
 
-use types::{NodeId, Rng};
+use types::Rng;
 
 use super::membership::{add_learner, add_voter, promote, remove};
-use super::random_faults::{recover, some_message};
 use super::{Cluster, Harness, n};
 use crate::{Consensus, ReadLevel};
 
 const ROUNDS: u64 = 700;
 const SEEDS: u64 = 300;
 
-/// Replicas that may join, besides those that begin.
+/// How many nodes may join, besides the initial members.
 const SPARES: u64 = 3;
 
-/// Agreement, durability and progress, whoever takes part.
+/// Safety holds during random membership changes, and the group recovers afterwards.
 pub fn replicas_agree_under_membership_churn<P: Consensus>(harness: &Harness<P>) {
     for seed in 0..SEEDS {
         assert_eq!(run(harness, seed), Ok(()));
     }
 }
 
-/// Runs a group through the changes of `seed`.
+/// Runs a group through the random changes and faults of `seed`.
 ///
 /// # Errors
-/// What went wrong.
+/// The seed, and the invariant that was broken or the reason why the group did not recover.
 pub fn run<P: Consensus>(harness: &Harness<P>, seed: u64) -> Result<(), String> {
     let nodes = 1 + seed % (harness.replicas(1) + 1);
     let mut cluster = harness.cluster(nodes, SPARES, |config| {
@@ -34,24 +33,17 @@ pub fn run<P: Consensus>(harness: &Harness<P>, seed: u64) -> Result<(), String> 
         config.retained_entries = 3;
         config.promotion_lag_max = seed % 7;
     });
-    let mut rng = Rng::new(seed);
-    for round in 0..ROUNDS {
-        let pause = if rng.chance_ppm(30_000) { 1500 } else { 20 };
-        cluster.now = cluster.now + Duration::from_millis(rng.below(pause));
-        trouble(&mut cluster, &mut rng, round);
-        if let Some(broken) = cluster.checker.violation {
-            return Err(format!("seed {seed}, round {round}: {broken}"));
-        }
-    }
-    settle(&mut cluster).map_err(|error| format!("seed {seed}, afterwards: {error}\n{}", cluster.describe()))
+    let mut rng = cluster.rng(seed);
+    cluster.run_rounds(&mut rng, ROUNDS, random_step)?;
+    cluster.check_recovery(check_progress)
 }
 
-/// One random thing happens.
-fn trouble<P: Consensus>(cluster: &mut Cluster<P>, rng: &mut Rng, round: u64) {
+/// Performs one random action or fault.
+fn random_step<P: Consensus>(cluster: &mut Cluster<P>, rng: &mut Rng, round: u64) {
     let all = cluster.nodes.len() as u64;
     let (node, other) = (rng.between(1, all), rng.between(1, all));
     match rng.below(100) {
-        0..58 => some_message(cluster, rng),
+        0..58 => cluster.deliver_random(rng),
         58..66 => _ = cluster.propose(node, &format!("{round}")),
         66..70 => _ = cluster.read_with(node, ReadLevel::ReadIndex),
         70..74 => cluster.sync(node),
@@ -67,7 +59,7 @@ fn trouble<P: Consensus>(cluster: &mut Cluster<P>, rng: &mut Rng, round: u64) {
     }
 }
 
-/// `node` is asked for a random change, or for two at once.
+/// Asks `node` for a random change to `other`, sometimes together with a removal.
 fn change<P: Consensus>(cluster: &mut Cluster<P>, rng: &mut Rng, node: u64, other: u64) {
     let changes = [add_voter(other), add_learner(other), promote(other), remove(other)];
     let first = rng.pick(&changes).cloned().unwrap_or_else(|| remove(other));
@@ -76,12 +68,8 @@ fn change<P: Consensus>(cluster: &mut Cluster<P>, rng: &mut Rng, node: u64, othe
     cluster.reconfigure(node, &both[..count]);
 }
 
-/// Everybody is up and connected: those who are members by then agree, and go on.
-fn settle<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), String> {
-    cluster.heal();
-    for node in cluster.nodes.keys().copied().collect::<Vec<NodeId>>() {
-        recover(cluster, node.0);
-    }
+/// Checks that the members reach the same slot and the same final membership.
+fn check_progress<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), String> {
     cluster.run_for(Duration::from_secs(30));
     let leader = cluster.leader().ok_or("no leader")?;
     cluster.propose(leader, "the end");
@@ -101,5 +89,5 @@ fn settle<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), String> {
             ));
         }
     }
-    cluster.checker.violation.take().map_or(Ok(()), Err)
+    Ok(())
 }

@@ -1,21 +1,23 @@
-//! One suite of claims for every protocol: what is declared works, and what is not declared is refused.
+//! The conformance suite, which every protocol must pass, and the in-memory cluster that it and the protocols' own tests run on.
 //!
 //! ```text
-//!   conformance_suite!(Raft) ──▶ one #[test] a claim ──▶ Harness<Raft> ──▶ Cluster<Raft> ──▶ Node<Raft> × n
-//!                                                                        │
-//!                                            Checker: agreement, one leader, fresh reads, after every step
+//!   conformance_suite!(Raft) ──▶ one #[test] per claim ──▶ Harness<Raft> ──▶ Cluster<Raft> ──▶ Node<Raft> × n
+//!                                                                              │
+//!                                                       Checker: the shared invariants, after every step
 //! ```
 //!
-//! A protocol crate has a line of it in its tests, and `consensus` with the feature `conformance` among its
-//! dev-dependencies; nothing that is shipped contains it. Claims speak through [`Consensus`] alone: messages are opaque,
-//! and who leads is found out, not chosen. A claim is a function of a [`Harness`], so that a test can run it with a planted bug
-//! and see it fail.
+//! A *claim* is one test, written as a function of a [`Harness`]. The suite checks that each feature that a protocol declares works,
+//! and that all others are refused. Claims use only the [`Consensus`](crate::Consensus) trait: they cannot read messages or choose the
+//! leader. A test can also run a claim with a planted bug, to show that the claim catches it.
+//!
+//! To use the suite, enable this crate's feature `conformance` in the dev-dependencies and call `conformance_suite!`. No shipped build
+//! contains it.
 
 mod checker;
 mod claims;
 mod client;
 mod cluster;
-mod disk;
+mod faults;
 mod harness;
 mod node;
 
@@ -41,8 +43,7 @@ use types::NodeId;
 pub use checker::Checker;
 pub use claims::{CLAIMS, Claim, Topic, check};
 pub use client::{TIMEOUT, command, command_of};
-pub use cluster::{Cluster, MessageCheck, NodeCheck};
-pub use disk::Disk;
+pub use cluster::{Cluster, MessageCheck, MessageFilter, NodeCheck, TWIN};
 #[cfg(feature = "planted")]
 pub use harness::catches;
 pub use harness::{Check, Harness};
@@ -50,13 +51,13 @@ pub use node::{Held, Node, batch, encode, n};
 
 use crate::Protocol;
 
-/// A message on its way.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub struct Envelope<P: Protocol> {
-    /// Who sent it.
+    /// The sending node.
     pub from: NodeId,
-    /// Who gets it.
+    /// The receiving node.
     pub to: NodeId,
-    /// What it says.
+    /// The message.
     pub message: P::Message,
 }

@@ -1,71 +1,80 @@
-//! What surrounds one replica: its disk, its gates and its state machine.
+//! One node of the test cluster: a core with its disk, its gates and a state machine.
 //!
-//! The state machine keeps every entry that it applied, so that anything can be asked of it. It becomes durable when a
-//! checkpoint is taken, or when a test says so.
+//! The state machine is the list of all applied entries, so a test can inspect the whole history. It becomes durable at a checkpoint,
+//! or when a test raises `state_durable`.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use types::{Batch, Epoch, NodeId, Now, Reader, Slot, Wire, WireError};
 
-use super::Disk;
 use crate::{
-    CommittedEntry, Config, Consensus, Dest, Entry, EntryKind, Event, GateQueue, Input, Membership, Out,
-    Recovered, Request, TransferId,
+    CheckpointMeta, CommittedEntry, Config, Consensus, Dest, Entry, EntryKind, Event, GateQueue, Input,
+    Membership, MemoryDisk, Out, Request, TransferId,
 };
 
-/// What is held behind a gate.
+/// An output of the core that waits for a write to become durable.
 #[derive(Clone, Debug)]
 pub enum Held<P: Consensus> {
-    /// A message and who gets it.
+    /// A message and its recipients.
     Send(Dest, P::Message),
-    /// Something that the driver is told.
+    /// An event for the driver.
     Event(Event),
 }
 
-/// One replica and what surrounds it.
+/// A core with its disk and its state machine.
 #[derive(Debug)]
 pub struct Node<P: Consensus> {
-    /// What the replica is told when it starts.
+    /// The configuration that the core gets at each start.
     pub config: Config,
-    /// The replica.
+    /// The protocol's core.
     pub core: P,
-    /// What waits for the disk.
+    /// The outputs that wait for the disk.
     pub gates: GateQueue<Held<P>>,
     /// Its disk.
-    pub disk: Disk<P>,
+    pub disk: MemoryDisk<P>,
     /// The state machine: every entry that it applied, from slot 1 on.
     pub state: Vec<CommittedEntry>,
-    /// How much of it survives a crash.
+    /// How many entries of `state` survive a crash.
     pub state_durable: usize,
-    /// Everything that the replica has said to its driver.
+    /// Every event that this node has handled, oldest first.
     pub events: Vec<Event>,
-    /// Writes become durable as soon as they are issued.
+    /// Whether writes become durable at once. Otherwise they wait for [`Cluster::sync`](super::Cluster::sync).
     pub auto_sync: bool,
-    /// Whether it runs.
+    /// `false` between a crash and the restart.
     pub is_up: bool,
-    /// Whether its process stands still, while time goes on. What it is told meanwhile is lost.
+    /// Whether the process is paused while time passes. Inputs that arrive meanwhile are lost.
     pub is_suspended: bool,
-    /// Events wait in `backlog` until somebody calls `Cluster::work`.
+    /// Simulates a slow state machine: events wait in `backlog` for [`Cluster::handle_deferred`](super::Cluster::handle_deferred).
     pub defers_events: bool,
-    /// What a lazy machine has not done yet.
+    /// The deferred events, oldest first.
     pub backlog: VecDeque<Event>,
     /// How far its wall clock is behind the true one.
     pub wall_lag_ms: i64,
     /// Chunks of a checkpoint that came from a peer.
     pub staged: Vec<Bytes>,
+    /// The state that each outgoing transfer reads from.
     snapshots: BTreeMap<TransferId, Vec<CommittedEntry>>,
+    core_config: fn(Config) -> P::Config,
 }
 
 /// Entries per chunk of a checkpoint.
 const CHUNK_ENTRIES: usize = 2;
 
 impl<P: Consensus> Node<P> {
-    /// A replica that starts on a disk that has the number of its node.
-    pub fn new(config: Config, now: Now, out: &mut Out<P>) -> Node<P> {
-        let disk = Disk::new(config.id.0);
+    /// Starts a node on a new disk, whose incarnation is the node's id.
+    pub(super) fn new(
+        config: Config,
+        core_config: fn(Config) -> P::Config,
+        seed: u64,
+        now: Now,
+        out: &mut Out<P>,
+    ) -> Node<P> {
+        let disk = MemoryDisk::new(config.id.0);
+        let recovered = disk.recovered(last_applied(&[]), Membership::default());
         Node {
-            core: P::recover(config.clone().into(), config.id.0, found(&disk, &[]), now, out),
+            core: P::recover(core_config(config.clone()), seed, recovered, now, out),
+            core_config,
             config,
             gates: GateQueue::default(),
             disk,
@@ -83,7 +92,7 @@ impl<P: Consensus> Node<P> {
         }
     }
 
-    /// Power loss: what was not synced is gone.
+    /// Simulates a power loss: everything that is not durable is lost.
     pub fn crash(&mut self) {
         self.is_up = false;
         self.is_suspended = false;
@@ -95,21 +104,21 @@ impl<P: Consensus> Node<P> {
         self.backlog.clear();
     }
 
-    /// Puts an empty disk in the place of this one.
+    /// Replaces the disk with an empty one, which also erases the state machine.
     pub fn wipe(&mut self) {
-        self.disk = Disk::new(0);
+        self.disk = MemoryDisk::new(0);
         self.state.clear();
         self.state_durable = 0;
     }
 
-    /// Starts the replica again; `boot` is its new seed.
+    /// Recovers the core from the disk, with `boot` as its random seed.
     pub fn restart(&mut self, boot: u64, now: Now, out: &mut Out<P>) {
         self.is_up = true;
-        let disk = found(&self.disk, &self.state);
-        self.core = P::recover(self.config.clone().into(), boot, disk, now, out);
+        let recovered = self.disk.recovered(self.applied(), membership(&self.state));
+        self.core = P::recover((self.core_config)(self.config.clone()), boot, recovered, now, out);
     }
 
-    /// Does what an event asks for; returns the input that answers it.
+    /// Carries out an event, and returns the input that answers it, if any.
     pub fn handle_event(&mut self, event: Event) -> Option<Input<P>> {
         self.events.push(event.clone());
         let answer = match event {
@@ -129,7 +138,7 @@ impl<P: Consensus> Node<P> {
                 Request::ChunkStaged { transfer, index }
             }
             Event::InstallCheckpoint { transfer, meta } => {
-                Request::CheckpointInstalled { transfer, installed: self.install(meta.at) }
+                Request::CheckpointInstalled { transfer, installed: self.install(&meta) }
             }
             Event::ReadReady { .. } | Event::Refused { .. } | Event::Leadership { .. } => return None,
             Event::Reconfigured { .. } | Event::MembershipChanged { .. } => return None,
@@ -144,10 +153,11 @@ impl<P: Consensus> Node<P> {
         Request::Applied { upto: self.applied().0 }
     }
 
-    /// Puts what is staged in the place of the state, if it is whole.
-    fn install(&mut self, at: Slot) -> bool {
+    /// Replaces the state machine with the staged checkpoint, if that is complete and intact. Returns whether it was.
+    fn install(&mut self, meta: &CheckpointMeta) -> bool {
         let chunks: Option<Vec<_>> = self.staged.drain(..).map(|chunk| decode(&chunk)).collect();
-        let Some(state) = chunks.map(|chunks| chunks.concat()).filter(|state| state.len() as u64 == at.0)
+        let Some(state) =
+            chunks.map(|chunks| chunks.concat()).filter(|state| last_applied(state) == (meta.at, meta.epoch))
         else {
             return false;
         };
@@ -156,14 +166,17 @@ impl<P: Consensus> Node<P> {
         true
     }
 
-    /// Where the state machine stands.
+    /// The slot and epoch of the last applied entry.
     pub fn applied(&self) -> (Slot, Epoch) {
-        standing(&self.state)
+        last_applied(&self.state)
     }
 
     fn read_chunk(&mut self, transfer: TransferId, index: u64) -> Request {
+        if index > 0 && !self.snapshots.contains_key(&transfer) {
+            return Request::ChunkLost { transfer };
+        }
         let snapshot = self.snapshots.entry(transfer).or_insert_with(|| self.state.clone());
-        let (at, epoch) = standing(snapshot);
+        let (at, epoch) = last_applied(snapshot);
         let start = (index as usize * CHUNK_ENTRIES).min(snapshot.len());
         let end = (start + CHUNK_ENTRIES).min(snapshot.len());
         let (chunk, last) = (encode(&snapshot[start..end]), end == snapshot.len());
@@ -171,51 +184,39 @@ impl<P: Consensus> Node<P> {
     }
 }
 
-fn standing(state: &[CommittedEntry]) -> (Slot, Epoch) {
+fn last_applied(state: &[CommittedEntry]) -> (Slot, Epoch) {
     (Slot(state.len() as u64), state.last().map_or(Epoch::default(), |entry| entry.epoch))
 }
 
-/// Who takes part, as the applied entries say.
+/// The latest membership among the applied entries.
 fn membership(state: &[CommittedEntry]) -> Membership {
     state.iter().rev().find_map(|it| it.entry.membership()).unwrap_or_default()
 }
 
-/// What a restart finds.
-fn found<P: Consensus>(disk: &Disk<P>, state: &[CommittedEntry]) -> Recovered<P> {
-    Recovered {
-        meta: disk.meta.clone(),
-        first: disk.first,
-        log: disk.found(),
-        tail_damaged: disk.tail_damaged,
-        applied: standing(state),
-        membership: membership(state),
-    }
-}
-
-/// A chunk of a checkpoint that holds these entries.
+/// Encodes these entries as one chunk of a checkpoint.
 pub fn encode(entries: &[CommittedEntry]) -> Bytes {
-    entries.iter().cloned().map(Kept).collect::<Vec<_>>().to_bytes()
+    entries.iter().cloned().map(ChunkEntry).collect::<Vec<_>>().to_bytes()
 }
 
 fn decode(chunk: &Bytes) -> Option<Vec<CommittedEntry>> {
-    let kept = Vec::<Kept>::from_bytes(chunk.clone()).ok()?;
-    Some(kept.into_iter().map(|Kept(entry)| entry).collect())
+    let kept = Vec::<ChunkEntry>::from_bytes(chunk.clone()).ok()?;
+    Some(kept.into_iter().map(|ChunkEntry(entry)| entry).collect())
 }
 
 /// An applied entry, as a checkpoint holds it.
-struct Kept(CommittedEntry);
+struct ChunkEntry(CommittedEntry);
 
-impl Wire for Kept {
+impl Wire for ChunkEntry {
     fn encode(&self, out: &mut Vec<u8>) {
         self.0.epoch.encode(out);
         self.0.entry.encode(out);
     }
     fn decode(input: &mut Reader) -> Result<Self, WireError> {
-        Ok(Kept(CommittedEntry { epoch: Epoch::decode(input)?, entry: Entry::decode(input)? }))
+        Ok(ChunkEntry(CommittedEntry { epoch: Epoch::decode(input)?, entry: Entry::decode(input)? }))
     }
 }
 
-/// The commands of an entry; none if it holds something else.
+/// Decodes the commands of an entry. The batch is empty for other kinds of entry.
 pub fn batch(entry: &Entry) -> Batch {
     match entry.kind {
         EntryKind::Commands => Batch::from_bytes(entry.payload.clone()).unwrap_or_default(),
@@ -223,7 +224,7 @@ pub fn batch(entry: &Entry) -> Batch {
     }
 }
 
-/// The id of the `n`th node.
+/// Shorthand for a [`NodeId`].
 pub fn n(number: u64) -> NodeId {
     NodeId(number)
 }

@@ -1,21 +1,21 @@
-//! Claims: a group that has nothing to do costs nothing, and is there when it is wanted.
+//! Claims about quiescence: an idle group sends no messages and sets no timers, and wakes when it gets a request.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness};
 use crate::{Consensus, ReadLevel};
 
-/// A led group that has had nothing to do for long.
+/// A group that has been idle long enough to quiesce.
 #[track_caller]
-fn asleep<P: Consensus>(harness: &Harness<P>) -> Cluster<P> {
+fn quiescent<P: Consensus>(harness: &Harness<P>) -> Cluster<P> {
     let mut cluster = harness.running_with(0, |config| config.quiesce_after = Some(Duration::from_secs(2)));
     cluster.run_for(Duration::from_secs(10));
     cluster
 }
 
-/// Neither messages nor timers.
+/// A quiescent group sends no message for an hour, and has no timer set.
 pub fn an_idle_group_quiesces<P: Consensus>(harness: &Harness<P>) {
-    let mut cluster = asleep(harness);
+    let mut cluster = quiescent(harness);
     let before = cluster.sent;
     cluster.run_for(Duration::from_secs(3600));
     assert_eq!(cluster.sent, before);
@@ -23,10 +23,10 @@ pub fn an_idle_group_quiesces<P: Consensus>(harness: &Harness<P>) {
     cluster.assert_safe();
 }
 
-/// Whoever is asked wakes the others.
+/// A proposal or a read at any replica wakes the group.
 pub fn a_request_at_any_replica_wakes_a_quiescent_group<P: Consensus>(harness: &Harness<P>) {
     for id in 1..=harness.replicas(1) {
-        let mut cluster = asleep(harness);
+        let mut cluster = quiescent(harness);
         cluster.propose(id, "after");
         cluster.until("it is applied", |cluster| cluster.up().all(|id| cluster.has(id, "after")));
         cluster.run_for(Duration::from_secs(10));
@@ -36,9 +36,9 @@ pub fn a_request_at_any_replica_wakes_a_quiescent_group<P: Consensus>(harness: &
     }
 }
 
-/// Nobody misses it until somebody wants something.
+/// The followers do not notice that a quiescent leader has crashed, and elect another on the next request.
 pub fn a_crashed_quiescent_leader_is_replaced_on_demand<P: Consensus>(harness: &Harness<P>) {
-    let mut cluster = asleep(harness);
+    let mut cluster = quiescent(harness);
     let leader = cluster.leader().expect("a leader");
     cluster.crash(leader);
     cluster.run_for(Duration::from_secs(10));
@@ -48,18 +48,18 @@ pub fn a_crashed_quiescent_leader_is_replaced_on_demand<P: Consensus>(harness: &
     assert!(cluster.has(leader, "after"));
 }
 
-/// Its state machine forgot what was committed, and nobody would tell it.
+/// A restarted replica must wake the group, because no heartbeat will tell it the commit slot.
 pub fn a_replica_that_restarts_in_a_quiescent_group_catches_up<P: Consensus>(harness: &Harness<P>) {
     for id in 1..=harness.replicas(1) {
-        let mut cluster = asleep(harness);
+        let mut cluster = quiescent(harness);
         cluster.crash(id);
         cluster.restart(id);
         cluster.until("it has everything again", |cluster| cluster.has(id, "before"));
     }
 }
 
-/// Found by the simulator (ZAB, seed 511004786): a leader that was heard by all and heard only one of them was woken again and again, spoke, and
-/// fell silent before it had to notice that nobody answers. Everybody went on following it.
+/// The leader can send to all followers but receives from only one. It must not keep waking and quiescing again before its quorum
+/// check, or it would never step down (ZAB, simulator seed 511004786).
 pub fn quiescence_does_not_hide_a_lost_quorum<P: Consensus>(harness: &Harness<P>) {
     let quiesce = |config: &mut crate::Config| config.quiesce_after = Some(config.heartbeat_interval * 3);
     let mut cluster = harness.cluster(5, 0, quiesce);

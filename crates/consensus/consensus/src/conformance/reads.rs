@@ -1,13 +1,14 @@
-//! Claims: a read sees everything that was committed when it was asked for. The judge looks at each answer.
+//! Claims about reads: a linearizable read sees everything that was committed before it was requested. The checker verifies each read
+//! point.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness, elections::others};
 use crate::{Config, Consensus, Event, ReadLevel};
 
-/// Wherever a client asks.
+/// Leaders and followers both serve linearizable reads.
 pub fn every_replica_serves_reads_of_what_is_committed<P: Consensus>(harness: &Harness<P>) {
-    let mut cluster = harness.running_with(0, vouch_for_clocks);
+    let mut cluster = harness.running_with(0, enable_leases);
     for level in harness.fresh_levels() {
         for id in 1..=harness.replicas(1) {
             cluster.commit(&format!("{level:?} at {id}"));
@@ -17,10 +18,10 @@ pub fn every_replica_serves_reads_of_what_is_committed<P: Consensus>(harness: &H
     }
 }
 
-/// Cut off from those who have replaced it, it cannot know what they have committed.
+/// An isolated leader stops serving reads, because it cannot know what its successor has committed.
 pub fn a_replaced_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
     for level in harness.fresh_levels() {
-        let mut cluster = harness.running_with(0, vouch_for_clocks);
+        let mut cluster = harness.running_with(0, enable_leases);
         let old = cluster.await_leader();
         cluster.run_for(Duration::from_secs(5));
         cluster.isolate(old);
@@ -39,10 +40,10 @@ pub fn a_replaced_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>)
     }
 }
 
-/// Its process stood still, and it does not know for how long: nobody has told it anything, and no time-out has rung.
+/// A leader resumes after a pause in which it was replaced. No message or timer has told it so, yet it must not serve a read.
 pub fn a_leader_that_was_suspended_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
     for level in harness.fresh_levels() {
-        let mut cluster = harness.running_with(0, vouch_for_clocks);
+        let mut cluster = harness.running_with(0, enable_leases);
         let old = cluster.await_leader();
         cluster.run_for(Duration::from_secs(5));
         cluster.isolate(old);
@@ -57,13 +58,13 @@ pub fn a_leader_that_was_suspended_serves_no_old_reads<P: Consensus>(harness: &H
     }
 }
 
-/// It may not know yet what is committed; whoever asks it at once must wait until it does.
+/// A new leader may not know the commit slot yet, and must delay reads until it does.
 pub fn a_new_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
     for level in harness.fresh_levels() {
-        let mut cluster = harness.running_with(0, vouch_for_clocks);
+        let mut cluster = harness.running_with(0, enable_leases);
         for round in 0..5 {
             let old = cluster.await_leader();
-            // All have it, and only the old leader knows that it is committed.
+            // Crash the leader as soon as it has applied the command, before the followers learn that it is committed.
             cluster.propose(old, &format!("{round}"));
             while !cluster.has(old, &format!("{round}"))
                 && let Some(next) = cluster.in_flight.pop_front()
@@ -84,10 +85,10 @@ pub fn a_new_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// Whoever gets no answer asks again, and an answer that comes late serves no later question.
+/// A retried read succeeds, and a delayed answer to an earlier read never serves a later one.
 pub fn reads_survive_the_loss_of_messages<P: Consensus>(harness: &Harness<P>) {
     for level in harness.fresh_levels() {
-        let mut cluster = harness.running_with(0, vouch_for_clocks);
+        let mut cluster = harness.running_with(0, enable_leases);
         for round in 0..10 {
             ask_all(&mut cluster, level);
             let late = std::mem::take(&mut cluster.in_flight);
@@ -109,7 +110,7 @@ fn ask_all<P: Consensus>(cluster: &mut Cluster<P>, level: ReadLevel) {
     }
 }
 
-/// What a replica happens to have is there for the asking.
+/// An isolated replica answers a local read at once, at its applied slot.
 pub fn local_reads_need_no_peer<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     for id in 1..=harness.replicas(1) {
@@ -120,7 +121,7 @@ pub fn local_reads_need_no_peer<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// Lets leases be, where there are any.
-pub(super) fn vouch_for_clocks(config: &mut Config) {
+/// Enables lease reads in the protocols that have them.
+pub(super) fn enable_leases(config: &mut Config) {
     config.lease_drift_ppm = Some(10_000);
 }

@@ -1,23 +1,23 @@
-//! Claims: what a protocol does not declare it refuses, wherever it is asked, and goes on.
+//! Claims about features that a protocol does not declare: every replica refuses them, and the group keeps working.
 
 use std::time::Duration;
 
 use super::membership::add_learner;
-use super::reads::vouch_for_clocks;
+use super::reads::enable_leases;
 use super::{Harness, TIMEOUT};
 use crate::{Capabilities, Consensus, Extra, ReadLevel, Refusal, Request, Token};
 
-/// Whoever asks learns at once, or from the leader, that asking again is of no use.
+/// Every request for an undeclared feature is answered with [`Refusal::Unsupported`].
 pub fn what_is_not_declared_is_refused<P: Consensus>(harness: &Harness<P>) {
     all_but_these_are_refused(harness, &P::CAPABILITIES);
 }
 
-/// Claims that a protocol refuses all that is not among `capabilities`.
+/// Asserts that the protocol refuses every feature that is not in `capabilities`.
 ///
 /// # Panics
 /// If it does not.
 pub fn all_but_these_are_refused<P: Consensus>(harness: &Harness<P>, capabilities: &Capabilities) {
-    let mut cluster = harness.running_with(1, vouch_for_clocks);
+    let mut cluster = harness.running_with(1, enable_leases);
     for request in undeclared(harness, capabilities) {
         for id in 1..=harness.replicas(1) {
             let token = cluster.next_token();
@@ -31,20 +31,21 @@ pub fn all_but_these_are_refused<P: Consensus>(harness: &Harness<P>, capabilitie
     cluster.commit("after");
 }
 
-type Ask = Box<dyn Fn(Token) -> Request>;
+type MakeRequest = Box<dyn Fn(Token) -> Request>;
 
-/// Requests that ask for what is not among `capabilities`.
-fn undeclared<P: Consensus>(harness: &Harness<P>, capabilities: &Capabilities) -> Vec<Ask> {
+/// One request for each feature that is not in `capabilities`.
+fn undeclared<P: Consensus>(harness: &Harness<P>, capabilities: &Capabilities) -> Vec<MakeRequest> {
     let levels = [ReadLevel::Local, ReadLevel::Lease, ReadLevel::ReadIndex];
     let missing = levels.into_iter().filter(|level| !capabilities.reads.contains(level));
-    let mut asks: Vec<Ask> =
-        missing.map(|level| -> Ask { Box::new(move |token| Request::Read { token, level }) }).collect();
+    let mut requests: Vec<MakeRequest> = missing
+        .map(|level| -> MakeRequest { Box::new(move |token| Request::Read { token, level }) })
+        .collect();
     if !capabilities.extras.contains(&Extra::Transfer) {
-        asks.push(Box::new(|token| Request::TransferLeadership { token, to: None }));
+        requests.push(Box::new(|token| Request::TransferLeadership { token, to: None }));
     }
     if capabilities.reconfigure.is_empty() {
         let changes = vec![add_learner(harness.replicas(1) + 1)];
-        asks.push(Box::new(move |token| Request::Reconfigure { token, changes: changes.clone() }));
+        requests.push(Box::new(move |token| Request::Reconfigure { token, changes: changes.clone() }));
     }
-    asks
+    requests
 }

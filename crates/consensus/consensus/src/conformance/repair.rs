@@ -1,11 +1,11 @@
-//! Claims: what a disk lost is made good from peers, and whoever lost it counts for nothing until then.
+//! Claims about damaged logs: a replica repairs its log from its peers, and counts in no quorum until then.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness, elections::others};
 use crate::{Consensus, Role};
 
-/// Whatever is damaged: an early record, several, the last.
+/// The damage is to an early record, to several records, or to the last one (written as slot 0).
 pub fn a_damaged_replica_is_repaired<P: Consensus>(harness: &Harness<P>) {
     for damaged in [&[2_u64][..], &[5, 9], &[0]] {
         let mut cluster = harness.running_with(0, |config| config.checkpoint_entries = 20);
@@ -17,7 +17,7 @@ pub fn a_damaged_replica_is_repaired<P: Consensus>(harness: &Harness<P>) {
         let last = cluster.node(id).disk.last().0;
         damaged.iter().for_each(|slot| cluster.node(id).disk.damage(if *slot == 0 { last } else { *slot }));
         cluster.restart(id);
-        // Some need the group to go on, so that there is something later to agree upon.
+        // Some protocols finish a repair only once the group has committed further entries.
         let is_recovering = |cluster: &Cluster<P>| cluster.role(id) == Role::Recovering;
         for number in 0..100 {
             if !cluster.until_within(Duration::from_millis(500), |cluster| !is_recovering(cluster)) {
@@ -27,15 +27,15 @@ pub fn a_damaged_replica_is_repaired<P: Consensus>(harness: &Harness<P>) {
         assert!(!is_recovering(&cluster), "slots {damaged:?}\n{}", cluster.describe());
         cluster.await_agreement();
         assert!(!cluster.node(id).disk.is_damaged());
-        // And is as good as any other.
+        // The repaired replica counts again: without the leader, a quorum needs it.
         cluster.crash(leader);
         cluster.commit("after");
         assert!(cluster.has(id, "before") && cluster.has(id, "after"));
     }
 }
 
-/// It was one of the quorum that held a command. Without it, and without the others who did, nobody may decide anything
-/// else in its place.
+/// A replica loses an acknowledged entry to damage while the leader is down. It must not form a quorum with the replica that never had
+/// the entry, or another entry could be committed in that slot.
 pub fn a_damaged_replica_does_not_count<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();

@@ -1,4 +1,4 @@
-//! Claims: commands get into one order, on a quorum of disks, whatever happens to messages.
+//! Claims about replication: commands are applied in one order, only once durable on a quorum, and despite lost messages.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use types::Rng;
 use super::Harness;
 use crate::Consensus;
 
-/// Every replica takes commands; those that it cannot place itself, it passes on.
+/// Every replica accepts proposals, and all replicas apply them in the same order.
 pub fn commands_from_everywhere_are_applied_in_one_order<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     for round in 0..10 {
@@ -24,19 +24,19 @@ pub fn commands_from_everywhere_are_applied_in_one_order<P: Consensus>(harness: 
     assert!((2..=harness.replicas(1)).all(|id| cluster.applied(id) == order));
 }
 
-/// What fewer disks hold than a quorum could be lost with the faults that the group must survive.
+/// An entry that is durable on less than a quorum could be lost to tolerated faults, so no replica may apply it.
 pub fn nothing_is_applied_before_a_quorum_holds_it_durably<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
     let replicas: Vec<u64> = cluster.up().collect();
     replicas.iter().for_each(|id| cluster.node(*id).auto_sync = false);
     cluster.propose(leader, "a");
-    // The last disk is never needed, and all before it are.
+    // Sync one disk at a time. In the smallest group, a quorum is all replicas but one.
     for id in &replicas[..replicas.len() - 1] {
         cluster.run_for(Duration::from_millis(50));
         assert!(!replicas.iter().any(|id| cluster.has(*id, "a")), "too few disks hold it");
         cluster.sync(*id);
-        // Whatever the sync has led to may have to be written in turn, but not by others.
+        // A sync may cause further writes at the same replica, such as PBFT's second round. Sync those too.
         (0..5).for_each(|_| {
             cluster.run_for(Duration::from_millis(1));
             cluster.sync(*id);
@@ -48,7 +48,7 @@ pub fn nothing_is_applied_before_a_quorum_holds_it_durably<P: Consensus>(harness
     assert!(replicas.iter().all(|id| cluster.has(*id, "a")));
 }
 
-/// From the log, as long as the leader still has it, in memory or not.
+/// A lagging replica catches up from the leader's log, whether the entries are cached or must be read from disk.
 pub fn a_lagging_replica_catches_up_from_the_log<P: Consensus>(harness: &Harness<P>) {
     for cache_bytes in [1 << 20, 200] {
         let mut cluster = harness.running_with(0, |config| config.cache_bytes_max = cache_bytes);
@@ -63,7 +63,7 @@ pub fn a_lagging_replica_catches_up_from_the_log<P: Consensus>(harness: &Harness
     }
 }
 
-/// No message is needed: another one comes.
+/// The replicas converge although a large share of their messages is lost.
 pub fn lost_messages_are_retransmitted<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let mut rng = Rng::new(1);
@@ -84,7 +84,7 @@ pub fn lost_messages_are_retransmitted<P: Consensus>(harness: &Harness<P>) {
     assert!(cluster.up().all(|id| cluster.applied(id) == cluster.applied(1)));
 }
 
-/// It leads itself, and forgets nothing.
+/// A group of one commits without any message, and keeps its log across a restart.
 pub fn a_single_replica_commits_alone<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.group(0);
     cluster.commit("a");

@@ -1,11 +1,11 @@
-//! Claims: a crash takes back what was not durable, and nothing else.
+//! Claims about restarts: a crash loses only what was not yet durable.
 
 use std::time::Duration;
 
 use super::Harness;
 use crate::Consensus;
 
-/// One after the other: each comes back with everything, although its state machine has forgotten all of it.
+/// Each replica in turn restarts with an empty state machine, and applies all commands again.
 pub fn a_restart_keeps_everything<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     for id in 1..=harness.replicas(1) {
@@ -19,7 +19,7 @@ pub fn a_restart_keeps_everything<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// All at once, so that nobody is left to ask.
+/// All replicas crash at once, so the group must recover from its disks alone.
 pub fn a_group_recovers_from_a_total_power_loss<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let replicas: Vec<u64> = cluster.up().collect();
@@ -35,7 +35,7 @@ pub fn a_group_recovers_from_a_total_power_loss<P: Consensus>(harness: &Harness<
     assert!(replicas.iter().all(|id| cluster.applied(*id) == ["before", "0", "1", "2", "after"]));
 }
 
-/// Disks lag behind, and the power goes at any moment.
+/// All replicas crash at varying points of a write. A command that any of them had applied survives.
 pub fn nothing_acknowledged_is_lost_with_slow_disks<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let replicas: Vec<u64> = cluster.up().collect();
@@ -45,7 +45,7 @@ pub fn nothing_acknowledged_is_lost_with_slow_disks<P: Consensus>(harness: &Harn
         let leader = cluster.await_leader();
         replicas.iter().for_each(|id| cluster.node(*id).auto_sync = false);
         cluster.propose(leader, &text);
-        // Every time a little further, one disk after the other.
+        // Each round allows one more sync before the crash.
         for step in 0..round {
             cluster.run_for(Duration::from_millis(1));
             cluster.sync(replicas[step as usize % replicas.len()]);

@@ -1,3 +1,5 @@
+//! Tests of quorums, membership changes and their encoding.
+
 use super::*;
 
 fn n(number: u64) -> NodeId {
@@ -32,20 +34,20 @@ fn a_majority_has_the_middle_value_whatever_the_order() {
     }
     assert_eq!(group(&[1, 2]).quorum_value(|node| node.0), Some(1), "two voters need each other");
     assert_eq!(group(&[1, 2, 3, 4]).quorum_value(|node| node.0), Some(2), "half is not a majority");
-    assert_eq!(Membership::default().quorum_value(|node| node.0), None, "nobody can decide nothing");
+    assert_eq!(Membership::default().quorum_value(|node| node.0), None, "an empty group has no quorum");
     assert!(!is_quorum(&Membership::default(), &[1]));
 }
 
-/// Castro & Liskov 1999, §4: two quorums share more replicas than can lie.
+/// Castro & Liskov 1999, §4: two quorums share more replicas than can be Byzantine.
 #[test]
-fn a_quorum_outvotes_as_many_as_may_lie() {
+fn quorum_sizes_follow_the_fault_model() {
     let quorums = |fault: FaultModel| [1, 2, 3, 4, 5, 6, 7, 10].map(|voters| fault.quorum(voters));
     assert_eq!(quorums(FaultModel::Crash), [1, 2, 2, 3, 3, 4, 4, 6]);
     assert_eq!(quorums(FaultModel::Byzantine), [1, 2, 2, 3, 4, 4, 5, 7]);
     for faults in 0..5 {
         for fault in [FaultModel::Crash, FaultModel::Byzantine] {
             let replicas = fault.replicas(faults);
-            assert_eq!(fault.quorum(replicas), replicas - faults, "the others are one");
+            assert_eq!(fault.quorum(replicas), replicas - faults, "the correct replicas form a quorum");
         }
     }
 }
@@ -88,7 +90,7 @@ fn learners_do_not_count_and_come_and_go_in_one_step() {
 }
 
 #[test]
-fn whoever_leaves_votes_until_the_configuration_has_settled() {
+fn a_removed_voter_votes_until_the_joint_configuration_ends() {
     let joint = group(&[1, 2]).changed(&[Change::Remove { node: n(1) }]).expect("a change");
     assert_eq!(joint.standing(n(1)), Some(Standing::Leaving));
     assert!(joint.votes(n(1)) && !is_quorum(&joint, &[2]));
@@ -109,7 +111,7 @@ fn several_changes_are_one_step() {
 }
 
 #[test]
-fn senseless_changes_are_refused_and_change_nothing() {
+fn invalid_changes_are_refused_and_change_nothing() {
     use ChangeRefusal::*;
     let three = group(&[1, 2, 3]);
     let refused = |group: &Membership, change: Change| group.changed(&[change]).expect_err("a refusal");
@@ -174,11 +176,13 @@ fn every_configuration_and_change_survives_the_wire() {
     }
 }
 
-/// Found by seed 244 of members that come and go: the leader sent nothing to a voter without whom it could not go on.
+/// The leader sends only to members, and cannot commit a joint configuration without its outgoing voters.
 #[test]
-fn who_is_removed_twice_in_one_step_is_still_sent_how_it_ends() {
+fn an_outgoing_voter_stays_a_member_whatever_precedes_its_removal() {
     let remove = Change::Remove { node: n(2) };
-    let next = group(&[1, 2]).changed(&[remove.clone(), remove]).expect("a change");
-    assert_eq!(next.standing(n(2)), Some(Standing::Leaving));
-    assert!(next.outgoing.iter().all(|node| next.members.contains_key(node)));
+    for first in [remove.clone(), Change::Demote { node: n(2) }] {
+        let next = group(&[1, 2]).changed(&[first, remove.clone()]).expect("a change");
+        assert_eq!(next.standing(n(2)), Some(Standing::Leaving));
+        assert_eq!(next.settled(), group(&[1]));
+    }
 }

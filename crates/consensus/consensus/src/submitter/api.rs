@@ -1,4 +1,4 @@
-//! What a submitter is asked, what it says, and what it goes by.
+//! The configuration, requests and outcomes of a [`Submitter`](crate::Submitter).
 
 use std::time::Duration;
 
@@ -8,22 +8,22 @@ use types::{Buggify, Slot};
 use crate::admin::AdminRequest;
 use crate::{ReadLevel, Refusal};
 
-/// Time-outs and sizes of a [`Submitter`].
+/// Timeouts and batch sizes of a [`Submitter`](crate::Submitter).
 #[derive(Clone, Debug)]
 pub struct SubmitterConfig {
     /// An attempt without an answer is repeated after this long.
     pub retry_after: Duration,
-    /// New commands wait for those before them, so that they gather, while so many proposals are under way. With one, eight clients
-    /// wait for each other, and each put takes a third more of the servers' CPU; without a limit, thousands of clients get a
-    /// sixth fewer puts through (`althing bench put --clients 8` and `2000`, three members on two cores).
+    /// While this many proposals are in flight, new commands are held back and batched. With a limit of one, eight clients wait for
+    /// each other, and each put costs the servers a third more CPU. Without a limit, throughput with thousands of clients falls by a
+    /// sixth (`althing bench put --clients 8` and `2000`, three members on two cores).
     pub proposals_max: usize,
-    /// They wait at most this long.
+    /// The longest time for which a proposal in flight holds back new commands.
     pub hold_max: Duration,
-    /// Commands of one [`Request::Propose`] add up to at most this many bytes (or are a single command).
+    /// The most bytes of commands in one [`Request::Propose`](crate::Request::Propose). A larger command is proposed alone.
     pub batch_bytes_max: u64,
-    /// What is done more often than usual, for the simulator.
+    /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
     pub buggify: Buggify,
-    /// The bug that the submitter suffers from.
+    /// The bug that a test has planted in the submitter.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::Planted>,
 }
@@ -42,18 +42,18 @@ impl Default for SubmitterConfig {
     }
 }
 
-/// What a client asks for; see [`Submitter::submit`].
+/// A client's request. See [`Submitter::submit`](crate::Submitter::submit).
 #[derive(Clone, Debug)]
 pub enum SubmitRequest {
     /// Execute a command, encoded for the state machine.
     Write(Bytes),
-    /// Find a point in the log at which a read may be served.
+    /// Obtain a read point: the slot that must be applied before the read may be served.
     Read(ReadLevel),
-    /// Ask once, and never again.
+    /// Change the membership or the leader. This is never retried.
     Admin(AdminRequest),
 }
 
-/// What became of a request, by the ticket that [`Submitter::submit`] returned.
+/// The outcome of a request, identified by the ticket that [`Submitter::submit`](crate::Submitter::submit) returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// The read may be served once `at` is applied.
@@ -67,17 +67,17 @@ pub enum Outcome {
     Done {
         /// The request.
         ticket: u64,
-        /// The slot whose entry tells of it, if one does.
+        /// The slot of the final membership entry. `None` for a leadership transfer.
         at: Option<Slot>,
     },
     /// The request had no effect and never will.
     Refused {
         /// The request.
         ticket: u64,
-        /// Why the last attempt went nowhere.
+        /// Why the last attempt was refused.
         refusal: Refusal,
     },
-    /// The time is up, and the command may or may not be executed (contract C8).
+    /// The request may or may not take effect: its deadline has passed, or an installed checkpoint skipped its entry.
     Unknown {
         /// The request.
         ticket: u64,

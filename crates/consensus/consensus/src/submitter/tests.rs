@@ -1,4 +1,4 @@
-//! One submitter against answers that are late, lost or refused.
+//! Tests of a submitter whose attempts are answered late, lost or refused.
 
 use super::*;
 use crate::Role;
@@ -41,7 +41,7 @@ fn the_first_attempt_opens_the_session_and_retries_keep_their_numbers() {
     submitter.event(&new_leader(), &mut Vec::new());
     assert_eq!(proposal(&submitter.poll(Time(2))).1, [(2, 2)]);
     assert_eq!(submitter.executed(SESSION, 2), Some(2));
-    assert_eq!(submitter.executed(SESSION, 2), None, "a second execution is nobody's");
+    assert_eq!(submitter.executed(SESSION, 2), None, "the command is no longer outstanding");
 }
 
 #[test]
@@ -169,6 +169,8 @@ fn a_token_that_is_used_again_lets_a_late_answer_serve_a_later_read() {
         submitter.submit(Time(0), read(), FAR);
         let requests = submitter.poll(Time(0));
         let [Request::Read { token: early, .. }] = requests[..] else { panic!("one round expected") };
+        submitter.event(&Event::ReadReady { token: early, at: Slot(5) }, &mut outcomes);
+        // The network duplicates that answer, and the copy arrives after the next read has started.
         let later = submitter.submit(Time(9), read(), FAR);
         submitter.poll(Time(9));
         submitter.event(&Event::ReadReady { token: early, at: Slot(5) }, &mut outcomes);
@@ -178,7 +180,34 @@ fn a_token_that_is_used_again_lets_a_late_answer_serve_a_later_read() {
     assert!(served(Some(crate::Planted::ReusesReadTokens)));
 }
 
-/// Seed 300407099: in slow motion, a repetition at each look filled the log with one command.
+#[cfg(feature = "planted")]
+#[test]
+#[should_panic(expected = "invariant RefusedNeverExecutes is broken")]
+fn refusing_a_command_with_an_open_attempt_stops_the_replica() {
+    let config = SubmitterConfig { planted: Some(Planted::RefusesTooEarly), ..SubmitterConfig::default() };
+    let mut submitter = Submitter::new(SESSION, config);
+    submitter.submit(Time(0), write(b"a"), FAR);
+    submitter.poll(Time(0));
+    submitter.event(&new_leader(), &mut Vec::new());
+    let (token, _) = proposal(&submitter.poll(Time(1)));
+    submitter.event(&Event::Refused { token, refusal: Refusal::Busy }, &mut Vec::new());
+}
+
+#[test]
+fn a_refusal_from_the_previous_session_is_ignored() {
+    let mut submitter = submitter();
+    let mut outcomes = Vec::new();
+    let ticket = submitter.submit(Time(0), write(b"a"), FAR);
+    let (token, _) = proposal(&submitter.poll(Time(0)));
+    submitter.executed(SESSION, 0);
+    submitter.session_missing(SESSION);
+    submitter.event(&Event::Refused { token, refusal: Refusal::Busy }, &mut outcomes);
+    assert_eq!(outcomes, []);
+    submitter.poll(Time(1));
+    assert_eq!(submitter.executed(SessionId(101), 1), Some(ticket));
+}
+
+/// Retrying at every timeout check would fill the log of a slow group with copies of one command (seed 300407099).
 #[test]
 fn an_attempt_is_not_repeated_before_an_eighth_of_its_time() {
     let retry_after = Duration::from_secs(4);
@@ -195,7 +224,7 @@ fn an_attempt_is_not_repeated_before_an_eighth_of_its_time() {
                 Request::Propose { commands, .. } => commands.iter().any(|command| command.number == 1),
                 _ => false,
             };
-            attempts += u32::from(submitter.poll(now).iter().any(carries_it)); // one that is made twice at once is one
+            attempts += u32::from(submitter.poll(now).iter().any(carries_it)); // duplicates in one poll count once
         }
         most = most.max(attempts);
         assert!((1..=16).contains(&attempts), "seed {seed}: {attempts} attempts in twice the time");

@@ -1,238 +1,241 @@
-//! The bug bank: for each bug one story that healthy replicas survive, and that shows the bug where it is planted.
+//! One regression test for each planted bug: correct replicas pass it, and replicas with the bug break an invariant.
 
 use std::time::Duration;
 
-use consensus::Input;
+use consensus::conformance::{TWIN, command_of, n};
+use consensus::{Config, Input};
 use types::{NodeId, Slot, SlotState};
 
 use super::byzantine;
-use super::world::{World, command, is_commit};
-use crate::{Body, Config, Signature};
+use super::cluster::{Cluster, Envelope, is_commit, unchanged};
+use crate::{Body, Signature};
 
-/// Tells a story to healthy replicas, and to ones with the bug if bugs can be planted.
-macro_rules! story {
-    ($(#[$doc:meta])* $name:ident, $bug:ident, $tell:expr) => {
+/// Runs a scenario with correct replicas, and again with the bug planted if the feature `planted` is on.
+macro_rules! regression_test {
+    ($(#[$doc:meta])* $name:ident, $bug:ident, $scenario:expr) => {
         $(#[$doc])*
         #[test]
         fn $name() {
-            let tell: fn(&dyn Fn(&mut Config)) -> World = $tell;
-            tell(&|_| {}).assert_sound();
+            let scenario: fn(&dyn Fn(&mut Config)) -> Cluster = $scenario;
+            scenario(&|_| {}).assert_safe();
             #[cfg(feature = "planted")]
             {
-                let world = tell(&|config| config.common.planted = Some(crate::Planted::$bug.id()));
-                assert!(world.violation.is_some(), "{:?} went unnoticed", crate::Planted::$bug);
+                let bug = crate::Planted::$bug;
+                let fails = || !scenario(&|config| config.planted = Some(bug.id())).is_safe();
+                assert!(super::cluster::is_caught(fails), "{bug:?} went unnoticed");
             }
         }
     };
 }
 
-story! {
-    /// Node 2 alone has seen a quorum of COMMITs and executed; then nobody hears of it, and everybody else leaves the view.
-    what_one_has_executed_is_ordered_in_the_next_view, DropsPrepared, |plant| {
-        let mut world = World::with(4, plant);
-        world.propose(1, "a");
-        world.deliver_only(|it| !is_commit(&it.body) || it.to == 2);
-        assert_eq!([1, 2, 3, 4].map(|id| world.applied(id).len()), [0, 1, 0, 0]);
-        world.bag.clear();
-        world.isolate(2);
-        world.pass(Duration::from_secs(10), |_| true);
-        world.run_for(Duration::from_secs(10));
-        assert!(world.view(3) >= 2, "view 1 is node 2's");
-        world
+regression_test! {
+    /// Only node 2 sees a quorum of COMMITs and executes the request. It is then isolated, and the others change view.
+    an_executed_request_survives_a_view_change, DropsPrepared, |plant| {
+        let mut cluster = Cluster::with(4, plant);
+        cluster.propose(1, "a");
+        cluster.deliver_only(|it| !is_commit(&it.message.body) || it.to == n(2));
+        assert_eq!([1, 2, 3, 4].map(|id| cluster.executed(id).len()), [0, 1, 0, 0]);
+        cluster.in_flight.clear();
+        cluster.isolate(2);
+        cluster.skip_time(Duration::from_secs(10), |_| true);
+        cluster.run_for(Duration::from_secs(10));
+        assert!(cluster.view(3) >= 2, "the isolated node 2 is the primary of view 1");
+        cluster
     }
 }
 
-story! {
-    /// Node 4 has missed a checkpoint, and is needed: node 1 is gone. The next view begins above all that node 4 knows.
+regression_test! {
+    /// Node 4 has missed a stable checkpoint. The primary crashes, so the next view needs node 4, and starts above its low water mark.
     who_lags_takes_part_in_a_view_that_begins_later, RefusesLaterCheckpoint, |plant| {
-        let mut world = World::with(4, plant);
-        world.isolate(4);
+        let mut cluster = Cluster::with(4, plant);
+        cluster.isolate(4);
         for number in 0..4 {
-            world.propose(2, &number.to_string());
-            world.deliver_all();
+            cluster.propose(2, &number.to_string());
+            cluster.deliver_all();
         }
-        assert_eq!([1, 2, 3, 4].map(|id| world.pbft(id).low_water_mark().0), [4, 4, 4, 0]);
-        world.crash(1);
-        world.heal();
-        world.propose(2, "b");
-        // Node 4 hears of the view before it hears anything else.
-        let is_of_status = |body: &Body| matches!(body, Body::Status(_) | Body::Stable(_) | Body::Committed(_));
+        assert_eq!([1, 2, 3, 4].map(|id| cluster.pbft(id).low_water_mark().0), [4, 4, 4, 0]);
+        cluster.crash(1);
+        cluster.heal();
+        cluster.propose(2, "b");
+        // Withhold retransmissions, so that node 4 learns of the checkpoint only from the view change.
+        let is_retransmission = |body: &Body| matches!(body, Body::Status(_) | Body::Stable(_) | Body::Committed(_));
         for _ in 0..80 {
-            world.pass(Duration::from_millis(50), |it| it.to != 4 || !is_of_status(&it.body));
-            world.take(|it| is_of_status(&it.body));
+            cluster.skip_time(Duration::from_millis(50), |it| it.to != n(4) || !is_retransmission(&it.message.body));
+            cluster.take(|it| is_retransmission(&it.message.body));
         }
-        if world.view(2) != 1 || !world.applied(2).contains(&"b".to_owned()) {
-            world.break_with(format!("view {} has executed {:?}", world.view(2), world.applied(2)));
+        if cluster.view(2) != 1 || !cluster.executed(2).contains(&"b".to_owned()) {
+            let stalled = format!("view {} has executed {:?}", cluster.view(2), cluster.executed(2));
+            cluster.checker.report(stalled);
         }
-        world
+        cluster
     }
 }
 
-story! {
-    /// Node 4 does not know that something was executed since.
-    a_read_at_a_replica_that_lags_waits_for_what_was_before_it, ReadsUnordered, |plant| {
-        let mut world = World::with(4, plant);
-        world.isolate(4);
-        world.propose(1, "a");
-        world.deliver_all();
-        world.heal();
-        world.read(4);
-        world.run_for(Duration::from_secs(5));
-        world
+regression_test! {
+    /// Node 4 gets a read before it learns of a request that the others have executed.
+    a_read_at_a_lagging_replica_sees_earlier_writes, ReadsUnordered, |plant| {
+        let mut cluster = Cluster::with(4, plant);
+        cluster.isolate(4);
+        cluster.propose(1, "a");
+        cluster.deliver_all();
+        cluster.heal();
+        cluster.read(4);
+        cluster.run_for(Duration::from_secs(5));
+        cluster
     }
 }
 
-story! {
-    /// The primary orders everything but what node 3 wants.
+regression_test! {
+    /// The primary orders every request except those of node 3.
     nobody_is_left_out_for_long, IgnoresUnfairness, |plant| {
-        let mut world = World::with(4, plant);
-        world.liars.insert(1, byzantine::censoring_node_3);
-        world.propose(3, "left out");
+        let mut cluster = Cluster::with(4, plant);
+        cluster.make_byzantine(1, byzantine::censoring_node_3);
+        cluster.propose(3, "left out");
         for number in 0..60 {
-            world.propose(2, &number.to_string());
-            world.run_for(Duration::from_millis(200));
+            cluster.propose(2, &number.to_string());
+            cluster.run_for(Duration::from_millis(200));
         }
-        if !world.applied(2).contains(&"left out".to_owned()) {
-            world.break_with("a replica was left out for 12 s".to_owned());
+        if !cluster.executed(2).contains(&"left out".to_owned()) {
+            cluster.checker.report("a replica was left out for 12 s".to_owned());
         }
-        world
+        cluster
     }
 }
 
-story! {
-    /// The primary tells node 2 one thing, and after its restart another.
-    a_restart_does_not_make_two_things_acceptable, ForgetsAccepted, |plant| {
-        let mut world = World::with(4, plant);
-        world.add_twin(1);
-        world.propose(1, "a");
-        let first = world.take(|it| it.to == 2 && matches!(it.body, Body::PrePrepare { .. }));
-        world.bag.clear();
-        world.propose(101, "b");
-        let second = world.take(|it| it.to == 2 && matches!(it.body, Body::PrePrepare { .. }));
-        first.into_iter().for_each(|it| world.deliver(it));
-        world.crash(2);
-        world.restart(2);
-        second.into_iter().for_each(|it| world.deliver(it));
-        world
+regression_test! {
+    /// The primary sends node 2 one proposal, and after node 2's restart another for the same slot.
+    an_accepted_proposal_survives_a_restart, ForgetsAccepted, |plant| {
+        let mut cluster = Cluster::with(4, plant);
+        cluster.add_twin(1);
+        cluster.propose(1, "a");
+        let first = cluster.take(|it| it.to == n(2) && matches!(it.message.body, Body::PrePrepare { .. }));
+        cluster.in_flight.clear();
+        cluster.propose(1 + TWIN, "b");
+        let second = cluster.take(|it| it.to == n(2) && matches!(it.message.body, Body::PrePrepare { .. }));
+        first.into_iter().for_each(|it| cluster.deliver(it));
+        cluster.crash(2);
+        cluster.restart(2);
+        second.into_iter().for_each(|it| cluster.deliver(it));
+        cluster
     }
 }
 
-story! {
-    /// The primary proposes "a" to nodes 2 and 3 and "b" to node 4, and commits to both.
+regression_test! {
+    /// The primary proposes "a" to nodes 2 and 3, and "b" to node 4, in the same slot.
     a_proposal_that_no_quorum_accepted_is_not_committed, CommitsUnprepared, |plant| {
-        let mut world = World::with(4, plant);
-        world.add_twin(1);
-        world.propose(1, "a");
-        world.bag.retain(|it| it.to != 4);
-        world.propose(101, "b");
-        world.bag.retain(|it| it.from != 101 || it.to == 4);
-        world.deliver_all();
-        world
+        let mut cluster = Cluster::with(4, plant);
+        cluster.add_twin(1);
+        cluster.propose(1, "a");
+        cluster.in_flight.retain(|it| it.to != n(4));
+        cluster.propose(1 + TWIN, "b");
+        cluster.in_flight.retain(|it| it.from != n(1 + TWIN) || it.to == n(4));
+        cluster.deliver_all();
+        cluster
     }
 }
 
-story! {
-    /// One liar signs for everybody.
-    nobody_speaks_for_another, SkipsSignatureCheck, |plant| {
-        let mut world = World::with(4, plant);
-        world.liars.insert(4, |_, _, _, body| vec![body]);
+regression_test! {
+    /// Node 4 sends a request in node 2's name, with an invalid signature.
+    a_forged_request_is_not_executed, SkipsSignatureCheck, |plant| {
+        let mut cluster = Cluster::with(4, plant);
+        cluster.make_byzantine(4, unchanged);
         let nothing = Signature([0; 64]);
         let request = crate::Request {
             origin: NodeId(2),
             number: 1,
             at: Slot(0),
-            commands: vec![command(2, 1, "nobody wanted this")],
+            commands: vec![command_of(2, 1, "nobody wanted this")],
             signature: nothing,
         };
         let message = crate::Message::new(Body::Requests(vec![request]));
-        world.step(1, Input::Recv { from: NodeId(4), message });
-        world.deliver_all();
-        world
+        cluster.step(1, Input::Recv { from: NodeId(4), message });
+        cluster.deliver_all();
+        cluster
     }
 }
 
-story! {
-    /// The primary's disk has not finished when its proposal is in everybody's hands.
+regression_test! {
+    /// The primary crashes before its proposal is durable.
     a_proposal_waits_for_the_disk, ProposesEarly, |plant| slow_disks(plant)
 }
 
-story! {
-    /// The same for what backups say.
+regression_test! {
+    /// The backups crash before their votes are durable.
     a_vote_waits_for_the_disk, VotesEarly, |plant| slow_disks(plant)
 }
 
-/// Everybody's disk is slow, everybody loses power, and the primary proposes something else afterwards.
-fn slow_disks(plant: &dyn Fn(&mut Config)) -> World {
-    let mut world = World::with(4, plant);
-    (1..=4).for_each(|id| world.machine(id).disk_is_fast = false);
-    world.propose(1, "a");
-    world.deliver_all();
+/// All replicas crash before the first proposal is durable. The primary then proposes something else in that slot.
+fn slow_disks(plant: &dyn Fn(&mut Config)) -> Cluster {
+    let mut cluster = Cluster::with(4, plant);
+    (1..=4).for_each(|id| cluster.node(id).auto_sync = false);
+    cluster.propose(1, "a");
+    cluster.deliver_all();
     for id in 1..=4 {
-        world.crash(id);
-        world.machine(id).disk_is_fast = true;
-        world.restart(id);
+        cluster.crash(id);
+        cluster.node(id).auto_sync = true;
+        cluster.restart(id);
     }
-    world.propose(1, "b");
-    world.run_for(Duration::from_secs(5));
-    world
+    cluster.propose(1, "b");
+    cluster.run_for(Duration::from_secs(5));
+    cluster
 }
 
-/// Found by `althing sim --protocol pbft --seed 34`: a vote that waits for the disk is also part of a proof that its replica can
-/// give to whoever lags.
+/// A replica's own vote is also part of the commit certificate that it sends to lagging peers, so that certificate must wait for the
+/// disk too (`althing sim --protocol pbft --seed 34`).
 #[test]
 fn no_vote_leaves_early_as_part_of_a_proof() {
-    let mut world = World::new(4);
-    world.machine(4).disk_is_fast = false;
-    world.propose(1, "a");
-    world.deliver_all();
-    world.now = world.now + Duration::from_secs(1);
+    let mut cluster = Cluster::new(4);
+    cluster.node(4).auto_sync = false;
+    cluster.propose(1, "a");
+    cluster.deliver_all();
+    cluster.now = cluster.now + Duration::from_secs(1);
     let status = crate::Status { view: 0, active: true, stable: Slot(0), executed: Slot(0) };
-    world.step(4, Input::Recv { from: NodeId(3), message: crate::Message::new(Body::Status(status)) });
-    let is_proof = |it: &super::world::Envelope| it.from == 4 && matches!(it.body, Body::Committed(_));
-    assert_eq!(world.take(is_proof).len(), 0, "its own COMMIT rests on what is not durable yet");
-    world.sync(4);
-    assert_eq!(world.take(is_proof).len(), 1);
+    cluster.step(4, Input::Recv { from: NodeId(3), message: crate::Message::new(Body::Status(status)) });
+    let is_proof = |it: &Envelope| it.from == n(4) && matches!(it.message.body, Body::Committed(_));
+    assert_eq!(cluster.take(is_proof).len(), 0, "its own COMMIT is not durable yet");
+    cluster.sync(4);
+    assert_eq!(cluster.take(is_proof).len(), 1);
 }
 
-story! {
-    /// Node 2 says that it has left its view, and after a restart it does not know that it has.
+regression_test! {
+    /// Node 2 starts a view change while its disk is stalled. A restart would make it forget a VIEW-CHANGE that it had sent.
     leaving_a_view_waits_for_the_disk, LeavesViewEarly, |plant| {
-        let mut world = World::with(4, plant);
-        world.crash(1);
-        world.machine(2).disk_is_fast = false;
-        world.propose(2, "a");
+        let mut cluster = Cluster::with(4, plant);
+        cluster.crash(1);
+        cluster.node(2).auto_sync = false;
+        cluster.propose(2, "a");
         for _ in 0..3 {
-            world.pass(Duration::from_secs(1), |_| true);
+            cluster.skip_time(Duration::from_secs(1), |_| true);
         }
-        world
+        cluster
     }
 }
 
-story! {
-    /// Node 2 has accepted something in slot 2 and cannot read it any more. The primary, which lies, offers another.
+regression_test! {
+    /// Node 2 accepts a proposal in slot 2, whose record is then damaged. The Byzantine primary offers another for that slot.
     damage_is_not_a_shorter_log, DamageIsForgotten, |plant| {
-        let mut world = World::with(4, plant);
-        world.add_twin(1);
-        world.propose(1, "a");
-        let first = world.take(|it| it.to == 2 && matches!(it.body, Body::PrePrepare { .. }));
-        world.bag.clear();
-        world.propose(101, "b");
-        let second = world.take(|it| it.to == 2 && matches!(it.body, Body::PrePrepare { .. }));
-        first.into_iter().for_each(|it| world.deliver(it));
-        world.crash(2);
-        world.machine(2).disk.log.insert(Slot(2), SlotState::Damaged);
-        world.restart(2);
-        second.into_iter().for_each(|it| world.deliver(it));
-        world
+        let mut cluster = Cluster::with(4, plant);
+        cluster.add_twin(1);
+        cluster.propose(1, "a");
+        let first = cluster.take(|it| it.to == n(2) && matches!(it.message.body, Body::PrePrepare { .. }));
+        cluster.in_flight.clear();
+        cluster.propose(1 + TWIN, "b");
+        let second = cluster.take(|it| it.to == n(2) && matches!(it.message.body, Body::PrePrepare { .. }));
+        first.into_iter().for_each(|it| cluster.deliver(it));
+        cluster.crash(2);
+        cluster.node(2).disk.log.insert(Slot(2), SlotState::Damaged);
+        cluster.restart(2);
+        second.into_iter().for_each(|it| cluster.deliver(it));
+        cluster
     }
 }
 
-/// Every bug has a story here.
+/// Every planted bug has a regression test in this file.
 #[cfg(feature = "planted")]
 #[test]
-fn the_whole_bank_has_stories() {
+fn every_planted_bug_has_a_test() {
     let source = include_str!("bank.rs");
     for bug in crate::Planted::ALL {
-        assert!(source.contains(&format!(", {bug:?}, |plant|")), "{bug:?} has no story");
+        assert!(source.contains(&format!(", {bug:?}, |plant|")), "{bug:?} has no regression test");
     }
 }

@@ -1,3 +1,3 @@
-//! What every protocol promises.
+//! The conformance suite, which every protocol must pass.
 
 consensus::conformance_suite!(crate::Pbft);

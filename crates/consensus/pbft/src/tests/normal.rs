@@ -1,173 +1,173 @@
-//! The normal case: nobody fails.
+//! The normal case, in which no replica fails.
 
 use std::time::Duration;
 
+use consensus::conformance::n;
 use consensus::{Consensus, Event, Role};
 use types::{Slot, Wire};
 
-use super::world::{Envelope, World};
+use super::cluster::{Cluster, Envelope};
 use crate::{Body, Statement};
 
 #[test]
-fn what_any_replica_is_asked_for_is_executed_by_all() {
-    let mut world = World::new(4);
+fn a_request_at_any_replica_is_executed_by_all() {
+    let mut cluster = Cluster::new(4);
     for id in 1..=4 {
-        world.propose(id, &format!("from {id}"));
-        world.deliver_all();
+        cluster.propose(id, &format!("from {id}"));
+        cluster.deliver_all();
     }
-    world.assert_sound();
+    cluster.assert_safe();
     for id in 1..=4 {
-        assert_eq!(world.applied(id), ["from 1", "from 2", "from 3", "from 4"]);
-        assert_eq!(world.view(id), 0);
+        assert_eq!(cluster.executed(id), ["from 1", "from 2", "from 3", "from 4"]);
+        assert_eq!(cluster.view(id), 0);
     }
-    assert_eq!([1, 2].map(|id| world.pbft(id).status().role), [Role::Leader, Role::Follower]);
-    let first = &world.machines[&3].state[0].entry;
+    assert_eq!([1, 2].map(|id| cluster.pbft(id).status().role), [Role::Leader, Role::Follower]);
+    let first = &cluster.nodes[&n(3)].state[0].entry;
     assert_eq!(
         first.membership().as_ref(),
-        Some(&*world.pbft(3).status().membership),
-        "slot 1 says who takes part"
+        Some(&*cluster.pbft(3).status().membership),
+        "slot 1 holds the membership"
     );
 }
 
-/// Prepared is the primary's proposal and 2f that agree; committed is 2f + 1 that prepared it.
+/// A slot is prepared with the primary's proposal and 2f matching PREPAREs, and committed with 2f + 1 COMMITs.
 #[test]
 fn each_round_waits_for_a_quorum() {
-    let mut world = World::new(4);
-    world.propose(1, "a");
-    let record = |world: &World| world.pbft(2).log.get(Slot(2)).map(|cell| cell.record.clone());
-    world.deliver_only(|it| it.to == 2);
+    let mut cluster = Cluster::new(4);
+    cluster.propose(1, "a");
+    let record = |cluster: &Cluster| cluster.pbft(2).log.get(Slot(2)).map(|cell| cell.record.clone());
+    cluster.deliver_only(|it| it.to == n(2));
     assert!(
-        record(&world).is_some_and(|it| it.accepted.is_some() && it.prepared.is_none()),
-        "one and itself"
+        record(&cluster).is_some_and(|it| it.accepted.is_some() && it.prepared.is_none()),
+        "the proposal and its own PREPARE are no quorum"
     );
-    world.deliver_only(|it| it.to == 3);
-    world.deliver_only(|it| it.to == 2);
-    assert!(record(&world).is_some_and(|it| it.prepared.is_some() && it.committed.is_none()));
-    assert_eq!(world.applied(2), [""; 0]);
-    world.deliver_all();
-    assert_eq!(world.applied(2), ["a"]);
-    world.assert_sound();
+    cluster.deliver_only(|it| it.to == n(3));
+    cluster.deliver_only(|it| it.to == n(2));
+    assert!(record(&cluster).is_some_and(|it| it.prepared.is_some() && it.committed.is_none()));
+    assert_eq!(cluster.executed(2), [""; 0]);
+    cluster.deliver_all();
+    assert_eq!(cluster.executed(2), ["a"]);
+    cluster.assert_safe();
 }
 
 #[test]
 fn slots_are_agreed_on_out_of_order_and_executed_in_order() {
-    let mut world = World::new(4);
-    world.propose(1, "first");
-    let first = world.take(|_| true);
-    world.propose(1, "second");
-    world.deliver_all();
-    assert!(world.pbft(2).log.get(Slot(3)).is_some_and(|cell| cell.decided().is_some()));
-    assert_eq!(world.slots_applied(2), 1);
-    first.into_iter().for_each(|it| world.deliver(it));
-    world.deliver_all();
-    assert_eq!(world.applied(2), ["first", "second"]);
-    world.assert_sound();
+    let mut cluster = Cluster::new(4);
+    cluster.propose(1, "first");
+    let first = cluster.take(|_| true);
+    cluster.propose(1, "second");
+    cluster.deliver_all();
+    assert!(cluster.pbft(2).log.get(Slot(3)).is_some_and(|cell| cell.decided().is_some()));
+    assert_eq!(cluster.slots_applied(2), 1);
+    first.into_iter().for_each(|it| cluster.deliver(it));
+    cluster.deliver_all();
+    assert_eq!(cluster.executed(2), ["first", "second"]);
+    cluster.assert_safe();
 }
 
-/// What is ordered travels once to the primary and once to each backup; everything else is digests.
+/// A request's body is sent once to the primary and once to each backup. All other messages carry digests.
 #[test]
 fn a_body_travels_once_to_each() {
-    let mut world = World::new(4);
+    let mut cluster = Cluster::new(4);
     let text = "x".repeat(10_000);
-    world.propose(2, &text);
+    cluster.propose(2, &text);
     let mut sizes = Vec::new();
-    while let Some(next) = world.bag.pop_front() {
-        sizes.push(next.body.to_bytes().len());
-        world.deliver(next);
+    while let Some(next) = cluster.in_flight.pop_front() {
+        sizes.push(next.message.body.to_bytes().len());
+        cluster.deliver(next);
     }
     assert_eq!(sizes.iter().filter(|size| **size > 5_000).count(), 1 + 3);
     assert!(sizes.iter().filter(|size| **size < 5_000).all(|size| *size < 1_000), "{sizes:?}");
-    assert_eq!(world.applied(4), [text]);
+    assert_eq!(cluster.executed(4), [text]);
 }
 
 #[test]
-fn a_batch_that_did_not_arrive_is_fetched_by_its_name() {
-    let mut world = World::new(4);
-    world.propose(1, "a");
-    world.bag.retain(|it| it.to != 4);
-    world.deliver_all();
-    world.assert_sound();
-    assert_eq!(world.applied(4), ["a"], "node 4 saw only votes");
+fn a_missing_batch_is_fetched_by_its_digest() {
+    let mut cluster = Cluster::new(4);
+    cluster.propose(1, "a");
+    cluster.in_flight.retain(|it| it.to != n(4));
+    cluster.deliver_all();
+    cluster.assert_safe();
+    assert_eq!(cluster.executed(4), ["a"], "node 4 saw only votes");
 }
 
-/// Nobody proposes, or accepts, more than a window above the stable checkpoint.
+/// No replica proposes or accepts a slot more than a window above the stable checkpoint.
 #[test]
 fn the_window_is_never_left() {
-    let mut world = World::new(4);
-    let is_executed = |it: &Envelope| matches!(&it.body, Body::Votes(votes) if votes.iter().any(|(it, _)| matches!(it, Statement::Executed { .. })));
+    let mut cluster = Cluster::new(4);
+    let is_executed = |it: &Envelope| matches!(&it.message.body, Body::Votes(votes) if votes.iter().any(|(it, _)| matches!(it, Statement::Executed { .. })));
     for number in 0..40 {
-        world.propose(1, &number.to_string());
-        while let Some(next) = world.bag.pop_front() {
+        cluster.propose(1, &number.to_string());
+        while let Some(next) = cluster.in_flight.pop_front() {
             if !is_executed(&next) {
-                world.deliver(next);
+                cluster.deliver(next);
             }
         }
     }
-    assert_eq!(world.pbft(1).low_water_mark(), Slot(0));
-    assert!(world.slots_applied(1) <= 16, "{} slots in a window of 16", world.slots_applied(1));
-    world.run_for(Duration::from_secs(10));
-    world.assert_sound();
-    assert_eq!(world.applied(3).len(), 40, "once checkpoints arrive, it goes on");
+    assert_eq!(cluster.pbft(1).low_water_mark(), Slot(0));
+    assert!(cluster.slots_applied(1) <= 16, "{} slots in a window of 16", cluster.slots_applied(1));
+    cluster.run_for(Duration::from_secs(10));
+    cluster.assert_safe();
+    assert_eq!(cluster.executed(3).len(), 40, "once checkpoints arrive, it goes on");
 }
 
 #[test]
 fn a_long_run_is_compacted_and_stays_in_its_view() {
-    let mut world = World::new(4);
+    let mut cluster = Cluster::new(4);
     for number in 0..100 {
-        world.propose(1 + number % 4, &number.to_string());
-        world.run_for(Duration::from_millis(10));
+        cluster.propose(1 + number % 4, &number.to_string());
+        cluster.run_for(Duration::from_millis(10));
     }
-    world.run_for(Duration::from_secs(5));
-    world.assert_sound();
+    cluster.run_for(Duration::from_secs(5));
+    cluster.assert_safe();
     for id in 1..=4 {
-        assert_eq!(world.applied(id).len(), 100);
-        assert_eq!(world.view(id), 0);
-        let machine = &world.machines[&id];
-        assert!(machine.disk.log.len() < 40, "{} records", machine.disk.log.len());
-        let opened =
-            machine.events.iter().filter(|it| matches!(it, Event::ReadChunk { index: 0, .. })).count();
-        let closed = machine.events.iter().filter(|it| matches!(it, Event::CloseTransfer { .. })).count();
-        assert!(opened - closed <= 2, "{opened} views were opened, {closed} closed");
+        assert_eq!(cluster.executed(id).len(), 100);
+        assert_eq!(cluster.view(id), 0);
+        let node = &cluster.nodes[&n(id)];
+        assert!(node.disk.log.len() < 40, "{} records", node.disk.log.len());
+        let opened = node.events.iter().filter(|it| matches!(it, Event::ReadChunk { index: 0, .. })).count();
+        let closed = node.events.iter().filter(|it| matches!(it, Event::CloseTransfer { .. })).count();
+        assert!(opened - closed <= 2, "{opened} snapshots were opened, {closed} closed");
     }
 }
 
 #[test]
-fn an_idle_group_says_little() {
-    let mut world = World::new(4);
-    world.propose(1, "a");
-    world.run_for(Duration::from_secs(10));
-    let before = world.delivered;
-    world.run_for(Duration::from_secs(10));
-    assert!(world.delivered - before <= 10 * 4 * 3, "{} messages in 10 s", world.delivered - before);
+fn an_idle_group_sends_few_messages() {
+    let mut cluster = Cluster::new(4);
+    cluster.propose(1, "a");
+    cluster.run_for(Duration::from_secs(10));
+    let before = cluster.sent;
+    cluster.run_for(Duration::from_secs(10));
+    assert!(cluster.sent - before <= 10 * 4 * 3, "{} messages in 10 s", cluster.sent - before);
 }
 
-/// The smallest groups survive no liar, and work.
+/// Groups of fewer than four replicas tolerate no fault, but work too.
 #[test]
 fn groups_of_any_size_work() {
     for nodes in 1..=7 {
-        let mut world = World::new(nodes);
+        let mut cluster = Cluster::new(nodes);
         for number in 0..20 {
-            world.propose(nodes, &number.to_string());
-            world.run_for(Duration::from_millis(5));
+            cluster.propose(nodes, &number.to_string());
+            cluster.run_for(Duration::from_millis(5));
         }
-        world.assert_sound();
-        assert_eq!(world.applied(1).len(), 20, "{nodes} replicas");
+        cluster.assert_safe();
+        assert_eq!(cluster.executed(1).len(), 20, "{nodes} replicas");
     }
 }
 
-/// What is asked for while some slots are under way gathers in the next ones.
+/// Requests that arrive while the limit of slots is in flight are batched into the next slots.
 #[test]
 fn a_busy_group_has_larger_batches_and_not_more_of_them() {
-    let mut world = World::new(4);
-    world.propose(1, "first");
-    world.deliver_all();
-    let before = world.pbft(1).executed;
+    let mut cluster = Cluster::new(4);
+    cluster.propose(1, "first");
+    cluster.deliver_all();
+    let before = cluster.pbft(1).executed;
     for number in 0..40 {
-        world.propose(1, &number.to_string());
+        cluster.propose(1, &number.to_string());
     }
-    world.deliver_all();
-    world.assert_sound();
-    assert_eq!(world.applied(3).len(), 41);
-    let slots = world.pbft(1).executed.above(before);
-    assert!(slots <= 2 * world.pbft(1).config.inflight_slots_max, "{slots} slots");
+    cluster.deliver_all();
+    cluster.assert_safe();
+    assert_eq!(cluster.executed(3).len(), 41);
+    let slots = cluster.pbft(1).executed.above(before);
+    assert!(slots <= 2 * cluster.pbft(1).config.inflight_slots_max, "{slots} slots");
 }

@@ -1,139 +1,145 @@
-//! What clients ask for, and what a replica does not offer.
+//! Clients' requests: forwarding, retries, reads, flow control and unsupported features.
 
 use std::time::Duration;
 
-use consensus::{Change, Event, Input, ReadLevel, Refusal, Request as Ask, Token};
+use consensus::conformance::{command_of, n};
+use consensus::{Change, Event, Input, ReadLevel, Refusal, Request, Token};
 use types::NodeId;
 
-use super::world::{World, command};
+use super::cluster::{Cluster, Envelope};
 use crate::Body;
 
 #[test]
 fn reads_of_a_flush_share_one_request() {
-    let mut world = World::new(4);
-    world.propose(1, "a");
-    world.deliver_all();
-    let reads = [world.read(2), world.read(2)];
-    world.run_for(Duration::from_secs(1));
-    world.assert_sound();
+    let mut cluster = Cluster::new(4);
+    cluster.propose(1, "a");
+    cluster.deliver_all();
+    let reads = [cluster.read(2), cluster.read(2)];
+    cluster.run_for(Duration::from_secs(1));
+    cluster.assert_safe();
     for read in reads {
-        let answer = world.answer(2, read);
+        let answer = cluster.answer(2, read);
         assert!(matches!(answer, Some(Event::ReadReady { at, .. }) if at.0 >= 2), "{answer:?}");
     }
 }
 
-/// A primary that never got a request gets it from everybody, and is not replaced.
+/// If the link to the primary is cut, the other backups relay the request, and no view change is needed.
 #[test]
-fn a_request_that_got_lost_takes_another_way() {
-    let mut world = World::new(4);
-    world.cut(1, 3);
-    world.propose(3, "a");
-    world.run_for(Duration::from_secs(3));
-    world.assert_sound();
-    assert_eq!(world.applied(2), ["a"]);
-    assert_eq!(world.view(2), 0);
+fn a_lost_request_is_relayed_by_other_backups() {
+    let mut cluster = Cluster::new(4);
+    cluster.cut(1, 3);
+    cluster.propose(3, "a");
+    cluster.run_for(Duration::from_secs(3));
+    cluster.assert_safe();
+    assert_eq!(cluster.executed(2), ["a"]);
+    assert_eq!(cluster.view(2), 0);
 }
 
-/// What is ordered for the same replica meanwhile does not make it forget: a new member's name took seconds to appear.
+/// A lost request is retried on time, even while later requests of the same replica are being ordered.
 #[test]
 fn a_request_that_got_lost_does_not_wait_until_its_replica_is_idle() {
-    let mut world = World::new(4);
-    world.cut(1, 3);
-    world.propose(3, "lost");
-    world.deliver_all();
-    world.heal();
+    let mut cluster = Cluster::new(4);
+    cluster.cut(1, 3);
+    cluster.propose(3, "lost");
+    cluster.deliver_all();
+    cluster.heal();
     for number in 0..10 {
-        world.propose(3, &number.to_string());
-        world.run_for(Duration::from_millis(100));
+        cluster.propose(3, &number.to_string());
+        cluster.run_for(Duration::from_millis(100));
     }
-    world.assert_sound();
-    assert!(world.applied(2).contains(&"lost".to_owned()), "{:?}", world.applied(2));
-    assert_eq!(world.view(2), 0);
+    cluster.assert_safe();
+    assert!(cluster.executed(2).contains(&"lost".to_owned()), "{:?}", cluster.executed(2));
+    assert_eq!(cluster.view(2), 0);
 }
 
-/// Node 4 was cut off when it was asked, and is so far behind when it comes back that it gets a state.
+/// Node 4 gets a request while it is isolated, and falls so far behind that it needs a state transfer. The request is still executed.
 #[test]
-fn a_request_outlives_the_state_that_replaces_its_replicas() {
-    let mut world = World::new(4);
-    world.isolate(4);
-    world.propose(4, "a");
+fn a_pending_request_survives_a_state_transfer() {
+    let mut cluster = Cluster::new(4);
+    cluster.isolate(4);
+    cluster.propose(4, "a");
     for number in 0..60 {
-        world.propose(2, &number.to_string());
-        world.run_for(Duration::from_millis(5));
+        cluster.propose(2, &number.to_string());
+        cluster.run_for(Duration::from_millis(5));
     }
-    world.heal();
-    world.run_for(Duration::from_secs(10));
-    world.assert_sound();
-    assert!(world.machines[&4].events.iter().any(|it| matches!(it, Event::InstallCheckpoint { .. })));
-    assert!((1..=4).all(|id| world.applied(id).contains(&"a".to_owned())));
+    cluster.heal();
+    cluster.run_for(Duration::from_secs(10));
+    cluster.assert_safe();
+    assert!(cluster.nodes[&n(4)].events.iter().any(|it| matches!(it, Event::InstallCheckpoint { .. })));
+    assert!((1..=4).all(|id| cluster.executed(id).contains(&"a".to_owned())));
 }
 
-/// Where there is much to do, everybody asks again, and whatever that added would make it more.
+/// Clients retry when the group is overloaded, so retries must not add to its load.
 #[test]
-fn who_asks_again_takes_no_other_slot() {
-    let mut world = World::with(4, |config| config.common.entry_bytes_max = 1);
+fn retries_take_no_extra_slots() {
+    let mut cluster = Cluster::with(4, |config| config.entry_bytes_max = 1);
     for _ in 0..10 {
-        world.propose_all(3, vec![command(3, 0, ""), command(3, 1, "a")]);
+        cluster.propose_all(3, vec![command_of(3, 0, ""), command_of(3, 1, "a")]);
     }
-    world.run_for(Duration::from_secs(1));
-    world.assert_sound();
-    assert_eq!(world.slots_applied(3), 2, "who takes part, and the command");
+    cluster.run_for(Duration::from_secs(1));
+    cluster.assert_safe();
+    assert_eq!(cluster.slots_applied(3), 2, "the membership and the command");
 }
 
-/// Reads that come while others wait share the next request.
+/// Reads that arrive while others are waiting share the next request.
 #[test]
 fn reads_take_a_few_slots_however_many_they_are() {
-    let mut world = World::with(4, |config| config.common.entry_bytes_max = 1);
-    let reads: Vec<_> = (0..100).map(|_| world.read(3)).collect();
-    world.run_for(Duration::from_secs(1));
-    world.assert_sound();
-    assert!(reads.iter().all(|read| matches!(world.answer(3, *read), Some(Event::ReadReady { .. }))));
-    assert!(world.slots_applied(3) <= 10, "{}", world.slots_applied(3));
+    let mut cluster = Cluster::with(4, |config| config.entry_bytes_max = 1);
+    let reads: Vec<_> = (0..100).map(|_| cluster.read(3)).collect();
+    cluster.run_for(Duration::from_secs(1));
+    cluster.assert_safe();
+    assert!(reads.iter().all(|read| matches!(cluster.answer(3, *read), Some(Event::ReadReady { .. }))));
+    assert!(cluster.slots_applied(3) <= 10, "{}", cluster.slots_applied(3));
 }
 
-/// Whatever is sent again, by whomever, is executed once.
+/// A request is executed once, whichever replica replays it.
 #[test]
 fn a_replayed_request_is_not_executed_again() {
-    let mut world = World::new(4);
-    world.propose(3, "a");
-    let asked = world.bag.iter().find(|it| matches!(it.body, Body::Requests(_))).cloned().expect("a request");
-    world.deliver_all();
+    let mut cluster = Cluster::new(4);
+    cluster.propose(3, "a");
+    let asked = cluster
+        .in_flight
+        .iter()
+        .find(|it| matches!(it.message.body, Body::Requests(_)))
+        .cloned()
+        .expect("a request");
+    cluster.deliver_all();
     for _ in 0..3 {
         for to in 1..=4 {
-            world.deliver(super::world::Envelope { from: 2, to, body: asked.body.clone() });
+            cluster.deliver(Envelope { from: n(2), to: n(to), message: asked.message.clone() });
         }
-        world.run_for(Duration::from_secs(3));
+        cluster.run_for(Duration::from_secs(3));
     }
-    world.assert_sound();
-    assert_eq!((world.applied(1), world.view(1)), (vec!["a".to_owned()], 0));
+    cluster.assert_safe();
+    assert_eq!((cluster.executed(1), cluster.view(1)), (vec!["a".to_owned()], 0));
 }
 
 #[test]
 fn what_is_not_offered_is_refused() {
-    let mut world = World::new(4);
-    let foreign = vec![command(2, 1, "for a client of node 2")];
+    let mut cluster = Cluster::new(4);
+    let foreign = vec![command_of(2, 1, "for a client of node 2")];
     let asked = [
-        Ask::Read { token: Token(900), level: ReadLevel::Lease },
-        Ask::Reconfigure { token: Token(900), changes: vec![Change::Remove { node: NodeId(2) }] },
-        Ask::TransferLeadership { token: Token(900), to: None },
-        Ask::Propose { token: Token(900), commands: foreign },
+        Request::Read { token: Token(900), level: ReadLevel::Lease },
+        Request::Reconfigure { token: Token(900), changes: vec![Change::Remove { node: NodeId(2) }] },
+        Request::TransferLeadership { token: Token(900), to: None },
+        Request::Propose { token: Token(900), commands: foreign },
     ];
     for request in asked {
-        world.machine(1).events.clear();
-        world.step(1, Input::Request(request));
+        cluster.node(1).events.clear();
+        cluster.step(1, Input::Request(request));
         let refused = Event::Refused { token: Token(900), refusal: Refusal::Unsupported };
-        assert_eq!(world.machines[&1].events, [refused]);
+        assert_eq!(cluster.nodes[&n(1)].events, [refused]);
     }
 }
 
 #[test]
 fn a_replica_takes_no_more_than_its_credit() {
-    let mut world = World::with(4, |config| config.common.inflight_bytes_max = 1_000);
-    world.isolate(2);
-    let tokens: Vec<_> = (0..10).map(|_| world.propose(2, &"x".repeat(100))).collect();
+    let mut cluster = Cluster::with(4, |config| config.inflight_bytes_max = 1_000);
+    cluster.isolate(2);
+    let tokens: Vec<_> = (0..10).map(|_| cluster.propose(2, &"x".repeat(100))).collect();
     let refused = |token: &&Token| {
         let busy = Event::Refused { token: **token, refusal: Refusal::Busy };
-        world.answer(2, **token) == Some(&busy)
+        cluster.answer(2, **token) == Some(&busy)
     };
     assert_eq!(tokens.iter().filter(refused).count(), 7, "each costs 264 bytes");
 }

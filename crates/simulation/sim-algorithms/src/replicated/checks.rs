@@ -1,4 +1,4 @@
-//! The first violation of a run, and the check that every replicated machine has.
+//! Records the first violation of a run, and compares the replicas' state digests.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ impl Checks {
         self.violation.get_or_insert(Violation { check, detail });
     }
 
-    /// SameState: every replica has the same digest at a slot, however it got there.
+    /// Checks that every replica has the same digest at a slot, whether it applied the log or installed a checkpoint (`SameState`).
     pub(super) fn compare_digest(&mut self, slot: Slot, digest: u128) {
         let Some(other) = self.digests.insert(slot, digest) else { return };
         self.digests_compared += 1;

@@ -1,4 +1,4 @@
-//! Drives one replica as the server does: the core's outputs wait for their writes, and the disk and the machine take their time.
+//! Drives one replica as the server does: outputs wait until their writes are durable, and syncing and applying take simulated time.
 
 use std::time::Duration;
 
@@ -20,11 +20,11 @@ pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_millis(400);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a sync takes, and how long committed entries wait for the machine.
+/// The durations that are drawn for a sync, and for the delay before committed entries are applied.
 const SYNC_MICROS: [u64; 3] = [200, 1_000, 5_000];
 const APPLY_MICROS: [u64; 4] = [10, 100, 2_000, 60_000];
 
-/// Replicas are compared at the multiples of this slot.
+/// Replicas' digests are compared at every slot that is a multiple of this.
 const DIGEST_EVERY: u64 = 16;
 
 type CoreMessage<S> = <<S as Service>::Core as Protocol>::Message;
@@ -38,18 +38,19 @@ pub(crate) struct Replica<S: Service> {
     out: Out<S::Core>,
     submitter: Submitter,
     outcomes: Vec<Outcome>,
-    /// What waits for a write. Events for the machine also wait for all earlier ones.
+    /// The messages and events that wait for a write to become durable.
     sends: GateQueue<(Dest, CoreMessage<S>)>,
     events: GateQueue<Event>,
+    /// The latest write that an event for the state machine has waited for. Later ones wait for it too, to stay in order.
     machine_gate: WriteSeq,
-    /// What waits for the disk, and for the machine. Each has a timer while it is not empty.
+    /// The queues of the disk and of the state machine. Each has a timer set while it is not empty.
     disk_jobs: Vec<DiskJob<S::Core>>,
     machine_jobs: Vec<Event>,
-    /// The deadline of the one `Wake` that counts.
+    /// The deadline of the current `Wake` timer. Timers cannot be cancelled, so those with another deadline are ignored.
     wakes_at: Option<Time>,
-    /// The tickets of reads that wait for a slot to be applied.
-    placed: Vec<(Slot, u64)>,
-    /// The tickets of what the timers have proposed since the role last changed.
+    /// The read point and ticket of each read that waits for the state machine.
+    pending_reads: Vec<(Slot, u64)>,
+    /// The tickets of the commands that the leader timers have proposed since the role last changed.
     timer_writes: Vec<u64>,
     inspector: Option<ReplicaInspector>,
 }
@@ -72,7 +73,7 @@ impl<S: Service> Replica<S> {
             config.planted = Some(bug.id());
         }
         let (state, mut out) = (State::restore(S::machine(cx.options), &cx.disk.checkpoint), Out::default());
-        let recovered = cx.disk.recovered(state.applied(), state.membership());
+        let recovered = cx.disk.log.recovered(state.applied(), state.membership());
         Replica {
             inspector: cx.options.trace_state.then(|| ReplicaInspector::new(&recovered)),
             core: S::Core::recover(config, rng.next_u64(), recovered, cx.now, &mut out),
@@ -89,17 +90,17 @@ impl<S: Service> Replica<S> {
             disk_jobs: Vec::new(),
             machine_jobs: Vec::new(),
             wakes_at: None,
-            placed: Vec::new(),
+            pending_reads: Vec::new(),
             timer_writes: Vec::new(),
         }
     }
 
-    /// Returns the ticket with which [`Service::completed`] will be called.
+    /// Submits a request, and returns the ticket with which [`Service::completed`] will be called.
     pub fn submit(&mut self, cx: &Context<'_, S>, request: SubmitRequest) -> u64 {
         self.submitter.submit(cx.now.mono, request, cx.now.mono + REQUEST_TIMEOUT)
     }
 
-    /// The same for a command.
+    /// As [`submit`](Replica::submit), for a command.
     pub fn propose(&mut self, cx: &Context<'_, S>, command: &impl Wire) -> u64 {
         self.submit(cx, SubmitRequest::Write(command.to_bytes()))
     }
@@ -145,9 +146,11 @@ impl<S: Service> Replica<S> {
     fn run_disk(&mut self, cx: &mut Context<'_, S>) {
         for job in std::mem::take(&mut self.disk_jobs) {
             let input = match job {
-                DiskJob::Read(first, last) => Input::LogRead { first, records: cx.disk.read(first, last) },
+                DiskJob::Read(first, last) => {
+                    Input::LogRead { first, records: cx.disk.log.read(first, last, u64::MAX) }
+                }
                 DiskJob::Write(upto, ops) => {
-                    ops.into_iter().for_each(|op| cx.disk.write(op));
+                    ops.into_iter().for_each(|op| cx.disk.log.write(op));
                     self.sends.open(upto).for_each(|(to, message)| send(cx, &to, &message));
                     let events: Vec<Event> = self.events.open(upto).collect();
                     events.into_iter().for_each(|event| self.on_event(cx, event));
@@ -198,13 +201,16 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// Ends a step.
+    /// Ends a step: flushes the core, performs its actions, reports outcomes, and sets the next timer.
     fn settle(&mut self, service: &mut S, cx: &mut Context<'_, S>) {
         loop {
             for request in self.submitter.poll(cx.now.mono) {
                 self.core.step(cx.now, Input::Request(request), &mut self.out);
             }
             self.core.flush(cx.now, &mut self.out);
+            if let Err(broken) = self.core.check_all_invariants() {
+                broken.panic();
+            }
             service.flushed(self, cx);
             std::mem::take(&mut self.out.actions).into_iter().for_each(|action| self.act(cx, action));
             self.finish_outcomes(service, cx);
@@ -235,7 +241,7 @@ impl<S: Service> Replica<S> {
     fn finish_outcomes(&mut self, service: &mut S, cx: &mut Context<'_, S>) {
         for outcome in std::mem::take(&mut self.outcomes) {
             match outcome {
-                Outcome::ReadAt { ticket, at } => self.placed.push((at, ticket)),
+                Outcome::ReadAt { ticket, at } => self.pending_reads.push((at, ticket)),
                 Outcome::Done { ticket, .. } => service.completed(self, cx, ticket, true),
                 Outcome::Refused { ticket, .. } | Outcome::Unknown { ticket } => {
                     service.completed(self, cx, ticket, false)
@@ -243,7 +249,7 @@ impl<S: Service> Replica<S> {
             }
         }
         let (applied, _) = self.state.applied();
-        let reached: Vec<_> = self.placed.extract_if(.., |(at, _)| *at <= applied).collect();
+        let reached: Vec<_> = self.pending_reads.extract_if(.., |(at, _)| *at <= applied).collect();
         reached.into_iter().for_each(|(_, ticket)| service.completed(self, cx, ticket, true));
     }
 
@@ -297,7 +303,7 @@ impl<S: Service> Replica<S> {
         }
     }
 
-    /// What a deposed leader's timers have proposed must not be forwarded to its successor.
+    /// Abandons the commands that the leader timers proposed, because a deposed leader must not forward them to its successor.
     fn change_role(&mut self, cx: &mut Context<'_, S>, role: Role, epoch: Epoch) {
         cx.env.record(cx.id, Kind::Role, || {
             Details::named(format!("{role:?}").to_lowercase()).field("epoch", epoch.number)

@@ -1,42 +1,43 @@
-//! What a scenario adds to a replicated group: its protocol, its machine, and its clients on each node.
+//! The traits that a scenario implements to run on a replicated group: its protocol, its machine, its clients and its checks.
 
 use std::fmt::Debug;
 use std::time::Duration;
 
-use consensus::{Config, Consensus, Protocol};
+use bytes::Bytes;
+use consensus::{Config, Consensus, MemoryDisk, Protocol};
 use sim_kernel::Violation;
 use state_machine::{LeaderTimers, StateMachine};
 use trace::Details;
 use types::{NodeId, Now, Time, WallTime};
 
 use super::checks::Checks;
-use super::disk::Disk;
 use super::replica::Replica;
 use super::state::Applied;
 use crate::environment::{Environment, Traced};
 use crate::{Options, Statistics};
 
-/// The part of one node that stands for a front-end. It is lost in a crash.
+/// One node's simulated front-end and its clients. A crash discards it.
 pub(crate) trait Service: Default {
     type Core: Consensus<Config = Config>;
     type Machine: StateMachine;
     type Timers: LeaderTimers<Self::Machine> + Default;
-    /// What the services of different nodes say to each other.
+    /// The messages that the services of different nodes exchange.
     type Message: Clone + Debug;
     /// The clients' histories and the checks on them. All nodes share it.
     type Oracle: Oracle;
 
     /// The least time during which faults occur.
     const FAULT_PHASE: Duration;
-    /// `None` if the leader needs no lease.
+    /// The bound on clock drift for lease reads, or `None` to disable them.
     const LEASE_DRIFT_PPM: Option<u64>;
 
-    /// An empty machine.
+    /// Returns an empty machine.
     fn machine(options: &Options) -> Self::Machine;
 
     /// Called at boot, and for each [`Timer::Client`] that it sets.
     fn run_clients(&mut self, replica: &mut Replica<Self>, cx: &mut Context<'_, Self>);
 
+    /// Handles a message from the service of another node.
     fn receive(
         &mut self,
         replica: &mut Replica<Self>,
@@ -45,11 +46,12 @@ pub(crate) trait Service: Default {
         message: Self::Message,
     );
 
-    /// The time at which to apply an entry instead of its own: a planted bug.
+    /// For a planted bug: the timestamp that replaces an entry's own.
     fn wrong_time(_: &Context<'_, Self>) -> Option<WallTime> {
         None
     }
 
+    /// Called after each entry is applied.
     fn applied(
         &mut self,
         replica: &mut Replica<Self>,
@@ -57,10 +59,11 @@ pub(crate) trait Service: Default {
         entry: &Applied<Self::Machine>,
     );
 
-    /// The core has ended a batch, and its output is about to be sent.
+    /// Called after the core's flush, before its output is sent.
     fn flushed(&mut self, _: &Replica<Self>, _: &Context<'_, Self>) {}
 
-    /// A submitted write is applied here, or a read may be served; or it has failed, perhaps with an effect.
+    /// Called when a submitted write is applied here, when a read may be served, or when either has failed. A failed write may still
+    /// take effect.
     fn completed(
         &mut self,
         replica: &mut Replica<Self>,
@@ -73,7 +76,7 @@ pub(crate) trait Service: Default {
     fn check_final_state(machine: &Self::Machine, oracle: &mut Self::Oracle, checks: &mut Checks);
 }
 
-/// What the end of a run needs of a service's checks.
+/// The clients' history, as the checks at the end of a run use it.
 pub(crate) trait Oracle: Default {
     /// How many requests the clients have sent.
     fn requests(&self) -> usize;
@@ -81,19 +84,19 @@ pub(crate) trait Oracle: Default {
     /// Whether a write from request number `first` on was answered.
     fn has_answered_write(&self, first: usize) -> bool;
 
-    /// The clients send nothing more.
+    /// Stops the clients from sending further requests.
     fn close(&mut self);
 
-    /// What must still happen once the clients have stopped, if anything.
+    /// Describes an effect that must still occur after the clients have stopped, if there is one.
     fn unfinished(&self) -> Option<String> {
         None
     }
 
-    /// Judges the whole history, and counts it.
+    /// Checks the whole history, and adds its counts to `statistics`.
     fn finish(&self, statistics: &mut Statistics) -> Result<(), Violation>;
 }
 
-/// What a node works with in one step.
+/// The simulation's state that a node can use during one step.
 pub(crate) struct Context<'a, S: Service> {
     pub id: NodeId,
     pub now: Now,
@@ -104,12 +107,22 @@ pub(crate) struct Context<'a, S: Service> {
     pub(super) disk: &'a mut Disk<S::Core>,
 }
 
+/// What a node keeps across a crash. Unsynced writes are queued in its [`Replica`], so a crash discards them.
+pub(super) struct Disk<C: Consensus> {
+    pub log: MemoryDisk<C>,
+    /// The chunks of the latest checkpoint.
+    pub checkpoint: Vec<Bytes>,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Timer {
     /// A deadline by the node's own clock.
     Wake(Time),
+    /// The disk completes its queued jobs.
     Disk,
+    /// The state machine handles its queued events.
     Apply,
+    /// The service runs its clients.
     Client,
 }
 

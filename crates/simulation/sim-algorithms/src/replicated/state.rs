@@ -18,16 +18,16 @@ pub(crate) struct State<M: StateMachine> {
     staged: Vec<Bytes>,
 }
 
-/// What one entry did.
+/// The result of applying one entry.
 pub(crate) struct Applied<M: StateMachine> {
     pub slot: Slot,
-    /// The encoded command of each of the replies.
+    /// The encoded commands that were executed, one for each reply in `output`.
     pub commands: Vec<Bytes>,
     pub output: Output<M>,
 }
 
 impl<M: StateMachine> State<M> {
-    /// Loads `checkpoint` into a new machine, unless it has no chunks.
+    /// Loads `checkpoint` into a new machine. An empty checkpoint leaves the machine empty.
     pub(super) fn restore(machine: M, checkpoint: &[Bytes]) -> Self {
         let mut applier = Applier::new(machine, Header::default());
         if !checkpoint.is_empty() {
@@ -48,7 +48,7 @@ impl<M: StateMachine> State<M> {
         membership(self.applier.membership())
     }
 
-    /// Applies the next entry. `wrong_time` is for a planted bug.
+    /// Applies the next entry. `wrong_time` replaces its timestamp, for a planted bug.
     pub(super) fn apply(&mut self, committed: CommittedEntry, wrong_time: Option<WallTime>) -> Applied<M> {
         let (payload, mut batch) = (committed.entry.payload, Batch::default());
         let content = match committed.entry.kind {
@@ -72,7 +72,7 @@ impl<M: StateMachine> State<M> {
         self.checkpoint().digest(|_| true).expect(INFALLIBLE).unwrap_or_default()
     }
 
-    /// Does what the core asks about a checkpoint, and returns the answer. `stored` is the checkpoint on the disk.
+    /// Carries out a checkpoint event, and returns the answer for the core. `stored` is the durable checkpoint.
     pub(super) fn handle(&mut self, event: Event, stored: &mut Vec<Bytes>) -> Option<Request> {
         match event {
             Event::TakeCheckpoint { .. } => {

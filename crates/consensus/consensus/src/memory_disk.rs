@@ -1,51 +1,58 @@
-//! A disk in memory: what is written is durable only after a sync, and what is durable can be damaged.
+//! A replica's log and meta record in memory, for the drivers of tests and simulations.
+//!
+//! It stores decoded values, and so tests a core without the `storage` crate. Pending writes become durable only when synced, and a
+//! test can damage what is durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use types::{Slot, SlotState, Wire};
+use types::{Epoch, Slot, SlotState, Wire};
 
-use crate::{Consensus, StoreOp, WriteSeq};
+use crate::{Consensus, Membership, Recovered, StoreOp, WriteSeq};
 
-/// The durable store of one replica, and the writes on their way to it.
+/// The durable store of one replica, and the writes that are not yet synced.
 #[derive(Clone, Debug)]
-pub struct Disk<P: Consensus> {
+pub struct MemoryDisk<P: Consensus> {
     /// The meta record.
     pub meta: SlotState<P::Meta>,
     /// The first slot that was not compacted away.
     pub first: Slot,
-    /// What is durable from `first` on.
+    /// The durable records from `first` on.
     pub log: BTreeMap<Slot, SlotState<P::Record>>,
     /// Whether slots above `log` may have been lost.
     pub tail_damaged: bool,
-    /// Writes that a crash takes back.
+    /// The unsynced writes, oldest first. A driver clears them to simulate a crash.
     pub pending: VecDeque<(WriteSeq, Vec<StoreOp<P>>)>,
 }
 
-impl<P: Consensus> Disk<P> {
-    /// A disk on which nothing stands but its number; 0 for one that has none yet.
-    pub fn new(incarnation: u64) -> Disk<P> {
+impl<P: Consensus> MemoryDisk<P> {
+    /// Returns a new disk with this incarnation. With 0, the disk has no meta record and the core draws its own incarnation.
+    pub fn new(incarnation: u64) -> MemoryDisk<P> {
         let meta =
             if incarnation == 0 { SlotState::Missing } else { SlotState::Ok(P::numbered(incarnation)) };
-        Disk { meta, first: Slot(1), log: BTreeMap::new(), tail_damaged: false, pending: VecDeque::new() }
+        MemoryDisk {
+            meta,
+            first: Slot(1),
+            log: BTreeMap::new(),
+            tail_damaged: false,
+            pending: VecDeque::new(),
+        }
     }
 
-    /// Makes everything durable; returns the last write.
+    /// Makes all pending writes durable, and returns the last of them.
     pub fn sync(&mut self) -> Option<WriteSeq> {
         let mut last = None;
-        while let Some(seq) = self.sync_one() {
+        while let Some((seq, ops)) = self.pending.pop_front() {
+            ops.into_iter().for_each(|op| self.write(op));
             last = Some(seq);
         }
         last
     }
 
-    /// Makes the oldest write durable.
-    pub fn sync_one(&mut self) -> Option<WriteSeq> {
-        let (seq, ops) = self.pending.pop_front()?;
-        ops.into_iter().for_each(|op| self.write(op));
-        Some(seq)
-    }
-
-    fn write(&mut self, op: StoreOp<P>) {
+    /// Applies one operation to the durable store.
+    ///
+    /// # Panics
+    /// If it would leave a gap in the log, or write below its first slot.
+    pub fn write(&mut self, op: StoreOp<P>) {
         match op {
             StoreOp::SetMeta(meta) => self.meta = SlotState::Ok(meta),
             StoreOp::Put(slot, record) => self.put(slot, record),
@@ -55,7 +62,7 @@ impl<P: Consensus> Disk<P> {
             }
             StoreOp::CompactTo(slot) => {
                 self.log = self.log.split_off(&slot.next());
-                self.first = slot.next();
+                self.first = self.first.max(slot.next());
             }
             StoreOp::ResetTo { at } => {
                 self.log.clear();
@@ -76,6 +83,14 @@ impl<P: Consensus> Disk<P> {
         self.log.keys().last().copied().unwrap_or(self.first.prev())
     }
 
+    /// The durable record of a slot, if it is present and readable.
+    pub fn record(&self, slot: Slot) -> Option<&P::Record> {
+        match self.log.get(&slot) {
+            Some(SlotState::Ok(record)) => Some(record),
+            _ => None,
+        }
+    }
+
     /// Turns a durable record into an unreadable one.
     pub fn damage(&mut self, slot: u64) {
         assert!(self.log.insert(Slot(slot), SlotState::Damaged).is_some(), "slot {slot} was never written");
@@ -86,10 +101,11 @@ impl<P: Consensus> Disk<P> {
         self.tail_damaged || self.log.values().any(|record| matches!(record, SlotState::Damaged))
     }
 
-    /// The records of a range, as many as fit, and at least one.
+    /// Reads consecutive records from `first` up to `last`, as many as fit in `bytes_max` but at least one. It stops at a record that
+    /// is compacted or damaged.
     pub fn read(&self, first: Slot, last: Slot, bytes_max: u64) -> Vec<P::Record> {
         let mut bytes = 0;
-        let range = self.log.range(first..=last).map_while(|(_, record)| record.clone().ok());
+        let range = (first.0..=last.0).map_while(|slot| self.record(Slot(slot)).cloned());
         let fits = |record: &P::Record| {
             let is_first = bytes == 0;
             bytes += record.to_bytes().len() as u64;
@@ -98,9 +114,16 @@ impl<P: Consensus> Disk<P> {
         range.take_while(fits).collect()
     }
 
-    /// Every slot from the first on, as a restart finds them.
-    pub fn found(&self) -> Vec<SlotState<P::Record>> {
+    /// What a restart finds on this disk, beside a state machine at `applied` that holds `membership`.
+    pub fn recovered(&self, applied: (Slot, Epoch), membership: Membership) -> Recovered<P> {
         let slots = (self.first.0..=self.last().0).map(Slot);
-        slots.map(|slot| self.log.get(&slot).cloned().unwrap_or(SlotState::Missing)).collect()
+        Recovered {
+            meta: self.meta.clone(),
+            first: self.first,
+            log: slots.map(|slot| self.log.get(&slot).cloned().unwrap_or(SlotState::Missing)).collect(),
+            tail_damaged: self.tail_damaged,
+            applied,
+            membership,
+        }
     }
 }

@@ -1,0 +1,34 @@
+//! Historical bugs that a test can plant in a [`Submitter`], to prove that its checks catch them.
+
+use super::Submitter;
+
+/// Whether a bug is planted in this submitter. Without the feature `planted`, this is the constant `false`.
+macro_rules! planted {
+    ($submitter:expr, $bug:ident) => {{
+        #[cfg(feature = "planted")]
+        let planted = $submitter.config.planted == Some(crate::Planted::$bug);
+        #[cfg(not(feature = "planted"))]
+        let planted = false;
+        planted
+    }};
+}
+
+#[cfg(feature = "planted")]
+types::bank! {
+    /// Each retry of a command gets a new number (Jepsen on Redis-Raft: retries applied again).
+    "R22" RetriesAreNew,
+    /// A command is reported as refused while an earlier attempt is in flight (Jepsen on Redis-Raft: aborted reads).
+    "R22" RefusesTooEarly,
+    /// Every read request has the same token, so a late answer serves a later read (etcd #20418).
+    "R14" ReusesReadTokens,
+}
+
+impl Submitter {
+    /// The body of `RetriesAreNew`: moves an outstanding command to a new number, and returns that number.
+    pub(super) fn renumber(&mut self, number: u64) -> u64 {
+        let Some(write) = self.writes.remove(&number) else { return number };
+        self.writes.insert(self.number_next, write);
+        self.number_next += 1;
+        self.number_next - 1
+    }
+}
