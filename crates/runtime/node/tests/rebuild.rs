@@ -38,6 +38,28 @@ async fn a_state_that_does_not_open_is_rebuilt_from_peers_under_every_protocol()
     }
 }
 
+/// No entry follows the failure, so the apply thread never meets it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_member_whose_engine_cannot_write_stops_and_needs_no_rebuild() {
+    let mut cluster = TestCluster::new(1);
+    cluster.configs[0].scrub_bytes_per_second = 0;
+    let mut cluster = filled(cluster).await;
+    let tables = state(&cluster, 0).join("keyspaces/1/tables");
+    let moved = tables.with_extension("moved");
+    fs::rename(&tables, &moved).unwrap();
+    fs::write(&tables, "no table can be created below a file").unwrap();
+    cluster.handle(0).defragment().await.unwrap_err();
+    let error = failure(&cluster, 0).await;
+    assert!(matches!(error, NodeError::State { .. }), "{error}");
+
+    cluster.kill(0);
+    fs::remove_file(&tables).unwrap();
+    fs::rename(&moved, &tables).unwrap();
+    cluster.start(0);
+    assert_eq!(get(&cluster.handle(0), &key(KEYS - 1)).await, Some(value(KEYS - 1)));
+    cluster.handle(0).defragment().await.unwrap();
+}
+
 /// Its initial membership has no other member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_founder_of_a_grown_cluster_rebuilds_from_those_who_joined() {

@@ -96,6 +96,15 @@ impl StateEngine {
         }
     }
 
+    /// Why a load or a merge has failed, if not because of [`damage`](StateEngine::damage). The engine then refuses all writes until it
+    /// is opened again.
+    pub fn write_failure(&self) -> Option<EngineError> {
+        match self {
+            StateEngine::Disk(disk) => disk.failure().filter(|error| !is_damage(error)),
+            StateEngine::Memory(_) => None,
+        }
+    }
+
     /// Reads every table from the disk and verifies its checksum; [`damage`](StateEngine::damage) tells the result. `go_on` is told
     /// the size of each piece that was read, and ends the scrub by returning `false`.
     pub fn scrub(&self, mut go_on: impl FnMut(u64) -> bool) {

@@ -1,4 +1,5 @@
 //! The thread that scrubs the state's tables and, once any thread has met damage, picks the moment to rebuild.
+//! It also stops the node when a background write of the engine has failed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -6,6 +7,7 @@ use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use consensus::{AdminRequest, FaultModel};
+use disk::StateEngine;
 use tokio::sync::oneshot;
 use transport::peer_urls;
 use types::NodeId;
@@ -84,6 +86,7 @@ impl Monitor {
     fn watch_for(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
         while self.shared.store.damage().is_none() {
+            self.stop_if_unwritable();
             self.finish_rebuild();
             let left = until.saturating_duration_since(Instant::now());
             if !self.sleep(left.min(POLL)) {
@@ -94,6 +97,14 @@ impl Monitor {
             }
         }
         false
+    }
+
+    /// An idle replica would otherwise look healthy, and count towards the quorum, until the next write stops it.
+    fn stop_if_unwritable(&self) {
+        if let Some(error) = self.shared.store.engine().and_then(StateEngine::write_failure) {
+            let path = self.rebuilder.directory.state().display().to_string();
+            self.shared.fail(NodeError::State { path, reason: error.to_string() });
+        }
     }
 
     /// Returns `false`, early, if the node ends.
