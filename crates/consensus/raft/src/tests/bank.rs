@@ -1,4 +1,4 @@
-//! The bug bank: for each bug one story that healthy replicas survive, and that shows the bug where it is planted.
+//! Regression tests for planted bugs. Correct replicas survive each scenario, and the same scenario exposes the bug once it is planted.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -10,29 +10,32 @@ use super::stage::Cluster;
 use super::stage::n;
 use crate::{Config, Message};
 
-/// Tells a story to healthy replicas, and to ones with the bug if bugs can be planted.
-macro_rules! story {
-    ($(#[$doc:meta])* $name:ident, $bug:ident, $tell:expr) => {
+/// Runs a scenario on correct replicas and, with the feature `planted`, again with the bug. `Bug trips Name` also requires that the
+/// replica stops itself with that invariant, before the cluster's checker sees any effect.
+macro_rules! regression_test {
+    ($(#[$doc:meta])* $name:ident, $bug:ident $(trips $invariant:ident)?, $scenario:expr) => {
         $(#[$doc])*
         #[test]
         fn $name() {
-            let tell: fn(&dyn Fn(&mut Config)) -> Cluster = $tell;
-            tell(&|_| {}).assert_safe();
+            let scenario: fn(&dyn Fn(&mut Config)) -> Cluster = $scenario;
+            scenario(&|_| {}).assert_safe();
             #[cfg(feature = "planted")]
             {
                 #[allow(unused_imports)]
                 use {crate::Planted::*, leader_log::Planted::*};
-                let cluster = tell(&|config| config.planted = Some($bug.id()));
-                assert!(cluster.checker.violation.is_some(), "{:?} went unnoticed", $bug);
+                let cluster = scenario(&|config| config.planted = Some($bug.id()));
+                let violation = cluster.checker.violation.as_ref();
+                assert!(violation.is_some(), "{:?} went unnoticed", $bug);
+                $(assert!(violation.is_some_and(|it| it.contains(stringify!($invariant))), "{violation:?}");)?
             }
         }
     };
 }
 
-story! {
-    /// Figure 8 of the Raft paper, from (c) on: S1 leads again in term 4 and brings its old entry of term 2 to a
-    /// majority. It must not count it, because S5 can still overwrite it (d).
-    figure_8, CommitsOldTerms, |plant| {
+regression_test! {
+    /// Figure 8 of the Raft paper, from (c) on: S1 leads again in term 4, and replicates its entry of term 2 to a majority. It must
+    /// not commit that entry, because S5 can still overwrite it (d).
+    figure_8, CommitsOldTerms trips CommitByQuorum, |plant| {
         let mut cluster = Cluster::with(5, |config| {
             config.append_bytes_max = 1; // one entry at a time
             plant(config);
@@ -41,7 +44,7 @@ story! {
         cluster.crash(2);
         cluster.crash(5);
         cluster.elect(1);
-        // Everything up to the answers for the old entry; its own no-op of term 4 gets nowhere.
+        // Deliver the old entry and its acknowledgements, but drop the no-op of term 4.
         while let Some(next) = cluster.in_flight.pop_front() {
             match &next.message {
                 Message::Common(Common::Append { entries, .. }) if entries.iter().any(|record| record.epoch.number == 4) => {}
@@ -56,8 +59,8 @@ story! {
     }
 }
 
-story! {
-    /// Two candidates of one term ask the same voter; it crashes between its answers.
+regression_test! {
+    /// Two candidates of one term ask the same voter, which crashes between the two requests.
     a_vote_survives_a_crash, ForgetsVote, |plant| {
         let mut cluster = Cluster::with(3, plant);
         let from_third = two_candidates(&mut cluster);
@@ -69,17 +72,17 @@ story! {
     }
 }
 
-story! {
-    /// The same, and the voter crashes before its first vote is on disk: then nobody may have seen it.
-    a_vote_waits_for_the_disk, AnswersBeforeMeta, |plant| voter_dies_before_its_disk_is_done(plant)
+regression_test! {
+    /// The voter crashes before its first vote is durable, so that vote must not have been sent.
+    a_vote_waits_for_the_disk, AnswersBeforeMeta trips DurableBeforeReply, |plant| voter_crashes_before_its_sync(plant)
 }
 
-story! {
-    /// The same, where only votes are careless.
-    only_a_vote_waits_for_the_disk, VotesEarly, |plant| voter_dies_before_its_disk_is_done(plant)
+regression_test! {
+    /// The same scenario, with a bug that affects only votes.
+    only_a_vote_waits_for_the_disk, VotesEarly trips DurableBeforeReply, |plant| voter_crashes_before_its_sync(plant)
 }
 
-fn voter_dies_before_its_disk_is_done(plant: &dyn Fn(&mut Config)) -> Cluster {
+fn voter_crashes_before_its_sync(plant: &dyn Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::with(3, plant);
     cluster.node(2).auto_sync = false;
     let from_third = two_candidates(&mut cluster);
@@ -91,7 +94,7 @@ fn voter_dies_before_its_disk_is_done(plant: &dyn Fn(&mut Config)) -> Cluster {
     cluster
 }
 
-/// Nodes 1 and 3 stand in term 1, node 2 has answered node 1. Returns what node 3 asks node 2.
+/// Makes nodes 1 and 3 candidates in term 1, and delivers the request of node 1 to node 2. Returns the undelivered request of node 3.
 fn two_candidates(cluster: &mut Cluster) -> Vec<super::stage::Envelope> {
     cluster.cut(1, 3);
     cluster.time_out(1);
@@ -108,9 +111,9 @@ fn two_candidates(cluster: &mut Cluster) -> Vec<super::stage::Envelope> {
     from_third
 }
 
-story! {
-    /// An append that comes late says nothing about what came after it.
-    an_old_append_cuts_nothing_off, OldAppendTruncates, |plant| {
+regression_test! {
+    /// A delayed append must not truncate the entries that arrived after it.
+    a_stale_append_truncates_nothing, OldAppendTruncates trips VerifiedNeverTruncated, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.isolate(3);
@@ -118,7 +121,7 @@ story! {
         let old = cluster.in_flight.iter().find(|it| it.to == n(2)).cloned().expect("an append for node 2");
         cluster.deliver_all();
         cluster.propose(1, "b");
-        // Node 2 acknowledges "b"; node 1 commits it, but its word of that is lost.
+        // Node 2 acknowledges "b" and node 1 commits it, but the commit notice is lost.
         cluster.deliver_until(|it| matches!(it.message, Message::Common(Common::Commit { .. })));
         cluster.in_flight.clear();
         assert_eq!(cluster.applied(1), ["a", "b"]);
@@ -130,8 +133,8 @@ story! {
     }
 }
 
-story! {
-    /// The one with the longer log is a term behind, the other can never win: it must be told.
+regression_test! {
+    /// Node 1 has the longer log but an old term, and node 2 cannot win. No leader is elected unless node 1 is told the current term.
     a_pre_candidate_of_an_old_term_catches_up, PreVoteHidesTerm, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.give_logs(&[&[1, 1], &[1], &[1]], 1);
@@ -145,9 +148,9 @@ story! {
     }
 }
 
-story! {
+regression_test! {
     /// A new leader does not know yet what its predecessor committed.
-    a_new_leader_reads_after_its_first_commit, ReadsBeforeOwnCommit, |plant| {
+    a_new_leader_reads_after_its_first_commit, ReadsBeforeOwnCommit trips ReadIndexCoversCommit, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.propose(1, "a");
@@ -163,9 +166,9 @@ story! {
     }
 }
 
-story! {
-    /// A leader that has been asleep does not know that it is one no more.
-    a_deposed_leader_answers_no_reads, ReadsWithoutRound, |plant| {
+regression_test! {
+    /// An isolated leader does not know that it has been replaced, so it must confirm each read.
+    a_deposed_leader_answers_no_reads, ReadsWithoutRound trips ReadIndexCoversCommit, |plant| {
         let mut cluster = deposed_leader(plant);
         cluster.read(1);
         cluster.deliver_all();
@@ -173,8 +176,8 @@ story! {
     }
 }
 
-story! {
-    /// Nor does an answer to an earlier question tell it that it still is.
+regression_test! {
+    /// A delayed reply to an earlier round must not confirm a deposed leader's read.
     a_late_answer_confirms_no_later_read, ReusesReadRounds, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
@@ -191,8 +194,8 @@ story! {
     }
 }
 
-story! {
-    /// A leader that was suspended beyond its lease, and the follower that was cut off with it.
+regression_test! {
+    /// A leader is suspended until its lease has expired. A follower that was cut off with it then asks for a read index.
     an_expired_lease_serves_no_follower, AnswersFollowersWithoutLease, |plant| {
         let mut cluster = Cluster::with(5, |config| {
             (config.lease_drift_ppm, config.lease_serves_followers) = (Some(10_000), true);
@@ -211,7 +214,7 @@ story! {
     }
 }
 
-/// Node 1 sleeps while node 2 is elected and commits.
+/// Node 1 is isolated while node 2 is elected and commits.
 fn deposed_leader(plant: &dyn Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::with(3, plant);
     cluster.elect(1);
@@ -227,9 +230,9 @@ fn depose(cluster: &mut Cluster) {
     assert_eq!(cluster.applied(2), ["new"]);
 }
 
-story! {
-    /// A group of one has committed nothing before its only disk has it.
-    a_group_of_one_waits_for_its_disk, CountsUnsynced, |plant| {
+regression_test! {
+    /// A sole voter must not commit an entry before it is on its disk.
+    a_group_of_one_waits_for_its_disk, CountsUnsynced trips CommitByQuorum, |plant| {
         let mut cluster = Cluster::with(1, plant);
         cluster.time_out(1);
         cluster.node(1).auto_sync = false;
@@ -243,9 +246,9 @@ story! {
     }
 }
 
-story! {
-    /// An empty log takes nothing that does not begin at its end.
-    an_empty_log_has_no_gaps, AcksGap, |plant| {
+regression_test! {
+    /// A follower with an empty log must reject an append that starts after slot 1.
+    an_empty_log_has_no_gaps, AcksGap trips LogContiguous, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.isolate(3);
         cluster.elect(1);
@@ -261,9 +264,9 @@ story! {
     }
 }
 
-story! {
-    /// An acknowledgement is a promise that a crash cannot take back.
-    an_acknowledgement_waits_for_the_disk, AcksBeforeDurable, |plant| {
+regression_test! {
+    /// An acknowledged entry must survive a crash of the follower.
+    an_acknowledgement_waits_for_the_disk, AcksBeforeDurable trips DurableBeforeReply, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.isolate(3);
@@ -280,9 +283,57 @@ story! {
     }
 }
 
-story! {
-    /// What is damaged may have been acknowledged: its owner must not vote as if it had never been there.
+regression_test! {
+    /// A damaged entry may have been acknowledged, so the replica must not vote as if its log were only shorter.
     a_damaged_replica_does_not_vote, DamageIsTruncation, |plant| damaged_voter(plant)
+}
+
+regression_test! {
+    /// Node 2 holds another entry in slot 2 than the one that was committed, and a heartbeat reaches it before any append.
+    a_follower_commits_only_verified_entries, TrustsCommitIndex trips CommitWithinVerified, |plant| {
+        let mut cluster = Cluster::with(3, plant);
+        cluster.give_logs(&[&[1, 2], &[1, 1], &[1, 2]], 2);
+        cluster.isolate(2);
+        cluster.elect(1);
+        cluster.heal();
+        cluster.time_out(1);
+        cluster.deliver_all();
+        cluster
+    }
+}
+
+regression_test! {
+    /// Only the leader and node 3, the middle one of five, hold the entry.
+    two_copies_of_five_commit_nothing, CountsUnsorted trips CommitByQuorum, |plant| {
+        let mut cluster = Cluster::with(5, plant);
+        cluster.elect(1);
+        [2, 4, 5].into_iter().for_each(|id| cluster.isolate(id));
+        cluster.propose(1, "a");
+        cluster.deliver_all();
+        cluster
+    }
+}
+
+regression_test! {
+    /// The followers commit an entry that is not on the leader's disk yet.
+    an_entry_is_applied_only_once_it_is_locally_durable, EmitsEarly trips DurableBeforeApply, |plant| {
+        let mut cluster = Cluster::with(3, plant);
+        cluster.elect(1);
+        cluster.node(1).auto_sync = false;
+        cluster.propose(1, "a");
+        cluster.deliver_all();
+        cluster
+    }
+}
+
+regression_test! {
+    /// Node 1 lacks an entry that the others hold.
+    a_candidate_with_a_shorter_log_gets_no_vote, ElectsAnybody trips LeaderCompleteness, |plant| {
+        let mut cluster = Cluster::with(3, plant);
+        cluster.give_logs(&[&[1], &[1, 1], &[1, 1]], 1);
+        cluster.elect(1);
+        cluster
+    }
 }
 
 fn damaged_voter(plant: &dyn Fn(&mut Config)) -> Cluster {
@@ -300,7 +351,7 @@ fn damaged_voter(plant: &dyn Fn(&mut Config)) -> Cluster {
     cluster
 }
 
-/// A led group of 1, 2 and 3 that is about to be replaced by `voters`: the joint configuration is in the leader's log.
+/// Starts to replace the voters 1, 2 and 3 with `voters`. Leader 1 appends the joint configuration, and can reach only `reaches`.
 fn replacement(plant: &dyn Fn(&mut Config), reaches: &[u64], voters: [u64; 3]) -> Cluster {
     let mut cluster = Cluster::with_spares(3, 2, plant);
     cluster.elect(1);
@@ -316,9 +367,9 @@ fn replacement(plant: &dyn Fn(&mut Config), reaches: &[u64], voters: [u64; 3]) -
     cluster
 }
 
-story! {
-    /// 1 is joined by 4 and 5, while 2 and 3 know nothing of it: they are the old majority, and choose again.
-    the_new_majority_does_not_decide_alone, CountsNewAlone, |plant| {
+regression_test! {
+    /// Nodes 1, 4 and 5 are the new majority. Nodes 2 and 3 know nothing of the change, and can still commit as the old majority.
+    the_new_majority_does_not_decide_alone, CountsNewAlone trips CommitByQuorum, |plant| {
         let mut cluster = replacement(plant, &[4, 5], [1, 4, 5]);
         cluster.deliver_all();
         cluster.propose(1, "by the new ones");
@@ -334,9 +385,9 @@ story! {
     }
 }
 
-story! {
-    /// 1 and 2 settle on a joint configuration, 1 goes on with 4 and 5; but 2 and 3 are an old majority.
-    the_old_majority_does_not_decide_alone, CountsOldAlone, |plant| {
+regression_test! {
+    /// If 1 and 2 could commit the joint configuration alone, 1 would continue with 4 and 5, while 2 and 3 remain an old majority.
+    the_old_majority_does_not_decide_alone, CountsOldAlone trips CommitByQuorum, |plant| {
         let mut cluster = replacement(plant, &[2], [3, 4, 5]);
         while let Some(next) = cluster.in_flight.pop_front() {
             let is_further = next.to == n(2) && cluster.raft(2).membership().is_joint();
@@ -359,10 +410,10 @@ story! {
     }
 }
 
-story! {
-    /// 1 makes 5 a voter and is cut off; 2 leads and removes 1 before it has committed anything of its own. One step
-    /// each: {2, 3} decides for 2, {1, 4, 5} for 1.
-    two_single_steps_from_one_configuration, SkipsJoint, |plant| {
+regression_test! {
+    /// Leader 1 promotes 5 and is cut off. Leader 2 removes 1 before committing an entry of its own. With single-step changes, {2, 3}
+    /// and {1, 4, 5} would be disjoint quorums.
+    two_single_steps_from_one_configuration, SkipsJoint trips OneChangeAtATime, |plant| {
         let mut cluster = Cluster::with_spares(4, 1, plant);
         cluster.elect(1);
         cluster.reconfigure(1, &[Change::AddLearner { node: n(5), context: Bytes::new() }]);
@@ -385,9 +436,9 @@ story! {
     }
 }
 
-story! {
-    /// A candidate that dies may stand in the same term again, and vote for somebody else in it.
-    a_candidate_waits_for_its_disk, StandsEarly, |plant| {
+regression_test! {
+    /// A candidate that crashed before its own vote was durable could vote for another node in the same term.
+    a_candidate_waits_for_its_disk, StandsEarly trips DurableBeforeReply, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.node(1).auto_sync = false;
         cluster.time_out(1);
@@ -396,8 +447,8 @@ story! {
     }
 }
 
-story! {
-    /// Nobody else has to be asked, and its own vote must last all the same.
+regression_test! {
+    /// A sole voter needs no other vote, but its own must be durable before it leads.
     a_lone_candidate_waits_for_its_disk, CountsOwnVoteEarly, |plant| {
         let mut cluster = Cluster::with(1, plant);
         cluster.node(1).auto_sync = false;
@@ -407,9 +458,9 @@ story! {
     }
 }
 
-story! {
-    /// Whoever answers in a term stays in it.
-    an_answer_to_a_heartbeat_waits_for_the_disk, AnswersHeartbeatsEarly, |plant| {
+regression_test! {
+    /// A heartbeat reply carries the follower's term, which must be durable first.
+    an_answer_to_a_heartbeat_waits_for_the_disk, AnswersHeartbeatsEarly trips DurableBeforeReply, |plant| {
         let mut cluster = follower_with_a_slow_disk(plant);
         cluster.take(|it| !matches!(it.message, Message::Common(Common::Heartbeat { .. })));
         cluster.deliver_all();
@@ -417,9 +468,9 @@ story! {
     }
 }
 
-story! {
-    /// So does whoever refuses in it.
-    a_rejection_waits_for_the_disk, RejectsEarly, |plant| {
+regression_test! {
+    /// A rejection carries the follower's term, which must be durable first.
+    a_rejection_waits_for_the_disk, RejectsEarly trips DurableBeforeReply, |plant| {
         let mut cluster = follower_with_a_slow_disk(plant);
         cluster.take(|it| !matches!(it.message, Message::Common(Common::Append { .. })));
         cluster.deliver_all();
@@ -439,9 +490,9 @@ fn follower_with_a_slow_disk(plant: &dyn Fn(&mut Config)) -> Cluster {
     cluster
 }
 
-story! {
-    /// Node 3 hears nobody, and is heard. It must not depose a leader that the others hear.
-    whoever_hears_nobody_deposes_nobody, FollowsWhoeverStands, |plant| {
+regression_test! {
+    /// Node 3 can send but not receive. It must not depose a leader that the others hear.
+    a_node_that_cannot_receive_deposes_no_leader, FollowsWhoeverStands, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.cut_one_way(1, 3);
@@ -449,15 +500,15 @@ story! {
         let before = cluster.raft(1).term();
         cluster.run_for(Duration::from_secs(30));
         if cluster.raft(1).term() != before {
-            cluster.checker.violation.get_or_insert("a leader that was heard is deposed".into());
+            cluster.checker.violation.get_or_insert("a working leader was deposed".into());
         }
         cluster
     }
 }
 
-story! {
-    /// Node 1 is heard, and hears nobody. It must make room for somebody who does.
-    a_leader_that_hears_nobody_makes_room, LeadsUnheard, |plant| {
+regression_test! {
+    /// Leader 1 can send but not receive. It must step down, so that the others can elect a leader.
+    a_leader_that_cannot_receive_steps_down, LeadsUnheard, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.cut_one_way(2, 1);
@@ -470,13 +521,13 @@ story! {
     }
 }
 
-story! {
-    /// What is left below the damage is no shorter log, and neither is the state without it.
-    damage_is_no_reason_to_fall_back, DamageFallsBack, |plant| damaged_voter(plant)
+regression_test! {
+    /// A damaged replica must not silently restart from its last checkpoint with an empty log.
+    a_damaged_log_is_not_silently_dropped, DamageFallsBack, |plant| damaged_voter(plant)
 }
 
-story! {
-    /// Two of five vote for node 1, itself included, and one of them says so twice.
+regression_test! {
+    /// Node 1 has two votes of five, including its own, and the other one is delivered twice.
     a_vote_counts_once, CountsVotesTwice, |plant| {
         let mut cluster = Cluster::with(5, plant);
         cluster.time_out(1);
@@ -497,9 +548,9 @@ story! {
     }
 }
 
-story! {
-    /// The leader has said up to where the log must be whole, and nothing of it has come yet.
-    a_repair_is_over_when_the_log_is_whole, RepairEndsEarly, |plant| {
+regression_test! {
+    /// The damaged replica has received its repair goal but none of the entries, so it must not vote yet.
+    a_repair_ends_only_at_its_goal, RepairEndsEarly trips DamagedReplicaAbstains, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.isolate(2);

@@ -1,4 +1,4 @@
-//! The log's old end goes, and those who needed it get a checkpoint.
+//! Tests of log compaction, and of sending a checkpoint to a follower that needs compacted entries.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn propose_many(cluster: &mut Cluster, count: u64) {
 }
 
 #[test]
-fn checkpoints_are_asked_for_and_most_of_the_log_below_them_goes() {
+fn checkpoints_are_requested_and_the_log_is_compacted() {
     let cluster = lagging(25);
     let status = cluster.raft(1).status();
     // Slot 1 is the no-op: checkpoints at 10 and 20, of which 4 entries below stay.
@@ -58,7 +58,7 @@ fn compaction_by_size_keeps_fewer_entries() {
 }
 
 #[test]
-fn no_more_chunks_are_under_way_than_the_window_allows() {
+fn chunks_in_flight_respect_the_window() {
     let mut cluster = lagging(41);
     cluster.heal();
     while !cluster.in_flight.iter().any(|it| matches!(it.message, Message::Common(Common::Chunk { .. }))) {
@@ -87,7 +87,7 @@ fn lost_chunks_are_sent_again() {
             cluster.timer(node);
         }
         while let Some(next) = cluster.in_flight.pop_front() {
-            // Every other one of the first chunks, and of their acknowledgements.
+            // Drop every second one of the first chunks and chunk acknowledgements.
             let is_part = matches!(
                 next.message,
                 Message::Common(Common::Chunk { .. }) | Message::Common(Common::ChunkAck { .. })
@@ -127,7 +127,7 @@ fn installations(cluster: &Cluster) -> usize {
     events.filter(|event| matches!(event, Event::InstallCheckpoint { .. })).count()
 }
 
-/// Node 3 has installed a checkpoint, and said so. It is cut off before it gets the 40 entries that were written meanwhile.
+/// Node 3 has installed and acknowledged a checkpoint. It is cut off before it gets the 40 entries that were written in the meantime.
 fn with_a_backlog() -> Cluster {
     let mut cluster = half_way();
     cluster.node(3).defers_events = true;
@@ -140,9 +140,9 @@ fn with_a_backlog() -> Cluster {
     cluster
 }
 
-/// Or a large state would be sent again and again, as long as clients write.
+/// Otherwise a large state would be sent again and again, for as long as clients write.
 #[test]
-fn what_was_written_during_a_transfer_stays_until_the_peer_has_it() {
+fn the_backlog_of_a_transfer_is_kept_until_the_peer_has_it() {
     let mut cluster = with_a_backlog();
     propose_many(&mut cluster, 20);
     cluster.heal();
@@ -150,7 +150,7 @@ fn what_was_written_during_a_transfer_stays_until_the_peer_has_it() {
     assert_eq!(cluster.applied(3), cluster.applied(1));
     assert_eq!(installations(&cluster), 1);
 
-    // From then on it is a peer like any other.
+    // Once it has caught up, it no longer holds back compaction.
     propose_many(&mut cluster, 10);
     cluster.isolate(3);
     propose_many(&mut cluster, 20);
@@ -170,7 +170,7 @@ fn the_log_does_not_wait_for_a_peer_whose_backlog_has_doubled() {
 }
 
 #[test]
-fn a_transfer_does_not_begin_anew_because_the_leader_reads_slowly() {
+fn slow_reads_at_the_leader_do_not_restart_a_transfer() {
     let mut cluster = half_way();
     cluster.node(1).defers_events = true;
     cluster.run_for(Duration::from_secs(5));
@@ -200,7 +200,7 @@ fn installing() -> Cluster {
     cluster
 }
 
-/// It would keep on the leader's disk whatever is overwritten meanwhile.
+/// An open snapshot would pin the old version of everything that the leader overwrites.
 #[test]
 fn the_snapshot_is_closed_while_the_peer_installs_and_the_log_is_kept() {
     let mut cluster = installing();
@@ -244,7 +244,7 @@ fn an_old_checkpoint_is_not_installed() {
     cluster.assert_safe();
 }
 
-/// What a follower already holds above the checkpoint, and has acknowledged, stays.
+/// The follower may have acknowledged the entries above the checkpoint, so it must keep them.
 #[test]
 fn a_log_that_holds_the_checkpoints_entry_keeps_what_follows_it() {
     let mut cluster = lagging(8);
@@ -299,7 +299,7 @@ fn install(cluster: &mut Cluster, at: Slot) {
     cluster.step(3, Input::Recv { from: n(1), message });
 }
 
-/// Found by `althing sim --protocol raft --seed 4000616`.
+/// Installing it would take the state machine back.
 #[test]
 fn a_checkpoint_that_entries_overtake_while_it_is_staged_is_dropped() {
     let cluster = overtaken(lagging(8));
@@ -313,11 +313,13 @@ fn a_checkpoint_that_entries_overtake_while_it_is_staged_is_dropped() {
 #[test]
 fn a_checkpoint_that_is_installed_although_it_is_overtaken_is_seen() {
     let mut cluster = lagging(8);
-    cluster.node(3).core.config.planted = Some(leader_log::Planted::InstallsOvertaken.id());
-    assert!(overtaken(cluster).checker.violation.is_some());
+    let (node, bug) = (cluster.node(3), Some(leader_log::Planted::InstallsOvertaken.id()));
+    (node.config.planted, node.core.config.planted) = (bug, bug);
+    let violation = overtaken(cluster).checker.violation.clone();
+    assert!(violation.as_ref().is_some_and(|it| it.contains("CheckpointMovesForward")), "{violation:?}");
 }
 
-/// Node 3 is being sent a checkpoint when entries turn up that were thought lost.
+/// Delayed appends reach node 3 while it is staging a checkpoint, and its commit index passes that checkpoint.
 fn overtaken(mut cluster: Cluster) -> Cluster {
     cluster.node(3).defers_events = true;
     install(&mut cluster, Slot(3));
@@ -330,7 +332,7 @@ fn overtaken(mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// The state machine is handed nothing while it is being replaced.
+/// The state machine gets no entries while a checkpoint is being installed.
 #[test]
 fn entries_wait_for_an_installation_to_end() {
     let mut cluster = lagging(8);
@@ -348,9 +350,9 @@ fn entries_wait_for_an_installation_to_end() {
     cluster.assert_safe();
 }
 
-/// Found by the fuzzer, whose peers vote for anybody: the checkpoint took the place of a leader's log.
+/// If it won the election, the checkpoint would replace a leader's log.
 #[test]
-fn whoever_is_being_replaced_does_not_stand() {
+fn a_replica_does_not_campaign_while_installing() {
     let mut cluster = lagging(8);
     cluster.node(3).defers_events = true;
     install(&mut cluster, Slot(5));
@@ -362,6 +364,10 @@ fn whoever_is_being_replaced_does_not_stand() {
     cluster.node(3).defers_events = false;
     while cluster.handle_deferred(3) {}
     cluster.run_for(Duration::from_secs(2));
-    assert_eq!(cluster.role(3), consensus::Role::PreCandidate, "and asks in vain, cut off as it is");
+    assert_eq!(
+        cluster.role(3),
+        consensus::Role::PreCandidate,
+        "it campaigns once the installation has ended"
+    );
     cluster.assert_safe();
 }

@@ -1,18 +1,18 @@
-//! What every protocol promises.
+//! Runs the conformance suite on Raft, and checks that the suite itself can fail.
 
 use consensus::Consensus;
 
 consensus::conformance_suite!(crate::Raft);
 
-/// Raft offers all that there is; if it did not say so, the suite would notice that it does.
+/// If Raft declared no capabilities, the suite would fail because Raft does not refuse the requests.
 #[test]
 #[should_panic(expected = "level: Local } at node 1")]
-fn what_is_offered_and_not_declared_is_noticed() {
+fn an_undeclared_capability_fails_the_suite() {
     let nothing = consensus::Capabilities { reads: &[], reconfigure: &[], ..crate::Raft::CAPABILITIES };
     consensus::conformance::refusals::all_but_these_are_refused::<crate::Raft>(&Default::default(), &nothing);
 }
 
-/// A claim that cannot fail claims nothing: each of these does where the bug is that it is there for.
+/// Each of these conformance tests fails when the bug that it targets is planted.
 #[cfg(feature = "planted")]
 #[test]
 fn claims_fail_where_bugs_are_planted() {
@@ -50,10 +50,10 @@ fn claims_fail_where_bugs_are_planted() {
     }
 }
 
-/// The weather is rough enough to show much of the bank by itself; `bank` tells the story of each.
+/// Random faults alone expose these bugs. `bank` has a scripted scenario for each.
 #[cfg(feature = "planted")]
 #[test]
-fn bugs_are_caught_in_the_weather() {
+fn random_faults_catch_planted_bugs() {
     use consensus::conformance::{Harness, random_faults};
     use leader_log::Planted::*;
 

@@ -1,4 +1,4 @@
-//! Who leads, and who must not.
+//! Tests of elections: who may win, when a leader steps down, and when a working leader must stay.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -63,7 +63,7 @@ fn a_leader_that_restarts_may_be_elected_again_at_once() {
     cluster.elect(1);
     cluster.crash(1);
     cluster.restart(1);
-    // Its own wait is over before its followers have given it up.
+    // Its election timer fires while its followers still regard it as their leader.
     let deadline = cluster.raft(1).deadline().expect("it waits");
     let step = |cluster: &mut Cluster, node| cluster.step(node, Input::Timer);
     for node in [2, 3] {
@@ -105,11 +105,11 @@ fn nothing_that_reveals_a_vote_leaves_before_it_is_durable() {
     }
     cluster.time_out(1);
     cluster.deliver_all();
-    assert_eq!(cluster.role(1), Role::Candidate, "everybody would vote for it");
+    assert_eq!(cluster.role(1), Role::Candidate, "it has won the pre-vote");
     assert!(cluster.in_flight.is_empty(), "but its own vote is not durable");
     cluster.sync(1);
     cluster.deliver_all();
-    assert_eq!(cluster.role(1), Role::Candidate, "and then theirs are not");
+    assert_eq!(cluster.role(1), Role::Candidate, "the other votes are not durable");
     cluster.sync(2);
     cluster.deliver_all();
     assert_eq!(cluster.role(1), Role::Leader);
@@ -128,7 +128,7 @@ fn waits_are_drawn_from_the_seed_between_one_and_two_timeouts() {
 
 /// A process that ends closes its connections; there is no need to wait for an election timeout then.
 #[test]
-fn a_leader_that_everybody_lost_is_replaced_soon() {
+fn a_leader_whose_connections_all_break_is_replaced_early() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.run_for(Duration::from_millis(500));
@@ -142,7 +142,7 @@ fn a_leader_that_everybody_lost_is_replaced_soon() {
 }
 
 #[test]
-fn a_leader_that_only_one_node_lost_stays() {
+fn one_broken_connection_does_not_depose_the_leader() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.run_for(Duration::from_millis(500));
@@ -155,7 +155,7 @@ fn a_leader_that_only_one_node_lost_stays() {
     cluster.assert_safe();
 }
 
-/// A long chain of hopeless candidacies must not move anybody's term.
+/// Pre-votes that cannot succeed must not raise any node's term.
 #[test]
 fn a_minority_never_raises_the_term() {
     let mut cluster = Cluster::new(5);

@@ -1,4 +1,4 @@
-//! Disks: founding a group, losing a disk, joining with one, and a disk that forgets.
+//! Tests of disk identity: bootstrap, a wiped disk, a new member's disk, and a disk that loses synced writes.
 
 use crate::Message;
 use leader_log::Common;
@@ -12,8 +12,8 @@ use super::stage::Cluster;
 use super::stage::n;
 use crate::Config;
 
-/// Three nodes that know each other and have not heard of each other's disks.
-fn strangers(adjust: impl Fn(&mut Config)) -> Cluster {
+/// Three initial members whose disks are not pinned yet.
+fn before_bootstrap(adjust: impl Fn(&mut Config)) -> Cluster {
     Cluster::with(3, |config| {
         config.membership = Membership::of([n(1), n(2), n(3)]);
         adjust(config);
@@ -30,17 +30,17 @@ fn own_disk(cluster: &Cluster, id: u64) -> u64 {
 }
 
 #[test]
-fn a_group_of_one_is_founded_at_once() {
+fn a_group_of_one_bootstraps_at_once() {
     let mut cluster = Cluster::with(1, |config| config.membership = Membership::of([n(1)]));
     cluster.timer(1);
     assert_eq!((disks(&cluster, 1), cluster.committed_last()), (vec![own_disk(&cluster, 1)], Some(Slot(1))));
 }
 
 #[test]
-fn a_founder_that_loses_its_disk_before_the_founding_is_over_is_pinned_anew() {
-    let mut cluster = strangers(|_| {});
+fn a_disk_that_is_replaced_during_bootstrap_is_pinned_again() {
+    let mut cluster = before_bootstrap(|_| {});
     cluster.elect_silently(1);
-    cluster.deliver_until(|it| it.from == n(1) && it.to == n(3) && world_is_pinned(&it.message));
+    cluster.deliver_until(|it| it.from == n(1) && it.to == n(3) && pins_all_disks(&it.message));
     assert!(cluster.raft(1).membership().is_pinned(), "it has heard all of them");
     cluster.in_flight.retain(|it| it.to != n(3) && it.from != n(3));
     let before = own_disk(&cluster, 3);
@@ -53,15 +53,15 @@ fn a_founder_that_loses_its_disk_before_the_founding_is_over_is_pinned_anew() {
     cluster.assert_safe();
 }
 
-/// The configuration that pins the disks.
-fn world_is_pinned(message: &crate::Message) -> bool {
+/// Whether the message carries a configuration that pins all disks.
+fn pins_all_disks(message: &crate::Message) -> bool {
     let Message::Common(Common::Append { entries, .. }) = message else { return false };
     entries.iter().any(|record| record.entry.membership().is_some_and(|it| it.is_pinned()))
 }
 
-/// What it acknowledges with the next disk does not count, and it is told.
+/// After a wipe, its acknowledgements do not count, and it reports that it is recovering.
 #[test]
-fn a_newcomer_has_the_disk_that_it_was_promoted_with() {
+fn a_new_voter_counts_only_with_the_disk_it_was_promoted_with() {
     let mut cluster = Cluster::with_spares(3, 1, |_| {});
     cluster.elect(1);
     cluster.reconfigure(1, &[Change::AddVoter { node: n(4), context: Bytes::new() }]);
@@ -73,12 +73,12 @@ fn a_newcomer_has_the_disk_that_it_was_promoted_with() {
     assert_eq!(cluster.role(4), Role::Recovering);
     cluster.propose(1, "needs three");
     cluster.run_for(Duration::from_secs(1));
-    assert_eq!(cluster.applied(1), [""; 0], "1, 2 and another disk than 4's");
+    assert_eq!(cluster.applied(1), [""; 0], "only nodes 1 and 2 count, of four voters");
 }
 
-/// A disk that confirmed its last writes and forgot them: the node cannot know, and is sent them again all the same.
+/// The disk loses writes that it had synced. The node cannot detect that, but the leader sees the restart and resends them.
 #[test]
-fn a_disk_that_forgets_is_brought_up_to_date_within_the_term() {
+fn writes_that_a_disk_lost_are_resent_within_the_term() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.propose(1, "a");

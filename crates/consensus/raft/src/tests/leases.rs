@@ -1,4 +1,4 @@
-//! Lease reads: without a message while the lease lasts, and never once somebody else may lead.
+//! Tests of lease reads: they need no message while the lease lasts, and end before another node can lead.
 
 use crate::Message;
 use leader_log::Common;
@@ -24,14 +24,14 @@ fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-/// Whether a lease read at `id` is answered without anybody else's help.
+/// Whether a lease read at `id` is answered without any message.
 fn reads_alone(cluster: &mut Cluster, id: u64) -> bool {
     let token = cluster.read_with(id, ReadLevel::Lease);
     matches!(cluster.answer(id, token), Some(Event::ReadReady { .. }))
 }
 
 #[test]
-fn a_lease_read_without_a_lease_is_a_round() {
+fn a_lease_read_without_a_lease_falls_back_to_read_index() {
     let mut cluster = leased(3, |_| {});
     let token = cluster.read_with(1, ReadLevel::Lease);
     cluster.deliver_all();
@@ -60,16 +60,16 @@ fn a_lease_saves_a_follower_the_round_only_where_that_is_configured() {
 }
 
 #[test]
-fn a_lease_ends_when_another_was_told_to_stand() {
+fn a_lease_ends_once_timeout_now_is_sent() {
     let mut cluster = leased(3, |_| {});
     cluster.run_for(ms(2_000));
     cluster.transfer(1, Some(2));
     cluster.deliver_until(|it| matches!(it.message, Message::Common(Common::TimeoutNow { .. })));
-    let told = cluster.in_flight.pop_front().expect("TimeoutNow");
+    let timeout_now = cluster.in_flight.pop_front().expect("TimeoutNow");
     cluster.run_for(ms(1_500));
-    assert_eq!(cluster.role(1), Role::Leader, "the transfer came to nothing so far");
+    assert_eq!(cluster.role(1), Role::Leader, "the transfer has timed out");
     assert!(!reads_alone(&mut cluster, 1), "but the message may arrive at any time");
-    cluster.deliver(told);
+    cluster.deliver(timeout_now);
     cluster.deliver_all();
     assert_eq!(cluster.leader(), Some(2));
     cluster.assert_safe();

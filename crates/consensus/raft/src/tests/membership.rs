@@ -1,4 +1,4 @@
-//! Members come and go while the group goes on.
+//! Tests of membership changes and leadership transfer.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -31,7 +31,7 @@ fn is_done(cluster: &Cluster, id: u64, token: Token) -> bool {
     matches!(cluster.answer(id, token), Some(Event::Reconfigured { .. }))
 }
 
-/// A led group of three, and two nodes that are no members yet.
+/// Three voters with a leader, and two nodes that are not members yet.
 fn three_and_two() -> Cluster {
     let mut cluster = Cluster::with_spares(3, 2, |_| {});
     cluster.elect(1);
@@ -43,7 +43,7 @@ fn three_and_two() -> Cluster {
 }
 
 #[test]
-fn the_first_leader_writes_down_who_takes_part() {
+fn the_first_leader_appends_the_initial_configuration() {
     let mut cluster = Cluster::new(3);
     cluster.elect(2);
     cluster.deliver_all();
@@ -55,10 +55,9 @@ fn the_first_leader_writes_down_who_takes_part() {
     cluster.assert_safe();
 }
 
-/// Dissertation §4.2.2: the leader steps down when the configuration without it is committed, and here it also asks
-/// the best of the others to stand at once.
+/// Dissertation §4.2.2: the leader steps down once its removal is committed. Here it also tells the best successor to campaign at once.
 #[test]
-fn a_leader_that_is_removed_makes_room() {
+fn a_removed_leader_hands_over() {
     let mut cluster = three_and_two();
     let token = cluster.reconfigure(1, &[remove(1)]);
     cluster.deliver_all();
@@ -74,8 +73,8 @@ fn a_leader_that_is_removed_makes_room() {
     cluster.assert_safe();
 }
 
-/// Simulator seed 7274: the leader of two that removed itself is the only one who knows, and its log is the longer one. If it
-/// did not stand, nobody could win.
+/// The leader of two removes itself, and only its own log holds the final configuration. The other node cannot win against that longer
+/// log, so the removed one must campaign.
 #[test]
 fn a_leader_that_removed_itself_leads_again_if_it_must() {
     let mut cluster = Cluster::new(2);
@@ -85,20 +84,24 @@ fn a_leader_that_removed_itself_leads_again_if_it_must() {
         cluster.deliver(next);
     }
     assert_eq!((cluster.voters(1), cluster.voters(2)), (vec![2], vec![2]));
-    assert!(cluster.raft(2).membership().is_joint(), "2 has not heard the end of it");
+    assert!(cluster.raft(2).membership().is_joint(), "node 2 lacks the final configuration");
     cluster.in_flight.clear();
     for node in 1..=2 {
         cluster.crash(node);
         cluster.restart(node);
     }
     cluster.run_for(10 * second());
-    assert_eq!((cluster.leader(), cluster.voters(2)), (Some(2), vec![2]), "1 led once more, and made room");
+    assert_eq!(
+        (cluster.leader(), cluster.voters(2)),
+        (Some(2), vec![2]),
+        "node 1 led again, and handed over"
+    );
     cluster.assert_safe();
 }
 
-/// Simulator seed 1032665: a round waited for members that were removed, and nobody was left to answer it.
+/// A read round must complete when the only member that it still waits for is removed.
 #[test]
-fn a_read_does_not_wait_for_whoever_was_removed() {
+fn a_read_does_not_wait_for_a_removed_member() {
     let mut cluster = Cluster::new(2);
     cluster.elect(1);
     cluster.reconfigure(1, &[remove(2)]);
@@ -136,12 +139,12 @@ fn a_joint_configuration_needs_both_majorities() {
     cluster.heal();
     cluster.run_for(10 * second());
     let leader = cluster.leader().expect("a leader");
-    assert_eq!(cluster.voters(leader), [1, 4, 5], "whoever leads ends what was begun");
+    assert_eq!(cluster.voters(leader), [1, 4, 5], "the leader completes the change");
     cluster.assert_safe();
 }
 
 #[test]
-fn a_restart_in_the_middle_of_a_change_goes_on_with_it() {
+fn a_change_continues_after_a_restart() {
     let mut cluster = three_and_two();
     cluster.reconfigure(1, &[add_learner(4)]);
     cluster.run_for(second());
@@ -175,7 +178,7 @@ fn a_transfer_that_fails_leaves_everything_as_it_was() {
     cluster.assert_safe();
 }
 
-/// Heartbeats need no disk, so that nobody's time-out ends the rule of a leader whose disk stands still.
+/// Heartbeats need no disk, so no follower would time out.
 #[test]
 fn a_leader_whose_disk_stalls_hands_over() {
     let mut cluster = three_and_two();
@@ -192,9 +195,9 @@ fn a_leader_whose_disk_stalls_hands_over() {
     cluster.assert_safe();
 }
 
-/// Dissertation §3.10: the request of whom the leader sent lifts the rule that protects the leader.
+/// Dissertation §3.10: leader stickiness does not apply to the target of a leadership transfer.
 #[test]
-fn voters_that_hear_the_leader_elect_whom_it_sends_and_nobody_else() {
+fn voters_that_hear_the_leader_vote_only_for_its_transfer_target() {
     let mut cluster = three_and_two();
     let (term, pre, incarnation, last) = (2, false, 3, Slot(99));
     let asks = |told| Message::RequestVote { term, pre, told, incarnation, last, last_term: 1 };

@@ -1,4 +1,4 @@
-//! Scenarios on a small deterministic cluster; the wider weather is the simulator's.
+//! Scripted scenarios on a small deterministic cluster. Random faults are left to the conformance suite and the simulator.
 
 mod bank;
 mod checkpoints;

@@ -1,4 +1,4 @@
-//! Silence of an idle group.
+//! Tests of quiescence: an idle group stops its timers, and wakes when a member needs it.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use consensus::{Protocol, Role};
 
 use super::stage::Cluster;
 
-fn silent() -> Cluster {
+fn quiescent() -> Cluster {
     let mut cluster = Cluster::with(3, |config| config.quiesce_after = Some(Duration::from_secs(2)));
     cluster.elect(1);
     cluster.run_for(Duration::from_secs(5));
@@ -14,21 +14,21 @@ fn silent() -> Cluster {
 }
 
 #[test]
-fn a_member_that_starts_is_told_who_leads() {
-    let mut cluster = silent();
+fn a_restarted_member_learns_the_leader() {
+    let mut cluster = quiescent();
     cluster.crash(3);
     cluster.restart(3);
     cluster.run_for(Duration::from_secs(5));
     assert_eq!((cluster.leader(), cluster.raft(1).term()), (Some(1), 1));
     assert_eq!(cluster.raft(3).leader, Some(types::NodeId(1)));
     cluster.run_for(Duration::from_secs(10));
-    assert!((1..=3).all(|node| cluster.raft(node).deadline().is_none()), "silent again");
+    assert!((1..=3).all(|node| cluster.raft(node).deadline().is_none()), "quiescent again");
 }
 
-/// Found by the simulator: nobody woke the leader, because whoever is damaged does not stand.
+/// A damaged member does not campaign, so it must wake the leader in another way.
 #[test]
-fn a_member_that_starts_and_may_not_stand_is_told_who_leads() {
-    let mut cluster = silent();
+fn a_restarted_member_that_may_not_campaign_learns_the_leader() {
+    let mut cluster = quiescent();
     cluster.crash(3);
     cluster.run_for(Duration::from_secs(10));
     cluster.node(3).disk.tail_damaged = true;
@@ -40,11 +40,11 @@ fn a_member_that_starts_and_may_not_stand_is_told_who_leads() {
         "repaired"
     );
     cluster.run_for(Duration::from_secs(10));
-    assert!((1..=3).all(|node| cluster.raft(node).deadline().is_none()), "silent again");
+    assert!((1..=3).all(|node| cluster.raft(node).deadline().is_none()), "quiescent again");
 }
 
 #[test]
-fn nobody_rests_while_a_member_is_missing() {
+fn a_group_stays_awake_while_a_member_lags() {
     let mut cluster = Cluster::with(3, |config| config.quiesce_after = Some(Duration::from_secs(2)));
     cluster.elect(1);
     cluster.crash(3);

@@ -1,4 +1,4 @@
-//! Restarts of replicas that lost something.
+//! Tests of restart, and of the repair of a damaged disk.
 
 use leader_log::{Common, Integrity};
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::stage::n;
 use crate::Message;
 
 /// Three nodes that have all applied ten commands; slot 1 is the no-op. Nothing of the state machine is durable.
-fn settled() -> Cluster {
+fn after_ten_commands() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     for number in 0..10 {
@@ -39,8 +39,8 @@ fn a_long_replay_comes_in_pieces() {
 }
 
 #[test]
-fn a_lost_tail_is_repaired_likewise() {
-    let mut cluster = settled();
+fn a_lost_tail_is_repaired() {
+    let mut cluster = after_ten_commands();
     cluster.crash(3);
     let disk = &mut cluster.node(3).disk;
     disk.log.split_off(&Slot(7));
@@ -52,15 +52,15 @@ fn a_lost_tail_is_repaired_likewise() {
     cluster.assert_safe();
 }
 
-/// A crash between the cut and the end of the repair must not leave a log that merely looks whole.
+/// A crash between the truncation and the end of the repair must not leave a shorter log that looks intact.
 #[test]
-fn a_repair_that_is_interrupted_goes_on_after_the_restart() {
-    let mut cluster = settled();
+fn an_interrupted_repair_continues_after_the_restart() {
+    let mut cluster = after_ten_commands();
     cluster.crash(3);
     cluster.node(3).disk.damage(4);
     cluster.restart(3);
     cluster.time_out(1);
-    // Entries are on their way back, but not all of them, and not the leader's goal.
+    // Some entries arrive, but the repair goal is lost.
     cluster.deliver_until(|it| matches!(it.message, Message::Common(Common::RepairGoal { .. })));
     cluster.in_flight.retain(|it| !matches!(it.message, Message::Common(Common::RepairGoal { .. })));
     cluster.propose(1, "more");
@@ -73,10 +73,10 @@ fn a_repair_that_is_interrupted_goes_on_after_the_restart() {
     cluster.assert_safe();
 }
 
-/// The leader of the term counts only acknowledgements that bear the session of the repair.
+/// The leader counts acknowledgements from one run of a peer at a time, and must switch to the new run.
 #[test]
 fn a_repaired_replica_that_restarts_in_the_same_term_still_counts() {
-    let mut cluster = settled();
+    let mut cluster = after_ten_commands();
     cluster.crash(3);
     cluster.node(3).disk.damage(4);
     cluster.restart(3);
@@ -93,8 +93,7 @@ fn a_repaired_replica_that_restarts_in_the_same_term_still_counts() {
     cluster.assert_safe();
 }
 
-/// The heart of the repair's argument: an acknowledgement from before the damage, still on its way, must not
-/// commit what the replica no longer has.
+/// A delayed acknowledgement from before the damage must not commit an entry that the replica no longer has.
 #[test]
 fn an_acknowledgement_from_before_the_damage_does_not_count() {
     let mut cluster = Cluster::new(3);
@@ -120,15 +119,15 @@ fn an_acknowledgement_from_before_the_damage_does_not_count() {
 }
 
 #[test]
-fn a_missing_vote_beside_a_log_is_a_lost_one() {
-    let mut cluster = settled();
+fn a_log_without_a_meta_record_means_that_the_vote_is_lost() {
+    let mut cluster = after_ten_commands();
     cluster.crash(3);
     cluster.node(3).disk.meta = SlotState::Missing;
     cluster.restart(3);
     assert_eq!(cluster.raft(3).integrity, Integrity::MetaLost);
 }
 
-/// Nobody can repair it, so it must not go on as if nothing had happened; and nothing is thrown away.
+/// No peer can repair it, so it must neither lead nor delete anything.
 #[test]
 fn a_damaged_group_of_one_stays_as_it_is() {
     let mut cluster = Cluster::new(1);
@@ -143,11 +142,11 @@ fn a_damaged_group_of_one_stays_as_it_is() {
     assert_eq!(cluster.nodes[&n(1)].disk.log.len(), 2, "slot 2 is still there to be saved");
 }
 
-/// What is applied is committed and part of the state: the log is not needed for it.
+/// The state machine already covers those entries, so no repair is needed.
 #[test]
-fn damage_below_the_applied_slot_is_nobodys_loss() {
+fn damage_below_the_applied_slot_is_harmless() {
     for (damaged, last) in [(3, 11), (11, 11)] {
-        let mut cluster = settled();
+        let mut cluster = after_ten_commands();
         cluster.node(3).state_durable = 11;
         cluster.crash(3);
         cluster.node(3).disk.damage(damaged);
@@ -167,7 +166,7 @@ fn damage_below_the_applied_slot_is_nobodys_loss() {
 /// A crash between the installation of a checkpoint and the write that resets the log.
 #[test]
 fn a_log_behind_the_state_machine_restarts_there() {
-    let mut cluster = settled();
+    let mut cluster = after_ten_commands();
     cluster.node(3).state_durable = 11;
     cluster.crash(3);
     cluster.node(3).disk.log.split_off(&Slot(6));

@@ -1,4 +1,4 @@
-//! Logs become equal, and nothing that was promised is lost on the way.
+//! Tests of log replication: conflicts, commits, batching, flow control and invalid messages.
 
 use leader_log::{Common, Stamp};
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn figure_7() {
     ];
     for (name, follower) in followers {
         let mut cluster = Cluster::new(3);
-        // Node 3 votes; node 2 is the one with the strange log.
+        // Node 2 has the log from the figure. Node 3 supplies the second vote.
         cluster.give_logs(&[leader, follower, &[1]], 7);
         cluster.cut(1, 2);
         cluster.elect(1);
@@ -38,7 +38,7 @@ fn figure_7() {
     }
 }
 
-/// R8, whatever a peer says.
+/// Epochs must not decrease along the log, even if a peer sends such entries (`LogEpochsOrdered`).
 #[test]
 fn entries_that_no_leader_has_are_not_appended() {
     let mut cluster = Cluster::new(3);
@@ -60,7 +60,7 @@ fn entries_that_no_leader_has_are_not_appended() {
     assert_eq!(cluster.raft(2).check_all_invariants(), Ok(()));
 }
 
-/// R2, whatever a peer says: one term, one log.
+/// A leader that sends two different entries for one slot must not make the follower truncate (`VerifiedNeverTruncated`).
 #[test]
 fn a_leader_that_contradicts_itself_is_not_followed() {
     let mut cluster = Cluster::new(3);
@@ -82,13 +82,35 @@ fn a_leader_that_contradicts_itself_is_not_followed() {
         });
         cluster.step(2, Input::Recv { from: n(1), message });
     }
-    assert_eq!(cluster.terms(2).last(), Some(&term), "the first word counts");
+    assert_eq!(cluster.terms(2).last(), Some(&term), "the first entry stays");
     assert_eq!(cluster.raft(2).check_all_invariants(), Ok(()));
 }
 
-/// Raft §5.3: one rejection a term of disagreement, not one an entry.
+/// Above `start`, a leader holds only entries of its own term. This append claims to match a log in which slot 2 is older.
 #[test]
-fn logs_meet_within_a_rejection_per_term() {
+fn an_append_whose_start_contradicts_the_matching_log_is_dropped() {
+    for (start, committed) in [(1, 0), (3, 3)] {
+        let mut cluster = Cluster::new(3);
+        cluster.give_logs(&[&[1, 1, 2], &[1, 1, 2]], 2);
+        let (epoch, last) = (Epoch::of(2), Slot(3));
+        let append = Common::Append {
+            epoch,
+            incarnation: 1,
+            prev: last,
+            prev_epoch: epoch,
+            start: Slot(start),
+            commit: last,
+            entries: Vec::new(),
+        };
+        cluster.step(2, Input::Recv { from: n(1), message: append.into() });
+        assert_eq!(cluster.raft(2).commit, Slot(committed), "start {start}");
+        cluster.assert_safe();
+    }
+}
+
+/// Raft §5.3: finding where two logs match takes one rejection per conflicting term, not one per entry.
+#[test]
+fn logs_match_within_one_rejection_per_term() {
     let mut cluster = Cluster::new(2);
     let (mine, theirs) =
         ([vec![1; 5], vec![6; 200]].concat(), [vec![1; 5], vec![2; 100], vec![3; 100]].concat());
@@ -112,7 +134,7 @@ fn a_majority_of_durable_copies_commits_and_nothing_less() {
     }
     cluster.propose(1, "a");
     cluster.deliver_all();
-    assert!(cluster.applied(1).is_empty(), "everybody has it, no disk has it");
+    assert!(cluster.applied(1).is_empty(), "every node has it, but no disk");
     cluster.sync(1);
     cluster.deliver_all();
     assert!(cluster.applied(1).is_empty(), "one disk has it");
@@ -162,7 +184,7 @@ fn propose(token: u64, text: &str) -> Input<Raft> {
     Input::Request(Request::Propose { token: Token(token), commands: vec![command(token, text)] })
 }
 
-/// Group commit: whatever arrives between two flushes is one entry, one write and one message for all peers.
+/// Group commit: all proposals between two flushes become one entry, one write and one message for all peers.
 #[test]
 fn one_flush_is_one_entry_one_write_and_one_message() {
     let mut cluster = Cluster::new(3);
@@ -197,7 +219,7 @@ fn time_on_entries_never_decreases() {
 }
 
 #[test]
-fn windows_bound_what_is_under_way_in_messages_and_in_bytes() {
+fn the_window_bounds_messages_and_bytes_in_flight() {
     for (messages, bytes, expected) in [(3, u64::MAX, 3), (100, 2_000, 2)] {
         let mut cluster = Cluster::with(2, |config| {
             config.inflight_messages_max = messages;
@@ -221,7 +243,7 @@ fn windows_bound_what_is_under_way_in_messages_and_in_bytes() {
 }
 
 #[test]
-fn answers_to_older_questions_change_nothing() {
+fn stale_replies_change_nothing() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     for text in ["a", "b", "c"] {
@@ -251,7 +273,7 @@ fn answers_to_older_questions_change_nothing() {
     assert_eq!(before, (Slot(4), Slot(5), true));
 }
 
-/// Contract C9: nothing that a peer says makes a replica panic, loop, or break a promise about its own state.
+/// No message from a peer makes a replica panic, loop or break an invariant of its own state (`NoPanicOnInput`).
 #[test]
 fn corrupted_messages_are_survived() {
     let mut rng = Rng::new(5);
@@ -260,17 +282,18 @@ fn corrupted_messages_are_survived() {
         cluster.elect(1);
         cluster.propose(1, "a");
         cluster.deliver_all();
+        cluster.checker.messages_are_forged = true;
         for _ in 0..200 {
-            let message = senseless(&mut rng);
+            let message = arbitrary_message(&mut rng);
             let (from, to) = (rng.below(5), rng.between(1, 3));
             cluster.step(to, Input::Recv { from: n(from), message });
             cluster.in_flight.truncate(50);
         }
-        assert!(cluster.raft(1).check_all_invariants().is_ok(), "seed {seed}");
+        assert_eq!(cluster.checker.violation, None, "seed {seed}");
     }
 }
 
-fn senseless(rng: &mut Rng) -> Message {
+fn arbitrary_message(rng: &mut Rng) -> Message {
     let extremes = [0, 1, 2, 3, 4, 5, 9, u64::MAX / 2, u64::MAX - 1, u64::MAX];
     let mut number = || *rng.pick(&extremes[..]).unwrap_or(&0);
     let (term, slot, prev_term, index, which) = (number(), Slot(number()), number(), number(), number());

@@ -1,4 +1,4 @@
-//! What clients ask: proposals, forwards and reads.
+//! Tests of client requests: proposals, forwarding and reads.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -20,7 +20,7 @@ fn without_a_leader_requests_are_refused_in_the_same_step() {
 }
 
 #[test]
-fn what_a_follower_is_asked_between_two_flushes_is_one_message() {
+fn a_follower_forwards_a_batch_in_one_message() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     let propose = |number| Request::Propose { token: Token(number), commands: vec![command(number, "x")] };
@@ -29,7 +29,7 @@ fn what_a_follower_is_asked_between_two_flushes_is_one_message() {
     assert!(matches!(&sent.message, Message::Common(Common::Forward { commands }) if commands.len() == 10));
 }
 
-/// It does not know whether an earlier copy was taken: silence is the only honest answer.
+/// A refusal could be wrong, because an earlier copy of the message may have been accepted.
 #[test]
 fn a_forward_that_finds_no_leader_is_dropped() {
     let mut cluster = Cluster::new(3);
@@ -90,7 +90,7 @@ fn a_big_batch_becomes_a_few_entries_in_order() {
 }
 
 #[test]
-fn one_round_at_a_time_serves_all_that_came_before_it() {
+fn a_round_serves_only_the_reads_that_preceded_it() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     let heartbeats = |cluster: &Cluster| cluster.in_flight.iter().filter(|it| it.to == n(2)).count();
@@ -126,9 +126,9 @@ fn a_lost_round_is_repeated_by_the_next_heartbeat() {
     assert!(cluster.answer(1, token).is_some());
 }
 
-/// The questions themselves may be lost; a later answer serves the earlier ones too, never the other way round.
+/// A request for a read index may be lost. The answer to a later request serves it too.
 #[test]
-fn a_later_answer_serves_older_questions() {
+fn a_later_answer_serves_earlier_requests() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     let lost = cluster.read(2);

@@ -1,4 +1,4 @@
-//! Raft's part of a cluster: who stands is chosen, messages are read, and logs are written by hand.
+//! Raft's test cluster: the conformance cluster, with helpers to choose the leader, intercept messages and write logs to the disks.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -12,10 +12,10 @@ pub use consensus::conformance::{command, encode, n};
 
 use crate::{Config, Message, Meta, Raft};
 
-/// A message on its way.
+/// A message in flight.
 pub type Envelope = conformance::Envelope<Raft>;
 
-/// A cluster of Raft's replicas.
+/// A cluster of Raft replicas.
 pub struct Cluster(conformance::Cluster<Raft>);
 
 impl Deref for Cluster {
@@ -41,11 +41,11 @@ impl Cluster {
         Cluster::with_spares(nodes, 0, adjust)
     }
 
-    /// `nodes` voters, and `spares` that are no members yet.
+    /// `nodes` voters, and `spares` that are not members yet.
     pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster {
         let mut cluster = conformance::Cluster::with_spares(nodes, spares, adjust);
-        cluster.message_check = Some(speaks_durably);
-        cluster.node_check = Some(leads_durably);
+        cluster.message_check = Some(sends_only_durable_state);
+        cluster.node_check = Some(leads_only_in_a_durable_term);
         Cluster(cluster)
     }
 
@@ -57,24 +57,24 @@ impl Cluster {
         self.read_with(id, ReadLevel::ReadIndex)
     }
 
-    /// Moves the clock to the time-out of `id` and lets it happen, without delivering anything.
+    /// Advances the clock to the next deadline of `id` and fires its timer, without delivering any message.
     pub fn time_out(&mut self, id: u64) {
         let deadline = self.raft(id).deadline().expect("a node that waits for something");
         self.now = self.now.max(self.true_time(id, deadline));
         self.timer(id);
     }
 
-    /// Lets `id` win an election, and its no-op be committed, if the others can be made to vote for it.
+    /// Runs an election for `id` and, if it wins, commits its no-op.
     pub fn elect(&mut self, id: u64) {
         self.elect_silently(id);
         self.deliver_all();
     }
 
-    /// Lets `id` win an election, but nothing that it says as a leader arrives.
+    /// Runs an election for `id`, and stops delivering messages as soon as it has won.
     pub fn elect_silently(&mut self, id: u64) {
         // It may have to learn of a later term first.
         for _ in 0..3 {
-            // Long enough for everybody to have forgotten the last leader.
+            // Long enough for leader stickiness to expire on every node.
             self.now = self.now + Duration::from_secs(1);
             self.time_out(id);
             while self.role(id) != Role::Leader
@@ -88,7 +88,7 @@ impl Cluster {
         }
     }
 
-    /// Writes a log of one record per term given to the disk of each node, in order, and restarts it.
+    /// Restarts nodes 1, 2, … in `term` with these logs. Each log is given as the terms of its entries.
     pub fn give_logs(&mut self, logs: &[&[u64]], term: u64) {
         for (id, terms) in (1..).zip(logs) {
             self.crash(id);
@@ -114,13 +114,13 @@ impl Cluster {
         }
     }
 
-    /// Takes the first message that matches out of the bag.
+    /// Removes and returns the first matching message in flight.
     pub fn take_first(&mut self, matches: impl Fn(&Envelope) -> bool) -> Option<Envelope> {
         let at = self.in_flight.iter().position(matches)?;
         self.in_flight.remove(at)
     }
 
-    /// Takes the messages that match out of the bag.
+    /// Removes and returns all matching messages in flight.
     pub fn take(&mut self, matches: impl Fn(&Envelope) -> bool) -> Vec<Envelope> {
         let (taken, left) = std::mem::take(&mut self.in_flight).into_iter().partition(|it| matches(it));
         self.in_flight = left;
@@ -134,25 +134,25 @@ impl Cluster {
     }
 }
 
-/// Nobody leads in a term that a crash could still take back (R3).
-fn leads_durably(node: &Node<Raft>) -> Result<(), String> {
-    let Some(promised) = promised(node) else { return Ok(()) };
-    let is_kept = node.core.status().role != Role::Leader || node.core.term() <= promised.term;
+/// Checks that a leader's term is on its disk.
+fn leads_only_in_a_durable_term(node: &Node<Raft>) -> Result<(), String> {
+    let Some(durable_meta) = durable_meta(node) else { return Ok(()) };
+    let is_kept = node.core.status().role != Role::Leader || node.core.term() <= durable_meta.term;
     if is_kept { Ok(()) } else { Err(format!("{:?} leads before it is durable", node.config.id)) }
 }
 
-/// Nothing that leaves rests on what a crash could still take back (R3).
-fn speaks_durably(node: &Node<Raft>, to: NodeId, message: &Message) -> Result<(), String> {
-    let Some(promised) = promised(node) else { return Ok(()) };
+/// Checks that the term, vote and entries that an outgoing message reports are on the sender's disk (`DurableBeforeReply`).
+fn sends_only_durable_state(node: &Node<Raft>, to: NodeId, message: &Message) -> Result<(), String> {
+    let Some(durable_meta) = durable_meta(node) else { return Ok(()) };
     let is_only_proposed = matches!(
         message,
         Message::RequestVote { pre: true, .. } | Message::Vote { pre: true, granted: true, .. }
     );
     let is_kept = match message {
         _ if is_only_proposed => true,
-        _ if term_of(message).is_some_and(|term| term > promised.term) => false,
-        Message::Vote { term, pre: false, granted: true, .. } if *term == promised.term => {
-            promised.vote == Some(to)
+        _ if term_of(message).is_some_and(|term| term > durable_meta.term) => false,
+        Message::Vote { term, pre: false, granted: true, .. } if *term == durable_meta.term => {
+            durable_meta.vote == Some(to)
         }
         Message::Common(Common::Appended { matched, .. }) => *matched <= node.disk.last(),
         _ => true,
@@ -160,8 +160,8 @@ fn speaks_durably(node: &Node<Raft>, to: NodeId, message: &Message) -> Result<()
     if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", node.config.id)) }
 }
 
-/// The term and vote that a crash cannot take back; `None` if they are unreadable.
-fn promised(node: &Node<Raft>) -> Option<Meta> {
+/// The term and vote on the node's disk. `None` if they are unreadable.
+fn durable_meta(node: &Node<Raft>) -> Option<Meta> {
     match &node.disk.meta {
         SlotState::Ok(meta) => Some(meta.clone()),
         SlotState::Missing => Some(Meta::default()),
@@ -169,7 +169,7 @@ fn promised(node: &Node<Raft>) -> Option<Meta> {
     }
 }
 
-/// The term that a message was sent in, if that matters to it.
+/// The term that a message carries, if any.
 fn term_of(message: &Message) -> Option<u64> {
     match message {
         Message::RequestVote { term, .. } | Message::Vote { term, .. } => Some(*term),
