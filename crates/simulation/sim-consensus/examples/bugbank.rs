@@ -113,11 +113,11 @@ fn told(bug: sim_consensus::bugbank::Bug, regression_test: &str) -> String {
 
 fn searched(bug: sim_consensus::bugbank::Bug, seeds_max: u64, starts: u64) -> Row {
     let mut seeds = Vec::new();
-    let mut checks: Vec<&'static str> = Vec::new();
+    let mut checks: Vec<String> = Vec::new();
     for start in 0..starts {
         if let Some(caught) = sim_consensus::bugbank::run(bug, start * 1_000_000, seeds_max) {
             seeds.push(caught.seeds);
-            checks.push(caught.broken.check);
+            checks.push(sim_consensus::bugbank::caught_by(&caught.broken));
         }
     }
     seeds.sort_unstable();

@@ -1,7 +1,7 @@
 //! Plants bugs of the bank in small clusters, explores each and prints how many states it took to find it; exits with 1 if
 //! one is not found: `explorebank [NAME]`.
 
-use sim_consensus::bugbank::Bug;
+use sim_consensus::bugbank::{Bug, caught_by};
 use sim_consensus::explore::{Bounds, explore};
 
 fn main() {
@@ -38,8 +38,8 @@ fn print(name: &str, bounds: &Bounds) -> bool {
     let explored = explore(bounds, &options, &mut |_| true);
     let Bounds { terms, proposals, reads, timers, crashes, .. } = bounds;
     let (steps, check) = match &explored.violation {
-        Some((broken, path)) => (path.steps.len().to_string(), broken.check),
-        None => ("–".to_owned(), "not found"),
+        Some((broken, path)) => (path.steps.len().to_string(), caught_by(broken)),
+        None => ("–".to_owned(), "not found".to_owned()),
     };
     let states = explored.progress.states;
     println!(

@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         let seed = known.get(name.as_str()).map(|seed| seed.parse()).transpose()?;
         match catch(bug, seed, updates) {
             Some(caught) => {
-                println!("{name}: seed {} violates \"{}\"", caught.seed, caught.broken.check);
+                println!("{name}: seed {} violates \"{}\"", caught.seed, bugbank::caught_by(&caught.broken));
                 lines.push(format!("{name} {}\n", caught.seed));
             }
             None => {

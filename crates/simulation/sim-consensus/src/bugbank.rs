@@ -5,6 +5,7 @@
 //! iterations than it takes to find it.
 
 use sim_kernel::Violation;
+use types::BrokenInvariant;
 
 use crate::options::Options;
 pub use crate::planted::{Bug, CoreBug, DriverBug, SimulatorBug, all};
@@ -21,8 +22,14 @@ pub struct CaughtAt {
     pub broken: Violation,
 }
 
-/// Runs seeds from `from` on until one of them breaks a promise that it keeps without the bug; `None` if none of
-/// `seeds_max` does.
+/// What caught a bug: the name of the invariant if a replica noticed the fault itself, and otherwise the simulator's check.
+pub fn caught_by(violation: &Violation) -> String {
+    let message = violation.detail.find("invariant ").map(|at| violation.detail[at..].to_owned());
+    let broken = message.and_then(|message| BrokenInvariant::from_panic(&message));
+    broken.map_or_else(|| violation.check.to_owned(), |broken| broken.name)
+}
+
+/// Runs up to `seeds_max` seeds from `from` on, until one fails with the bug and passes without it.
 pub fn run(bug: Bug, from: u64, seeds_max: u64) -> Option<CaughtAt> {
     search(&bug.options(), from, seeds_max)
 }
@@ -53,9 +60,8 @@ impl Bug {
 mod tests {
     use super::*;
 
-    /// Caught by seeds almost at once: what checks, and what breaks disks, must be at work.
-    const CANARIES: [&str; 3] =
-        ["Replica(ReadsBeforeOwnCommit)", "Log(SyncDoesNothing)", "Log(NameIsNotSynced)"];
+    /// Bugs that the first few seeds catch, but only if the simulator both injects faults and checks the outcome.
+    const CANARIES: [&str; 3] = ["Replica(NeverReplays)", "Log(SyncDoesNothing)", "Log(NameIsNotSynced)"];
 
     fn caught(idle: Option<SimulatorBug>) -> usize {
         let bugs = CANARIES.iter().map(|name| Bug::named(name).expect("a bug of the bank"));
@@ -67,6 +73,16 @@ mod tests {
         assert_eq!(caught(None), CANARIES.len());
         assert_eq!(caught(Some(SimulatorBug::ChecksNothing)), 0);
         assert_eq!(caught(Some(SimulatorBug::InjectsNothing)), 0);
+    }
+
+    #[test]
+    fn a_failed_assertion_is_reported_by_the_name_of_its_invariant() {
+        let bug = Bug::named("Replica(AcksBeforeDurable)").expect("a bug of the bank");
+        let broken = run(bug, 0, 12).expect("a seed that shows it").broken;
+        assert_eq!(
+            (broken.check, caught_by(&broken).as_str()),
+            ("invariant of the core", "DurableBeforeReply")
+        );
     }
 
     /// Skipping authentication is harmless until a node is Byzantine.

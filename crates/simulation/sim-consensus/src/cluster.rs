@@ -21,6 +21,7 @@ use sim_kernel::{Scenario, Violation};
 use trace::{Details, Kind, OpId, Recorder, Stamp};
 use types::{Buggify, NodeId, Time, buggify};
 
+use crate::assertion::catch_assertion;
 use crate::node::Node;
 use crate::options::Options;
 use crate::oracle::Oracle;
@@ -243,7 +244,7 @@ impl<P: Consensus> Cluster<P> {
         let twin = self.twins.get_mut(&id).map(|twin| &mut twin.node);
         let is_byzantine = twin.is_some();
         let Some(node) = self.nodes.get_mut(&id).or(twin) else { return Ok(()) };
-        match act(node, &mut self.shared) {
+        match catch_assertion(id, || act(node, &mut self.shared)) {
             Ok(()) => Ok(()),
             // What a Byzantine node does to itself is no finding.
             Err(Stop::Violation(_)) if is_byzantine => {

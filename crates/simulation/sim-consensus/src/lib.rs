@@ -17,6 +17,7 @@
 //!
 //! [`PROMISES`] and `docs/internals/simulation.md` list the checks.
 
+mod assertion;
 #[cfg(feature = "planted")]
 pub mod bugbank;
 mod cluster;

@@ -22,6 +22,7 @@ use types::{Buggify, Command, Epoch, Fingerprinter, NodeId, Now, SessionId, Slot
 use super::Bounds;
 use super::store::{Pending, Store};
 use super::table::{print, print_bytes};
+use crate::assertion::catch_assertion;
 use crate::options::{Mutation, Options};
 use crate::setup::{Setup, Tuning};
 
@@ -127,8 +128,8 @@ impl<P: Consensus> Local<P> {
     /// # Errors
     /// A promise that the node breaks on its own; a panic counts as one.
     pub(super) fn after(&self, stimulus: Stimulus<P>) -> Result<(Local<P>, Effects<P>), Violation> {
-        let stepped = catch_unwind(AssertUnwindSafe(|| self.clone().stimulated(stimulus)));
-        stepped.unwrap_or_else(|panic| {
+        let step = || catch_assertion(self.id, || self.clone().stimulated(stimulus));
+        catch_unwind(AssertUnwindSafe(step)).unwrap_or_else(|panic| {
             let detail = format!("{:?}: {}", self.id, panic_text(panic.as_ref()));
             Err(Violation { check: "no panic", detail })
         })

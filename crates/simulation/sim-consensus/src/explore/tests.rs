@@ -56,21 +56,21 @@ fn a_path_is_walked_as_it_is_written() {
 #[cfg(feature = "planted")]
 mod planted {
     use super::*;
-    use crate::bugbank::Bug;
+    use crate::bugbank::{Bug, caught_by};
 
     /// Finds a planted bug, and breaks the same promise again by walking the path that was found.
-    fn caught(bug: &str, bounds: &Bounds) -> &'static str {
+    fn caught(bug: &str, bounds: &Bounds) -> String {
         let options = Bug::named(bug).expect("a bug of the bank").options();
         let (broken, path) = find(bounds, &options).violation.expect("the bug is found");
         let walked = walk(bounds, &options, &path.steps.join("\n")).unwrap();
         assert_eq!(walked, (path, Some(broken.clone())));
-        broken.check
+        caught_by(&broken)
     }
 
     #[test]
     fn gates_that_open_early_are_caught_within_one_election() {
-        assert_eq!(caught("Replica(AcksBeforeDurable)", &election()), "durable while committed");
-        assert_eq!(caught("Replica(CountsUnsynced)", &election()), "apply after durable");
+        assert_eq!(caught("Replica(AcksBeforeDurable)", &election()), "DurableBeforeReply");
+        assert_eq!(caught("Replica(CountsUnsynced)", &election()), "CommitByQuorum");
         assert_eq!(caught("Driver(EarlySends)", &election()), "durable while committed");
         assert_eq!(caught("Driver(EarlyEvents)", &election()), "apply after durable");
     }
@@ -80,13 +80,13 @@ mod planted {
     #[test]
     fn two_votes_in_a_term_are_caught() {
         let bounds = Bounds { timers: 2, crashes: 1, ..election() };
-        assert_eq!(caught("Replica(AnswersBeforeMeta)", &bounds), "one leader per epoch");
+        assert_eq!(caught("Replica(AnswersBeforeMeta)", &bounds), "DurableBeforeReply");
         assert_eq!(caught("Raft(ForgetsVote)", &bounds), "one leader per epoch");
     }
 
     #[test]
     fn a_leader_that_counts_copies_of_earlier_terms_is_caught() {
         let bounds = Bounds { terms: 2, timers: 2, ..election() };
-        assert_eq!(caught("Replica(CommitsOldTerms)", &bounds), "invariant of the core");
+        assert_eq!(caught("Replica(CommitsOldTerms)", &bounds), "CommitByQuorum");
     }
 }
