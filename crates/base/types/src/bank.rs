@@ -12,8 +12,8 @@ impl fmt::Debug for Bug {
     }
 }
 
-/// Makes an enumeration `Planted` of bugs, each with what it does, and who suffered from it, as its documentation, its row
-/// of the bank in `docs/internals/bug-bank.md`, and its name: `bank! { /// … "R1" CommitsOldTerms, }`.
+/// Makes an enumeration `Planted` of bugs. Each has its description and origin as documentation, its family for the table in
+/// `reliability/bug-bank.md`, and its name: `bank! { /// … "commit rule" CommitsOldTerms, }`.
 #[macro_export]
 macro_rules! bank {
     ($($(#[doc = $source:literal])+ $row:literal $bug:ident,)*) => {
@@ -34,7 +34,7 @@ macro_rules! bank {
                 }
             }
 
-            /// The row of the bank that it belongs to.
+            /// Its family: the first column of its row in the bank.
             pub fn row(self) -> &'static str {
                 match self {
                     $(Planted::$bug => $row,)*

@@ -67,80 +67,80 @@ macro_rules! plant {
 #[cfg(feature = "planted")]
 types::bank! {
     /// Entries of earlier epochs are committed by counting copies (LogCabin #44, 2013).
-    "R1" CommitsOldTerms,
+    "commit rule" CommitsOldTerms,
     /// Voters change in one step, and before an entry of the leader's own epoch is committed (Ongaro on raft-dev,
     /// 2015; etcd's TLA+ specification lacked the same guard until 2026).
-    "R2, R5" SkipsJoint,
+    "membership" SkipsJoint,
     /// While a configuration is joint, the new majority decides alone (what the two majorities of Raft §6 are for).
-    "R4" CountsNewAlone,
+    "membership" CountsNewAlone,
     /// While a configuration is joint, the old majority decides alone.
-    "R4" CountsOldAlone,
+    "membership" CountsOldAlone,
     /// A follower that installs a checkpoint keeps its old configuration (MatrixOne #24966 on Dragonboat).
-    "R18" ForgetsCheckpointMembership,
+    "membership" ForgetsCheckpointMembership,
     /// A configuration stays in force although its entry was truncated.
-    "R3" KeepsTruncatedMembership,
+    "membership" KeepsTruncatedMembership,
     /// A stale, shorter append truncates the entries after it (openraft 9540c904, CCF #5674).
-    "R7" OldAppendTruncates,
+    "log matching" OldAppendTruncates,
     /// A new leader answers reads before it has committed an entry of its own epoch (TiKV #6340).
-    "R13" ReadsBeforeOwnCommit,
+    "reads" ReadsBeforeOwnCommit,
     /// A leader answers reads without asking whether it still leads (Jepsen's etcd 0.4 and Redis-Raft findings).
-    "R13" ReadsWithoutRound,
+    "reads" ReadsWithoutRound,
     /// The number of a read round is used again, so that a late answer confirms the wrong one (etcd #20418).
-    "R14" ReusesReadRounds,
+    "reads" ReusesReadRounds,
     /// The leader counts and applies its own copy before it is durable (etcd #14370).
-    "R16" CountsUnsynced,
+    "durability" CountsUnsynced,
     /// A member with a new disk votes and acknowledges as if it had the old one (Vanlightly's `raft-tlaplus`, TiKV #9579).
-    "R19" CountsAnyDisk,
+    "membership" CountsAnyDisk,
     /// A majority can bootstrap a group, so a wiped member and a lagging one can bootstrap it a second time.
-    "R19" FoundsByMajority,
+    "membership" FoundsByMajority,
     /// An append after a gap is taken into an empty log and acknowledged (oxia #1239).
-    "R20" AcksGap,
+    "log matching" AcksGap,
     /// Votes and acknowledgements do not wait for the epoch and vote to be durable (openraft `io_ordering.md`).
-    "R21" AnswersBeforeMeta,
+    "durability" AnswersBeforeMeta,
     /// A restarted replica forgets the lease that it granted the leader, and votes at once (etcd's lease-based reads have this
     /// gap).
-    "R13" ForgetsPromise,
+    "reads" ForgetsPromise,
     /// A leader goes on serving lease reads after it has sent `TimeoutNow` (TiKV #8034 is similar).
-    "R13" KeepsLeaseOnTransfer,
+    "reads" KeepsLeaseOnTransfer,
     /// A follower's reply extends the lease, however fast that follower's clock runs.
-    "R13" TrustsClocks,
+    "reads" TrustsClocks,
     /// A leader gives followers a read index without a round after its lease has ended.
-    "R13" AnswersFollowersWithoutLease,
+    "reads" AnswersFollowersWithoutLease,
     /// The configuration in force is the latest committed one instead of the latest in the log (etcd #7280 and
     /// #11284, where it is the latest applied one).
-    "R3" ChangesLate,
+    "membership" ChangesLate,
     /// With five voters or more, the commit index is the middle of an unsorted list of match indexes (openraft #1802).
-    "R6" CountsUnsorted,
+    "commit rule" CountsUnsorted,
     /// Entries go to the state machine while a checkpoint is being installed (openraft eed681d5).
-    "R8" AppliesDuringInstall,
+    "checkpoints" AppliesDuringInstall,
     /// A checkpoint is installed although the commit index passed it while it was being staged (openraft eed681d5).
-    "R8" InstallsOvertaken,
+    "checkpoints" InstallsOvertaken,
     /// A sole voter with entries to replay starts no election after a restart (openraft #1246, braft #64).
-    "R10" LoneNeverStands,
+    "restart" LoneNeverStands,
     /// After a restart, the whole log counts as applied and is not replayed (openraft #1246).
-    "R10" NeverReplays,
+    "restart" NeverReplays,
     /// A leader that receives no messages does not step down, and its heartbeats prevent an election (Howard and Abraham 2020;
     /// Cloudflare 2020).
-    "R12" LeadsUnheard,
+    "liveness" LeadsUnheard,
     /// The read index is the leader's applied index instead of its commit index (TiKV #9208 is similar).
-    "R13" ReadsAtApplied,
+    "reads" ReadsAtApplied,
     /// A follower trusts the leader's commit index for entries that it has not matched (etcd's "tocommit is out of range", #10817,
     /// #13509 and #15699).
-    "R15" TrustsCommitIndex,
+    "commit rule" TrustsCommitIndex,
     /// After damage, the log silently falls back to the last checkpoint (NuRaft #185).
-    "R17" DamageFallsBack,
+    "corruption" DamageFallsBack,
     /// Acknowledgements do not wait for the entries to be durable (the gate is released early).
-    "GATE" AcksBeforeDurable,
+    "early release" AcksBeforeDurable,
     /// A heartbeat of a new epoch is answered before the epoch is durable.
-    "GATE" AnswersHeartbeatsEarly,
+    "early release" AnswersHeartbeatsEarly,
     /// An append of a new epoch is rejected before the epoch is durable.
-    "GATE" RejectsEarly,
+    "early release" RejectsEarly,
     /// Committed entries go to the state machine before they are locally durable.
-    "GATE" EmitsEarly,
+    "early release" EmitsEarly,
     /// A checkpoint is installed before the entries that went to the state machine earlier are durable.
-    "GATE" InstallsEarly,
+    "early release" InstallsEarly,
     /// A damaged replica votes again before its log is repaired ("Protocol-Aware Recovery", FAST'18).
-    "A2" RepairEndsEarly,
+    "corruption" RepairEndsEarly,
     /// A log with damaged records is treated as a shorter, intact log ("Protocol-Aware Recovery", FAST'18).
-    "A2" DamageIsTruncation,
+    "corruption" DamageIsTruncation,
 }

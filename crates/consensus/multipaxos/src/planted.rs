@@ -15,33 +15,33 @@ use crate::record::blank;
 
 types::bank! {
     /// A promise omits values that are chosen and executed, so a lagging leader fills those slots again (Paxi's `HandleP1a`).
-    "P1" PromiseOmitsChosen,
+    "leader change" PromiseOmitsChosen,
     /// A new leader does not fill gaps with no-ops, and stalls at the first one (Paxi: "TODO nil gap?").
-    "P2" LeavesGaps,
+    "liveness" LeavesGaps,
     /// An acceptor ignores proposers that lack a value which it has executed (Summerset's snapshots).
-    "P3" IgnoresWhoLags,
+    "liveness" IgnoresWhoLags,
     /// A duplicated promise counts twice (OmniPaxos's ballot leader election).
-    "P4" CountsPromisesTwice,
+    "leader change" CountsPromisesTwice,
     /// A new leader takes the first value reported for a slot, not the one with the highest ballot (atlasdb #1504,
     /// OCons #21: logs merged without regard to ballots).
-    "P7" TakesFirstValue,
+    "leader change" TakesFirstValue,
     /// A new leader ignores all accepted values that phase 1 has found.
-    "P7" IgnoresAccepted,
+    "leader change" IgnoresAccepted,
     /// A configuration is proposed before all earlier slots are chosen, so a later leader may merge two configurations that do not
     /// follow from each other.
-    "R11" ConfiguresUnsettled,
+    "membership" ConfiguresUnsettled,
     /// An acceptor accepts a configuration although it lacks earlier slots.
-    "R11" AcceptsConfigurationsAhead,
+    "membership" AcceptsConfigurationsAhead,
     /// Unreadable values are treated as never accepted ("Protocol-Aware Recovery", FAST'18).
-    "A2" DamageIsBlank,
+    "corruption" DamageIsBlank,
     /// A promise is sent before it is durable.
-    "GATE" PromisesEarly,
+    "early release" PromisesEarly,
     /// A proposer asks for promises before its ballot is durable.
-    "GATE" PreparesEarly,
+    "early release" PreparesEarly,
     /// A proposer counts its own promise before it is durable.
-    "GATE" CountsOwnPromiseEarly,
+    "early release" CountsOwnPromiseEarly,
     /// A value accepted beyond a gap is acknowledged before it is durable.
-    "GATE" AcceptsAheadEarly,
+    "early release" AcceptsAheadEarly,
 }
 
 impl MultiPaxos {

@@ -25,29 +25,29 @@ macro_rules! planted {
 #[cfg(feature = "planted")]
 types::bank! {
     /// A new view drops the batches that were prepared in earlier views (concord-bft PR #50, raijin #8).
-    "B1" DropsPrepared,
+    "leader change" DropsPrepared,
     /// A replica refuses a new view whose stable checkpoint is later than its own, and asks for the next one, for ever
     /// (Hyperledger Fabric PR #1111).
-    "B2" RefusesLaterCheckpoint,
+    "liveness" RefusesLaterCheckpoint,
     /// One replica answers a read without ordering it (the paper's read-only optimisation is not live, arXiv 2107.11144; without
     /// its quorum it is not even safe).
-    "B3" ReadsUnordered,
+    "reads" ReadsUnordered,
     /// Backups time only overall progress, so a primary can censor some requests as long as it orders others
     /// (Aardvark, NSDI'09).
-    "B4" IgnoresUnfairness,
+    "Byzantine" IgnoresUnfairness,
     /// An accepted proposal is not durable, so a restarted replica accepts another in the same view
     /// (asonnino/hotstuff, `core.rs`).
-    "B5" ForgetsAccepted,
+    "restart" ForgetsAccepted,
     /// A replica sends COMMIT without a prepared certificate, the proof that a quorum accepted the same batch.
-    "B1" CommitsUnprepared,
+    "commit rule" CommitsUnprepared,
     /// Signatures are not checked: a Byzantine replica can pose as any other.
-    "B4" SkipsSignatureCheck,
+    "Byzantine" SkipsSignatureCheck,
     /// A PRE-PREPARE is sent before it is durable.
-    "GATE" ProposesEarly,
+    "early release" ProposesEarly,
     /// Votes are sent before the records that they depend on are durable.
-    "GATE" VotesEarly,
+    "early release" VotesEarly,
     /// A VIEW-CHANGE is sent before the new view number is durable.
-    "GATE" LeavesViewEarly,
+    "early release" LeavesViewEarly,
     /// Damaged records are treated as a shorter log ("Protocol-Aware Recovery", FAST'18).
-    "A2" DamageIsForgotten,
+    "corruption" DamageIsForgotten,
 }

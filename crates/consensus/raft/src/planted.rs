@@ -12,28 +12,28 @@ use crate::election::{Campaign, Cause, VoteReply, VoteRequest};
 types::bank! {
     /// The vote is not in the durable meta record, so a restarted replica votes again (hotstuff #15; two leaders in one term, as in
     /// etcd #7280).
-    "R3" ForgetsVote,
+    "leader change" ForgetsVote,
     /// A pre-candidate in an old term is not told the current one, and never catches up (hashicorp/raft #609, canonical/raft #279).
-    "R11" PreVoteHidesTerm,
+    "liveness" PreVoteHidesTerm,
     /// A voter accepts any log that is as long as its own, whatever its last term (openraft a48a3282).
-    "R9" ComparesLength,
+    "leader change" ComparesLength,
     /// A voter accepts any log whose last term is as late as its own, however short (openraft a48a3282).
-    "R9" ComparesTerm,
+    "leader change" ComparesTerm,
     /// An isolated replica starts an election at once, and the others adopt its term: no pre-vote and no leader stickiness
     /// (Howard and Abraham 2020; Cloudflare 2020).
-    "R12" FollowsWhoeverStands,
+    "liveness" FollowsWhoeverStands,
     /// Voters do not compare logs, so an empty log can win (Jepsen on Redis-Raft: total loss on failover).
-    "R22" ElectsAnybody,
+    "leader change" ElectsAnybody,
     /// A vote that arrives twice counts twice (Jepsen on Redis-Raft: split brain).
-    "R22" CountsVotesTwice,
+    "leader change" CountsVotesTwice,
     /// A pre-vote that arrives after the election has started counts as a vote (Jepsen on Redis-Raft: split brain).
-    "R22" CountsPreVotes,
+    "leader change" CountsPreVotes,
     /// A vote leaves before it is durable.
-    "GATE" VotesEarly,
+    "early release" VotesEarly,
     /// A candidate counts its own vote before it is durable.
-    "GATE" CountsOwnVoteEarly,
+    "early release" CountsOwnVoteEarly,
     /// A candidate asks for votes before its epoch and its own vote are durable.
-    "GATE" StandsEarly,
+    "early release" StandsEarly,
 }
 
 /// Each hook does nothing, or returns the correct value that it was given, unless its bug is planted.

@@ -11,28 +11,28 @@ use crate::{History, Vsr};
 types::bank! {
     /// A replica truncates its uncommitted entries before a state transfer, as the paper says, and then joins a view change
     /// (Vanlightly's `VSR.tla`: three view changes lose a committed operation).
-    "V1" CutsBeforeAsking,
+    "leader change" CutsBeforeAsking,
     /// A replica forgets its `log_view` when it restarts (the paper's diskless recovery: Michael et al., DISC'17).
-    "V2" ForgetsLogView,
+    "restart" ForgetsLogView,
     /// A primary leads before its `log_view` is durable (TigerBeetle #2253).
-    "V3" LeadsEarly,
+    "leader change" LeadsEarly,
     /// A backup acknowledges a view's initial log without updating its `log_view` (TigerBeetle #2253).
-    "V3" TakesOverLate,
+    "leader change" TakesOverLate,
     /// A backup that adopts a shorter log keeps its own entries beyond it, and later appears more up to date than replicas that
     /// continued that log (found by simulator seed 37272).
-    "V3" KeepsRest,
+    "leader change" KeepsRest,
     /// The new primary starts the view with its own log, whatever the DoViewChange messages report.
-    "V3" BeginsWithItsOwn,
+    "leader change" BeginsWithItsOwn,
     /// The longest log wins a view change, whatever its `log_view`.
-    "V3" ComparesLength,
+    "leader change" ComparesLength,
     /// Any log with the latest `log_view` wins a view change, however short it is.
-    "V3" ComparesView,
+    "leader change" ComparesView,
     /// A damaged replica counts in the quorum of a view change, however much it lost ("Protocol-Aware Recovery", FAST'18).
-    "A2" CountsDamaged,
+    "corruption" CountsDamaged,
     /// A backup that granted the primary a lease joins a view change before it expires, while lease reads go on.
-    "R13" BreaksPromise,
+    "reads" BreaksPromise,
     /// DoViewChange is sent before the view is durable.
-    "GATE" JoinsEarly,
+    "early release" JoinsEarly,
 }
 
 impl Vsr {

@@ -11,30 +11,30 @@ use crate::Zab;
 
 types::bank! {
     /// The ACK of NEWLEADER is sent before the history is durable (ZOOKEEPER-3911, 4646, 4685).
-    "Z1" AcksNewLeaderEarly,
+    "leader change" AcksNewLeaderEarly,
     /// A follower writes currentEpoch before it has that epoch's initial history (ZOOKEEPER-4643).
-    "Z2" EpochBeforeHistory,
+    "leader change" EpochBeforeHistory,
     /// A follower keeps entries that the new leader's history lacks (ZOOKEEPER-2845).
-    "Z3" KeepsTail,
+    "log matching" KeepsTail,
     /// A follower counts as synchronised although it lacks the last proposal, which was in flight while it joined
     /// (ZOOKEEPER-4785; 4394 and 4925).
-    "Z4" TakesOverInPart,
+    "leader change" TakesOverInPart,
     /// Histories are compared by their last zxid alone, ignoring currentEpoch.
-    "Z2" ComparesZxids,
+    "leader change" ComparesZxids,
     /// The accepted epoch is not durable, so after a restart the replica accepts it from another candidate.
-    "R3" ForgetsAccepted,
+    "leader change" ForgetsAccepted,
     /// A follower accepts the same epoch from a second candidate.
-    "R3" AcceptsTwice,
+    "leader change" AcceptsTwice,
     /// An elected leader keeps its own history, even if a follower's is more recent (Jepsen on Redis-Raft: total loss on
     /// failover).
-    "R22" LeadsWithLess,
+    "leader change" LeadsWithLess,
     /// A replica that hears no quorum is a candidate, and attracts votes although it can never lead (Howard and Abraham 2020;
     /// Cloudflare 2020).
-    "R12" StandsUnheard,
+    "liveness" StandsUnheard,
     /// ACKEPOCH is sent before the accepted epoch is durable.
-    "GATE" AcceptsEarly,
+    "early release" AcceptsEarly,
     /// A leader leads before its currentEpoch is durable.
-    "GATE" LeadsEarly,
+    "early release" LeadsEarly,
 }
 
 impl Zab {

@@ -22,29 +22,29 @@ pub(crate) struct Bugs(#[cfg(feature = "planted")] pub(crate) Option<Planted>);
 types::bank! {
     /// The record of the applied slot is ahead of the changes, so that a crash skips an entry (etcd #14685: a crash
     /// in a defragmentation).
-    "E" AppliedAhead,
+    "state machine" AppliedAhead,
     /// The record of the applied slot is behind the changes, so that a crash applies an entry again (etcd #13766: a
     /// crash under load).
-    "E" AppliedBehind,
+    "state machine" AppliedBehind,
     /// After a restart the revision is the highest that a living key bears (etcd #17780: revisions decrease after a
     /// crash in a compaction).
-    "R16" RevisionFromKeys,
+    "state machine" RevisionFromKeys,
     /// Compaction removes the changes of the compacted revision itself, which a watch may still ask for (etcd #18089
     /// and #19179).
-    "E" SweepsFloor,
+    "state machine" SweepsFloor,
     /// A transaction reads at a revision that is compacted (etcd #18667).
-    "E" ReadsCompactedInTxn,
+    "state machine" ReadsCompactedInTxn,
     /// A transaction tells watchers its events twice (etcd #17247).
-    "E" EventsTwice,
+    "state machine" EventsTwice,
     /// Which commands were executed is forgotten on a restart (Jepsen on Redis-Raft: retries applied again).
-    "R22" SessionsNotKept,
+    "sessions" SessionsNotKept,
     /// Sessions expire once a group of entries instead of at each entry, so that replicas that group them in another
     /// way differ.
-    "DET" ExpiresPerGroup,
+    "determinism" ExpiresPerGroup,
     /// A checkpoint leaves out which commands were executed.
-    "DET" CheckpointLosesSessions,
+    "determinism" CheckpointLosesSessions,
     /// A checkpoint leaves out the leases.
-    "DET" CheckpointLosesLeases,
+    "determinism" CheckpointLosesLeases,
     /// A state is called whole before the last chunk of its checkpoint is there.
-    "R8" HalfInstallIsServed,
+    "checkpoints" HalfInstallIsServed,
 }

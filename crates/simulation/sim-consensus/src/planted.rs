@@ -105,12 +105,16 @@ impl Bug {
             Bug::Log(bug) => bug.row(),
             Bug::State(bug) => bug.row(),
             Bug::Submitter(bug) => bug.row(),
-            Bug::Simulator(_) => "A3",
-            Bug::Driver(DriverBug::EarlySends | DriverBug::EarlyEvents | DriverBug::EarlyInstall) => "GATE",
-            Bug::Driver(DriverBug::EarlyCheckpoint) => "R16",
-            Bug::Driver(DriverBug::LocalReads | DriverBug::UnappliedReads | DriverBug::ServesAtOnce) => "R13",
-            Bug::Driver(DriverBug::ReusesSessions) => "R22",
-            Bug::Driver(DriverBug::StampsAtApply) => "DET",
+            Bug::Simulator(_) => "simulator",
+            Bug::Driver(DriverBug::EarlySends | DriverBug::EarlyEvents | DriverBug::EarlyInstall) => {
+                "early release"
+            }
+            Bug::Driver(DriverBug::EarlyCheckpoint) => "durability",
+            Bug::Driver(DriverBug::LocalReads | DriverBug::UnappliedReads | DriverBug::ServesAtOnce) => {
+                "reads"
+            }
+            Bug::Driver(DriverBug::ReusesSessions) => "sessions",
+            Bug::Driver(DriverBug::StampsAtApply) => "determinism",
         }
     }
 

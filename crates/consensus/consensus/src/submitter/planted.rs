@@ -16,11 +16,11 @@ macro_rules! planted {
 #[cfg(feature = "planted")]
 types::bank! {
     /// Each retry of a command gets a new number (Jepsen on Redis-Raft: retries applied again).
-    "R22" RetriesAreNew,
+    "sessions" RetriesAreNew,
     /// A command is reported as refused while an earlier attempt is in flight (Jepsen on Redis-Raft: aborted reads).
-    "R22" RefusesTooEarly,
+    "sessions" RefusesTooEarly,
     /// Every read request has the same token, so a late answer serves a later read (etcd #20418).
-    "R14" ReusesReadTokens,
+    "reads" ReusesReadTokens,
 }
 
 impl Submitter {
