@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Chunks are not aligned with responses. So a client that stops reading holds one small chunk of its own, however large its response
-//! is, and an idle one holds none (W4).
+//! is, and an idle one holds none (`BoundedWatchMemory`).
 
 use std::pin::Pin;
 use std::task::{Context, Poll};

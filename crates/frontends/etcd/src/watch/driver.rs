@@ -75,7 +75,13 @@ impl Driver {
                 },
                 _ = ticks.tick() => self.tick(),
                 () = self.queue.changed.notified() => {}
-                () = std::future::ready(()), if wants_history => self.catch_up().await,
+                () = std::future::ready(()), if wants_history => {
+                    if let Err(status) = self.catch_up().await {
+                        return self.queue.end(Err(status));
+                    }
+                    // This branch is always ready, and a cached page or a compaction is found without waiting.
+                    tokio::task::yield_now().await;
+                }
             }
         }
     }
@@ -129,8 +135,8 @@ impl Driver {
             .map_err(errors::of_read)
     }
 
-    /// If users or roles have changed, looks up again what the client may see, and ends watchers of anything else (W6). Where the
-    /// client is nobody any more the whole stream ends, as if the member had stopped: it comes back, says who it is, and goes on.
+    /// After a change of users or roles, cancels the watchers whose keys the client may no longer read (`NoEventAfterRevocation`).
+    /// If the client's credentials are no longer valid, the stream ends as unavailable, so that the client logs in again and resumes.
     fn renew_rights(&mut self) -> Result<(), Status> {
         let now = self.context.auth_status();
         if std::mem::replace(&mut self.rights, now) == now {
@@ -219,29 +225,32 @@ impl Driver {
     }
 
     /// Reads one page of history for all watchers that are behind.
-    async fn catch_up(&mut self) {
+    ///
+    /// # Errors
+    /// The state cannot be read, as while a checkpoint replaces it. The stream must end, so that its client resumes elsewhere or later.
+    async fn catch_up(&mut self) -> Result<(), Status> {
         let mut behind: Vec<(i64, Revision)> = self.queue.lagging().into_iter().collect();
-        let Some(from) = behind.iter().map(|(_, next)| *next).min() else { return };
+        let Some(from) = behind.iter().map(|(_, next)| *next).min() else { return Ok(()) };
         let (page, upto) = match self.read(&behind, from).await {
             Ok(read) => read,
             Err(EventsError::Compacted { compacted, .. }) => {
-                return self.cancel_compacted(&behind, compacted);
+                self.cancel_compacted(&behind, compacted);
+                return Ok(());
             }
-            Err(EventsError::Read(error)) => return self.queue.end(Err(errors::of_read(error))),
+            Err(EventsError::Read(error)) => return Err(errors::of_read(error)),
         };
         if self.context.auth_status() != self.rights {
-            return; // it may hold what the client may not see any more
+            return Ok(()); // the page may hold events that the client may no longer read
         }
         behind.retain(|(watch_id, _)| self.watchers.get(*watch_id).is_some());
-        let wishes =
+        let filters =
             behind.iter().filter_map(|(id, next)| Some((*id, *next, &self.watchers.get(*id)?.filter)));
         self.queue
-            .push_history(Replay::new(wishes, self.context.config.receive_bytes_max()).run(&page, upto));
+            .push_history(Replay::new(filters, self.context.config.receive_bytes_max()).run(&page, upto));
         for (watch_id, next) in behind {
             self.advance(watch_id, next.max(page.next), upto);
         }
-        // Pages that are kept come without a wait.
-        tokio::task::yield_now().await;
+        Ok(())
     }
 
     /// A page, and the store's revision.

@@ -9,15 +9,15 @@
 //!
 //! The hub, the queues and the index are in `watch_hub`; this module is the RPC and its tasks.
 //!
-//! Promises, quoted by number in comments and tests:
+//! Invariants:
 //!
-//! - W1  A watcher gets every event of its range from its start revision on, once, in revision order.
-//! - W2  All events of one revision stand in one response, unless the watcher asked for fragments.
-//! - W3  A progress response at revision r follows every event up to r.
-//! - W4  Memory is bounded by the number of watchers, not by how slow they are: a slow one keeps a revision
-//!   to go on from, and reads a page of history whenever its client has begun with the one before.
-//! - W5  An event is matched by looking its key up, and encoded once for all who want it.
-//! - W6  Nobody is sent what was written after they lost the right to see it.
+//! - `EveryEventOnce`: a watcher gets every event of its range from its start revision on, once, in revision order.
+//! - `WholeRevisions`: all events of one revision are in one response, unless the watcher asked for fragments.
+//! - `ProgressAfterEvents`: a progress response at revision r follows every event up to r.
+//! - `BoundedWatchMemory`: memory depends on the number of watchers, not on how slow they are. A slow watcher keeps only the revision
+//!   to resume from, and a page of history is read for it once its client has started on the previous page.
+//! - `EncodeOnce`: an event is matched by a look-up of its key, and encoded once for all watchers.
+//! - `NoEventAfterRevocation`: a client is sent no event that was written after it lost the permission to read the key.
 
 mod chunks;
 mod dispatch;

@@ -60,7 +60,7 @@ impl<'a> Replay<'a> {
         replay
     }
 
-    /// The responses with the page's events: whole revisions, several to a response (W2). `revision` is the
+    /// The responses with the page's events: whole revisions, several to a response (`WholeRevisions`). `revision` is the
     /// store's at the time of reading.
     pub(super) fn run(mut self, page: &Page, revision: Revision) -> Vec<Frame> {
         for of_revision in page.events.chunk_by(|a, b| a.revision == b.revision) {

@@ -87,7 +87,7 @@ pub(crate) fn announce_event(event: &Bytes, out: &mut Vec<u8>) {
     encode_varint(event.len() as u64, out);
 }
 
-/// An event, encoded at most once with and once without the pair before it (W5).
+/// An event, encoded at most once with and once without the pair before it (`EncodeOnce`).
 #[derive(Debug)]
 pub(crate) struct SharedEvent<'a> {
     event: &'a Event,

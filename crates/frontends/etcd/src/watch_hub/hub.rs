@@ -1,8 +1,8 @@
 //! Matches applied events with live watchers.
 //!
-//! A watcher is *live* (registered here, W1 by being offered every revision in turn) or *lagging* (its stream's
+//! A watcher is *live* (registered here, and offered every revision in turn) or *lagging* (its stream's
 //! driver reads history for it). It becomes live under the lock that `publish` holds, at the revision after
-//! the last one that it was given, so nothing falls between and nothing comes twice.
+//! the last one that it was given, so no event is skipped or repeated (`EveryEventOnce`).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -81,7 +81,7 @@ impl Hub {
         self.published.send_replace(registry.published);
     }
 
-    /// If users or roles have changed, it is looked up what everybody may see before they are offered more (W6).
+    /// After a change of users or roles, makes all watchers lag until their permissions are checked again (`NoEventAfterRevocation`).
     pub(crate) fn review(&self, now: AuthStatus) {
         let mut registry = self.registry();
         if now.enabled && now.revision > registry.rights {
@@ -141,7 +141,7 @@ impl Hub {
     }
 
     /// Tells these watchers how far they are, if they are live, want it, and were not sent anything since the
-    /// last time. (W3: under the lock, everything published is in their queue.)
+    /// last time. Under the lock, every published event is already in their queue (`ProgressAfterEvents`).
     pub(crate) fn tick_progress<'a>(&self, watchers: impl Iterator<Item = &'a Arc<Watcher>>) {
         let registry = self.registry();
         let revision = registry.published;
@@ -153,7 +153,7 @@ impl Hub {
         }
     }
 
-    /// Tells a stream how far all its watchers are, if all are live and none starts in the future (W3).
+    /// Tells a stream how far all its watchers are, if all are live and none starts in the future (`ProgressAfterEvents`).
     pub(crate) fn progress_of_all<'a>(
         &self,
         queue: &Queue,
@@ -185,7 +185,7 @@ impl Registry {
         std::mem::take(&mut self.live).dissolve(|watcher| watcher.fall_behind(self.published));
     }
 
-    /// Offers one revision to all who want it: to each in one response (W2). Returns how many events that was for all together.
+    /// Offers one revision to its watchers, in one response each (`WholeRevisions`). Returns the total number of events offered.
     fn offer(&mut self, revision: &RevisionEvents, fragment_bytes: usize, wakeups: &mut Wakeups) -> usize {
         let events: Vec<SharedEvent<'_>> = revision.events.iter().map(SharedEvent::new).collect();
         let mut wanted: Vec<(&Arc<Watcher>, usize)> = Vec::new();

@@ -1,4 +1,4 @@
-//! Finds the watchers of a key (W5).
+//! Finds the watchers of a key.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};

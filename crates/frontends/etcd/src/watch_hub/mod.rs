@@ -1,6 +1,6 @@
 //! The data structures behind watches: the hub that matches events with watchers, the send queues, and the cache of history.
 //!
-//! They need no server and no node. `watch` drives them, and states the promises W1 to W6.
+//! They need no server and no node. `watch` drives them, and lists their invariants.
 
 pub(crate) mod frame;
 pub(crate) mod hub;

@@ -1,7 +1,7 @@
 //! A cache of pages of history, shared by the streams that lag.
 //!
-//! Watchers fall behind in crowds: all clients of a member that was restarted come back at once, and from about the same revision. So
-//! few pages are read at a time, however many streams wait for one, and a page that was read and encoded is kept for the next (W5).
+//! Watchers often lag together: all clients of a restarted member reconnect at once, from about the same revision. The cache therefore
+//! limits how many pages are read at a time, and keeps each encoded page for the next stream (`EncodeOnce`).
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -213,7 +213,6 @@ mod tests {
         PageKey { key: b"k".to_vec(), range_end: Vec::new(), from, prev_kv: false, compacted: 0 }
     }
 
-    /// W1, W5.
     #[tokio::test]
     async fn streams_that_begin_at_different_revisions_fall_into_step_and_share_what_is_read() {
         let history = History::upto(10 * STEP);
@@ -259,7 +258,6 @@ mod tests {
         assert_eq!(page.next, 10);
     }
 
-    /// W4.
     #[tokio::test]
     async fn what_is_kept_is_bounded() {
         let history = History { value: vec![7; 40_000].into(), ..History::upto(STEP) };

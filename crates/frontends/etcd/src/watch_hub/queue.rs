@@ -1,7 +1,7 @@
 //! The send queue of one watch stream, and the list of its lagging watchers.
 //!
 //! The hub puts live events in, the stream's driver everything else, the gRPC stream takes out. A full queue
-//! refuses live events: their watcher lags then, with the revision to go on from (W4).
+//! refuses live events: their watcher lags then, and keeps only the revision to resume from (`BoundedWatchMemory`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -135,7 +135,7 @@ impl Queue {
         }
     }
 
-    /// Whether a watcher is behind, and the client has begun with all history that was read for it (W4).
+    /// Whether a watcher is behind, and all history that was read for it has left the queue.
     pub(crate) fn wants_history(&self) -> bool {
         let state = self.state();
         !state.lagging.is_empty() && state.history == 0 && state.has_room()

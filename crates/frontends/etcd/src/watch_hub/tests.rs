@@ -82,7 +82,7 @@ async fn waiting(queue: &Queue, output: &mut Output) -> Vec<(i64, Vec<i64>)> {
     got
 }
 
-/// W1: without the check, revision 3 would be lost.
+/// Without the check, revision 3 would be lost.
 #[tokio::test]
 async fn a_gap_in_what_is_published_sends_everybody_to_history() {
     let (hub, queue, mut output) = stream();
@@ -94,7 +94,7 @@ async fn a_gap_in_what_is_published_sends_everybody_to_history() {
     assert_eq!(waiting(&queue, &mut output).await, [(0, vec![2])]);
 }
 
-/// W1, W2: whoever publishes can let others go first between two revisions, and never within one.
+/// The publisher may yield between two revisions, but never within one (`WholeRevisions`).
 #[tokio::test]
 async fn publishing_ends_with_the_revision_that_makes_enough_offers_and_goes_on_from_there() {
     let (hub, queue, mut output) = stream();
@@ -109,7 +109,7 @@ async fn publishing_ends_with_the_revision_that_makes_enough_offers_and_goes_on_
     assert_eq!(got, [(0, vec![2, 2]), (0, vec![3, 3]), (0, vec![4]), (1, vec![4])]);
 }
 
-/// W6.
+/// A change of permissions makes every watcher lag until its own have been checked again (`NoEventAfterRevocation`).
 #[test]
 fn who_may_see_what_is_looked_up_again_before_anybody_is_live_again() {
     let (hub, queue, _output) = stream();
@@ -124,7 +124,7 @@ fn who_may_see_what_is_looked_up_again_before_anybody_is_live_again() {
     assert!(watcher.is_live(), "nothing has changed");
 }
 
-/// W1: a checkpoint was installed; no event says so.
+/// Installing a checkpoint advances the revision without any event.
 #[tokio::test]
 async fn a_jump_of_the_state_sends_everybody_to_history() {
     let (hub, queue, mut output) = stream();
@@ -151,7 +151,7 @@ async fn who_only_waits_for_something_to_happen_is_woken_by_a_jump() {
     tokio::time::timeout(Duration::from_secs(10), waiter).await.expect("it is woken").unwrap();
 }
 
-/// W4, and W5: an event for many watchers of a stream is held, and counted, once.
+/// An event for many watchers of a stream is stored and counted once.
 #[tokio::test]
 async fn a_full_queue_refuses_and_the_watcher_lags_from_there() {
     let (hub, queue, _output) = stream();
@@ -164,7 +164,7 @@ async fn a_full_queue_refuses_and_the_watcher_lags_from_there() {
     assert_eq!(queue.lagging().into_iter().collect::<Vec<_>>(), [(0, 6), (1, 5)]);
 }
 
-/// W1, W2, W4.
+/// Joining responses loses no event, splits no revision, and does not raise the queue's limit.
 #[tokio::test]
 async fn revisions_that_wait_behind_others_share_responses_and_fill_the_queue_no_later() {
     let (hub, queue, mut output) = stream();
@@ -182,7 +182,7 @@ async fn revisions_that_wait_behind_others_share_responses_and_fill_the_queue_no
     assert!(queue.has_room());
 }
 
-/// W3: a client goes on after the revision of the last response that it has seen.
+/// A client resumes after the revision of the last response that it has seen.
 #[tokio::test]
 async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
     let (hub, queue, mut output) = stream();
@@ -202,7 +202,7 @@ async fn a_shared_response_tells_its_last_revision_and_takes_in_nothing_else() {
     assert_eq!(shapes, [(0, 6, 2), (1, 7, 1), (2, 8, 1), (2, 9, 1), (0, 10, 1), (0, 10, 0), (0, 11, 1)]);
 }
 
-/// W4. Live events that come later must not keep history waiting.
+/// Live events that come later must not keep history waiting.
 #[tokio::test]
 async fn history_is_read_no_further_than_one_page_ahead_of_the_client() {
     let (hub, queue, mut output) = stream();
@@ -222,7 +222,6 @@ async fn history_is_read_no_further_than_one_page_ahead_of_the_client() {
     assert!(queue.changed.notified().now_or_never().is_some(), "the driver is told");
 }
 
-/// W3.
 #[tokio::test]
 async fn no_progress_is_told_while_a_watcher_lags_or_starts_in_the_future() {
     let (hub, queue, mut output) = stream();

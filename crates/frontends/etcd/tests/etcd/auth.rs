@@ -211,7 +211,7 @@ async fn watching(client: As, key: &str) -> Streaming<WatchResponse> {
     answers
 }
 
-/// W6. Who keeps the right to a key is sent every event of it, once.
+/// A client that keeps its permission for a key is still sent every event of it, once.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_written_after_a_right_was_taken_away_is_not_shown() {
     let server = TestServer::guarded().await;

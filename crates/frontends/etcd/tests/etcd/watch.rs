@@ -1,14 +1,15 @@
-//! The Watch service over the wire: W1-W5 of `src/watch/mod.rs`, and `etcd-api.md` §4.5.
+//! The Watch service over the wire: the invariants of `src/watch/mod.rs`, and `etcd-api.md` §4.5.
 
 use std::time::Duration;
 
-use crate::common::{TestServer, put, within};
+use crate::common::{PATIENCE, TestServer, put, within};
 use etcd::ServerConfig;
 use etcd::proto::etcdserverpb as pb;
 use etcd::proto::mvccpb::Event;
 use pb::watch_client::WatchClient;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
+use storage::{Engine, Space, View, WriteBatch};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -121,7 +122,7 @@ async fn every_one_of_many_streams_gets_every_event() {
     }
 }
 
-/// W1: writers write while watchers start at every revision; each gets each later revision once, in order.
+/// Writers write while watchers start at every revision; each gets each later revision once, in order.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_joins_the_present_without_a_gap_or_a_duplicate() {
     const WRITES: i64 = 600;
@@ -150,7 +151,6 @@ async fn history_joins_the_present_without_a_gap_or_a_duplicate() {
     }
 }
 
-/// W2.
 #[tokio::test]
 async fn the_events_of_one_revision_come_in_one_response() {
     let mut server = TestServer::start().await;
@@ -295,7 +295,7 @@ async fn senseless_watchers_are_refused_with_etcds_reasons() {
     }
 }
 
-/// W3: what a progress response promises has been delivered before it.
+/// Every event up to the revision of a progress response is delivered before it.
 #[tokio::test]
 async fn progress_is_told_for_the_whole_stream_when_asked() {
     let mut server = TestServer::start().await;
@@ -335,7 +335,7 @@ async fn idle_watchers_that_asked_for_it_are_told_how_far_they_are() {
     .await;
 }
 
-/// W4: the client of a stream reads nothing while far more is written than may wait for it, then everything.
+/// The client of a stream reads nothing while far more is written than may wait for it, then everything.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slow_watcher_falls_behind_and_still_gets_everything_once() {
     const WRITES: i64 = 160;
@@ -358,7 +358,7 @@ async fn a_slow_watcher_falls_behind_and_still_gets_everything_once() {
     assert_eq!(server.metric("etcd_debugging_mvcc_slow_watcher_total").await, 0, "it is live again");
 }
 
-/// W1, W5: whoever comes second is given the pages that were read for the first.
+/// A second stream is given the pages that were read for the first.
 #[tokio::test]
 async fn history_that_was_read_for_others_is_as_each_asks_for_it_and_gone_once_it_is_compacted() {
     const LAST: i64 = 300;
@@ -379,6 +379,36 @@ async fn history_that_was_read_for_others_is_as_each_asks_for_it_and_gone_once_i
     stream.create(from(3, false)).await;
     let ended = stream.next().await;
     assert_eq!((ended.canceled, ended.compact_revision, ended.events.len()), (true, 10, 0));
+}
+
+/// A driver that spins would block its runtime and every timer on it, so another thread keeps the time.
+#[test]
+fn a_stream_that_needs_history_while_a_checkpoint_is_installed_ends_as_unavailable() {
+    let (sender, outcome) = std::sync::mpsc::channel();
+    let watch = async {
+        let mut server = TestServer::start().await;
+        let start_revision = server.put("k", "v").await;
+        let mut stream = Stream::open(&server.channel).await;
+        mark_state_incomplete(&server);
+        stream.create(pb::WatchCreateRequest { start_revision, ..key("k") }).await;
+        stream.answers.message().await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    std::thread::spawn(move || sender.send(runtime.block_on(watch)));
+    let status = outcome.recv_timeout(PATIENCE).expect("the stream ends").unwrap_err();
+    assert_eq!(status.code(), Code::Unavailable, "{status}");
+}
+
+/// Clears the flag `complete` in the state's meta record, as the first step of installing a checkpoint does.
+fn mark_state_incomplete(server: &TestServer) {
+    let (reader, space, key) = (server.node.handle().reader(), Space(0), b"meta");
+    let mut meta = reader.engine().view().get(space, key).expect("readable").expect("a meta record").to_vec();
+    meta[1] = 0;
+    let mut batch = WriteBatch::default();
+    batch.put(space, key.as_slice().into(), meta.into());
+    reader.engine().write(batch).expect("written");
+    reader.drop_cached_view();
+    assert!(matches!(reader.revision(), Err(kv::ReadError::Incomplete)));
 }
 
 #[tokio::test]
