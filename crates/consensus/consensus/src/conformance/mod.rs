@@ -20,6 +20,7 @@ mod cluster;
 mod faults;
 mod harness;
 mod node;
+mod scenario;
 
 pub mod bad_messages;
 pub mod bootstrap;
@@ -48,6 +49,7 @@ pub use cluster::{Cluster, MessageCheck, MessageFilter, NodeCheck, TWIN};
 pub use harness::catches;
 pub use harness::{Check, Harness};
 pub use node::{Held, Node, batch, encode, n};
+pub use scenario::assert_caught;
 
 use crate::Protocol;
 

@@ -1,3 +1,5 @@
+//! Tests of the messages' encoding and validation.
+
 use consensus::Entry;
 use types::{Epoch, NodeId, Slot, Wire};
 
@@ -14,7 +16,7 @@ fn promise(ballot: Epoch, chosen: u64, last: u64, accepted: Vec<Record>) -> Mess
 }
 
 #[test]
-fn every_message_is_read_as_it_was_written() {
+fn every_message_round_trips() {
     let by = Stamp { incarnation: 7, session: 8 };
     let record = Record { epoch: ballot(2), entry: Entry::noop() };
     for message in [
@@ -31,13 +33,14 @@ fn every_message_is_read_as_it_was_written() {
 }
 
 #[test]
-fn what_no_acceptor_says_is_senseless() {
+fn impossible_messages_are_malformed() {
     let later = Record { epoch: ballot(4), entry: Entry::noop() };
-    let nobody = Entry { kind: EntryKind::Membership, payload: consensus::Membership::default().to_bytes() };
-    let unled = Record { epoch: ballot(2), entry: nobody };
+    let no_voters =
+        Entry { kind: EntryKind::Membership, payload: consensus::Membership::default().to_bytes() };
+    let empty_configuration = Record { epoch: ballot(2), entry: no_voters };
     for message in [
         promise(ballot(3), 4, 6, vec![later]),
-        promise(ballot(3), 4, 6, vec![unled]),
+        promise(ballot(3), 4, 6, vec![empty_configuration]),
         promise(ballot(3), 7, 6, vec![]),
         promise(ballot(3), 0, u64::MAX, vec![]),
         Message::Canvass { ballot: ballot(u64::MAX), incarnation: 7, first: Slot(5) },

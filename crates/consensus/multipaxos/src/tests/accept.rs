@@ -1,4 +1,4 @@
-//! Phase 2: slots are accepted in any order, chosen each for itself, and executed in order.
+//! Phase 2: slots are accepted in any order, chosen independently, and executed in order.
 
 use std::time::Duration;
 
@@ -7,20 +7,20 @@ use consensus::conformance::{Envelope, n};
 use leader_log::Common;
 use types::Slot;
 
-use super::stage::{accepts, ballot, deliver_but, elect, elect_silently, give, on_disk, stage, take, value};
+use super::helpers::{ballot, elect, is_accept_for, new_cluster, on_disk, restart_with, value, win_phase1};
 use crate::Message;
 
 /// A value beyond a gap is accepted durably at once; nothing is executed before the gap is filled.
 #[test]
 fn slots_are_accepted_out_of_order_and_executed_in_order() {
-    let mut cluster = stage(3, |_| {});
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     let first = cluster.committed_last().map_or(1, |last| last.0 + 1);
     cluster.crash(3);
     cluster.propose(1, "a");
-    let lost = take(&mut cluster, |it| accepts(it, 2, first));
+    let lost = cluster.take(|it| is_accept_for(it, 2, first));
     cluster.propose(1, "b");
-    deliver_but(&mut cluster, |it| accepts(it, 2, first));
+    cluster.deliver_except(|it| is_accept_for(it, 2, first));
     assert!(on_disk(&mut cluster, 2, first).is_none() && on_disk(&mut cluster, 2, first + 1).is_some());
     assert_eq!(cluster.node(2).core.log.last(), Slot(first - 1));
     assert!(cluster.applied(1).is_empty() && cluster.applied(2).is_empty());
@@ -30,54 +30,54 @@ fn slots_are_accepted_out_of_order_and_executed_in_order() {
     cluster.assert_safe();
 }
 
-/// "Paxos Made Simple" §3: each instance is decided by itself. Two followers that each miss another slot are enough.
+/// "Paxos Made Simple" §3: instances are independent. Both slots are chosen although each follower lacks one of them.
 #[test]
-fn each_slot_is_chosen_by_a_quorum_for_itself() {
-    let mut cluster = stage(3, |_| {});
+fn each_slot_is_chosen_by_its_own_quorum() {
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     let first = cluster.committed_last().map_or(1, |last| last.0 + 1);
     cluster.propose(1, "a");
     cluster.propose(1, "b");
-    // No more than one append reaches each: nothing fills the gaps.
-    let appends = take(&mut cluster, |it| accepts(it, 2, first + 1) || accepts(it, 3, first));
+    // Each follower receives one append only, so the gaps stay.
+    let appends = cluster.take(|it| is_accept_for(it, 2, first + 1) || is_accept_for(it, 3, first));
     assert_eq!(appends.len(), 2);
     cluster.in_flight.clear();
     appends.into_iter().for_each(|it| cluster.deliver(it));
-    deliver_but(&mut cluster, |it| matches!(it.message, Message::Common(Common::Append { .. })));
+    cluster.deliver_except(|it| matches!(it.message, Message::Common(Common::Append { .. })));
     assert_eq!(cluster.applied(1), ["a", "b"]);
     assert_eq!(cluster.node(2).core.commit, Slot(first - 1));
     cluster.assert_safe();
 }
 
-/// After a loss the leader goes on behind what is already there.
+/// After one append is lost, the leader resends that slot, but not the later ones that the follower has accepted.
 #[test]
 fn only_what_is_missing_is_sent_again() {
-    let mut cluster = stage(3, |config| config.append_bytes_max = 1);
+    let mut cluster = new_cluster(3, |config| config.append_bytes_max = 1);
     elect(&mut cluster, 1);
     let first = cluster.committed_last().map_or(1, |last| last.0 + 1);
     (0..20).for_each(|number| _ = cluster.propose(1, &format!("{number}")));
-    drop(take(&mut cluster, |it| accepts(it, 2, first + 5)));
+    drop(cluster.take(|it| is_accept_for(it, 2, first + 5)));
     let mut sent = 0;
     while let Some(next) = cluster.in_flight.pop_front() {
-        sent += usize::from((first..first + 20).any(|slot| accepts(&next, 2, slot)));
+        sent += usize::from((first..first + 20).any(|slot| is_accept_for(&next, 2, slot)));
         cluster.deliver(next);
     }
     assert!(sent <= 19 + 1, "{sent} appends");
     assert_eq!(cluster.applied(2).len(), 20);
 }
 
-/// R2: a later ballot that does not get as far as an accepted value does not make an acceptor forget it.
+/// A promise to a higher ballot, followed by a restart, loses no accepted value (`AcceptedValueIsKept`).
 #[test]
 fn accepted_values_outlive_ballots_and_crashes() {
-    let mut cluster = stage(3, |_| {});
+    let mut cluster = new_cluster(3, |_| {});
     let one = ballot(1, 1);
     let accepted = [Some((one, "a")), Some((one, "b")), Some((one, "c"))];
-    give(&mut cluster, 1, one, &accepted);
-    give(&mut cluster, 2, one, &accepted);
-    // Node 3 is elected, and only the first slot of what it proposes again arrives.
-    elect_silently(&mut cluster, 3);
+    restart_with(&mut cluster, 1, one, &accepted);
+    restart_with(&mut cluster, 2, one, &accepted);
+    // Node 3 wins phase 1, but crashes before any of its appends arrives.
+    win_phase1(&mut cluster, 3);
     cluster.node(3).core.config.append_bytes_max = 1;
-    let appends = take(&mut cluster, |it| matches!(it.message, Message::Common(Common::Append { .. })));
+    let appends = cluster.take(|it| matches!(it.message, Message::Common(Common::Append { .. })));
     assert!(!appends.is_empty());
     cluster.crash(3);
     for id in 1..=2 {
@@ -90,14 +90,14 @@ fn accepted_values_outlive_ballots_and_crashes() {
     cluster.assert_safe();
 }
 
-/// The disk knows no gaps: blanks stand in them, and are nothing after a restart.
+/// Blank records fill a gap on disk, and recovery does not mistake them for values.
 #[test]
 fn gaps_on_disk_are_blank() {
-    let mut cluster = stage(3, |_| {});
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     let first = cluster.committed_last().map_or(1, |last| last.0 + 1);
     (0..4).for_each(|number| _ = cluster.propose(1, &format!("{number}")));
-    let last = take(&mut cluster, |it| accepts(it, 2, first + 3));
+    let last = cluster.take(|it| is_accept_for(it, 2, first + 3));
     cluster.in_flight.clear();
     last.into_iter().for_each(|it| cluster.deliver(it));
     assert_eq!(cluster.node(2).disk.last(), Slot(first + 3));
@@ -111,10 +111,10 @@ fn gaps_on_disk_are_blank() {
     assert_eq!(cluster.applied(2).len(), 4);
 }
 
-/// A checkpoint empties the log on disk; what was accepted above it is written again with it.
+/// Installing a checkpoint resets the log on disk, so these values must be written again.
 #[test]
-fn a_checkpoint_takes_no_accepted_value_away() {
-    let mut cluster = stage(3, |config| {
+fn a_checkpoint_keeps_the_values_accepted_above_it() {
+    let mut cluster = new_cluster(3, |config| {
         config.checkpoint_entries = 5;
         config.retained_entries = 0;
         config.cache_bytes_max = 0;
@@ -124,7 +124,7 @@ fn a_checkpoint_takes_no_accepted_value_away() {
     (0..12).for_each(|number| cluster.commit(&format!("{number}")));
     let next = cluster.committed_last().map_or(0, |last| last.0) + 1;
     cluster.heal();
-    // The value that follows arrives at node 3 before the checkpoint does.
+    // The next value arrives at node 3 before the checkpoint does.
     cluster.crash(2);
     cluster.propose(1, "above");
     let (epoch, incarnation) = (cluster.status(1).epoch, 1);
@@ -140,10 +140,10 @@ fn a_checkpoint_takes_no_accepted_value_away() {
     assert!(cluster.has(3, "above"));
 }
 
-/// Seed 702061396: a checkpoint stood in the state machine's place, and the crash came before the log followed.
+/// Node 3 crashes after installing a checkpoint, but before resetting its log. A promise must not report that log as chosen.
 #[test]
-fn what_a_checkpoint_has_overtaken_is_told_to_nobody() {
-    let mut cluster = stage(3, |config| {
+fn recovery_discards_unchosen_values_below_a_checkpoint() {
+    let mut cluster = new_cluster(3, |config| {
         config.checkpoint_entries = 5;
         config.retained_entries = 0;
     });
@@ -151,7 +151,7 @@ fn what_a_checkpoint_has_overtaken_is_told_to_nobody() {
     let next = cluster.committed_last().map_or(0, |last| last.0) + 1;
     let epoch = cluster.status(1).epoch;
     let never_chosen = value("other", epoch);
-    // Beyond where the checkpoint will stand.
+    // Node 3 accepts values that are never chosen, up to a slot beyond the later checkpoint.
     let (prev, start, entries) = (Slot(next - 1), Slot::ZERO, vec![never_chosen.clone(); 20]);
     let append =
         Common::Append { epoch, incarnation: 1, prev, prev_epoch: epoch, start, commit: prev, entries };
@@ -172,7 +172,7 @@ fn what_a_checkpoint_has_overtaken_is_told_to_nobody() {
             cluster.advance();
         }
     }
-    let install = cluster.node(3).backlog.pop_front().expect("it is there");
+    let install = cluster.node(3).backlog.pop_front().expect("the installation");
     cluster.node(3).handle_event(install);
     cluster.crash(3);
     assert_eq!(on_disk(&mut cluster, 3, next), Some(never_chosen.clone()));

@@ -1,4 +1,4 @@
-//! Networks that are neither whole nor split: who reaches whom is not transitive.
+//! Partial connectivity: some links fail, but the network does not split into separate parts.
 //!
 //! ```text
 //!   quorum loss, constrained election          chain
@@ -15,66 +15,66 @@
 
 use std::time::Duration;
 
-use super::stage::{Stage, elect, stage};
+use super::helpers::{Cluster, elect, new_cluster};
 
-/// Election time-outs within which a group goes on that has a replica connected to a quorum.
+/// A group must recover within this many election timeouts if any replica reaches a quorum.
 const TIMEOUTS_MAX: u32 = 6;
 
 /// Leaves five nodes connected through node 1 only.
-fn star(cluster: &mut Stage) {
+fn star(cluster: &mut Cluster) {
     cluster.heal();
     for a in 2..=5 {
         (a + 1..=5).for_each(|b| cluster.cut(a, b));
     }
 }
 
-/// Claims that commands are committed again soon, and by node 1.
+/// Asserts that node 1 soon leads and commits, and then remains the leader.
 #[track_caller]
-fn assert_goes_on(cluster: &mut Stage) {
+fn assert_hub_leads(cluster: &mut Cluster) {
     let limit = Duration::from_secs(1) * TIMEOUTS_MAX;
     assert!(cluster.until_within(limit, |cluster| cluster.leader() == Some(1)), "{}", cluster.describe());
     assert!(cluster.try_commit("after", Duration::from_secs(1)), "{}", cluster.describe());
     let epoch = cluster.status(1).epoch;
     cluster.run_for(Duration::from_secs(30));
-    assert_eq!((cluster.leader(), cluster.status(1).epoch), (Some(1), epoch), "and it stays");
+    assert_eq!((cluster.leader(), cluster.status(1).epoch), (Some(1), epoch), "the leader changed again");
     cluster.assert_safe();
 }
 
-/// The leader lost its quorum but not the only node that has one: that one hears a leader, and must be freed of it.
+/// Quorum loss: the leader reaches only the hub. It must step down, or its heartbeats would keep the hub from campaigning.
 #[test]
-fn a_leader_without_a_quorum_makes_room_for_the_hub() {
+fn the_hub_replaces_a_leader_without_a_quorum() {
     for delay in 0..40 {
-        let mut cluster = stage(5, |_| {});
+        let mut cluster = new_cluster(5, |_| {});
         elect(&mut cluster, 5);
         cluster.commit("before");
         cluster.run_for(Duration::from_millis(50 * delay));
         star(&mut cluster);
-        assert_goes_on(&mut cluster);
+        assert_hub_leads(&mut cluster);
         assert!(cluster.has(1, "before"));
     }
 }
 
-/// The leader is gone, and the only node that could be elected lacks what the others have: phase 1 brings it. With logs that
-/// must be up to date to be elected, as in Raft, nobody could lead.
+/// Constrained election: the leader has crashed, and the only node that reaches a quorum has a stale log. Phase 1 brings it the missing
+/// values. Raft's election rule would leave this group without a leader.
 #[test]
 fn the_hub_leads_although_it_lags() {
     for delay in 0..40 {
-        let mut cluster = stage(5, |_| {});
+        let mut cluster = new_cluster(5, |_| {});
         elect(&mut cluster, 5);
         cluster.isolate(1);
         (0..50).for_each(|number| cluster.commit(&format!("{number}")));
         cluster.run_for(Duration::from_millis(50 * delay));
         star(&mut cluster);
         cluster.crash(5);
-        assert_goes_on(&mut cluster);
+        assert_hub_leads(&mut cluster);
         assert_eq!(cluster.applied(1).len(), 51);
     }
 }
 
-/// Whoever does not hear the leader asks in vain, as long as the others do: no leader is replaced without need.
+/// Node 3 does not hear the leader, but node 2 does and refuses its pre-votes.
 #[test]
 fn a_chain_keeps_its_leader() {
-    let mut cluster = stage(3, |_| {});
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     cluster.cut(1, 3);
     let epoch = cluster.status(1).epoch;

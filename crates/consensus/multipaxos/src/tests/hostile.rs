@@ -1,4 +1,4 @@
-//! What no honest replica says or writes: it costs nobody a promise, whatever else it costs.
+//! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
 
 use bytes::Bytes;
 use consensus::conformance::{Envelope, n};
@@ -6,13 +6,13 @@ use consensus::{CheckpointMeta, Membership, TransferId};
 use leader_log::Common;
 use types::{Epoch, Slot, SlotState, WallTime};
 
-use super::stage::{ballot, give, stage, value};
+use super::helpers::{ballot, new_cluster, restart_with, value};
 use crate::Message;
 
-/// R1: not even the ballot that nobody proposes, which every replica begins with.
+/// This includes ballot 0, in which every replica starts and which has no proposer.
 #[test]
-fn nobody_leads_in_a_ballot_that_names_another() {
-    let mut cluster = stage(3, |_| {});
+fn only_the_proposer_of_a_ballot_may_lead_in_it() {
+    let mut cluster = new_cluster(3, |_| {});
     cluster.in_flight.clear();
     for (from, epoch) in [(3, Epoch::default()), (0, Epoch::default()), (3, ballot(9, 2))] {
         let (prev, start, commit) = (Slot(5), Slot(5), Slot::ZERO);
@@ -24,13 +24,13 @@ fn nobody_leads_in_a_ballot_that_names_another() {
     cluster.assert_safe();
 }
 
-/// R8: the second value cannot have been known to be chosen. It may have been accepted, and is not forgotten.
+/// The meta record claims that both values are chosen, but ballots never decrease along a log. The second value stays in the window.
 #[test]
-fn values_in_decreasing_ballots_are_not_taken_for_chosen() {
-    let mut cluster = stage(3, |_| {});
-    give(&mut cluster, 1, ballot(7, 1), &[Some((ballot(5, 1), "a")), Some((ballot(3, 1), "b"))]);
+fn recovery_does_not_commit_a_decreasing_ballot() {
+    let mut cluster = new_cluster(3, |_| {});
+    restart_with(&mut cluster, 1, ballot(7, 1), &[Some((ballot(5, 1), "a")), Some((ballot(3, 1), "b"))]);
     cluster.crash(1);
-    let SlotState::Ok(meta) = &mut cluster.node(1).disk.meta else { panic!("a whole disk") };
+    let SlotState::Ok(meta) = &mut cluster.node(1).disk.meta else { panic!("the meta record is unreadable") };
     meta.chosen = Slot(2);
     cluster.restart(1);
     let paxos = &cluster.node(1).core;
@@ -38,13 +38,13 @@ fn values_in_decreasing_ballots_are_not_taken_for_chosen() {
     cluster.assert_safe();
 }
 
-/// Seed 957: what was chosen in old ballots lies above the place where a later one begins, and proves nothing against it.
+/// The log holds a chosen value of an old ballot beyond the leader's `start`. In Paxos that is no contradiction.
 #[test]
-fn a_checkpoint_is_taken_wherever_the_ballot_begins() {
-    let mut cluster = stage(3, |_| {});
-    give(&mut cluster, 3, ballot(5, 1), &[Some((ballot(5, 1), "a")), Some((ballot(5, 1), "b"))]);
+fn a_checkpoint_is_accepted_whatever_the_leader_inherited() {
+    let mut cluster = new_cluster(3, |_| {});
+    restart_with(&mut cluster, 3, ballot(5, 1), &[Some((ballot(5, 1), "a")), Some((ballot(5, 1), "b"))]);
     cluster.crash(3);
-    let SlotState::Ok(meta) = &mut cluster.node(3).disk.meta else { panic!("a whole disk") };
+    let SlotState::Ok(meta) = &mut cluster.node(3).disk.meta else { panic!("the meta record is unreadable") };
     meta.chosen = Slot(2);
     cluster.restart(3);
     let chunk = Common::Chunk {

@@ -1,10 +1,10 @@
-//! Scenarios on a small deterministic cluster; the wider weather is the simulator's.
+//! Scenarios on a small deterministic cluster. Large random fault schedules are left to the simulator.
 
 mod accept;
 mod bank;
 mod conformance;
 mod connectivity;
+mod helpers;
 mod hostile;
 mod prepare;
-mod stage;
-mod weather;
+mod random_faults;

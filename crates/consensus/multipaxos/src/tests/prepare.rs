@@ -7,11 +7,11 @@ use consensus::{Event, Protocol, Role};
 use leader_log::Common;
 use types::Rng;
 
-use super::stage::{Stage, ballot, deliver_but, elect, elect_silently, give, stage, take};
+use super::helpers::{Cluster, ballot, elect, new_cluster, restart_with, win_phase1};
 use crate::Message;
 
-/// Of three replicas the first is down after so many commands, which the third has not heard of.
-fn lose_leader_while_one_lags(cluster: &mut Stage, commands: u64) {
+/// Node 1 commits `commands` commands while node 3 is isolated, and then crashes.
+fn lose_leader_while_one_lags(cluster: &mut Cluster, commands: u64) {
     elect(cluster, 1);
     cluster.isolate(3);
     (0..commands).for_each(|number| cluster.commit(&format!("{number}")));
@@ -21,8 +21,8 @@ fn lose_leader_while_one_lags(cluster: &mut Stage, commands: u64) {
 
 /// "Paxos Made Simple" §3: phase 1 is executed for infinitely many instances at once; each command then costs phase 2 only.
 #[test]
-fn phase_1_is_once_for_all_slots() {
-    let mut cluster = stage(3, |_| {});
+fn phase_1_runs_once_for_all_slots() {
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     for number in 0..20 {
         cluster.propose(1, &format!("{number}"));
@@ -35,14 +35,14 @@ fn phase_1_is_once_for_all_slots() {
     cluster.assert_safe();
 }
 
-/// X1, the table in `prepare`: the highest ballot wins at each slot by itself, and no-ops fill the gaps.
+/// The highest ballot wins at each slot separately, and no-ops fill the gaps (`HighestBallotWins`).
 #[test]
 fn the_value_of_the_highest_ballot_is_proposed_again() {
-    let mut cluster = stage(5, |_| {});
+    let mut cluster = new_cluster(5, |_| {});
     let (two, three, four, five) = (ballot(2, 1), ballot(3, 2), ballot(4, 3), ballot(5, 2));
-    give(&mut cluster, 1, five, &[Some((three, "a")), None, Some((two, "old"))]);
-    give(&mut cluster, 2, five, &[Some((three, "a")), Some((four, "b"))]);
-    give(&mut cluster, 3, five, &[None, None, Some((five, "new")), None, Some((two, "e"))]);
+    restart_with(&mut cluster, 1, five, &[Some((three, "a")), None, Some((two, "old"))]);
+    restart_with(&mut cluster, 2, five, &[Some((three, "a")), Some((four, "b"))]);
+    restart_with(&mut cluster, 3, five, &[None, None, Some((five, "new")), None, Some((two, "e"))]);
     (4..=5).for_each(|id| cluster.crash(id));
     elect(&mut cluster, 1);
     assert_eq!(cluster.applied(1), ["a", "b", "new", "e"]);
@@ -51,20 +51,19 @@ fn the_value_of_the_highest_ballot_is_proposed_again() {
     cluster.assert_safe();
 }
 
-/// Paxi's leaders reused slots that others had executed: a promise tells of these too (X2).
+/// A promise also reports executed slots (`PromiseIsComplete`). Paxi's did not, so its leaders reused them.
 #[test]
-fn whoever_lagged_learns_in_phase_1_what_is_chosen() {
-    let mut cluster = stage(3, |_| {});
+fn a_lagging_proposer_learns_chosen_values_in_phase_1() {
+    let mut cluster = new_cluster(3, |_| {});
     lose_leader_while_one_lags(&mut cluster, 10);
     elect(&mut cluster, 3);
     assert_eq!((cluster.leader(), cluster.applied(3).len()), (Some(3), 10));
     cluster.assert_safe();
 }
 
-/// A promise of many slots comes in as many messages as it takes.
 #[test]
-fn a_long_promise_is_told_in_pieces() {
-    let mut cluster = stage(3, |config| config.append_bytes_max = 200);
+fn a_long_promise_is_sent_in_parts() {
+    let mut cluster = new_cluster(3, |config| config.append_bytes_max = 200);
     lose_leader_while_one_lags(&mut cluster, 10);
     cluster.message_check = Some(|_, _, message| match message {
         Message::Promise { accepted, .. } if accepted.len() > 3 => Err(format!("{} at once", accepted.len())),
@@ -75,10 +74,10 @@ fn a_long_promise_is_told_in_pieces() {
     cluster.assert_safe();
 }
 
-/// Each part of a long promise is a reason to wait for the next: whoever began again would never hear the end.
+/// The parts together take longer than an election timeout. A proposer that started again would never receive the last one.
 #[test]
-fn a_candidate_waits_while_it_is_told_more() {
-    let mut cluster = stage(3, |config| config.append_bytes_max = 1);
+fn each_part_of_a_promise_restarts_the_election_timer() {
+    let mut cluster = new_cluster(3, |config| config.append_bytes_max = 1);
     lose_leader_while_one_lags(&mut cluster, 20);
     cluster.now = cluster.now + Duration::from_secs(3);
     cluster.timer(3);
@@ -101,30 +100,30 @@ fn a_candidate_waits_while_it_is_told_more() {
     panic!("{}", cluster.describe());
 }
 
-/// X2: what is no longer in memory cannot be told. Whoever knows it leads instead.
+/// Node 2 no longer has in memory what node 3 lacks, so it refuses to promise and becomes the leader itself.
 #[test]
-fn whoever_cannot_be_told_everything_lets_others_lead() {
-    let mut cluster = stage(3, |config| {
+fn a_proposer_that_lags_too_far_gets_no_promise() {
+    let mut cluster = new_cluster(3, |config| {
         config.cache_bytes_max = 0;
         config.checkpoint_entries = 5;
         config.retained_entries = 0;
     });
     lose_leader_while_one_lags(&mut cluster, 10);
-    elect_silently(&mut cluster, 3);
-    assert_ne!(cluster.role(3), Role::Leader, "node 2 has more than it can tell");
+    win_phase1(&mut cluster, 3);
+    assert_ne!(cluster.role(3), Role::Leader, "node 2 cannot report all its values");
     assert_eq!(cluster.await_leader(), 2);
     cluster.await_agreement();
     assert_eq!(cluster.applied(3).len(), 10);
 }
 
-/// R1: nobody proposes twice in one ballot, whatever it forgets when it crashes.
+/// This holds even if the proposer crashes before its ballot is durable (`ElectionSafety`).
 #[test]
 fn no_ballot_is_used_twice() {
-    let mut cluster = stage(3, |_| {});
+    let mut cluster = new_cluster(3, |_| {});
     let mut ballots = Vec::new();
     for round in 0..6 {
         cluster.node(1).auto_sync = round % 2 == 0;
-        elect_silently(&mut cluster, 1);
+        win_phase1(&mut cluster, 1);
         ballots.extend(cluster.in_flight.drain(..).filter_map(|it| match it.message {
             Message::Prepare { ballot, .. } => Some(ballot),
             Message::Common(Common::Append { epoch, .. }) => Some(epoch),
@@ -143,22 +142,22 @@ fn no_ballot_is_used_twice() {
 /// "Paxos Made Simple" §2.5: an acceptor that ignores a proposer should tell it of the higher ballot.
 #[test]
 fn a_refusal_names_the_higher_ballot() {
-    let mut cluster = stage(3, |_| {});
+    let mut cluster = new_cluster(3, |_| {});
     let high = ballot(9, 2);
-    give(&mut cluster, 2, high, &[]);
-    give(&mut cluster, 3, high, &[]);
+    restart_with(&mut cluster, 2, high, &[]);
+    restart_with(&mut cluster, 3, high, &[]);
     cluster.now = cluster.now + Duration::from_secs(3);
     cluster.timer(1);
-    deliver_but(&mut cluster, |_| false);
+    cluster.deliver_all();
     assert_eq!(cluster.status(1).epoch, high);
     elect(&mut cluster, 1);
     assert_eq!(cluster.status(1).epoch, ballot(10, 1));
 }
 
-/// R10: a replica that is alone in its opinion raises nobody's ballot, its own included.
+/// Node 3 has lost the leader, but node 2 has not and refuses its pre-votes (`LeaderStickiness`).
 #[test]
-fn whoever_hears_a_leader_supports_nobody() {
-    let mut cluster = stage(3, |_| {});
+fn a_failed_pre_vote_raises_no_ballot() {
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     let before = cluster.status(3).epoch;
     cluster.cut(1, 3);
@@ -169,16 +168,16 @@ fn whoever_hears_a_leader_supports_nobody() {
     cluster.commit("a");
 }
 
-/// Dueling proposers, who outbid each other for ever in the paper's example: here whoever has just promised waits as long as
-/// whoever has just asked.
+/// In the paper's example, two proposers outbid each other for ever. Here an acceptor restarts its election timer when it promises, which
+/// gives the proposer time to finish.
 #[test]
 fn proposers_do_not_duel_for_long() {
-    let mut cluster = stage(5, |_| {});
+    let mut cluster = new_cluster(5, |_| {});
     let mut rng = Rng::new(1);
     for round in 0..100 {
         cluster.run_for(Duration::from_secs(3));
-        let leader = cluster.leader().expect("somebody leads");
-        // It is gone for a moment, everybody asks at once, and what they say crosses.
+        let leader = cluster.leader().expect("a leader");
+        // The leader crashes, all others time out at once, and their messages arrive in random order.
         cluster.crash(leader);
         cluster.now = cluster.now + Duration::from_secs(2);
         let started = cluster.now;
@@ -192,10 +191,10 @@ fn proposers_do_not_duel_for_long() {
     }
 }
 
-/// The leader asks its successor to take over; whoever hears the old leader promises all the same.
+/// The acceptors promise the target's ballot although they still hear the old leader.
 #[test]
-fn leadership_moves_to_the_transfer_target() {
-    let mut cluster = stage(3, |_| {});
+fn a_leadership_transfer_overrides_leader_stickiness() {
+    let mut cluster = new_cluster(3, |_| {});
     elect(&mut cluster, 1);
     cluster.commit("a");
     cluster.transfer(1, Some(3));
@@ -209,17 +208,16 @@ fn leadership_moves_to_the_transfer_target() {
     assert_eq!(led.count(), 1);
 }
 
-/// A promise that arrives after another ballot has begun belongs to nobody.
 #[test]
-fn late_promises_count_for_nothing() {
-    let mut cluster = stage(3, |_| {});
+fn a_promise_for_an_older_ballot_is_ignored() {
+    let mut cluster = new_cluster(3, |_| {});
     cluster.now = cluster.now + Duration::from_secs(3);
     cluster.timer(1);
-    deliver_but(&mut cluster, |it| matches!(it.message, Message::Promise { .. }));
+    cluster.deliver_except(|it| matches!(it.message, Message::Promise { .. }));
     assert_eq!(cluster.role(1), Role::Candidate);
     cluster.now = cluster.now + Duration::from_secs(3);
     cluster.timer(1);
-    let support = take(&mut cluster, |it| matches!(it.message, Message::Canvass { .. }));
+    let support = cluster.take(|it| matches!(it.message, Message::Canvass { .. }));
     support.into_iter().for_each(|it| cluster.deliver(it));
     let is_promise = |it: &Envelope<_>| matches!(it.message, Message::Promise { .. });
     while !cluster.in_flight.front().is_some_and(is_promise)
@@ -239,13 +237,13 @@ fn late_promises_count_for_nothing() {
     cluster.assert_safe();
 }
 
-/// Every write says how much was chosen. So a restarted replica lacks nothing that others have thrown away, and can lead again at
-/// once; here it is the only one who may. (A storm of seed 1980 found a group that waited for ever.)
+/// Every write records the commit index. Without it, the restarted node 1 would need slots that the others no longer have in memory. It is
+/// the only node that may lead, so the group would wait for ever.
 #[test]
-fn a_restart_remembers_what_is_chosen() {
-    let mut cluster = stage(3, |config| {
+fn a_restart_remembers_the_chosen_slots() {
+    let mut cluster = new_cluster(3, |config| {
         config.priority = u64::from(config.id == n(1));
-        config.cache_bytes_max = 300; // the last few
+        config.cache_bytes_max = 300; // room for the last few entries
         config.checkpoint_entries = 100;
     });
     elect(&mut cluster, 1);
@@ -253,7 +251,7 @@ fn a_restart_remembers_what_is_chosen() {
     cluster.await_agreement();
     cluster.crash(1);
     cluster.restart(1);
-    assert_eq!(cluster.applied(1).len(), 9, "all but what no later write told of");
+    assert_eq!(cluster.applied(1).len(), 9, "no write has recorded that the last one is chosen");
     cluster.commit("after");
     assert_eq!(cluster.leader(), Some(1));
     cluster.await_agreement();

@@ -1,8 +1,10 @@
+//! Tests of the messages' encoding and validation.
+
 use super::*;
 use leader_log::OWN_TAGS;
 use types::{NodeId, Wire};
 
-/// One of each kind, every field with a value of its own.
+/// One message of each kind, with distinct values in its fields.
 fn one_of_each() -> Vec<Message> {
     let (view, incarnation) = (Epoch { number: 7, proposer: NodeId(2) }, 11);
     let (old, older) = (Epoch { number: 6, proposer: NodeId(1) }, Epoch { number: 4, proposer: NodeId(3) });
@@ -17,7 +19,7 @@ fn one_of_each() -> Vec<Message> {
 }
 
 #[test]
-fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
+fn every_message_round_trips_and_no_prefix_decodes() {
     for message in one_of_each() {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
@@ -28,15 +30,15 @@ fn every_message_reads_back_as_it_was_written_and_no_part_of_it_is_one() {
     }
 }
 
-/// The first bytes of each kind are fixed: replicas of different versions talk to each other.
+/// Replicas of different versions must understand each other.
 #[test]
-fn the_wire_form_is_fixed() {
+fn the_tags_are_stable() {
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
     assert_eq!(tags, [OWN_TAGS, OWN_TAGS + 1, OWN_TAGS + 2, OWN_TAGS + 3, 4]);
 }
 
 #[test]
-fn numbers_that_no_honest_replica_reaches_are_senseless() {
+fn impossible_numbers_are_malformed() {
     let (view, late) = (Epoch::of(5), Epoch::of(6));
     let joins = |view, log_view, last, last_epoch| {
         let history = History { log_view, last: Slot(last), last_epoch, is_whole: true };

@@ -1,43 +1,27 @@
-//! The bug bank: for each bug one story that healthy replicas survive, and that shows the bug where it is planted.
+//! The bug bank: for each planted bug, a scenario that correct replicas survive and that exposes the bug.
 
 use std::time::Duration;
 
 use consensus::ReadLevel;
 use consensus::conformance::Cluster;
+use consensus::regression_test;
 
-use super::stage::{Plant, deliver_but, led, time_out, write_alone};
+use super::helpers::{Plant, append_unreplicated, in_first_view, time_out};
 use crate::{Message, Vsr};
 
-/// Long enough for any change of view.
-const SOON: Duration = Duration::from_secs(20);
+/// Long enough for any view change.
+const SETTLE_TIME: Duration = Duration::from_secs(20);
 
-/// Tells a story to healthy replicas, and to ones with the bug if bugs can be planted.
-macro_rules! story {
-    ($(#[$doc:meta])* $name:ident, [$($bug:ident),+], $tell:expr) => {
-        $(#[$doc])*
-        #[test]
-        fn $name() {
-            let tell: fn(Plant<'_>) -> Cluster<Vsr> = $tell;
-            tell(&|_| {}).assert_safe();
-            #[cfg(feature = "planted")]
-            for bug in [$(crate::Planted::$bug),+] {
-                let cluster = tell(&|config| config.planted = Some(bug.id()));
-                assert!(!cluster.is_safe(), "{bug:?} went unnoticed");
-            }
-        }
-    };
-}
-
-/// Node 1 and another one have something that is committed, and only node 1 knows that it is.
+/// Node 1 and `other` hold a committed entry, and only node 1 knows that it is committed. The third node is isolated.
 fn committed_by_two(plant: Plant<'_>, other: u64) -> Cluster<Vsr> {
-    let mut cluster = led(3, plant);
+    let mut cluster = in_first_view(3, plant);
     cluster.isolate(5 - other);
-    acknowledge(&mut cluster);
+    commit_unannounced(&mut cluster);
     cluster
 }
 
-/// Node 1 commits something, and nobody hears that it is committed.
-fn acknowledge(cluster: &mut Cluster<Vsr>) {
+/// Lets node 1 commit "acknowledged", and loses the messages that would tell the backups.
+fn commit_unannounced(cluster: &mut Cluster<Vsr>) {
     cluster.propose(1, "acknowledged");
     while !cluster.has(1, "acknowledged")
         && let Some(next) = cluster.in_flight.pop_front()
@@ -48,102 +32,106 @@ fn acknowledge(cluster: &mut Cluster<Vsr>) {
     assert!(cluster.has(1, "acknowledged"));
 }
 
-story! {
-    /// Vanlightly's `VSR.tla`: a replica asks for state, gets no answer, and takes part in the next change of view. What
-    /// it had acknowledged must still be there.
-    whoever_asks_for_state_keeps_its_own, [CutsBeforeAsking], |plant| {
+regression_test! {
+    /// Vanlightly's `VSR.tla`: a new primary requests a state transfer, gets no reply, and joins the next view change. It must still hold
+    /// the entry that it had acknowledged.
+    a_state_transfer_truncates_nothing_in_advance, [crate::Planted::CutsBeforeAsking], |plant| {
         let mut cluster = committed_by_two(plant, 2);
-        write_alone(&mut cluster, 1, "more");
+        append_unreplicated(&mut cluster, 1, "more");
         cluster.crash(1);
         cluster.restart(1);
         time_out(&mut cluster, 2);
-        let lost = deliver_but(&mut cluster, |message| matches!(message, Message::NewState { .. }));
+        let lost = cluster.deliver_except(|it| matches!(it.message, Message::NewState { .. }));
         assert!(!lost.is_empty(), "node 2 asks for `more`");
         cluster.crash(1);
         cluster.heal();
-        cluster.try_commit("after", SOON);
+        cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(1);
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// A primary that was cut off has written more than those who went on without it, and all lose their power.
-    the_later_view_wins_over_the_longer_log, [ForgetsLogView, ComparesLength], |plant| {
-        let mut cluster = led(3, plant);
+regression_test! {
+    /// An isolated primary has appended more entries than the replicas that continued without it. Then all replicas restart.
+    the_later_view_wins_over_the_longer_log,
+    [crate::Planted::ForgetsLogView, crate::Planted::ComparesLength => LeaderCompleteness],
+    |plant| {
+        let mut cluster = in_first_view(3, plant);
         cluster.isolate(1);
-        (0..5).for_each(|_| write_alone(&mut cluster, 1, "in vain"));
-        cluster.try_commit("acknowledged", SOON);
+        (0..5).for_each(|_| append_unreplicated(&mut cluster, 1, "uncommitted"));
+        cluster.try_commit("acknowledged", SETTLE_TIME);
         (1..=3).for_each(|id| cluster.crash(id));
         cluster.heal();
         (1..=2).for_each(|id| cluster.restart(id));
-        cluster.try_commit("after", SOON);
+        cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(3);
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// The next in turn missed something that the others have: it gets it before it leads.
-    a_primary_begins_with_more_than_its_own, [BeginsWithItsOwn, ComparesView], |plant| {
+regression_test! {
+    /// The next primary lacks a committed entry, and must fetch it before it leads.
+    a_new_primary_fetches_the_best_log,
+    [crate::Planted::BeginsWithItsOwn => LeaderCompleteness, crate::Planted::ComparesView => LeaderCompleteness],
+    |plant| {
         let mut cluster = committed_by_two(plant, 3);
         cluster.crash(1);
         cluster.heal();
-        cluster.try_commit("after", SOON);
+        cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(1);
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// Two go on after a long log was cut off with its primary. One of them is lost, and the other one's word must count
-    /// for more than the length of that log.
-    whoever_acknowledges_a_history_has_taken_it_over, [TakesOverLate], |plant| {
-        let mut cluster = led(3, plant);
+regression_test! {
+    /// Nodes 2 and 3 commit an entry while the isolated node 1 grows a longer log. Then their primary crashes. Only the backup's `log_view`
+    /// makes its shorter log win the next view change.
+    a_backup_sets_log_view_before_it_acknowledges, [crate::Planted::TakesOverLate], |plant| {
+        let mut cluster = in_first_view(3, plant);
         cluster.isolate(1);
-        (0..5).for_each(|_| write_alone(&mut cluster, 1, "in vain"));
-        cluster.try_commit("acknowledged", SOON);
-        let primary = cluster.leader().expect("one that committed it");
+        (0..5).for_each(|_| append_unreplicated(&mut cluster, 1, "uncommitted"));
+        cluster.try_commit("acknowledged", SETTLE_TIME);
+        let primary = cluster.leader().expect("the new primary");
         cluster.crash(primary);
         cluster.heal();
-        cluster.try_commit("after", SOON);
+        cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(primary);
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// Seed 37272 of the weather: a backup takes over a history that is shorter than its own log, and misses what comes
-    /// after it. What it had beyond must not pass for that.
-    what_is_beyond_a_history_is_cut_off, [KeepsRest], |plant| {
-        let mut cluster = led(3, plant);
-        write_alone(&mut cluster, 1, "in vain");
+regression_test! {
+    /// A backup adopts an initial log that is shorter than its own, and misses the view's next entry. Its leftover entry must not be
+    /// mistaken for that one in the next view change.
+    a_backup_truncates_beyond_the_initial_log, [crate::Planted::KeepsRest => LogMatchesLogView], |plant| {
+        let mut cluster = in_first_view(3, plant);
+        append_unreplicated(&mut cluster, 1, "uncommitted");
         cluster.crash(1);
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster.transfer(2, Some(3));
         cluster.run_for(Duration::from_secs(1));
-        assert_eq!(cluster.leader(), Some(3), "so that node 1 is next in turn");
+        assert_eq!(cluster.leader(), Some(3), "so that node 1 is the next primary");
         cluster.restart(1);
         cluster.run_for(Duration::from_millis(500));
         cluster.isolate(1);
         cluster.try_commit("acknowledged", Duration::from_millis(500));
         cluster.crash(3);
         cluster.heal();
-        cluster.try_commit("after", SOON);
+        cluster.try_commit("after", SETTLE_TIME);
         cluster.restart(3);
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// A primary whose disk is slow crashes in the view that it began. It must not be able to begin it again.
-    a_view_begins_once, [LeadsEarly], |plant| {
-        let mut cluster = led(3, plant);
+regression_test! {
+    /// A primary with a slow disk crashes while it starts its view. After the restart, it must not start that view with other entries.
+    a_view_starts_only_once, [crate::Planted::LeadsEarly => DurableBeforeReply], |plant| {
+        let mut cluster = in_first_view(3, plant);
         cluster.crash(1);
         cluster.node(2).auto_sync = false;
         time_out(&mut cluster, 3);
@@ -159,25 +147,25 @@ story! {
         cluster.crash(2);
         cluster.node(2).auto_sync = true;
         cluster.restart(2);
-        joined.into_iter().for_each(|it| cluster.deliver(it)); // late copies
+        joined.into_iter().for_each(|it| cluster.deliver(it)); // late duplicates
         cluster.deliver_all();
         cluster.propose(2, "second");
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster.restart(1);
-        cluster.try_commit("after", SOON);
-        cluster.run_for(SOON);
+        cluster.try_commit("after", SETTLE_TIME);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// Whoever helps to begin a view must remember it, or it goes on helping the primary before it.
-    a_view_is_joined_durably, [JoinsEarly], |plant| {
-        let mut cluster = led(3, plant);
+regression_test! {
+    /// Node 2 crashes while it joins a view. If it had sent DoViewChange and then forgot the view, it could help both primaries to commit.
+    a_view_is_joined_durably, [crate::Planted::JoinsEarly], |plant| {
+        let mut cluster = in_first_view(3, plant);
         cluster.isolate(1);
         time_out(&mut cluster, 3);
         cluster.in_flight.clear();
-        time_out(&mut cluster, 3); // now it asks for a view of its own
+        time_out(&mut cluster, 3); // the second attempt requests a view that node 3 leads
         cluster.node(2).auto_sync = false;
         cluster.deliver_all();
         cluster.crash(2);
@@ -185,26 +173,26 @@ story! {
         cluster.restart(2);
         cluster.heal();
         cluster.isolate(3);
-        // No time-out has told it yet that it was cut off; the read makes it ask who node 2 is now.
+        // Node 1 has not noticed its isolation yet. The read sends a heartbeat, whose reply tells it that node 2 has restarted.
         cluster.read_with(1, ReadLevel::ReadIndex);
-        acknowledge(&mut cluster);
+        commit_unannounced(&mut cluster);
         cluster.heal();
         cluster.isolate(1);
         cluster.propose(3, "instead");
         cluster.deliver_all();
-        cluster.run_for(SOON);
-        cluster.try_commit("after", SOON);
+        cluster.run_for(SETTLE_TIME);
+        cluster.try_commit("after", SETTLE_TIME);
         cluster.heal();
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }
 
-story! {
-    /// Whoever agreed to a view hears the primary again, and promises it to wait. The view begins all the same, but not with
-    /// its help: the primary answers reads without asking anybody.
-    a_promise_outlives_an_agreement, [BreaksPromise], |plant| {
-        let mut cluster = led(3, |config| {
+regression_test! {
+    /// Node 2 agrees to a view change, but then hears the primary again and grants it a lease. The primary serves reads locally, so node 2
+    /// must not join the new view until the lease expires.
+    a_lease_delays_do_view_change, [crate::Planted::BreaksPromise => LeaseExcludesElection], |plant| {
+        let mut cluster = in_first_view(3, |config| {
             config.lease_drift_ppm = Some(1_000);
             plant(config);
         });
@@ -212,9 +200,9 @@ story! {
         cluster.cut(1, 3);
         time_out(&mut cluster, 3);
         let is_agreed = |message: &Message| matches!(message, Message::StartViewChange { agreed: true, .. });
-        let agreed = deliver_but(&mut cluster, is_agreed);
+        let agreed = cluster.deliver_except(|it| is_agreed(&it.message));
         assert_eq!(agreed.len(), 1, "node 2 has not heard node 1 for long enough");
-        cluster.read_with(1, ReadLevel::ReadIndex); // asks node 2, which promises
+        cluster.read_with(1, ReadLevel::ReadIndex); // its heartbeat makes node 2 grant a lease
         cluster.deliver_all();
         cluster.isolate(1);
         agreed.into_iter().for_each(|it| cluster.deliver(it));
@@ -223,7 +211,7 @@ story! {
         cluster.deliver_all();
         let token = cluster.read_with(1, ReadLevel::Lease);
         assert!(cluster.answer(1, token).is_some(), "the lease lasts");
-        cluster.run_for(SOON);
+        cluster.run_for(SETTLE_TIME);
         cluster
     }
 }

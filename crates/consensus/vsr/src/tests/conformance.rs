@@ -1,3 +1,3 @@
-//! What every protocol must do.
+//! Runs the conformance suite that every protocol must pass.
 
 consensus::conformance_suite!(crate::Vsr);

@@ -1,17 +1,20 @@
-//! Links that fail one by one, so that not everybody who is reached reaches everybody (Ng, Haridi and Carbone, "Omni-Paxos:
-//! Breaking the Barriers of Partial Connectivity", EuroSys'23): a group goes on as long as one replica reaches a quorum.
+//! Partial connectivity: some links fail, but the network does not split into separate parts. The group must keep working as long as one
+//! replica, the *hub*, reaches a quorum.
+//!
+//! # Source
+//! Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (EuroSys'23), for the cases.
 
 use std::time::Duration;
 
 use consensus::conformance::Cluster;
 
-use super::stage::{leave_links, led, vsr};
+use super::helpers::{in_first_view, vsr};
 use crate::Vsr;
 
-/// Time-outs until a group goes on whose primary was lost, if one replica reaches a quorum.
+/// A group that has lost its primary must recover within this many election timeouts.
 const WITHIN_TIMEOUTS: u32 = 3;
 
-/// How long it takes until something new is committed at `hub`.
+/// Measures how long it takes until `hub` applies a new command.
 fn outage(cluster: &mut Cluster<Vsr>, hub: u64) -> Duration {
     let begin = cluster.now;
     for attempt in 0..1000 {
@@ -24,13 +27,14 @@ fn outage(cluster: &mut Cluster<Vsr>, hub: u64) -> Duration {
     Duration::MAX
 }
 
-/// Five replicas, of which `links` are left when node 1 leads and each of the others is the hub in turn.
+/// Asserts that five replicas, led by node 1, recover when only `links(hub)` remain. It tries every other node as the hub, and several
+/// moments for the failure. `prepare` runs before the links fail.
 fn assert_recovers(links: impl Fn(u64) -> Vec<(u64, u64)>, prepare: impl Fn(&mut Cluster<Vsr>, u64)) {
     for (hub, moment) in (2..=5).flat_map(|hub| (0..10).map(move |moment| (hub, moment))) {
-        let mut cluster = led(5, |_| {});
+        let mut cluster = in_first_view(5, |_| {});
         prepare(&mut cluster, hub);
         cluster.run_for(Duration::from_millis(moment * 73));
-        leave_links(&mut cluster, &links(hub));
+        cluster.keep_links(&links(hub));
         let outage = outage(&mut cluster, hub);
         let timeout = vsr(&cluster, hub).config.election_timeout;
         assert!(outage <= timeout * WITHIN_TIMEOUTS, "{outage:?} with hub {hub}\n{}", cluster.describe());
@@ -39,15 +43,15 @@ fn assert_recovers(links: impl Fn(u64) -> Vec<(u64, u64)>, prepare: impl Fn(&mut
     }
 }
 
-/// Quorum loss: everybody reaches only the hub, also the primary, which is alive and must make room.
+/// Quorum loss: every replica reaches only the hub. The primary is still alive, and must step down.
 #[test]
 fn a_hub_replaces_a_primary_that_lost_its_quorum() {
     assert_recovers(|hub| (1..=5).map(|id| (hub, id)).collect(), |_, _| {});
 }
 
-/// Constrained election: the primary is gone, and the only one who reaches a quorum lacks what the others have.
+/// Constrained election: the primary is unreachable, and the hub lacks committed entries.
 #[test]
-fn a_hub_with_an_old_log_leads_all_the_same() {
+fn a_hub_with_a_stale_log_recovers_the_group() {
     let links = |hub| (2..=5).map(|id| (hub, id)).collect();
     assert_recovers(links, |cluster, hub| {
         cluster.isolate(hub);
@@ -58,11 +62,11 @@ fn a_hub_with_an_old_log_leads_all_the_same() {
     });
 }
 
-/// Chain: the ends do not reach each other. Somebody leads, and nobody keeps deposing it.
+/// Chain: two of three replicas cannot reach each other. They must not keep deposing each other.
 #[test]
 fn a_chain_settles_on_a_primary() {
     for (a, b) in [(1, 2), (1, 3), (2, 3)] {
-        let mut cluster = led(3, |_| {});
+        let mut cluster = in_first_view(3, |_| {});
         cluster.cut(a, b);
         cluster.run_for(Duration::from_secs(10));
         let settled = cluster.status(cluster.leader().expect("a leader")).epoch;
@@ -75,11 +79,11 @@ fn a_chain_settles_on_a_primary() {
     }
 }
 
-/// A link that works in one direction only: whoever hears nobody gives up, and the others do not follow it back.
+/// One link works in one direction only. That must not cause repeated view changes either.
 #[test]
-fn half_a_link_is_none() {
+fn a_one_way_link_settles_on_a_primary() {
     for (from, to) in [(1, 2), (2, 1), (1, 3), (3, 1), (2, 3), (3, 2)] {
-        let mut cluster = led(3, |_| {});
+        let mut cluster = in_first_view(3, |_| {});
         cluster.cut_one_way(from, to);
         cluster.run_for(Duration::from_secs(10));
         let settled = cluster.status(cluster.leader().expect("a leader")).epoch;

@@ -1,20 +1,21 @@
-//! What a damaged replica may do in a change of view (R9).
+//! The part that a replica with a damaged log may take in a view change (`DamagedReplicaAbstains`).
 
 use std::time::Duration;
 
 use consensus::Role;
 use consensus::conformance::Cluster;
 
-use super::stage::{Plant, led, vsr, write_alone};
+use super::helpers::{Plant, append_unreplicated, in_first_view, vsr};
 use crate::Vsr;
 
-const SOON: Duration = Duration::from_secs(20);
+/// Long enough for any view change.
+const SETTLE_TIME: Duration = Duration::from_secs(20);
 
-/// Nodes 1 and 3 have committed something that node 2 lacks. Both crash, and node 3 loses it.
+/// Nodes 1 and 3 commit an entry that node 2 lacks. Both crash, and only node 3 restarts, with that entry damaged.
 fn the_only_other_copy_is_damaged(plant: Plant<'_>) -> Cluster<Vsr> {
-    let mut cluster = led(3, plant);
+    let mut cluster = in_first_view(3, plant);
     cluster.isolate(2);
-    cluster.try_commit("acknowledged", SOON);
+    cluster.try_commit("acknowledged", SETTLE_TIME);
     cluster.run_for(Duration::from_millis(500));
     cluster.crash(1);
     cluster.crash(3);
@@ -22,13 +23,13 @@ fn the_only_other_copy_is_damaged(plant: Plant<'_>) -> Cluster<Vsr> {
     cluster.node(3).disk.damage(last.0);
     cluster.heal();
     cluster.restart(3);
-    cluster.try_commit("instead", SOON);
+    cluster.try_commit("instead", SETTLE_TIME);
     cluster
 }
 
-/// It lost more than the others have, so that they must wait for whoever has it.
+/// Node 3's log was better than node 2's, so no view starts until node 1 is back.
 #[test]
-fn what_may_be_lost_is_waited_for() {
+fn the_group_waits_for_the_only_intact_copy() {
     let mut cluster = the_only_other_copy_is_damaged(&|_| {});
     assert!(cluster.leader().is_none() && cluster.role(3) == Role::Recovering);
     cluster.restart(1);
@@ -39,18 +40,16 @@ fn what_may_be_lost_is_waited_for() {
 
 #[cfg(feature = "planted")]
 #[test]
-fn a_damaged_replica_that_counts_costs_what_was_acknowledged() {
+fn counting_a_damaged_replica_trips_an_assertion() {
     let plant = |config: &mut consensus::Config| config.planted = Some(crate::Planted::CountsDamaged.id());
-    let mut cluster = the_only_other_copy_is_damaged(&plant);
-    cluster.restart(1);
-    cluster.run_for(SOON);
-    assert!(!cluster.is_safe());
+    let violation = the_only_other_copy_is_damaged(&plant).checker.violation.unwrap_or_default();
+    assert!(violation.contains("LeaderCompleteness"), "{violation}");
 }
 
-/// The others have all that it can have lost: a group of three goes on although one is down and one is damaged.
+/// Node 2 has every entry that node 3 can have lost. So three replicas continue with one down and another damaged.
 #[test]
-fn a_replica_that_lost_what_others_have_helps_to_begin_a_view() {
-    let mut cluster = led(3, |_| {});
+fn a_damaged_replica_counts_if_the_chosen_log_is_as_good() {
+    let mut cluster = in_first_view(3, |_| {});
     cluster.commit("acknowledged");
     cluster.await_agreement();
     cluster.crash(1);
@@ -62,11 +61,11 @@ fn a_replica_that_lost_what_others_have_helps_to_begin_a_view() {
     assert!(cluster.has(3, "acknowledged") && cluster.role(3) != Role::Recovering);
 }
 
-/// A record that only its writer had was acknowledged by nobody else. Two others say so, and it is gone.
+/// Only node 1 had the damaged entry. The two others are a quorum without it, so it cannot have been committed.
 #[test]
-fn what_a_quorum_never_had_is_given_up() {
-    let mut cluster = led(3, |_| {});
-    write_alone(&mut cluster, 1, "in vain");
+fn a_damaged_uncommitted_entry_is_dropped() {
+    let mut cluster = in_first_view(3, |_| {});
+    append_unreplicated(&mut cluster, 1, "uncommitted");
     cluster.crash(1);
     let last = cluster.node(1).disk.last();
     cluster.node(1).disk.damage(last.0);
@@ -76,15 +75,15 @@ fn what_a_quorum_never_had_is_given_up() {
     assert!((1..=3).all(|id| cluster.applied(id) == ["before", "after"]));
 }
 
-/// How far the log once reached is remembered until it is whole again: the damage itself is overwritten before that.
+/// A repair overwrites the damaged records, so the former length must be remembered until the repair ends.
 #[test]
-fn a_damaged_replica_remembers_how_far_it_reached() {
+fn the_length_of_a_damaged_log_survives_a_restart() {
     let mut cluster = the_only_other_copy_is_damaged(&|_| {});
     let reach = vsr(&cluster, 3).last_before_damage;
     assert!(reach > vsr(&cluster, 3).log.last());
     cluster.crash(3);
     cluster.restart(3);
     assert_eq!(vsr(&cluster, 3).last_before_damage, reach);
-    assert!(!cluster.try_commit("instead", SOON));
+    assert!(!cluster.try_commit("instead", SETTLE_TIME));
     cluster.assert_safe();
 }

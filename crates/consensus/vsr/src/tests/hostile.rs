@@ -1,15 +1,15 @@
-//! What no honest replica says or writes: it costs nobody a promise, whatever else it costs.
+//! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
 
 use consensus::conformance::{Cluster, n};
 use consensus::{CheckpointMeta, Entry, Input, Request, Role, TransferId};
 use leader_log::{Common, Record};
 use types::{Epoch, SlotState, WallTime};
 
-use super::stage::{led, vsr};
+use super::helpers::{in_first_view, vsr};
 use crate::{Message, Vsr};
 
-/// Node 3 hears this from node 2, which leads the next view.
-fn hear(cluster: &mut Cluster<Vsr>, message: Common) {
+/// Delivers `message` to node 3 from node 2, the primary of the next view.
+fn send_from_next_primary(cluster: &mut Cluster<Vsr>, message: Common) {
     cluster.step(3, Input::Recv { from: n(2), message: Message::Common(message) });
 }
 
@@ -17,44 +17,76 @@ fn next_view(cluster: &Cluster<Vsr>) -> Epoch {
     Epoch { number: vsr(cluster, 3).epoch.number + 1, proposer: n(2) }
 }
 
-/// R2: had it believed where the view begins, it would have cut off what it had just learned to be committed.
+/// The append commits an entry of the old view, but also says that the view's initial log ends before it. A backup that believed both
+/// would truncate a committed entry.
 #[test]
-fn a_primary_that_contradicts_the_beginning_of_its_view_is_not_followed() {
-    let mut cluster = led(3, |_| {});
+fn an_old_entry_beyond_the_initial_log_is_refused() {
+    let mut cluster = in_first_view(3, |_| {});
     let (epoch, old, last) = (next_view(&cluster), vsr(&cluster, 3).epoch, vsr(&cluster, 3).log.last());
     let entries = vec![Record { epoch: old, entry: Entry::noop() }];
     let (prev, prev_epoch, start, commit, incarnation) = (last, old, last, last.next(), 2);
-    hear(&mut cluster, Common::Append { epoch, incarnation, prev, prev_epoch, start, commit, entries });
+    send_from_next_primary(
+        &mut cluster,
+        Common::Append { epoch, incarnation, prev, prev_epoch, start, commit, entries },
+    );
     assert_eq!(vsr(&cluster, 3).log.last(), last);
     cluster.assert_safe();
 }
 
-/// The same, said by a checkpoint: what it holds is committed, wherever the view is said to begin.
+/// The same contradiction in a checkpoint: its contents are committed, wherever the initial log is said to end.
 #[test]
-fn a_checkpoint_from_above_the_beginning_of_its_view_stays_installed() {
-    let mut cluster = led(3, |_| {});
+fn a_checkpoint_beyond_the_initial_log_is_not_truncated() {
+    let mut cluster = in_first_view(3, |_| {});
     cluster.node(3).defers_events = true;
     let (old, start) = (vsr(&cluster, 3).epoch, vsr(&cluster, 3).log.last().next());
     let (epoch, transfer, index) = (next_view(&cluster), TransferId(1), 0);
     let meta =
         CheckpointMeta { at: start.next(), epoch: old, membership: vsr(&cluster, 3).membership().clone() };
     let (incarnation, wall, chunk, last) = (2, WallTime(0), Default::default(), true);
-    hear(&mut cluster, Common::Chunk { epoch, incarnation, start, transfer, meta, wall, index, chunk, last });
+    send_from_next_primary(
+        &mut cluster,
+        Common::Chunk { epoch, incarnation, start, transfer, meta, wall, index, chunk, last },
+    );
     cluster.step(3, Input::Request(Request::ChunkStaged { transfer, index }));
     cluster.step(3, Input::Request(Request::CheckpointInstalled { transfer, installed: true }));
     assert_eq!(vsr(&cluster, 3).log.last(), start.next());
     cluster.assert_safe();
 }
 
-/// R3, R9: whoever wrote this may have promised anything.
+/// No replica writes such a record, so its view cannot be trusted either.
 #[test]
-fn the_history_of_a_view_that_was_never_entered_is_as_good_as_lost() {
-    let mut cluster = led(3, |_| {});
+fn a_log_view_above_the_view_counts_as_a_lost_meta_record() {
+    let mut cluster = in_first_view(3, |_| {});
     cluster.crash(3);
-    let SlotState::Ok(meta) = &mut cluster.node(3).disk.meta else { panic!("a whole disk") };
+    let SlotState::Ok(meta) = &mut cluster.node(3).disk.meta else { panic!("the meta record is unreadable") };
     meta.log_view.number = meta.view.number + 1;
     cluster.restart(3);
     assert_eq!(cluster.role(3), Role::Recovering);
     cluster.commit("after");
+    cluster.assert_safe();
+}
+
+/// The primary first says that its initial log is long. After the backup has restarted, it says that this log ends before entries of the
+/// old view, and commits them. A backup that believed this could truncate committed entries.
+#[test]
+fn a_shrinking_initial_log_is_refused() {
+    let mut cluster = in_first_view(3, |_| {});
+    let (epoch, old, last) = (next_view(&cluster), vsr(&cluster, 3).epoch, vsr(&cluster, 3).log.last());
+    let append = |prev, prev_epoch, start, commit, entries| Common::Append {
+        epoch,
+        incarnation: 2,
+        prev,
+        prev_epoch,
+        start,
+        commit,
+        entries,
+    };
+    let entries = [old, epoch].map(|epoch| Record { epoch, entry: Entry::noop() }).to_vec();
+    send_from_next_primary(&mut cluster, append(last, old, last.plus(10), last, entries));
+    cluster.crash(3);
+    cluster.restart(3);
+    let (commit, end) = (vsr(&cluster, 3).commit, last.plus(2));
+    send_from_next_primary(&mut cluster, append(end, epoch, last, end, Vec::new()));
+    assert_eq!((vsr(&cluster, 3).commit, vsr(&cluster, 3).log.last()), (commit, end));
     cluster.assert_safe();
 }

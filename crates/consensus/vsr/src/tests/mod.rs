@@ -1,10 +1,10 @@
-//! Scenarios on a small deterministic cluster; the wider weather is the simulator's.
+//! Scenarios on a small deterministic cluster. Large random fault schedules are left to the simulator.
 
 mod bank;
 mod conformance;
 mod connectivity;
 mod damage;
+mod helpers;
 mod hostile;
-mod stage;
 mod state_transfer;
 mod view_changes;

@@ -1,4 +1,4 @@
-//! How a new primary gets what it lacks (Liskov and Cowling 2012, §5.2).
+//! State transfer: how a new primary fetches the entries that it lacks (Liskov and Cowling 2012, §5.2).
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use consensus::{CheckpointMeta, Event, Input, TransferId};
 use leader_log::Common;
 use types::WallTime;
 
-use super::stage::{leave_links, led, primary, vsr};
+use super::helpers::{in_first_view, primary, vsr};
 use crate::{Config, Message, Vsr};
 
-/// Node 2, next in turn, lacks `count` commands that nodes 1 and 3 have. Then node 1 is lost.
-fn the_next_in_turn_lacks(count: u64, adjust: impl Fn(&mut Config)) -> Cluster<Vsr> {
-    let mut cluster = led(3, adjust);
+/// Node 2, the next primary, misses `count` commands that nodes 1 and 3 commit. Then node 1 crashes.
+fn next_primary_lacks(count: u64, adjust: impl Fn(&mut Config)) -> Cluster<Vsr> {
+    let mut cluster = in_first_view(3, adjust);
     cluster.isolate(2);
     (0..count).for_each(|number| cluster.commit(&format!("{number}")));
     cluster.run_for(Duration::from_millis(500));
@@ -21,29 +21,28 @@ fn the_next_in_turn_lacks(count: u64, adjust: impl Fn(&mut Config)) -> Cluster<V
     cluster
 }
 
-/// In as many steps as its size asks for; and nobody gives the primary up meanwhile.
+/// The transfer takes one message or many. The backup does not give up on the view meanwhile.
 #[test]
-fn a_primary_gets_what_it_lacks_before_it_leads() {
+fn a_primary_fetches_missing_entries_before_it_leads() {
     for append_bytes in [1 << 20, 1] {
-        let mut cluster = the_next_in_turn_lacks(30, |config| config.append_bytes_max = append_bytes);
+        let mut cluster = next_primary_lacks(30, |config| config.append_bytes_max = append_bytes);
         cluster.commit("after");
         assert_eq!((cluster.leader(), cluster.applied(2).len()), (Some(2), 32));
         assert_eq!(vsr(&cluster, 3).epoch.number, 2, "at the first attempt");
     }
 }
 
-/// Whoever has it reads it back.
 #[test]
-fn old_records_are_lent_from_the_disk() {
-    let mut cluster = the_next_in_turn_lacks(30, |config| config.cache_bytes_max = 100);
+fn entries_that_left_memory_are_read_from_disk() {
+    let mut cluster = next_primary_lacks(30, |config| config.cache_bytes_max = 100);
     cluster.commit("after");
     assert_eq!((cluster.leader(), cluster.applied(2).len()), (Some(2), 32));
 }
 
-/// A checkpoint comes from a primary only, so that whoever has more must be it.
+/// Node 2 needs a checkpoint, and only a primary sends one. So node 3 becomes the primary instead.
 #[test]
-fn whoever_has_compacted_what_is_missing_leads_itself() {
-    let mut cluster = the_next_in_turn_lacks(30, |config| {
+fn the_holder_leads_if_the_entries_are_compacted() {
+    let mut cluster = next_primary_lacks(30, |config| {
         config.checkpoint_entries = 10;
         config.retained_entries = 2;
     });
@@ -54,11 +53,10 @@ fn whoever_has_compacted_what_is_missing_leads_itself() {
     assert!(events.iter().any(|event| matches!(event, Event::InstallCheckpoint { .. })));
 }
 
-/// Only the primary of a view that has not begun is lent anything, and only by those who take part in it.
 #[test]
-fn nobody_else_is_lent_a_history() {
-    let mut cluster = led(3, |_| {});
-    leave_links(&mut cluster, &[(1, 2), (1, 3), (2, 3)]);
+fn get_state_is_ignored_in_a_started_view() {
+    let mut cluster = in_first_view(3, |_| {});
+    cluster.keep_links(&[(1, 2), (1, 3), (2, 3)]);
     let view = vsr(&cluster, 1).epoch;
     let (after, after_epoch) = (types::Slot(1), view);
     let message = Message::GetState { view, after, after_epoch, commit: after };
@@ -69,11 +67,11 @@ fn nobody_else_is_lent_a_history() {
     assert_eq!((cluster.in_flight.len(), primary(&cluster, 3)), (0, 1));
 }
 
-/// Seed 49 of the simulator: a backup restarts, and the primary sends it a checkpoint that it does not need. It must be able
-/// to say so, although it has not seen an entry of this view that tells it where the history ends.
+/// A restarted backup is sent a checkpoint that it does not need. It acknowledges nothing until it knows where the view's initial log
+/// ends, so the chunk itself must say that. Otherwise the primary would send the checkpoint for ever.
 #[test]
-fn a_checkpoint_says_where_the_history_ends() {
-    let mut cluster = led(3, |config| config.checkpoint_entries = 1);
+fn a_checkpoint_says_where_the_initial_log_ends() {
+    let mut cluster = in_first_view(3, |config| config.checkpoint_entries = 1);
     cluster.crash(3);
     cluster.restart(3);
     cluster.in_flight.clear();
@@ -92,6 +90,6 @@ fn a_checkpoint_says_where_the_history_ends() {
         last: true,
     });
     cluster.step(3, Input::Recv { from: n(1), message });
-    let says_so = |message: &Message| matches!(message, Message::Common(Common::Appended { .. }));
-    assert!(cluster.in_flight.iter().any(|it| says_so(&it.message)));
+    let is_ack = |message: &Message| matches!(message, Message::Common(Common::Appended { .. }));
+    assert!(cluster.in_flight.iter().any(|it| is_ack(&it.message)));
 }

@@ -1,17 +1,17 @@
-//! How views change (Liskov and Cowling 2012, §4.2).
+//! View changes (Liskov and Cowling 2012, §4.2).
 
 use std::time::Duration;
 
 use consensus::conformance::{Cluster, n};
 use consensus::{Change, Role};
 
-use super::stage::{deliver_but, led, primary, time_out, vsr};
+use super::helpers::{in_first_view, primary, time_out, vsr};
 use crate::{Message, Vsr};
 
-/// All who miss the primary ask for the same view, whoever is first.
+/// All replicas request the same view, whichever times out first.
 #[test]
-fn views_are_led_in_turn() {
-    let mut cluster = led(3, |_| {});
+fn primaries_rotate_in_id_order() {
+    let mut cluster = in_first_view(3, |_| {});
     for (round, next) in [2, 3, 1, 2].into_iter().enumerate() {
         let old = cluster.await_leader();
         cluster.crash(old);
@@ -21,13 +21,13 @@ fn views_are_led_in_turn() {
         cluster.await_agreement();
         cluster.run_for(Duration::from_secs(3));
     }
-    assert_eq!(vsr(&cluster, 1).epoch.number, 5, "one view for each");
+    assert_eq!(vsr(&cluster, 1).epoch.number, 5, "one view per crash");
 }
 
-/// The next in turn is down too: whoever notices asks for a view of its own, much sooner than for a lost primary.
+/// The next primary is down too. After a fraction of the election timeout, a replica requests a view that it leads itself.
 #[test]
-fn a_useless_primary_is_skipped_soon() {
-    let mut cluster = led(5, |_| {});
+fn a_dead_next_primary_is_skipped_quickly() {
+    let mut cluster = in_first_view(5, |_| {});
     cluster.crash(1);
     cluster.crash(2);
     let timeout = vsr(&cluster, 3).config.election_timeout;
@@ -39,10 +39,10 @@ fn a_useless_primary_is_skipped_soon() {
     assert!(vsr(&cluster, 3).epoch.number <= 4);
 }
 
-/// Nobody's view changes because somebody asks.
+/// StartViewChange changes nothing until a quorum agrees.
 #[test]
-fn a_view_begins_only_where_a_quorum_hears_no_primary() {
-    let mut cluster = led(3, |_| {});
+fn an_isolated_replica_changes_no_view() {
+    let mut cluster = in_first_view(3, |_| {});
     cluster.isolate(3);
     cluster.run_for(Duration::from_secs(60));
     assert_eq!((cluster.role(3), vsr(&cluster, 3).epoch.number), (Role::PreCandidate, 1));
@@ -51,10 +51,10 @@ fn a_view_begins_only_where_a_quorum_hears_no_primary() {
     assert_eq!((cluster.leader(), vsr(&cluster, 3).epoch.number), (Some(1), 1));
 }
 
-/// Its word that it takes part in a view, and in none before it, must survive a crash.
+/// DoViewChange declares that the sender has left all earlier views, which must stay true after a crash.
 #[test]
 fn do_view_change_waits_for_the_disk() {
-    let mut cluster = led(3, |_| {});
+    let mut cluster = in_first_view(3, |_| {});
     cluster.crash(1);
     cluster.node(3).auto_sync = false;
     time_out(&mut cluster, 3);
@@ -65,10 +65,10 @@ fn do_view_change_waits_for_the_disk() {
     assert_eq!((primary(&cluster, 2), cluster.leader()), (2, Some(2)));
 }
 
-/// What it would begin with may be another history by then.
+/// It may have lost entries that it had sent, and would then assign others to the same slots.
 #[test]
 fn a_primary_that_restarts_does_not_lead_its_view_again() {
-    let mut cluster = led(3, |_| {});
+    let mut cluster = in_first_view(3, |_| {});
     let view = vsr(&cluster, 1).epoch;
     cluster.crash(1);
     cluster.restart(1);
@@ -77,20 +77,20 @@ fn a_primary_that_restarts_does_not_lead_its_view_again() {
     cluster.commit("after");
 }
 
-/// Its view was asked for by a quorum, and it knows at once that it cannot lead it any longer.
+/// It steps down after one election timeout, and does not wait for a second one before it sends StartViewChange.
 #[test]
-fn a_primary_that_hears_no_quorum_abdicates() {
-    let mut cluster = led(3, |_| {});
+fn a_primary_without_a_quorum_requests_the_next_view() {
+    let mut cluster = in_first_view(3, |_| {});
     cluster.isolate(1);
     let timeout = vsr(&cluster, 1).config.election_timeout;
     cluster.run_for(timeout + vsr(&cluster, 1).config.heartbeat_interval * 2);
     assert_eq!(cluster.role(1), Role::PreCandidate);
 }
 
-/// R4: copies count only once they are part of the history of the view.
+/// A backup's acknowledgement waits until its new `log_view` is durable (`CommitByQuorum`).
 #[test]
-fn nothing_is_committed_before_a_quorum_took_over_the_history() {
-    let mut cluster = led(3, |_| {});
+fn nothing_is_committed_before_a_quorum_has_adopted_the_initial_log() {
+    let mut cluster = in_first_view(3, |_| {});
     cluster.crash(1);
     cluster.node(3).auto_sync = false;
     time_out(&mut cluster, 3);
@@ -110,20 +110,20 @@ fn nothing_is_committed_before_a_quorum_took_over_the_history() {
     assert!(cluster.has(2, "a"));
 }
 
-/// The target needs nobody's leave, and what its predecessor was promised is void.
+/// The target needs no agreement, and does not wait for the old primary's lease to expire.
 #[test]
-fn the_primary_sends_another_into_a_view_of_its_own() {
-    let mut cluster = led(3, |config| config.lease_drift_ppm = Some(1_000));
+fn a_leadership_transfer_skips_start_view_change() {
+    let mut cluster = in_first_view(3, |config| config.lease_drift_ppm = Some(1_000));
     cluster.run_for(Duration::from_secs(2));
     cluster.transfer(1, Some(3));
-    let asked = deliver_but(&mut cluster, |message| matches!(message, Message::StartViewChange { .. }));
+    let asked = cluster.deliver_except(|it| matches!(it.message, Message::StartViewChange { .. }));
     assert!(asked.is_empty());
     assert_eq!((cluster.leader(), vsr(&cluster, 1).epoch.number), (Some(3), 2));
 }
 
-/// Seed 273 of the simulator: the only one who knows that a learner votes now needs its vote to go on.
+/// Node 1 has promoted node 2, and restarts before node 2 learns of it. Node 1 now needs node 2 for a quorum.
 #[test]
-fn whoever_does_not_know_that_it_votes_has_a_voice_all_the_same() {
+fn a_learner_takes_part_in_a_view_change() {
     let mut cluster = Cluster::<Vsr>::with_spares(1, 1, |_| {});
     cluster.commit("before");
     cluster.reconfigure(1, &[Change::AddVoter { node: n(2), context: Default::default() }]);

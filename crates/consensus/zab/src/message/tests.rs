@@ -1,3 +1,5 @@
+//! Tests of the messages' encoding and validation.
+
 use types::Wire;
 
 use super::*;
@@ -19,7 +21,7 @@ fn one_of_each() -> Vec<Message> {
 }
 
 #[test]
-fn every_message_reads_back_as_it_was_written_and_none_in_part() {
+fn every_message_round_trips_and_no_prefix_decodes() {
     for message in one_of_each() {
         let bytes = message.to_bytes();
         assert_eq!(Message::from_bytes(bytes.clone()), Ok(message.clone()));
@@ -30,9 +32,9 @@ fn every_message_reads_back_as_it_was_written_and_none_in_part() {
     }
 }
 
-/// Replicas of different versions talk to each other.
+/// Replicas of different versions must understand each other.
 #[test]
-fn the_wire_form_is_fixed() {
+fn the_encoding_is_stable() {
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
     assert_eq!(tags, [64, 65, 66, 67, 8]);
     let words = [5u64, 6, 3, 2, 7].into_iter().flat_map(u64::to_le_bytes);
@@ -40,7 +42,7 @@ fn the_wire_form_is_fixed() {
 }
 
 #[test]
-fn numbers_that_no_honest_replica_reaches_are_senseless() {
+fn impossible_numbers_are_malformed() {
     let answer = |epoch, history| Message::AckEpoch { epoch, incarnation: 1, history };
     assert!(answer(5, history(5, 5, 1)).is_well_formed());
     assert!(!answer(5, history(6, 5, 1)).is_well_formed(), "a history from after the latest epoch");
@@ -50,9 +52,8 @@ fn numbers_that_no_honest_replica_reaches_are_senseless() {
     assert!(!Message::Lead { epoch: u64::MAX, accepted_by: Vec::new() }.is_well_formed());
 }
 
-/// The current epoch first, then the last zxid: its epoch, its slot.
 #[test]
-fn histories_are_compared_by_whose_they_are_first() {
+fn histories_are_ordered_by_current_epoch_then_zxid() {
     let order = [history(1, 1, 9), history(2, 1, 3), history(2, 2, 1), history(2, 2, 2), history(3, 1, 1)];
     assert!(order.is_sorted());
 }

@@ -1,29 +1,29 @@
-//! Phase 1: an epoch has one leader, and that one lacks nothing.
+//! Phase 1: an epoch has one leader, and that leader holds every committed entry.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::conformance::{Envelope, n};
+use consensus::regression_test;
 use consensus::{Change, Config, Role};
 
-use super::connectivity;
-use super::stage::{Cluster, go_on, lose, take, tell_to_lead};
+use super::helpers::{Cluster, check_progress, crash_and_lose_messages, transfer_to};
 use crate::{Message, Zab};
 
-/// Two candidates want the same epoch, because the leader before them told one after the other. Node 2 has accepted it
-/// from node 1 when `meanwhile` happens, and is then asked by node 3.
+/// Nodes 1 and 3 both receive a leadership transfer, and propose the same epoch. Node 2 accepts it from node 1, then `meanwhile` runs, and
+/// then node 3's proposal arrives.
 fn two_candidates(plant: &dyn Fn(&mut Config), auto_sync: bool, meanwhile: fn(&mut Cluster)) -> Cluster {
     let mut cluster = Cluster::with(3, plant);
     cluster.node(2).auto_sync = auto_sync;
     cluster.in_flight.clear();
     cluster.cut(1, 3);
-    tell_to_lead(&mut cluster, 2, 1);
-    tell_to_lead(&mut cluster, 2, 3);
+    transfer_to(&mut cluster, 2, 1);
+    transfer_to(&mut cluster, 2, 3);
     let is_proposal = |it: &Envelope<Zab>| matches!(it.message, Message::NewEpoch { .. });
-    let from_first = take(&mut cluster, |it| it.from == n(1) && is_proposal(it));
-    let from_third = take(&mut cluster, |it| it.from == n(3) && is_proposal(it));
+    let from_first = cluster.take(|it| it.from == n(1) && is_proposal(it));
+    let from_third = cluster.take(|it| it.from == n(3) && is_proposal(it));
     from_first.into_iter().for_each(|it| cluster.deliver(it));
-    let answers = take(&mut cluster, |it| matches!(it.message, Message::AckEpoch { .. }));
+    let answers = cluster.take(|it| matches!(it.message, Message::AckEpoch { .. }));
     meanwhile(&mut cluster);
     from_third.into_iter().for_each(|it| cluster.deliver(it));
     answers.into_iter().for_each(|it| cluster.deliver(it));
@@ -38,38 +38,43 @@ fn restart_voter(cluster: &mut Cluster) {
     cluster.in_flight.clear();
 }
 
-story! {
-    /// A follower accepts only an epoch that is later than the one it has accepted.
-    an_epoch_is_accepted_from_one_candidate_only, crate::Planted::AcceptsTwice, |plant| two_candidates(plant, true, |_| {})
+regression_test! {
+    /// Node 2 must not acknowledge the second proposal.
+    an_epoch_is_accepted_from_one_candidate_only,
+    [crate::Planted::AcceptsTwice => ElectionSafety],
+    |plant| two_candidates(plant, true, |_| {})
 }
 
-story! {
-    /// That it has accepted the epoch survives a crash, although it forgets from whom.
-    an_accepted_epoch_survives_a_crash, crate::Planted::ForgetsAccepted, |plant| two_candidates(plant, true, restart_voter)
+regression_test! {
+    /// Node 2 restarts between the proposals. It remembers the epoch but not the candidate, so it acknowledges neither.
+    an_accepted_epoch_survives_a_crash,
+    [crate::Planted::ForgetsAccepted],
+    |plant| two_candidates(plant, true, restart_voter)
 }
 
-story! {
-    /// It crashes before the epoch is on its disk: then nobody may have heard that it accepted it.
-    an_acceptance_waits_for_the_disk, crate::Planted::AcceptsEarly, |plant| two_candidates(plant, false, restart_voter)
+regression_test! {
+    /// Node 2 crashes before the epoch is durable, and then accepts it from node 3. So it must not have acknowledged it to node 1.
+    an_acceptance_waits_for_the_disk,
+    [crate::Planted::AcceptsEarly],
+    |plant| two_candidates(plant, false, restart_voter)
 }
 
-story! {
-    /// DSN'11, Phase 1: the leader begins with the most recent history of its quorum. Only node 1 hears a quorum, and
-    /// it has missed what the others committed: one of them leads until node 1 has it too.
-    whoever_has_the_most_recent_history_leads, crate::Planted::LeadsWithLess, |plant| {
+regression_test! {
+    /// DSN'11, phase 1. Only node 1 reaches a quorum, but it lacks a committed entry. Another replica must lead until node 1 has it.
+    the_most_recent_history_of_the_quorum_leads, [crate::Planted::LeadsWithLess => LeaderCompleteness], |plant| {
         let mut cluster = Cluster::with(5, plant);
         assert_eq!(cluster.await_leader(), 5);
         cluster.isolate(1);
         cluster.commit("a");
-        lose(&mut cluster, &[5]);
+        crash_and_lose_messages(&mut cluster, &[5]);
         cluster.heal();
-        connectivity::connect(&mut cluster, &[(1, 2), (1, 3), (1, 4)]);
-        go_on(cluster)
+        cluster.keep_links(&[(1, 2), (1, 3), (1, 4)]);
+        check_progress(cluster)
     }
 }
 
-/// Found by the simulator (seed 5037): two members are a quorum of the configuration that one of them remembers, but
-/// not of the one that the other remembers, whose history is the more recent.
+/// Nodes 1 and 2 are a quorum of the old configuration, which node 1 has. Node 2's more recent history has five voters, so node 2 must
+/// refuse `Lead`.
 #[test]
 fn a_quorum_of_an_old_configuration_makes_no_leader() {
     let mut cluster = Cluster::with_spares(3, 2, |_| {});
@@ -78,7 +83,7 @@ fn a_quorum_of_an_old_configuration_makes_no_leader() {
     cluster.isolate(1);
     for node in [4, 5] {
         cluster.reconfigure(3, &[Change::AddVoter { node: n(node), context: Bytes::new() }]);
-        cluster.until("it votes", |cluster| {
+        cluster.until("the new voter is promoted", |cluster| {
             cluster.voters(3).contains(&node) && cluster.voters(2).contains(&node)
         });
     }

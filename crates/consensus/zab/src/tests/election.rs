@@ -1,4 +1,4 @@
-//! Phase 0: an election ends soon, with the best that can be had, and disturbs nobody who has a leader.
+//! Phase 0: an election ends quickly, chooses the best reachable candidate, and does not disturb a working leader.
 
 use std::time::Duration;
 
@@ -7,20 +7,22 @@ use consensus::conformance::n;
 use consensus::{Change, Input, Role};
 use types::Rng;
 
-use super::stage::{Cluster, Given, await_message, deliver_until, histories, lose, start, take};
+use super::helpers::{
+    Cluster, DiskState, await_message, crash_and_lose_messages, deliver_until, start, with_disks,
+};
 use crate::Message;
 
-/// (epoch, zxid, sid), in this order.
+/// Candidates are compared by currentEpoch, then by zxid, then by id.
 #[test]
 fn the_most_recent_history_wins() {
-    let cases: [(&[Given], u64); 4] = [
+    let cases: [(&[DiskState], u64); 4] = [
         (&[(1, 1, &[1]), (1, 1, &[1]), (1, 1, &[1])], 3),
         (&[(1, 1, &[1]), (1, 1, &[1, 1]), (1, 1, &[1])], 2),
         (&[(2, 2, &[1, 2]), (2, 1, &[1, 1, 1]), (2, 1, &[1])], 1),
         (&[(3, 3, &[1]), (3, 2, &[1, 2, 2]), (3, 3, &[1])], 3),
     ];
     for (given, best) in cases {
-        let mut cluster = histories(given, &|_| {});
+        let mut cluster = with_disks(given, &|_| {});
         start(&mut cluster, &[1, 2, 3]);
         assert_eq!(cluster.await_leader(), best, "{given:?}");
         cluster.commit("after");
@@ -28,9 +30,9 @@ fn the_most_recent_history_wins() {
     }
 }
 
-/// If everybody has voted, nobody better can turn up.
+/// Once all have voted, no better candidate can appear.
 #[test]
-fn an_election_takes_no_time_if_nobody_is_missing() {
+fn a_unanimous_election_ends_at_once() {
     for nodes in 1..=5 {
         let mut cluster = Cluster::new(nodes);
         let before = cluster.now;
@@ -39,9 +41,9 @@ fn an_election_takes_no_time_if_nobody_is_missing() {
     }
 }
 
-/// The finalize wait: a better one may be late, but nobody waits for long.
+/// ZooKeeper's `finalizeWait`: a better candidate may be slow, so the winner waits one heartbeat interval for it.
 #[test]
-fn an_election_waits_a_moment_for_whoever_is_missing() {
+fn an_election_waits_briefly_for_a_missing_voter() {
     let mut cluster = Cluster::new(3);
     cluster.crash(3);
     let moment = cluster.node(1).config.heartbeat_interval;
@@ -51,12 +53,16 @@ fn an_election_waits_a_moment_for_whoever_is_missing() {
     assert_eq!(cluster.leader(), Some(2));
     cluster.restart(3);
     cluster.deliver_all();
-    assert_eq!((cluster.leader(), cluster.status(3).leader), (Some(2), Some(n(2))), "it is too late now");
+    assert_eq!(
+        (cluster.leader(), cluster.status(3).leader),
+        (Some(2), Some(n(2))),
+        "node 3 returns too late to win"
+    );
 }
 
-/// The leader answers whoever looks for one, and the followers' silence keeps it from standing.
+/// The leader answers its vote with a heartbeat. The other followers ignore the vote, so it never becomes a candidate.
 #[test]
-fn whoever_comes_late_joins_at_once_and_disturbs_nobody() {
+fn a_restarted_follower_rejoins_without_an_election() {
     let mut cluster = Cluster::new(5);
     let leader = cluster.await_leader();
     let epoch = cluster.status(leader).epoch;
@@ -70,9 +76,9 @@ fn whoever_comes_late_joins_at_once_and_disturbs_nobody() {
     cluster.assert_safe();
 }
 
-/// Links are not FIFO: what the leader said while it looked for one itself arrives when it leads.
+/// Links are not FIFO, so a vote that the leader sent during the election may arrive after it has won.
 #[test]
-fn old_votes_of_the_leader_are_no_reason_to_leave_it() {
+fn a_delayed_vote_of_the_leader_is_ignored() {
     let mut cluster = Cluster::new(3);
     let old: Vec<_> =
         cluster.in_flight.iter().filter(|it| matches!(it.message, Message::Vote { .. })).cloned().collect();
@@ -83,10 +89,10 @@ fn old_votes_of_the_leader_are_no_reason_to_leave_it() {
     assert_eq!(cluster.node(1).events.len(), events, "nothing happened");
 }
 
-/// Found by the simulator (seeds 511053340 and 511053559): connections broke all the time, and every old vote that reached a follower just then
-/// began a new round, in which everybody voted, which brought others to do the same.
+/// A stale vote reaches a follower just after its connection to the leader broke. If that started a round, the new votes could start
+/// further rounds at other followers, without end.
 #[test]
-fn what_was_said_in_an_earlier_round_begins_no_new_one() {
+fn a_stale_vote_starts_no_round() {
     let mut cluster = Cluster::new(5);
     let old: Vec<_> =
         cluster.in_flight.iter().filter(|it| matches!(it.message, Message::Vote { .. })).cloned().collect();
@@ -108,13 +114,13 @@ fn what_was_said_in_an_earlier_round_begins_no_new_one() {
     );
 }
 
-/// A vote for somebody who has died since is forgotten with its round.
+/// Votes for a replica that has since crashed are discarded with their round.
 #[test]
 fn votes_of_an_earlier_round_do_not_count() {
     let mut cluster = Cluster::new(5);
-    // Everybody votes for node 5, and it dies.
+    // All vote for node 5, which then crashes.
     deliver_until(&mut cluster, |it| matches!(it.message, Message::NewEpoch { .. }));
-    take(&mut cluster, |_| true);
+    cluster.take(|_| true);
     cluster.crash(5);
     let timeout = cluster.node(1).config.election_timeout;
     assert!(
@@ -125,46 +131,47 @@ fn votes_of_an_earlier_round_do_not_count() {
     cluster.assert_safe();
 }
 
-/// Node 1 has made learner 2 a voter, and restarts, cut off, before that one has heard of it.
-fn promoted_unheard() -> Cluster {
+/// The isolated node 1 promotes the learner 2, and restarts before node 2 learns of it.
+fn with_unannounced_promotion() -> Cluster {
     let mut cluster = Cluster::with_spares(1, 1, |_| {});
     assert_eq!(cluster.await_leader(), 1);
     cluster.reconfigure(1, &[Change::AddLearner { node: n(2), context: Bytes::new() }]);
-    cluster.until("it has caught up", |cluster| cluster.status(2).committed == cluster.status(1).last);
+    cluster
+        .until("the learner has caught up", |cluster| cluster.status(2).committed == cluster.status(1).last);
     cluster.isolate(1);
     cluster.reconfigure(1, &[Change::Promote { node: n(2) }]);
     assert_eq!((cluster.voters(1), cluster.voters(2)), (vec![1, 2], vec![1]));
-    lose(&mut cluster, &[1]);
+    crash_and_lose_messages(&mut cluster, &[1]);
     cluster.restart(1);
     cluster
 }
 
-/// Found by the simulator (seed 273): node 1 needs the vote of somebody who knows of none that it has.
+/// Node 1 needs node 2's vote, although node 2 believes that it is a learner.
 #[test]
-fn a_learner_votes_for_whoever_knows_it_as_a_voter() {
-    let mut cluster = promoted_unheard();
+fn a_learner_votes() {
+    let mut cluster = with_unannounced_promotion();
     cluster.heal();
     cluster.commit("after");
     assert_eq!(cluster.voters(2), [1, 2]);
 }
 
-/// Found by the simulator (seed 521049197): the learner has accepted the epoch of a candidate that restarts without it, and has
-/// no vote that it knows of, so that it never looks for a leader by itself.
+/// Node 2 accepts an epoch that its candidate then loses in a crash, so the candidate's votes look stale. Node 2 believes that it is a
+/// learner, and never starts an election itself. It must still answer those votes eventually.
 #[test]
-fn whoever_accepted_a_lost_epoch_votes_again() {
-    let mut cluster = promoted_unheard();
+fn a_replica_votes_again_if_its_candidate_lost_the_epoch() {
+    let mut cluster = with_unannounced_promotion();
     cluster.node(1).auto_sync = false;
     cluster.heal();
     await_message(&mut cluster, |it| matches!(it.message, Message::NewEpoch { .. }));
     deliver_until(&mut cluster, |it| matches!(it.message, Message::AckEpoch { .. }));
-    lose(&mut cluster, &[1]);
+    crash_and_lose_messages(&mut cluster, &[1]);
     cluster.node(1).auto_sync = true;
     cluster.restart(1);
     assert!(cluster.status(1).epoch < cluster.status(2).epoch);
     cluster.commit("after");
 }
 
-/// With a third of all messages lost and the others in any order, and with nobody led astray afterwards.
+/// A third of all messages are lost, and the others are reordered. A majority must soon follow one leader.
 #[test]
 fn an_election_ends_although_messages_are_lost() {
     let mut times = Vec::new();
@@ -179,7 +186,7 @@ fn an_election_ends_although_messages_are_lost() {
             leader.is_some() && followers as u64 > nodes / 2
         };
         while !is_led(&cluster) {
-            lose_some(&mut cluster, &mut rng, 330_000);
+            lossy_step(&mut cluster, &mut rng, 330_000);
             assert!(cluster.now < begin + timeout * 6, "seed {seed}:\n{}", cluster.describe());
         }
         times.push(cluster.now.since(begin));
@@ -193,8 +200,8 @@ fn an_election_ends_although_messages_are_lost() {
     );
 }
 
-/// One thing happens: any of the messages arrives or is lost, or, if there are none, time passes.
-fn lose_some(cluster: &mut Cluster, rng: &mut Rng, loss_ppm: u32) {
+/// Delivers or loses a random message. If none is in flight, fires the next timer.
+fn lossy_step(cluster: &mut Cluster, rng: &mut Rng, loss_ppm: u32) {
     match cluster.pick_message(rng) {
         Some(_) if rng.chance_ppm(loss_ppm) => {}
         Some(envelope) => cluster.deliver(envelope),

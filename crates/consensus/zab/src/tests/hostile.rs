@@ -1,31 +1,45 @@
-//! What no honest replica says or writes: it costs nobody a promise, whatever else it costs.
+//! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
 
 use consensus::conformance::{Envelope, n};
 use consensus::{Protocol, Role};
 use leader_log::Common;
 use types::{Epoch, Slot};
 
-use super::stage::{go_on, histories, start};
+use super::helpers::{check_progress, start, with_disks};
 
-/// R3, R9: whoever wrote this may have promised anything.
+/// No replica writes such a record, so its accepted epoch cannot be trusted either.
 #[test]
-fn the_history_of_an_epoch_that_was_never_accepted_is_as_good_as_lost() {
-    let mut cluster = histories(&[(1, 1, &[1]), (1, 1, &[1]), (1, 2, &[1])], &|_| {});
+fn a_current_epoch_above_the_accepted_one_counts_as_a_lost_meta_record() {
+    let mut cluster = with_disks(&[(1, 1, &[1]), (1, 1, &[1]), (1, 2, &[1])], &|_| {});
     start(&mut cluster, &[3]);
     assert_eq!((cluster.role(3), cluster.status(3).last), (Role::Recovering, Slot(1)));
     start(&mut cluster, &[1, 2]);
-    go_on(cluster).assert_safe();
+    check_progress(cluster).assert_safe();
 }
 
-/// Z1: node 1 has taken over, in epoch 2, three entries of epoch 1. Now somebody says that epoch 2 began after the first.
+/// Node 1 has adopted three entries as epoch 2's initial history. Then an append claims that this history ends after the first.
 #[test]
-fn a_history_that_was_taken_over_does_not_shrink() {
-    let mut cluster = histories(&[(2, 2, &[1, 1, 1]), (1, 1, &[1]), (1, 1, &[1])], &|_| {});
+fn an_adopted_history_does_not_shrink() {
+    let mut cluster = with_disks(&[(2, 2, &[1, 1, 1]), (1, 1, &[1]), (1, 1, &[1])], &|_| {});
     start(&mut cluster, &[1]);
     let (epoch, prev_epoch, incarnation, entries) = (Epoch::of(2), Epoch::of(1), 2, Vec::new());
     let (prev, start, commit) = (Slot(1), Slot(1), Slot(1));
     let append = Common::Append { epoch, incarnation, prev, prev_epoch, start, commit, entries };
     cluster.deliver(Envelope { from: n(2), to: n(1), message: append.into() });
     assert_eq!((cluster.status(1).leader, cluster.status(1).last), (Some(n(2)), Slot(3)));
+    assert_eq!(cluster.node(1).core.check_all_invariants(), Ok(()));
+}
+
+/// Node 1 has not adopted epoch 2's history, but holds an entry of epoch 2. An append that matches this entry claims that the initial
+/// history ends before an entry of epoch 1.
+#[test]
+fn a_history_that_ends_before_an_older_entry_is_not_adopted() {
+    let mut cluster = with_disks(&[(2, 1, &[1, 1, 2]), (1, 1, &[1]), (1, 1, &[1])], &|_| {});
+    start(&mut cluster, &[1]);
+    let (epoch, incarnation, entries) = (Epoch::of(2), 2, Vec::new());
+    let (prev, start, commit) = (Slot(3), Slot(1), Slot::ZERO);
+    let append = Common::Append { epoch, incarnation, prev, prev_epoch: epoch, start, commit, entries };
+    cluster.deliver(Envelope { from: n(2), to: n(1), message: append.into() });
+    assert_eq!((cluster.status(1).leader, cluster.node(1).core.current_epoch), (Some(n(2)), 1));
     assert_eq!(cluster.node(1).core.check_all_invariants(), Ok(()));
 }

@@ -1,12 +1,10 @@
-//! What is ZAB's own, by the phases of the protocol; what every protocol promises is `conformance`.
-
-#[macro_use]
-mod stage;
+//! Scenarios on a small deterministic cluster. Large random fault schedules are left to the simulator.
 
 mod conformance;
 mod connectivity;
 mod discovery;
 mod election;
+mod helpers;
 mod hostile;
+mod random_faults;
 mod synchronisation;
-mod weather;

@@ -1,4 +1,4 @@
-//! What the stories of this protocol need besides the cluster of the conformance suite.
+//! Test helpers: preparing disks, and running a cluster up to a chosen message.
 
 use consensus::conformance::{self, Envelope, TIMEOUT, n};
 use consensus::{Config, Entry, EntryKind, Input, Membership};
@@ -9,29 +9,11 @@ use crate::{Message, Meta, Zab};
 
 pub type Cluster = conformance::Cluster<Zab>;
 
-/// Tells a story to healthy replicas, and to ones with the bug if bugs can be planted.
-macro_rules! story {
-    ($(#[$doc:meta])* $name:ident, $bug:path, $tell:expr) => {
-        $(#[$doc])*
-        #[test]
-        fn $name() {
-            let tell: fn(&dyn Fn(&mut consensus::Config)) -> super::stage::Cluster = $tell;
-            tell(&|_| {}).assert_safe();
-            #[cfg(feature = "planted")]
-            {
-                let bug = $bug;
-                let cluster = tell(&|config| config.planted = Some(bug.id()));
-                assert!(cluster.checker.violation.is_some(), "{bug:?} went unnoticed");
-            }
-        }
-    };
-}
+/// A replica's disk: its acceptedEpoch, its currentEpoch, and the epoch of each entry. The first entry is the configuration.
+pub type DiskState = (u64, u64, &'static [u64]);
 
-/// A history: the accepted epoch, the current one, and the epoch of each entry, of which the first says who takes part.
-pub type Given = (u64, u64, &'static [u64]);
-
-/// A group whose replicas have the given histories. Nobody runs yet.
-pub fn histories(given: &[Given], plant: &dyn Fn(&mut Config)) -> Cluster {
+/// A cluster whose replicas have the `given` disks. All of them are stopped.
+pub fn with_disks(given: &[DiskState], plant: &dyn Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::with(given.len() as u64, plant);
     for (id, (accepted, current, epochs)) in (1..).zip(given) {
         cluster.crash(id);
@@ -50,7 +32,7 @@ pub fn histories(given: &[Given], plant: &dyn Fn(&mut Config)) -> Cluster {
     cluster
 }
 
-/// What the leader of `epoch` proposed at this place.
+/// The command that the leader of `epoch` proposed at the index `at`.
 fn proposal(epoch: u64, at: u64) -> Record {
     let commands = vec![conformance::command(1_000_000 + 100 * epoch + at, &format!("{at} of {epoch}"))];
     let payload = Batch { wall: WallTime(0), commands }.to_bytes();
@@ -72,42 +54,33 @@ pub fn deliver_until(cluster: &mut Cluster, matches: impl Fn(&Envelope<Zab>) -> 
     }
 }
 
-/// Lets things happen until such a message is on its way.
+/// Runs the cluster until a matching message is in flight.
 pub fn await_message(cluster: &mut Cluster, matches: impl Fn(&Envelope<Zab>) -> bool) {
-    while !cluster.in_flight.iter().any(&matches) {
-        cluster.advance();
-    }
+    cluster.advance_until("the message is sent", |cluster| cluster.in_flight.iter().any(&matches));
 }
 
-/// These crash, and nothing that is on its way arrives.
-pub fn lose(cluster: &mut Cluster, ids: &[u64]) {
+/// Crashes these nodes, and loses all messages in flight.
+pub fn crash_and_lose_messages(cluster: &mut Cluster, ids: &[u64]) {
     ids.iter().for_each(|id| cluster.crash(*id));
     cluster.in_flight.clear();
 }
 
-/// Whoever is left goes on.
-pub fn go_on(mut cluster: Cluster) -> Cluster {
+/// Reports a violation unless the running nodes can commit a command.
+pub fn check_progress(mut cluster: Cluster) -> Cluster {
     if !cluster.try_commit("after", TIMEOUT) {
-        let broken = format!("nobody goes on\n{}", cluster.describe());
+        let broken = format!("nothing is committed\n{}", cluster.describe());
         cluster.checker.report(broken);
     }
     cluster
 }
 
-/// Takes the messages that match out of the bag.
-pub fn take(cluster: &mut Cluster, matches: impl Fn(&Envelope<Zab>) -> bool) -> Vec<Envelope<Zab>> {
-    let (taken, left) = std::mem::take(&mut cluster.in_flight).into_iter().partition(|it| matches(it));
-    cluster.in_flight = left;
-    taken.into()
-}
-
-/// Whether this message brings a follower the leader's history.
-pub fn is_history(envelope: &Envelope<Zab>) -> bool {
+/// Whether this is an `Append`, which carries the leader's history to a follower.
+pub fn is_append(envelope: &Envelope<Zab>) -> bool {
     matches!(envelope.message, Message::Common(Common::Append { .. }))
 }
 
-/// `from`, whom `id` takes for the leader, tells it to take over.
-pub fn tell_to_lead(cluster: &mut Cluster, from: u64, id: u64) {
+/// Sends `id` a leadership transfer from `from`, which thereby acts as the leader of its epoch.
+pub fn transfer_to(cluster: &mut Cluster, from: u64, id: u64) {
     let epoch = cluster.node(id).core.epoch;
     let message = Message::Common(Common::TimeoutNow { epoch });
     cluster.step(id, Input::Recv { from: n(from), message });

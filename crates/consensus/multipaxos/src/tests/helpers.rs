@@ -1,8 +1,8 @@
-//! What the stories of this protocol need besides the common cluster: to choose who leads, and to read messages.
+//! Test helpers: electing a chosen leader, preparing disks, and checking that no message is sent before it is durable.
 
 use std::time::Duration;
 
-use consensus::conformance::{Cluster, Envelope, Node, n};
+use consensus::conformance::{self, Envelope, Node, n};
 use consensus::{Config, Entry, EntryKind, Protocol, Role};
 use leader_log::{Common, Record};
 use types::{Epoch, NodeId, Slot, SlotState};
@@ -10,17 +10,17 @@ use types::{Epoch, NodeId, Slot, SlotState};
 use crate::record::is_blank;
 use crate::{Message, MultiPaxos};
 
-pub type Stage = Cluster<MultiPaxos>;
+pub type Cluster = conformance::Cluster<MultiPaxos>;
 
-/// `nodes` voters under the eyes of [`durable_first`].
-pub fn stage(nodes: u64, adjust: impl Fn(&mut Config)) -> Stage {
+/// A cluster of `nodes` voters, in which [`check_durable`] inspects every message.
+pub fn new_cluster(nodes: u64, adjust: impl Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::with(nodes, adjust);
-    cluster.message_check = Some(durable_first);
+    cluster.message_check = Some(check_durable);
     cluster
 }
 
-/// R3: whatever leaves rests on what this replica's disk already holds.
-pub fn durable_first(node: &Node<MultiPaxos>, to: NodeId, message: &Message) -> Result<(), String> {
+/// Checks that the sender's disk already holds the ballot and the values that `message` reports (`DurableBeforeReply`).
+pub fn check_durable(node: &Node<MultiPaxos>, to: NodeId, message: &Message) -> Result<(), String> {
     let promised = node.disk.meta.clone().ok().map_or(Epoch::default(), |meta| meta.promised);
     let accepted_in = |slot: Slot| match node.disk.log.get(&slot) {
         Some(SlotState::Ok(record)) => record.epoch,
@@ -34,19 +34,23 @@ pub fn durable_first(node: &Node<MultiPaxos>, to: NodeId, message: &Message) -> 
         Message::Common(Common::Appended { epoch, .. }) => promised >= *epoch,
         _ => true,
     };
-    if is_durable { Ok(()) } else { Err(format!("{:?} told {to:?} too early: {message:?}", node.config.id)) }
+    if is_durable {
+        Ok(())
+    } else {
+        Err(format!("{:?} sent {to:?} {message:?} before it was durable", node.config.id))
+    }
 }
 
-/// Lets `id` win phase 1, if the others can be made to promise; what it says as a leader stays in the bag.
-pub fn elect_silently(cluster: &mut Stage, id: u64) {
-    // It may have to learn of a later ballot first.
+/// Lets `id` win phase 1, if a quorum will promise. Its first messages as the leader stay in flight.
+pub fn win_phase1(cluster: &mut Cluster, id: u64) {
+    // The first attempts may only teach it a higher ballot.
     for _ in 0..4 {
         if cluster.role(id) == Role::Leader {
             return;
         }
-        // Long enough for everybody to have forgotten the last leader.
+        // Wait until no replica has heard the last leader recently.
         cluster.now = cluster.now + Duration::from_secs(1);
-        let deadline = cluster.node(id).core.deadline().expect("a node that waits for something");
+        let deadline = cluster.node(id).core.deadline().expect("a running election timer");
         cluster.now = cluster.now.max(cluster.true_time(id, deadline));
         cluster.timer(id);
         while cluster.role(id) != Role::Leader
@@ -57,38 +61,19 @@ pub fn elect_silently(cluster: &mut Stage, id: u64) {
     }
 }
 
-/// Lets `id` lead, and everybody hear of it.
-pub fn elect(cluster: &mut Stage, id: u64) {
-    elect_silently(cluster, id);
+/// Lets `id` win phase 1, and delivers all messages.
+pub fn elect(cluster: &mut Cluster, id: u64) {
+    win_phase1(cluster, id);
     cluster.deliver_all();
 }
 
-/// Takes the messages that match out of the bag.
-pub fn take(
-    cluster: &mut Stage,
-    matches: impl Fn(&Envelope<MultiPaxos>) -> bool,
-) -> Vec<Envelope<MultiPaxos>> {
-    let (taken, left) = std::mem::take(&mut cluster.in_flight).into_iter().partition(|it| matches(it));
-    cluster.in_flight = left;
-    taken.into()
-}
-
-/// Delivers everything but what matches, which is lost.
-pub fn deliver_but(cluster: &mut Stage, is_lost: impl Fn(&Envelope<MultiPaxos>) -> bool) {
-    while let Some(next) = cluster.in_flight.pop_front() {
-        if !is_lost(&next) {
-            cluster.deliver(next);
-        }
-    }
-}
-
-/// Whether a message asks `to` to accept something at `slot`.
-pub fn accepts(envelope: &Envelope<MultiPaxos>, to: u64, slot: u64) -> bool {
+/// Whether `envelope` asks the node `to` to accept a value at `slot`.
+pub fn is_accept_for(envelope: &Envelope<MultiPaxos>, to: u64, slot: u64) -> bool {
     let Message::Common(Common::Append { prev, entries, .. }) = &envelope.message else { return false };
     envelope.to == n(to) && (prev.0 + 1..=prev.0 + entries.len() as u64).contains(&slot)
 }
 
-/// A command as an accepted value.
+/// The command `text` as a value accepted in `ballot`.
 pub fn value(text: &str, ballot: Epoch) -> Record {
     let number = text.bytes().fold(1_000, |number, byte| number * 256 + u64::from(byte));
     let commands = vec![consensus::conformance::command(number, text)];
@@ -96,8 +81,8 @@ pub fn value(text: &str, ballot: Epoch) -> Record {
     Record { epoch: ballot, entry: Entry { kind: EntryKind::Commands, payload } }
 }
 
-/// Writes what a node has accepted from slot 1 on to its disk, by ballot and text, and restarts it with this promise.
-pub fn give(cluster: &mut Stage, id: u64, promised: Epoch, accepted: &[Option<(Epoch, &str)>]) {
+/// Restarts `id` on a disk that has promised `promised`. `accepted` gives the ballot and command of each slot from 1 on, or `None` for a gap.
+pub fn restart_with(cluster: &mut Cluster, id: u64, promised: Epoch, accepted: &[Option<(Epoch, &str)>]) {
     cluster.crash(id);
     let blank = crate::record::blank;
     let record = |it: &Option<(Epoch, &str)>| it.map_or_else(blank, |(ballot, text)| value(text, ballot));
@@ -114,14 +99,14 @@ pub fn ballot(number: u64, proposer: u64) -> Epoch {
     Epoch { number, proposer: n(proposer) }
 }
 
-/// What a node's disk holds at a slot: `None` for a blank.
-pub fn on_disk(cluster: &mut Stage, id: u64, slot: u64) -> Option<Record> {
+/// The value on a node's disk at `slot`, or `None` for a gap.
+pub fn on_disk(cluster: &mut Cluster, id: u64, slot: u64) -> Option<Record> {
     let record = cluster.node(id).disk.log.get(&Slot(slot))?.clone().ok()?;
     (!is_blank(&record)).then_some(record)
 }
 
-/// Accuses whoever leads in a ballot that its own disk does not know.
-pub fn judge_leaders(cluster: &mut Stage) {
+/// Reports a violation if a node leads in a ballot that is not on its disk.
+pub fn check_leaders_are_durable(cluster: &mut Cluster) {
     let early = cluster.nodes.values().find(|node| {
         let promised = node.disk.meta.clone().ok().map_or(Epoch::default(), |meta| meta.promised);
         node.core.leads() && promised < node.core.epoch

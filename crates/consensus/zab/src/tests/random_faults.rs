@@ -1,5 +1,5 @@
-//! Random storms in which every message is looked at as it leaves. Those of the conformance suite are wider, but cannot
-//! read.
+//! Random faults. The conformance suite injects more kinds of fault, but cannot read messages. Here every message is checked against its
+//! sender's disk.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use consensus::conformance::Node;
 use leader_log::Common;
 use types::{NodeId, Rng, SlotState};
 
-use super::stage::Cluster;
+use super::helpers::Cluster;
 use crate::{Message, Zab};
 
-/// Nothing leaves a replica that its disk might yet forget (R1, R3, R4).
-fn rests_on_the_disk(node: &Node<Zab>, _to: NodeId, message: &Message) -> Result<(), String> {
+/// Checks that the sender's disk already holds the epochs and entries that `message` depends on (`DurableBeforeReply`).
+fn check_durable(node: &Node<Zab>, _to: NodeId, message: &Message) -> Result<(), String> {
     let SlotState::Ok(meta) = &node.disk.meta else { return Ok(()) };
     let (core, last) = (&node.core, node.disk.last());
-    let is_kept = match message {
+    let is_durable = match message {
         Message::AckEpoch { epoch, history, .. } => {
             meta.accepted >= *epoch && (last >= history.last.slot || core.epoch.number > *epoch)
         }
@@ -27,17 +27,22 @@ fn rests_on_the_disk(node: &Node<Zab>, _to: NodeId, message: &Message) -> Result
         }
         _ => true,
     };
-    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", node.config.id)) }
+    if is_durable {
+        Ok(())
+    } else {
+        Err(format!("{:?} sent {message:?} before it was durable", node.config.id))
+    }
 }
 
-fn storm(seed: u64, plant: &dyn Fn(&mut Config)) -> Cluster {
+/// Runs three or five replicas with lost and reordered messages, slow disks and crashes.
+fn run_with_faults(seed: u64, plant: &dyn Fn(&mut Config)) -> Cluster {
     let nodes = 3 + 2 * (seed % 2);
     let mut cluster = Cluster::with(nodes, |config| {
         config.checkpoint_entries = 10;
         config.retained_entries = 3;
         plant(config);
     });
-    cluster.message_check = Some(rests_on_the_disk);
+    cluster.message_check = Some(check_durable);
     let mut rng = Rng::new(seed);
     for round in 0..1_000 {
         let node = rng.between(1, nodes);
@@ -57,30 +62,25 @@ fn storm(seed: u64, plant: &dyn Fn(&mut Config)) -> Cluster {
 }
 
 #[test]
-fn nothing_leaves_that_a_disk_might_forget() {
+fn no_message_is_sent_before_it_is_durable() {
     for seed in 0..200 {
-        let mut cluster = storm(seed, &|_| {});
+        let mut cluster = run_with_faults(seed, &|_| {});
         cluster.assert_safe();
         for node in 1..=cluster.nodes.len() as u64 {
-            cluster.node(node).auto_sync = true;
-            cluster.sync(node);
-            if !cluster.node(node).is_up {
-                cluster.restart(node);
-            }
+            cluster.restore(node);
         }
         cluster.commit("after");
         cluster.await_agreement();
     }
 }
 
-/// Whoever reads along sees every gate that is left open.
 #[cfg(feature = "planted")]
 #[test]
-fn open_gates_are_seen_in_the_storm() {
+fn replicas_that_do_not_wait_for_the_disk_are_caught() {
     use crate::Planted::{AcceptsEarly, AcksNewLeaderEarly, LeadsEarly};
     for bug in [AcceptsEarly, AcksNewLeaderEarly, LeadsEarly] {
         let plant = |config: &mut Config| config.planted = Some(bug.id());
-        let is_seen = (0..100).any(|seed| storm(seed, &plant).checker.violation.is_some());
-        assert!(is_seen, "{bug:?} went unnoticed in 100 storms");
+        let is_seen = (0..100).any(|seed| run_with_faults(seed, &plant).checker.violation.is_some());
+        assert!(is_seen, "{bug:?} went unnoticed in 100 seeds");
     }
 }

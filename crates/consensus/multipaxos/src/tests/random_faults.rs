@@ -1,27 +1,27 @@
-//! Everything at once, and members come and go. The common weather changes no members, and cannot read messages; this one sees
-//! that none leaves too early, and draws many at a time from the middle of the bag, so that slots arrive out of order.
+//! Random faults and membership changes together. Unlike in the conformance suite, every message is checked against its sender's disk.
+//! Messages are delivered in random order, so slots are often accepted beyond a gap.
 
 use std::time::Duration;
 
 use consensus::{Change, Input, Role};
 use types::{NodeId, Rng};
 
-use super::stage::{Stage, durable_first};
+use super::helpers::{Cluster, check_durable};
 
 const ROUNDS: u64 = 1_500;
 const SEEDS: u64 = 150;
-/// Three of them vote at first.
+/// Three of these are voters at the start.
 const NODES: u64 = 6;
 
 #[test]
-fn all_agree_while_members_come_and_go() {
+fn replicas_agree_during_faults_and_membership_changes() {
     for seed in 0..SEEDS {
         assert_eq!(run(seed), Ok(()));
     }
 }
 
 fn run(seed: u64) -> Result<(), String> {
-    let mut cluster = Stage::with_spares(3, NODES - 3, |config| {
+    let mut cluster = Cluster::with_spares(3, NODES - 3, |config| {
         config.append_bytes_max = 150;
         if seed.is_multiple_of(3) {
             config.checkpoint_entries = 10;
@@ -29,30 +29,24 @@ fn run(seed: u64) -> Result<(), String> {
             config.cache_bytes_max = 300;
         }
     });
-    cluster.message_check = Some(durable_first);
+    cluster.message_check = Some(check_durable);
     let mut rng = Rng::new(seed);
     for round in 0..ROUNDS {
         let pause = if rng.chance_ppm(20_000) { 1500 } else { 10 };
         cluster.now = cluster.now + Duration::from_millis(rng.below(pause));
-        gust(&mut cluster, &mut rng, round);
+        random_step(&mut cluster, &mut rng, round);
         if let Some(broken) = &cluster.checker.violation {
             return Err(format!("seed {seed}, round {round}: {broken}\n{}", cluster.describe()));
         }
     }
-    cluster.heal();
-    for node in 1..=NODES {
-        cluster.node(node).auto_sync = true;
-        cluster.sync(node);
-        if !cluster.nodes[&NodeId(node)].is_up {
-            cluster.restart(node);
-        }
-    }
-    let goes_on = cluster.try_commit("after", Duration::from_secs(60));
-    let broken = cluster.checker.violation.clone().or((!goes_on).then(|| "nothing moves".to_owned()));
-    broken.map_or(Ok(()), |broken| Err(format!("seed {seed}, afterwards: {broken}\n{}", cluster.describe())))
+    cluster.check_recovery(|cluster| {
+        let is_committed = cluster.try_commit("after", Duration::from_secs(60));
+        if is_committed { Ok(()) } else { Err(format!("seed {seed}: nothing is committed")) }
+    })
 }
 
-fn gust(cluster: &mut Stage, rng: &mut Rng, round: u64) {
+/// Delivers or loses a few messages, sends a request, injects a fault, or fires a timer.
+fn random_step(cluster: &mut Cluster, rng: &mut Rng, round: u64) {
     let node = rng.between(1, NODES);
     match rng.below(100) {
         0..65 => {
@@ -72,13 +66,13 @@ fn gust(cluster: &mut Stage, rng: &mut Rng, round: u64) {
         89 => cluster.heal(),
         90 => cluster.cut(node, rng.between(1, NODES)),
         91 if rng.chance_ppm(300_000) => cluster.isolate(node),
-        92 | 93 => change(cluster, rng, node),
+        92 | 93 => change_membership(cluster, rng, node),
         _ => cluster.step(node, Input::Timer),
     }
 }
 
-/// An operator asks whoever leads to add, to promote or to remove somebody, or several at once.
-fn change(cluster: &mut Stage, rng: &mut Rng, node: u64) {
+/// Asks the leader to add, promote or remove `node`, and sometimes a second node in the same change.
+fn change_membership(cluster: &mut Cluster, rng: &mut Rng, node: u64) {
     let Some(leader) = cluster.leader().filter(|leader| cluster.role(*leader) == Role::Leader) else {
         return;
     };

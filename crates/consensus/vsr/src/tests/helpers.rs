@@ -1,0 +1,43 @@
+//! Test helpers: a cluster in its first view, and firing one timeout at a time.
+
+use consensus::Config;
+use consensus::conformance::{Cluster, n};
+
+use crate::Vsr;
+
+/// Adjusts each replica's configuration: plants a bug, or does nothing.
+pub type Plant<'a> = &'a dyn Fn(&mut Config);
+
+/// A cluster of `nodes` replicas in which node 1 leads view 1, and all have committed the command "before".
+#[track_caller]
+pub fn in_first_view(nodes: u64, adjust: impl Fn(&mut Config)) -> Cluster<Vsr> {
+    let mut cluster = Cluster::with(nodes, adjust);
+    assert_eq!(cluster.await_leader(), 1, "node 1 is the first primary");
+    cluster.commit("before");
+    cluster.await_agreement();
+    cluster.in_flight.clear();
+    cluster
+}
+
+/// The replica `id`.
+pub fn vsr(cluster: &Cluster<Vsr>, id: u64) -> &Vsr {
+    &cluster.nodes[&n(id)].core
+}
+
+/// The primary of the view that `id` has entered.
+pub fn primary(cluster: &Cluster<Vsr>, id: u64) -> u64 {
+    vsr(cluster, id).epoch.proposer.0
+}
+
+/// Advances the clock to the election deadline of `id` and fires its timer, without delivering any message.
+pub fn time_out(cluster: &mut Cluster<Vsr>, id: u64) {
+    let deadline = vsr(cluster, id).election_timer.deadline;
+    cluster.now = cluster.now.max(cluster.true_time(id, deadline));
+    cluster.timer(id);
+}
+
+/// Lets the primary `id` append a command whose messages are all lost.
+pub fn append_unreplicated(cluster: &mut Cluster<Vsr>, id: u64, text: &str) {
+    cluster.propose(id, text);
+    cluster.in_flight.clear();
+}
