@@ -16,13 +16,13 @@ const SOURCES: [(&str, &str); 3] = [
 const BUGS: [(&str, &str, &str); 8] = [
     ("room-is-not-announced", "inner.senders_sleeping > 0", "false"),
     ("leftovers-wake-nobody", "!inner.items.is_empty() || !inner.owner_sleeps", "!inner.owner_sleeps"),
-    ("awake-owner-keeps-its-deadline", "inner.is_early = true", "inner.is_early = inner.owner_sleeps"),
+    ("awake-owner-keeps-its-deadline", "inner.must_wake = true", "inner.must_wake = inner.owner_sleeps"),
     ("earlier-deadline-wakes-nobody", "deadline.is_some_and(is_earlier)", "false"),
     ("owner-forgets-its-deadline", "deadline = next", "deadline = None"),
     (
         "owner-does-not-wait-for-the-lock",
-        "self.0.lock()",
-        "self.0.try_lock().map_err(|_| crate::sync::PoisonError::new(self.0.lock().unwrap()))",
+        "self.run_batch(lock(), BlockingBudget::Short)",
+        "self.worker.try_lock().map_err(|_| drop(lock())).ok().and_then(|slot| self.run_batch(slot, BlockingBudget::Short))",
     ),
     (
         "lease-is-stored-before-its-slot",

@@ -28,15 +28,21 @@ mod sync {
     pub use shuttle::sync::*;
 }
 
-/// The combining lock reports panics to its node. Here shuttle catches them.
+/// The node that the combining lock belongs to. It never halts here.
 mod shared {
     pub struct Shared;
-    pub struct PanicGuard;
 
-    impl PanicGuard {
-        pub fn new(_thread: &str, _shared: std::sync::Arc<Shared>) -> PanicGuard {
-            PanicGuard
+    impl Shared {
+        pub fn is_halted(&self) -> bool {
+            false
         }
+    }
+}
+
+/// In a node, a panic stops the replica. Here it must reach shuttle, which fails the test.
+mod fail_stop {
+    pub fn contain<T>(_shared: &crate::shared::Shared, _thread: &str, work: impl FnOnce() -> T) -> Option<T> {
+        Some(work())
     }
 }
 
