@@ -3,8 +3,8 @@
 //! ```text
 //!   disk ──▶ intact ──▶ Follower
 //!        ├─▶ log records lost ──▶ Recovering ──Repair──▶ the leader discards its earlier acknowledgements
-//!        │                           ▲                        │
-//!        │                           └─ RepairGoal{upto}, entries ─┘   durable up to `upto` ──▶ Follower
+//!        │                            ◀── RepairGoal{upto}, entries ──┘
+//!        │                            └─ log durable up to `upto` ──▶ Follower
 //!        └─▶ epoch and vote lost ──▶ Recovering for ever: it gets entries, but counts in no quorum
 //! ```
 //!
