@@ -159,7 +159,7 @@ impl<C: Talk> Disk<C> {
 
 impl<C: Talk> Replica<C> {
     fn fresh() -> Replica<C> {
-        let meta = SlotState::Ok(C::numbered(ME.0));
+        let meta = SlotState::Ok(C::initial_meta(ME.0));
         let disk = Disk { meta: meta.clone(), first: Slot(1), log: BTreeMap::new() };
         let nowhere = (Slot::ZERO, Epoch::default());
         let mut out = Out::default();

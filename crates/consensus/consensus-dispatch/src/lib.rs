@@ -39,8 +39,8 @@ macro_rules! protocols {
             $(pub use $core as $name;)+
         }
 
-        /// Runs an expression for the core of the protocol that a [`ProtocolName`] names, the core's type being called by
-        /// the identifier before the arrow: `dispatch!(name, P => run::<P>(options))`.
+        /// Evaluates an expression with the identifier before the arrow bound to the core type of a [`ProtocolName`]: `dispatch!(name,
+        /// P => run::<P>(options))`.
         #[macro_export]
         macro_rules! dispatch {
             ($dollar protocol:expr, $dollar core:ident => $dollar body:expr) => {

@@ -28,7 +28,7 @@ impl<P: Consensus> MemoryDisk<P> {
     /// Returns a new disk with this incarnation. With 0, the disk has no meta record and the core draws its own incarnation.
     pub fn new(incarnation: u64) -> MemoryDisk<P> {
         let meta =
-            if incarnation == 0 { SlotState::Missing } else { SlotState::Ok(P::numbered(incarnation)) };
+            if incarnation == 0 { SlotState::Missing } else { SlotState::Ok(P::initial_meta(incarnation)) };
         MemoryDisk {
             meta,
             first: Slot(1),

@@ -32,14 +32,14 @@ pub trait Consensus:
     fn credit(&self) -> u64;
 
     /// Returns the meta record of a new disk with this incarnation, which must not be 0.
-    fn numbered(incarnation: u64) -> Self::Meta;
+    fn initial_meta(incarnation: u64) -> Self::Meta;
 
     /// The random number that identifies this replica's disk. See [`Member::incarnation`](crate::Member).
     fn incarnation(&self) -> u64;
 
     /// Whether this replica has durably recorded that bootstrap is complete: a committed membership names every voter's incarnation.
     /// Until then, a quorum takes all voters.
-    fn is_founded(&self) -> bool;
+    fn is_bootstrapped(&self) -> bool;
 
     /// If this replica leads and holds a lease at `now`, returns the time until which no other leader can be elected
     /// ([`ReadLevel::Lease`]). A later step may end the lease, so a driver that serves reads by it must ask again before it sends that

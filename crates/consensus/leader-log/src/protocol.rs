@@ -105,7 +105,7 @@ macro_rules! protocol {
                 self.proposal_credit()
             }
 
-            fn numbered(incarnation: u64) -> $meta {
+            fn initial_meta(incarnation: u64) -> $meta {
                 let hard_state = $crate::HardState { incarnation, ..Default::default() };
                 <Self as $crate::Core>::alone(types::Epoch::default(), hard_state)
             }
@@ -114,8 +114,8 @@ macro_rules! protocol {
                 self.stamp.incarnation
             }
 
-            fn is_founded(&self) -> bool {
-                $crate::Replica::is_founded(self)
+            fn is_bootstrapped(&self) -> bool {
+                $crate::Replica::is_bootstrapped(self)
             }
 
             fn lease_until(&self, now: types::Now) -> Option<types::Time> {

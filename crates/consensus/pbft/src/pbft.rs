@@ -192,7 +192,7 @@ impl Consensus for Pbft {
         self.pool.credit(self.config.common.id)
     }
 
-    fn numbered(incarnation: u64) -> Meta {
+    fn initial_meta(incarnation: u64) -> Meta {
         self::recovery::initial_meta(incarnation)
     }
 
@@ -201,7 +201,7 @@ impl Consensus for Pbft {
     }
 
     /// PBFT needs no bootstrap round: replicas are configured with each other's keys.
-    fn is_founded(&self) -> bool {
+    fn is_bootstrapped(&self) -> bool {
         true
     }
 }

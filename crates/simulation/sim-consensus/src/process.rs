@@ -424,7 +424,7 @@ impl<P: Consensus> Process<P> {
         checked.map_err(|broken| Stop::broken("invariant of the core", broken.to_string()))?;
         shared.oracle.observe(self.id, &self.core.status())?;
         shared.oracle.runs_on(self.id, self.core.incarnation());
-        if self.core.is_founded() {
+        if self.core.is_bootstrapped() {
             shared.oracle.memberships.knows_bootstrapped(self.id);
         }
         self.set_timer(shared);

@@ -18,10 +18,11 @@ pub fn bootstrap_needs_every_initial_member<P: Consensus>(harness: &Harness<P>) 
     let last = harness.replicas(1);
     cluster.isolate(last);
     assert!(!cluster.try_commit("too early", Duration::from_secs(20)));
-    assert!(!cluster.up().any(|id| cluster.nodes[&n(id)].core.is_founded()));
+    assert!(!cluster.up().any(|id| cluster.nodes[&n(id)].core.is_bootstrapped()));
     cluster.heal();
     cluster.commit("bootstrapped");
-    cluster.until("all know it", |cluster| cluster.up().all(|id| cluster.nodes[&n(id)].core.is_founded()));
+    cluster
+        .until("all know it", |cluster| cluster.up().all(|id| cluster.nodes[&n(id)].core.is_bootstrapped()));
     cluster.crash(last);
     cluster.commit("without the last");
     let disks = |id| cluster.nodes[&n(id)].core.incarnation();
@@ -36,12 +37,12 @@ pub fn an_initial_member_may_lose_its_disk_before_bootstrap<P: Consensus>(harnes
         for _ in 0..moment {
             cluster.advance();
         }
-        let is_founded = cluster.up().any(|id| cluster.nodes[&n(id)].core.is_founded());
+        let is_bootstrapped = cluster.up().any(|id| cluster.nodes[&n(id)].core.is_bootstrapped());
         let id = harness.replicas(1);
         cluster.wipe(id);
         cluster.commit("after");
         cluster.await_agreement();
-        assert!(is_founded || cluster.role(id) != Role::Recovering, "wiped after {moment} steps");
+        assert!(is_bootstrapped || cluster.role(id) != Role::Recovering, "wiped after {moment} steps");
     }
 }
 

@@ -66,7 +66,8 @@ fn crash_or_restart<P: Consensus>(harness: &Harness<P>, cluster: &mut Cluster<P>
     cluster.crash(node);
     // Damage a disk only if the group can survive it: bootstrap is complete, and no replica is damaged already.
     let nodes = cluster.nodes.len() as u64;
-    let is_intact = |other| cluster.nodes[&NodeId(other)].core.is_founded() && !is_damaged(cluster, other);
+    let is_intact =
+        |other| cluster.nodes[&NodeId(other)].core.is_bootstrapped() && !is_damaged(cluster, other);
     let is_survivable = harness.faults(nodes) >= 1 && (1..=nodes).all(is_intact);
     if is_survivable && rng.chance_ppm(30_000) {
         cluster.node(node).wipe();

@@ -46,7 +46,7 @@ impl Replica {
     }
 
     /// Whether bootstrap is complete, and this replica has recorded that durably.
-    pub fn is_founded(&self) -> bool {
+    pub fn is_bootstrapped(&self) -> bool {
         self.founded && self.writes.gate_meta() == consensus::WriteSeq::NONE
     }
 

@@ -88,7 +88,7 @@ pub fn restart_with(cluster: &mut Cluster, id: u64, promised: Epoch, accepted: &
     let record = |it: &Option<(Epoch, &str)>| it.map_or_else(blank, |(ballot, text)| value(text, ballot));
     let disk = &mut cluster.node(id).disk;
     disk.log = (1..).map(Slot).zip(accepted.iter().map(|it| SlotState::Ok(record(it)))).collect();
-    let mut meta = <MultiPaxos as consensus::Consensus>::numbered(id);
+    let mut meta = <MultiPaxos as consensus::Consensus>::initial_meta(id);
     meta.promised = promised;
     disk.meta = SlotState::Ok(meta);
     cluster.restart(id);

@@ -2,35 +2,19 @@
 
 use std::time::Duration;
 
-use consensus::conformance::{TWIN, command_of, n};
-use consensus::{Config, Input};
+use consensus::conformance::{self, TWIN, command_of, n};
+use consensus::{Config, Input, regression_test};
 use types::{NodeId, Slot, SlotState};
 
 use super::byzantine;
 use super::cluster::{Cluster, Envelope, is_commit, unchanged};
-use crate::{Body, Signature};
-
-/// Runs a scenario with correct replicas, and again with the bug planted if the feature `planted` is on.
-macro_rules! regression_test {
-    ($(#[$doc:meta])* $name:ident, $bug:ident, $scenario:expr) => {
-        $(#[$doc])*
-        #[test]
-        fn $name() {
-            let scenario: fn(&dyn Fn(&mut Config)) -> Cluster = $scenario;
-            scenario(&|_| {}).assert_safe();
-            #[cfg(feature = "planted")]
-            {
-                let bug = crate::Planted::$bug;
-                let fails = || !scenario(&|config| config.planted = Some(bug.id())).is_safe();
-                assert!(super::cluster::is_caught(fails), "{bug:?} went unnoticed");
-            }
-        }
-    };
-}
+#[cfg(feature = "planted")]
+use crate::Planted;
+use crate::{Body, Pbft, Signature};
 
 regression_test! {
     /// Only node 2 sees a quorum of COMMITs and executes the request. It is then isolated, and the others change view.
-    an_executed_request_survives_a_view_change, DropsPrepared, |plant| {
+    an_executed_request_survives_a_view_change, [Planted::DropsPrepared], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.propose(1, "a");
         cluster.deliver_only(|it| !is_commit(&it.message.body) || it.to == n(2));
@@ -40,13 +24,13 @@ regression_test! {
         cluster.skip_time(Duration::from_secs(10), |_| true);
         cluster.run_for(Duration::from_secs(10));
         assert!(cluster.view(3) >= 2, "the isolated node 2 is the primary of view 1");
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// Node 4 has missed a stable checkpoint. The primary crashes, so the next view needs node 4, and starts above its low water mark.
-    who_lags_takes_part_in_a_view_that_begins_later, RefusesLaterCheckpoint, |plant| {
+    a_lagging_replica_joins_a_later_view, [Planted::RefusesLaterCheckpoint], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.isolate(4);
         for number in 0..4 {
@@ -67,13 +51,13 @@ regression_test! {
             let stalled = format!("view {} has executed {:?}", cluster.view(2), cluster.executed(2));
             cluster.checker.report(stalled);
         }
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// Node 4 gets a read before it learns of a request that the others have executed.
-    a_read_at_a_lagging_replica_sees_earlier_writes, ReadsUnordered, |plant| {
+    a_read_at_a_lagging_replica_sees_earlier_writes, [Planted::ReadsUnordered], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.isolate(4);
         cluster.propose(1, "a");
@@ -81,13 +65,13 @@ regression_test! {
         cluster.heal();
         cluster.read(4);
         cluster.run_for(Duration::from_secs(5));
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// The primary orders every request except those of node 3.
-    nobody_is_left_out_for_long, IgnoresUnfairness, |plant| {
+    censored_requests_are_executed, [Planted::IgnoresUnfairness], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.make_byzantine(1, byzantine::censoring_node_3);
         cluster.propose(3, "left out");
@@ -98,13 +82,13 @@ regression_test! {
         if !cluster.executed(2).contains(&"left out".to_owned()) {
             cluster.checker.report("a replica was left out for 12 s".to_owned());
         }
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// The primary sends node 2 one proposal, and after node 2's restart another for the same slot.
-    an_accepted_proposal_survives_a_restart, ForgetsAccepted, |plant| {
+    an_accepted_proposal_survives_a_restart, [Planted::ForgetsAccepted], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.add_twin(1);
         cluster.propose(1, "a");
@@ -116,13 +100,13 @@ regression_test! {
         cluster.crash(2);
         cluster.restart(2);
         second.into_iter().for_each(|it| cluster.deliver(it));
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// The primary proposes "a" to nodes 2 and 3, and "b" to node 4, in the same slot.
-    a_proposal_that_no_quorum_accepted_is_not_committed, CommitsUnprepared, |plant| {
+    a_proposal_that_no_quorum_accepted_is_not_committed, [Planted::CommitsUnprepared => PreparedBeforeCommit], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.add_twin(1);
         cluster.propose(1, "a");
@@ -130,13 +114,13 @@ regression_test! {
         cluster.propose(1 + TWIN, "b");
         cluster.in_flight.retain(|it| it.from != n(1 + TWIN) || it.to == n(4));
         cluster.deliver_all();
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// Node 4 sends a request in node 2's name, with an invalid signature.
-    a_forged_request_is_not_executed, SkipsSignatureCheck, |plant| {
+    a_forged_request_is_not_executed, [Planted::SkipsSignatureCheck], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.make_byzantine(4, unchanged);
         let nothing = Signature([0; 64]);
@@ -150,22 +134,22 @@ regression_test! {
         let message = crate::Message::new(Body::Requests(vec![request]));
         cluster.step(1, Input::Recv { from: NodeId(4), message });
         cluster.deliver_all();
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// The primary crashes before its proposal is durable.
-    a_proposal_waits_for_the_disk, ProposesEarly, |plant| slow_disks(plant)
+    a_proposal_waits_for_the_disk, [Planted::ProposesEarly], |plant| slow_disks(plant)
 }
 
 regression_test! {
     /// The backups crash before their votes are durable.
-    a_vote_waits_for_the_disk, VotesEarly, |plant| slow_disks(plant)
+    a_vote_waits_for_the_disk, [Planted::VotesEarly], |plant| slow_disks(plant)
 }
 
 /// All replicas crash before the first proposal is durable. The primary then proposes something else in that slot.
-fn slow_disks(plant: &dyn Fn(&mut Config)) -> Cluster {
+fn slow_disks(plant: &dyn Fn(&mut Config)) -> conformance::Cluster<Pbft> {
     let mut cluster = Cluster::with(4, plant);
     (1..=4).for_each(|id| cluster.node(id).auto_sync = false);
     cluster.propose(1, "a");
@@ -177,7 +161,7 @@ fn slow_disks(plant: &dyn Fn(&mut Config)) -> Cluster {
     }
     cluster.propose(1, "b");
     cluster.run_for(Duration::from_secs(5));
-    cluster
+    cluster.into_inner()
 }
 
 /// A replica's own vote is also part of the commit certificate that it sends to lagging peers, so that certificate must wait for the
@@ -199,7 +183,7 @@ fn no_vote_leaves_early_as_part_of_a_proof() {
 
 regression_test! {
     /// Node 2 starts a view change while its disk is stalled. A restart would make it forget a VIEW-CHANGE that it had sent.
-    leaving_a_view_waits_for_the_disk, LeavesViewEarly, |plant| {
+    leaving_a_view_waits_for_the_disk, [Planted::LeavesViewEarly], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.crash(1);
         cluster.node(2).auto_sync = false;
@@ -207,13 +191,13 @@ regression_test! {
         for _ in 0..3 {
             cluster.skip_time(Duration::from_secs(1), |_| true);
         }
-        cluster
+        cluster.into_inner()
     }
 }
 
 regression_test! {
     /// Node 2 accepts a proposal in slot 2, whose record is then damaged. The Byzantine primary offers another for that slot.
-    damage_is_not_a_shorter_log, DamageIsForgotten, |plant| {
+    damage_is_not_a_shorter_log, [Planted::DamageIsForgotten], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.add_twin(1);
         cluster.propose(1, "a");
@@ -226,7 +210,7 @@ regression_test! {
         cluster.node(2).disk.log.insert(Slot(2), SlotState::Damaged);
         cluster.restart(2);
         second.into_iter().for_each(|it| cluster.deliver(it));
-        cluster
+        cluster.into_inner()
     }
 }
 
@@ -235,7 +219,7 @@ regression_test! {
 #[test]
 fn every_planted_bug_has_a_test() {
     let source = include_str!("bank.rs");
-    for bug in crate::Planted::ALL {
-        assert!(source.contains(&format!(", {bug:?}, |plant|")), "{bug:?} has no regression test");
+    for bug in Planted::ALL {
+        assert!(source.contains(&format!("[Planted::{bug:?}")), "{bug:?} has no regression test");
     }
 }

@@ -85,6 +85,11 @@ impl Cluster {
         self.deliver_only(matches);
     }
 
+    /// Returns the plain cluster, as `regression_test!` takes it.
+    pub fn into_inner(self) -> conformance::Cluster<Pbft> {
+        self.0
+    }
+
     pub fn pbft(&self, id: u64) -> &Pbft {
         &self.nodes[&n(id)].core
     }
@@ -107,19 +112,6 @@ impl Cluster {
 /// The behaviour of a Byzantine replica whose faults the test injects itself.
 pub fn unchanged(_: &mut Rng, _: &Config, _: u64, body: Body) -> Vec<Body> {
     vec![body]
-}
-
-/// Runs a scenario with a planted bug, which returns whether it found a violation. A failed assertion counts too: if it fails while a
-/// core first starts, there is no node yet that the cluster could stop.
-#[cfg(feature = "planted")]
-pub fn is_caught(scenario: impl FnOnce() -> bool) -> bool {
-    use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-    catch_unwind(AssertUnwindSafe(scenario)).unwrap_or_else(|panic| match types::BrokenInvariant::from_panic(
-        &*panic,
-    ) {
-        Some(_) => true,
-        None => resume_unwind(panic),
-    })
 }
 
 /// Whether a message holds a COMMIT.

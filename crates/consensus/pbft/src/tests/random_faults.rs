@@ -144,8 +144,12 @@ fn random_faults_catch_planted_bugs() {
         LeavesViewEarly,
     ];
     for bug in bugs {
+        // An assertion that fails while a core first starts ends the run as a panic, because there is no node to stop yet.
         let fails =
-            |seed| super::cluster::is_caught(|| run(seed, |config| config.planted = Some(bug.id())).is_err());
+            |seed| match std::panic::catch_unwind(|| run(seed, |config| config.planted = Some(bug.id()))) {
+                Ok(result) => result.is_err(),
+                Err(panic) => types::BrokenInvariant::from_panic(&*panic).is_some(),
+            };
         assert!((0..50).any(fails), "{bug:?} went unnoticed by 50 seeds");
     }
 }

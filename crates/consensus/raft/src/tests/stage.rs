@@ -101,7 +101,7 @@ impl Cluster {
     /// Restarts a node in `term`, in which it has not voted.
     pub fn set_term(&mut self, id: u64, term: u64) {
         self.crash(id);
-        self.node(id).disk.meta = SlotState::Ok(Meta { term, ..Raft::numbered(id) });
+        self.node(id).disk.meta = SlotState::Ok(Meta { term, ..Raft::initial_meta(id) });
         self.restart(id);
     }
 

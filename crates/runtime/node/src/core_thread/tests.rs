@@ -111,7 +111,7 @@ impl Consensus for Scripted {
         0
     }
 
-    fn numbered(incarnation: u64) -> u64 {
+    fn initial_meta(incarnation: u64) -> u64 {
         incarnation
     }
 
@@ -119,7 +119,7 @@ impl Consensus for Scripted {
         1
     }
 
-    fn is_founded(&self) -> bool {
+    fn is_bootstrapped(&self) -> bool {
         true
     }
 }

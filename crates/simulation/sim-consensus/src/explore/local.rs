@@ -101,7 +101,7 @@ impl<P: Consensus> Local<P> {
         let voters = (1..=u64::from(bounds.nodes)).map(|node| (NodeId(node), node));
         let initial_members = Membership::of_disks(voters);
         let config = tuning().config(id, initial_members, options, &Buggify::default()).into();
-        Local::start(id, config, options.mutation(), Store::of(P::numbered(id.0)), 0)
+        Local::start(id, config, options.mutation(), Store::of(P::initial_meta(id.0)), 0)
     }
 
     fn start(
