@@ -57,6 +57,7 @@ impl Pbft {
         if self.peers.status_at.is_some_and(|at| now.mono < at) {
             return;
         }
+        self.leave_superseded_view(now);
         self.pool.prune(self.executed);
         let (id, pool) = (self.config.common.id, &self.pool);
         self.reads.retain(|number, _| pool.is_waiting(id, *number));

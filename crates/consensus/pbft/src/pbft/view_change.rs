@@ -32,7 +32,12 @@ pub(crate) struct Views {
     pub waiting_since: Option<Time>,
     /// During a view change: since when a quorum has asked for this view or a later one.
     quorum_since: Option<Time>,
+    /// Since when `f + 1` peers have been active in a later view than the one in which this replica is active.
+    superseded_since: Option<Time>,
 }
+
+/// Election timeouts to wait for the NEW-VIEW of a view that has already begun. Each gives time to ask all peers for it at least once.
+const NEW_VIEW_WAIT_TIMEOUTS: u32 = 3;
 
 /// How often the view timeout doubles at most.
 const DOUBLINGS_MAX: u32 = 3;
@@ -106,6 +111,24 @@ impl Pbft {
         }
     }
 
+    /// Leaves a view that the others have left, if none of them supplies the NEW-VIEW of theirs: a restart loses it.
+    ///
+    /// The view timer does not cover this, because the new primary still orders this replica's requests once they are broadcast. The
+    /// replica would send each request to the old primary first, and name it as the leader, for ever. It votes again in the next view.
+    pub(crate) fn leave_superseded_view(&mut self, now: Now) {
+        let Some(view) = self.view_of_others().filter(|view| self.meta.active && *view > self.meta.view)
+        else {
+            self.views.superseded_since = None;
+            return;
+        };
+        let since = *self.views.superseded_since.get_or_insert(now.mono);
+        if now.mono < since + self.config.common.election_timeout * NEW_VIEW_WAIT_TIMEOUTS {
+            return;
+        }
+        self.views.superseded_since = None;
+        if self.may_sign() { self.start_view_change(now, view) } else { self.leave_view_for(view) }
+    }
+
     /// Stops voting in views before `view`, and sends VIEW-CHANGE. A replica that lost records stays where it is, because its
     /// VIEW-CHANGE could omit a prepared certificate.
     pub(crate) fn start_view_change(&mut self, now: Now, view: u64) {
@@ -118,13 +141,17 @@ impl Pbft {
         if !self.may_sign() {
             return;
         }
+        self.leave_view_for(view);
+        self.views.attempts += 1;
+        self.send_view_change(now);
+    }
+
+    fn leave_view_for(&mut self, view: u64) {
         self.meta.view = view;
         self.meta.active = false;
         self.writes.mark_meta_dirty();
-        self.views.attempts += 1;
         self.views.new_view = None;
         self.views.quorum_since = None;
-        self.send_view_change(now);
     }
 
     /// Broadcasts VIEW-CHANGE with the stable checkpoint and all prepared certificates above it.

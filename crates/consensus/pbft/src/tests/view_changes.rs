@@ -11,6 +11,35 @@ use super::cluster::{Cluster, is_commit};
 use crate::{Body, Digest, Message, NewView};
 
 #[test]
+fn a_replica_that_missed_a_view_change_follows_the_new_primary_after_all_others_have_restarted() {
+    for has_lost_records in [false, true] {
+        let mut cluster = Cluster::new(4);
+        cluster.propose(1, "before");
+        cluster.deliver_all();
+        cluster.crash(1);
+        cluster.node(1).disk.tail_damaged = has_lost_records;
+        cluster.propose(3, "during");
+        cluster.run_for(Duration::from_secs(5));
+        // No replica keeps the NEW-VIEW of view 1.
+        (2..=4).for_each(|id| cluster.crash(id));
+        (1..=4).for_each(|id| cluster.restart(id));
+        cluster.run_for(Duration::from_secs(8));
+        assert_eq!([1, 2, 3, 4].map(|id| cluster.pbft(id).status().leader), [Some(n(2)); 4]);
+
+        cluster.propose(1, "after");
+        cluster.deliver_all();
+        assert_eq!(cluster.executed(2), ["before", "during", "after"], "no timer is needed");
+        if !has_lost_records {
+            cluster.crash(2);
+            cluster.propose(3, "with its vote");
+            cluster.run_for(Duration::from_secs(10));
+            assert_eq!((cluster.view(1), cluster.executed(1).len()), (2, 4));
+        }
+        cluster.assert_safe();
+    }
+}
+
+#[test]
 fn a_primary_that_is_gone_is_replaced_and_nothing_is_lost() {
     let mut cluster = Cluster::new(4);
     cluster.propose(1, "before");
