@@ -1,6 +1,7 @@
 //! What the connections to one keyspace share, and its background work.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use keyspaces::Keyspaces;
 use service_kit::Host;
@@ -10,6 +11,8 @@ use znodes::RENEWAL_INTERVAL;
 
 use crate::admission::Admission;
 use crate::metrics::Counters;
+
+const SUPERVISION_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) struct Service {
     pub(crate) name: String,
@@ -53,20 +56,32 @@ impl Service {
         self.store.replica().drop_connections();
     }
 
-    /// Renews sessions, and tells idle connections when users or roles have changed. It never returns.
+    /// Runs the background work. It never returns.
     pub(crate) async fn run(&self) {
-        let mut auth_status = self.users.auth_status();
+        // A renewal waits for seconds if the leader does not answer, which is when the connections most need supervising.
+        tokio::join!(self.renew_sessions(), self.supervise_connections());
+    }
+
+    async fn renew_sessions(&self) {
         loop {
             tokio::time::timeout(RENEWAL_INTERVAL, self.renewal_wanted.notified()).await.ok();
-            // Its clients would go on reading old data, with sessions that the leader keeps alive.
-            if self.store.node().outage().is_some() {
-                self.store.replica().drop_connections();
-            }
             if let Err(error) = self.store.renew_sessions().await {
                 tracing::warn!(
                     keyspace = self.name,
                     "closed all ZooKeeper connections: cannot renew their sessions: {error}"
                 );
+            }
+        }
+    }
+
+    /// Closes all connections while the replica is cut off or stalled, and wakes idle ones when users or roles have changed.
+    async fn supervise_connections(&self) {
+        let mut auth_status = self.users.auth_status();
+        loop {
+            tokio::time::sleep(SUPERVISION_INTERVAL).await;
+            // Its clients would go on reading old data, with sessions that the leader keeps alive.
+            if self.store.node().outage().is_some() {
+                self.store.replica().drop_connections();
             }
             let latest = self.users.auth_status();
             if std::mem::replace(&mut auth_status, latest) != latest {

@@ -22,6 +22,8 @@ pub struct Sample {
     pub applied: Slot,
     /// It has entries to sync or to apply.
     pub has_work: bool,
+    /// It has committed entries to apply.
+    pub is_applying: bool,
     /// The most that another replica has applied.
     pub applied_elsewhere: Slot,
     pub is_served_elsewhere: bool,
@@ -55,7 +57,8 @@ impl Progress {
             self.allowance = Duration::ZERO;
         }
         self.behind_for += elapsed.saturating_sub(self.allowance);
-        if now.is_served_elsewhere && now.applied >= now.applied_elsewhere {
+        // Waiting for a sync earns no allowance: a leader whose disk hangs holds up the whole group until it is replaced.
+        if now.is_applying && now.is_served_elsewhere && now.applied >= now.applied_elsewhere {
             self.allowance += elapsed;
         } else {
             self.allowance = self.allowance.saturating_sub(elapsed);
@@ -139,11 +142,19 @@ mod tests {
 
     #[test]
     fn a_replica_may_take_twice_as_long_as_the_fastest_for_a_slow_command() {
-        let mut progress = after(20, Sample { has_work: true, ..at(1, 1) });
+        let mut progress = after(20, Sample { has_work: true, is_applying: true, ..at(1, 1) });
         for (seconds, outage) in [(20, None), (6, Some(Outage::Stalled))] {
-            (0..seconds).for_each(|_| progress.observe(Sample { has_work: true, ..at(1, 2) }, SECOND));
+            let behind = Sample { has_work: true, is_applying: true, ..at(1, 2) };
+            (0..seconds).for_each(|_| progress.observe(behind, SECOND));
             assert_eq!(progress.outage(), outage);
         }
+    }
+
+    #[test]
+    fn a_replica_whose_disk_held_up_the_group_gets_no_extra_time() {
+        let mut progress = after(4, Sample { has_work: true, ..at(1, 1) });
+        (0..6).for_each(|_| progress.observe(Sample { has_work: true, ..at(1, 2) }, SECOND));
+        assert_eq!(progress.outage(), Some(Outage::Stalled));
     }
 
     fn at(applied: u64, elsewhere: u64) -> Sample {

@@ -112,13 +112,15 @@ impl Watch {
 fn sample(group: &RunningGroup, peers: &Peers) -> Sample {
     let status = group.node.replication();
     let is_syncing = group.node.trusts_peers() && status.durable < status.last;
+    let is_applying = status.applied < status.committed;
     let serving = || peers.replicas(group.id).filter(|replica| replica.is_in_sync);
     Sample {
         has_caught_up: group.node.waiting().is_none(),
         has_leader: status.leader.is_some(),
         durable: status.durable,
         applied: status.applied,
-        has_work: is_syncing || status.applied < status.committed,
+        has_work: is_syncing || is_applying,
+        is_applying,
         applied_elsewhere: serving().map(|replica| replica.applied).max().unwrap_or_default(),
         is_served_elsewhere: serving().next().is_some(),
     }
