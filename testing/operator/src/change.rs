@@ -12,13 +12,14 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 use catalog::VOTERS_MAX;
+use etcd_proto::Channel;
 use rustix::process::Signal;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use workloads::services::SHARDED;
 
 use crate::Machines;
-use crate::requests::{self, Connection, Place, add, lead, promote, remove, serves, votes};
+use crate::requests::{self, Place, add, lead, promote, remove, stands_by, votes};
 
 /// How a new member comes to vote.
 pub const JOIN: [Step; 4] = [Step::Empty, Step::Add, Step::Start, Step::Vote];
@@ -190,7 +191,7 @@ impl Change {
                 machines.revive(node)?;
                 // The cluster has all its voters, so this one is a standby.
                 if node >= VOTERS_MAX {
-                    return Ok(self.ask(machines, |place, _| serves(place)));
+                    return Ok(self.ask(machines, move |place, to| stands_by(place, to, since)));
                 }
                 return Ok(self.ask(machines, |place, _| votes(place)));
             }
@@ -246,7 +247,7 @@ impl Change {
     fn ask<F>(
         &mut self,
         machines: &impl Machines,
-        request: impl Fn(Place, Connection) -> F + Send + 'static,
+        request: impl Fn(Place, Channel) -> F + Send + 'static,
     ) -> bool
     where
         F: Future<Output = anyhow::Result<()>> + Send,

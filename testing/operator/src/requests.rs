@@ -1,18 +1,20 @@
 //! Single attempts at what an operator asks of a cluster. Each can be repeated after a lost answer.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use cluster::{Client, http};
+use etcd_proto::Channel;
 use etcd_proto::etcdserverpb as pb;
-use pb::cluster_client::ClusterClient;
-use pb::maintenance_client::MaintenanceClient;
-use tonic::service::interceptor::{InterceptedService, Interceptor};
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use pb::ClusterClient;
+use pb::MaintenanceClient;
+use tonic::transport::Endpoint;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// How long a new standby may take to serve before it is promoted.
+const STANDBY_LIMIT: Duration = Duration::from_secs(20);
 
 /// The addresses of the member that a request is about.
 #[derive(Clone)]
@@ -21,25 +23,13 @@ pub(crate) struct Place {
     pub(crate) address: SocketAddr,
 }
 
-pub(crate) type Connection = InterceptedService<Channel, Token>;
-
-#[derive(Clone)]
-pub(crate) struct Token(Option<String>);
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            let value = format!("Bearer {token}").parse().expect("a token is printable ASCII");
-            request.metadata_mut().insert("authorization", value);
-        }
-        Ok(request)
-    }
-}
-
-pub(crate) fn connect(address: SocketAddr, token: Option<String>) -> Connection {
+pub(crate) fn connect(address: SocketAddr, token: Option<String>) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address is an endpoint");
-    let channel = endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT).connect_lazy();
-    InterceptedService::new(channel, Token(token))
+    let channel =
+        Channel::from(endpoint.connect_timeout(REQUEST_TIMEOUT).timeout(REQUEST_TIMEOUT).connect_lazy());
+    let Some(token) = token else { return channel };
+    channel
+        .with_header("authorization", format!("Bearer {token}").parse().expect("a token is printable ASCII"))
 }
 
 pub(crate) async fn run(client: Client, line: String) -> anyhow::Result<()> {
@@ -53,19 +43,19 @@ pub(crate) async fn back_up(client: Client) -> anyhow::Result<()> {
 }
 
 /// The member that lives at `place`, if there is one.
-async fn member(place: &Place, to: &Connection) -> anyhow::Result<Option<pb::Member>> {
+async fn member(place: &Place, to: &Channel) -> anyhow::Result<Option<pb::Member>> {
     let request = pb::MemberListRequest { linearizable: true };
     let members = ClusterClient::new(to.clone()).member_list(request).await?.into_inner().members;
     Ok(members.into_iter().find(|member| member.peer_urls.contains(&place.peer_url)))
 }
 
-pub(crate) async fn remove(place: Place, to: Connection) -> anyhow::Result<()> {
+pub(crate) async fn remove(place: Place, to: Channel) -> anyhow::Result<()> {
     let Some(member) = member(&place, &to).await? else { return Ok(()) };
     ClusterClient::new(to).member_remove(pb::MemberRemoveRequest { id: member.id }).await?;
     Ok(())
 }
 
-pub(crate) async fn add(place: Place, to: Connection, is_learner: bool) -> anyhow::Result<()> {
+pub(crate) async fn add(place: Place, to: Channel, is_learner: bool) -> anyhow::Result<()> {
     if member(&place, &to).await?.is_some() {
         return Ok(());
     }
@@ -74,7 +64,7 @@ pub(crate) async fn add(place: Place, to: Connection, is_learner: bool) -> anyho
     Ok(())
 }
 
-pub(crate) async fn promote(place: Place, to: Connection) -> anyhow::Result<()> {
+pub(crate) async fn promote(place: Place, to: Channel) -> anyhow::Result<()> {
     let member = member(&place, &to).await?.context("it is no member")?;
     if member.is_learner {
         ClusterClient::new(to).member_promote(pb::MemberPromoteRequest { id: member.id }).await?;
@@ -83,7 +73,7 @@ pub(crate) async fn promote(place: Place, to: Connection) -> anyhow::Result<()> 
 }
 
 /// Whoever leads is asked, as soon as it is the one that is asked.
-pub(crate) async fn lead(place: Place, to: Connection) -> anyhow::Result<()> {
+pub(crate) async fn lead(place: Place, to: Channel) -> anyhow::Result<()> {
     let target_id = member(&place, &to).await?.context("it is no member")?.id;
     let mut maintenance = MaintenanceClient::new(to);
     let status = maintenance.status(pb::StatusRequest {}).await?.into_inner();
@@ -114,7 +104,17 @@ pub(crate) async fn has_recovered(place: Place, client: Client) -> anyhow::Resul
     votes(place).await
 }
 
-pub(crate) async fn serves(place: Place) -> anyhow::Result<()> {
+/// It serves as a standby. It is only a learner if the member that was adding it stopped halfway, and the manual then says to promote it.
+pub(crate) async fn stands_by(place: Place, to: Connection, started: Instant) -> anyhow::Result<()> {
+    let outcome = serves(place.clone()).await;
+    if outcome.is_err() && started.elapsed() > STANDBY_LIMIT {
+        // A standby refuses this, and `outcome` says why it does not serve.
+        promote(place, to).await.ok();
+    }
+    outcome
+}
+
+async fn serves(place: Place) -> anyhow::Result<()> {
     let health = get(place, "GET /readyz").await?;
     anyhow::ensure!(health.status == 200, "it does not serve: {}", health.body);
     Ok(())

@@ -4,7 +4,7 @@
 //! address, a second learner. What takes the leader's knowledge, the leader judges.
 
 use std::collections::BTreeSet;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use consensus::{Change, Standing};
 use keyspaces::{Catalog, Keyspaces, VOTERS_MAX};
@@ -18,6 +18,10 @@ use crate::convert;
 use crate::errors;
 use crate::limits;
 use crate::proto::etcdserverpb as pb;
+
+/// How often, and for how long, a member tries to finish adding a standby.
+const ADMIT_INTERVAL: Duration = Duration::from_millis(500);
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(crate) async fn member_list(
     context: &ServerContext,
@@ -61,6 +65,9 @@ pub(crate) async fn member_add(
         true => Change::AddLearner { node, context: member },
         false => Change::AddVoter { node, context: member },
     };
+    if let Some(keyspaces) = standby_of {
+        admit_in_background(context, keyspaces.clone(), node);
+    }
     reconfigure(context, &call, change).await?;
     if let Some(keyspaces) = standby_of {
         keyspaces.admit(node).await.map_err(|error| {
@@ -73,6 +80,27 @@ pub(crate) async fn member_add(
     let member =
         pb::Member { id: node.0, peer_urls, is_learner: request.is_learner, ..pb::Member::default() };
     Ok(pb::MemberAddResponse { header: header(context), member: Some(member), members: members(context) })
+}
+
+/// A standby is added in two steps: as a learner, and then as a full member in the catalog. This takes the second step even if the
+/// client disconnects, or the request times out, before the first one commits.
+fn admit_in_background(context: &ServerContext, keyspaces: Keyspaces, node: NodeId) {
+    let (handle, shutdown) = (context.handle.clone(), context.shutdown.clone());
+    let admit = async move {
+        loop {
+            tokio::time::sleep(ADMIT_INTERVAL).await;
+            let is_added = handle.members().iter().any(|member| member.id == node);
+            if is_added && keyspaces.admit(node).await.is_ok() {
+                return;
+            }
+        }
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            _ = tokio::time::timeout(ADMIT_TIMEOUT, admit) => {}
+            () = shutdown.requested() => {}
+        }
+    });
 }
 
 pub(crate) async fn member_remove(
