@@ -105,7 +105,7 @@ pub(crate) async fn has_recovered(place: Place, client: Client) -> anyhow::Resul
 }
 
 /// It serves as a standby. It is only a learner if the member that was adding it stopped halfway, and the manual then says to promote it.
-pub(crate) async fn stands_by(place: Place, to: Connection, started: Instant) -> anyhow::Result<()> {
+pub(crate) async fn stands_by(place: Place, to: Channel, started: Instant) -> anyhow::Result<()> {
     let outcome = serves(place.clone()).await;
     if outcome.is_err() && started.elapsed() > STANDBY_LIMIT {
         // A standby refuses this, and `outcome` says why it does not serve.
