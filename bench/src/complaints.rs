@@ -25,7 +25,7 @@ use anyhow::{Context, ensure};
 use cluster::tools::{self, Althing, AlthingArgs};
 use cluster::{Cluster, free_ports};
 use etcd_proto::etcdserverpb as pb;
-use pb::maintenance_client::MaintenanceClient;
+use pb::MaintenanceClient;
 
 use crate::client::{Client, Load, Report, number};
 use crate::etcd::System;

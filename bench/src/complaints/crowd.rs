@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
+use pb::KvClient;
 use tonic::transport::{Channel, Endpoint};
 
 use super::{Figure, Stage};

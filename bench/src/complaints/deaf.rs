@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use etcd_proto::etcdserverpb as pb;
-use pb::watch_client::WatchClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -79,7 +79,7 @@ fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
 
 /// A connection with one watch of all keys that are written. It ends when this is dropped.
 pub struct Watch {
-    pub answers: tonic::Streaming<pb::WatchResponse>,
+    pub answers: etcd_proto::Streaming<pb::WatchResponse>,
     /// While more may be asked, the stream stays open, even if nobody is left to read it.
     _requests: mpsc::Sender<pb::WatchRequest>,
 }

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
+use pb::KvClient;
 
 use super::{Figure, Stage};
 use crate::client::Client;

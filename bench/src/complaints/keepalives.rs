@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use etcd_proto::etcdserverpb as pb;
-use pb::lease_client::LeaseClient;
+use pb::LeaseClient;
 use tokio::task::JoinSet;
 
 use super::leases::{CLIENTS, grant};

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use cluster::http;
 use etcd_proto::etcdserverpb as pb;
-use pb::lease_client::LeaseClient;
-use pb::maintenance_client::MaintenanceClient;
+use pb::LeaseClient;
+use pb::MaintenanceClient;
 use tokio::task::JoinSet;
 
 use super::{Figure, Stage};

@@ -5,9 +5,8 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
+use pb::KvClient;
 use tonic::Code;
-use tonic::transport::Channel;
 
 use super::{ABSENT, Figure, Stage, memory};
 
@@ -62,7 +61,7 @@ enum Answer {
 }
 
 /// Returns how many pairs came.
-async fn list(kv: &mut KvClient<Channel>, answer: Answer) -> tonic::Result<usize> {
+async fn list(kv: &mut KvClient, answer: Answer) -> tonic::Result<usize> {
     let request = pb::RangeRequest { key: "large/".into(), range_end: "large0".into(), ..Default::default() };
     match answer {
         Answer::Whole => Ok(kv.range(request).await?.into_inner().kvs.len()),

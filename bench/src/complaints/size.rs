@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use cluster::free_ports;
 use etcd_proto::etcdserverpb as pb;
-use pb::cluster_client::ClusterClient;
+use pb::ClusterClient;
 use rustix::process::Signal;
 
 use super::{Figure, Stage, memory};

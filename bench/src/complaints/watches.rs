@@ -2,7 +2,7 @@
 
 use anyhow::{Context, ensure};
 use etcd_proto::etcdserverpb as pb;
-use pb::watch_client::WatchClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -34,7 +34,7 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
     ])
 }
 
-type Open = (mpsc::Sender<pb::WatchRequest>, tonic::Streaming<pb::WatchResponse>);
+type Open = (mpsc::Sender<pb::WatchRequest>, etcd_proto::Streaming<pb::WatchResponse>);
 
 /// A stream with so many watches, each of a key of its own, all of them confirmed.
 async fn open(endpoint: &str, stream: u64, watches: u64) -> anyhow::Result<Open> {

@@ -51,7 +51,7 @@ async fn stand(endpoints: &[String], args: &ProxyArgs) -> Outcome {
         shutdown_requested(false).await;
     };
     tokio::select! {
-        served = bft_proxy::serve(replicas, listener, stopped) => served.map_err(Failure::new)?,
+        served = bft_proxy::serve(replicas, listener, Box::pin(stopped)) => served.map_err(Failure::new)?,
         () = drained => {}
     }
     Ok(ExitCode::SUCCESS)

@@ -1,118 +1,109 @@
-//! Asking until enough replicas say the same.
+//! Asks the replicas until enough of them give the same reply.
 
 use std::time::Duration;
 
-use etcd_proto::ReplyMode;
+use bytes::Bytes;
+use etcd_proto::{Grpc, ReplyMode, Unary};
 use tokio::task::JoinSet;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
-use crate::Proxy;
-use crate::answer::{Answer, Said, is_about_the_command, refusal};
-use crate::ballot::Ballot;
+use crate::answer::{Answer, Comparison, Count, Tally, tally};
+use crate::routes::Reply;
+use crate::{MESSAGE_BYTES_MAX, Proxy};
 
-/// How long a replica may take to order something.
+/// How long a replica may take to order a request.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(7);
-/// How long the others may take to bear it out: they execute it at almost the same time.
+/// How long the others may take to confirm its reply. They execute the request at almost the same time.
 const RECALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The outcome is unknown, in etcd's words: clients do not repeat a write after it by themselves.
+/// etcd's text for an unknown outcome. Clients do not repeat a write after it by themselves.
 const TIMED_OUT: &str = "etcdserver: request timed out";
 
-impl Proxy {
-    /// Submits a command to one replica, once, and returns the result that `f + 1` replicas report.
-    ///
-    /// # Errors
-    /// What they refuse alike, or that the outcome is unknown.
-    pub(crate) async fn order<Q, A, Fut>(
-        &self,
-        message: Q,
-        call: impl Fn(Channel, Request<Q>) -> Fut,
-    ) -> Result<Response<A>, Status>
-    where
-        Q: Clone + Send + 'static,
-        A: Answer,
-        Fut: Future<Output = Result<Response<A>, Status>> + Send + 'static,
-    {
-        let first = self.replicas.first();
-        // Whoever orders it could else answer with what came of the same words before, and the others would bear that out.
-        let nonce = rand::random();
-        let request = |mode: ReplyMode, timeout| {
-            let mut request = Request::new(message.clone());
-            mode.write(request.metadata_mut());
-            request.set_timeout(timeout);
-            request
-        };
-        let channels = self.replicas.all();
-        let answered = call(channels[first].clone(), request(ReplyMode::Ordered(nonce), ORDER_TIMEOUT)).await;
-        let mut ballot = Ballot::new(self.replicas.needed());
-        match answered {
-            Ok(answer) => ballot.count(Ok(answer.into_inner().common())),
-            Err(status) if is_about_the_command(&status) => ballot.count(Err(refusal(&status))),
-            Err(status) => {
-                self.replicas.distrust(first);
-                return Err(status);
-            }
-        };
-        let others = (0..channels.len()).filter(|index| *index != first);
-        let others = others
-            .map(|index| call(channels[index].clone(), request(ReplyMode::Recall(nonce), RECALL_TIMEOUT)));
-        let agreed = agree(ballot, A::common, others, RECALL_TIMEOUT).await;
-        if agreed.is_none() {
-            self.replicas.distrust(first);
-        }
-        respond(agreed)
-    }
+/// An encoded request, with the functions that depend on its method.
+#[derive(Clone)]
+pub(crate) struct Question {
+    pub(crate) message: Bytes,
+    /// Sends it to one replica.
+    pub(crate) send: fn(&Grpc, Request<Bytes>) -> Reply,
+    /// Starts to count replies, of which the given number must match.
+    pub(crate) tally: fn(usize, Comparison) -> Box<dyn Tally>,
+}
 
-    /// Asks all replicas the same, and returns what `f + 1` answer alike; the header is one's own word.
-    ///
-    /// # Errors
-    /// What they refuse alike, or that they do not agree.
-    pub(crate) async fn ask<Q, A, Fut>(
-        &self,
-        message: Q,
-        call: impl Fn(Channel, Request<Q>) -> Fut,
-    ) -> Result<Response<A>, Status>
-    where
-        Q: Clone + Send + 'static,
-        A: Answer,
-        Fut: Future<Output = Result<Response<A>, Status>> + Send + 'static,
-    {
-        let all =
-            self.replicas.all().iter().map(|channel| call(channel.clone(), Request::new(message.clone())));
-        respond(agree(Ballot::new(self.replicas.needed()), A::timeless, all, ORDER_TIMEOUT).await)
+impl Question {
+    pub(crate) fn of<R: Unary<Response: Answer>>(request: &R) -> Question {
+        Question {
+            message: request.to_bytes(),
+            send: |replica, request| replica.unary_encoded(R::PATH, request),
+            tally: |needed, comparison| tally(needed, comparison, R::decode_response),
+        }
     }
 }
 
-async fn agree<A: Answer, Fut>(
-    mut ballot: Ballot<Said<A>>,
-    comparable: fn(A) -> A,
-    calls: impl Iterator<Item = Fut>,
-    timeout: Duration,
-) -> Option<Said<A>>
-where
-    Fut: Future<Output = Result<Response<A>, Status>> + Send + 'static,
-{
-    let mut answers: JoinSet<_> = calls.collect();
-    let agreed = async {
-        while let Some(answer) = answers.join_next().await {
-            let mut header = None;
-            let said = match answer {
-                Ok(Ok(answer)) => {
-                    let mut answer = answer.into_inner();
-                    header = answer.header().copied();
-                    Ok(comparable(answer))
-                }
-                Ok(Err(status)) if is_about_the_command(&status) => Err(refusal(&status)),
-                Ok(Err(_)) | Err(_) => continue,
+impl Proxy {
+    /// Has one replica order a request (`SubmittedOnce`), and returns the result that `f + 1` replicas report (`MatchingReplies`).
+    ///
+    /// # Errors
+    /// The refusal on which they agree, or that the outcome is unknown.
+    pub(crate) fn order(&self, question: Question) -> Reply {
+        let replicas = self.replicas.clone();
+        Box::pin(async move {
+            let first = replicas.first();
+            // Without a nonce, a Byzantine replica could return the reply to an earlier, identical request, and the others would
+            // confirm it.
+            let nonce = rand::random();
+            let send = |index: usize, mode: ReplyMode, timeout| {
+                let mut request = Request::new(question.message.clone());
+                mode.write(request.metadata_mut());
+                request.set_timeout(timeout);
+                let replica = Grpc::new(replicas.all()[index].clone());
+                (question.send)(&replica.max_decoding_message_size(MESSAGE_BYTES_MAX), request)
             };
-            if let Some(mut agreed) = ballot.count(said) {
-                // What is not compared is the last one's word; nothing rests on it.
-                if let Ok(answer) = &mut agreed
-                    && let (Some(own), Some(header)) = (answer.header(), header)
-                {
-                    *own = header;
-                }
+            let mut tally = (question.tally)(replicas.needed(), Comparison::Ordered);
+            let reply = send(first, ReplyMode::Ordered(nonce), ORDER_TIMEOUT).await;
+            if let Count::NoVote(status) = tally.count(reply.map(Response::into_inner)) {
+                replicas.distrust(first);
+                return Err(status);
+            }
+            let others = (0..replicas.all().len()).filter(|index| *index != first);
+            let replies = others.map(|index| send(index, ReplyMode::Recall(nonce), RECALL_TIMEOUT)).collect();
+            let agreed = agree(tally, replies, RECALL_TIMEOUT).await;
+            if agreed.is_none() {
+                replicas.distrust(first);
+            }
+            respond(agreed)
+        })
+    }
+
+    /// Sends a request to all replicas, and returns the reply on which `f + 1` agree. Its header is one replica's.
+    ///
+    /// # Errors
+    /// The refusal on which they agree, or that they do not agree.
+    pub(crate) fn ask(&self, question: Question) -> Reply {
+        let replicas = self.replicas.clone();
+        Box::pin(async move {
+            let mut replies = JoinSet::new();
+            for replica in replicas.all() {
+                replies.spawn((question.send)(
+                    &Grpc::new(replica.clone()),
+                    Request::new(question.message.clone()),
+                ));
+            }
+            let tally = (question.tally)(replicas.needed(), Comparison::Unordered);
+            respond(agree(tally, replies, ORDER_TIMEOUT).await)
+        })
+    }
+}
+
+async fn agree(
+    mut tally: Box<dyn Tally>,
+    mut replies: JoinSet<Result<Response<Bytes>, Status>>,
+    timeout: Duration,
+) -> Option<Result<Bytes, Status>> {
+    let agreed = async {
+        while let Some(joined) = replies.join_next().await {
+            if let Ok(reply) = joined
+                && let Count::Agreed(agreed) = tally.count(reply.map(Response::into_inner))
+            {
                 return Some(agreed);
             }
         }
@@ -121,10 +112,6 @@ where
     tokio::time::timeout(timeout, agreed).await.ok().flatten()
 }
 
-fn respond<A>(agreed: Option<Said<A>>) -> Result<Response<A>, Status> {
-    match agreed {
-        Some(Ok(answer)) => Ok(Response::new(answer)),
-        Some(Err((code, text))) => Err(Status::new(code, text)),
-        None => Err(Status::new(Code::Unavailable, TIMED_OUT)),
-    }
+fn respond(agreed: Option<Result<Bytes, Status>>) -> Result<Response<Bytes>, Status> {
+    agreed.unwrap_or_else(|| Err(Status::unavailable(TIMED_OUT))).map(Response::new)
 }

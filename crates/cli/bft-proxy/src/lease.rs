@@ -1,107 +1,71 @@
-//! The Lease service. Grants and revokes are ordered; the rest is asked of all replicas.
+//! The Lease service. Grants and revokes are ordered; the other requests go to all replicas.
 
-use std::pin::Pin;
-
-use etcd_proto::etcdserverpb as pb;
-use pb::lease_client::LeaseClient;
-use pb::lease_server::Lease;
+use bytes::Bytes;
+use etcd_proto::{Grpc, Streaming, decode, encode, etcdserverpb as pb};
+use futures_util::stream::BoxStream;
 use tokio::sync::mpsc;
-use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Code, Request, Response, Status};
 
 use crate::Proxy;
+use crate::agreement::Question;
+use crate::answer::tally;
+use crate::routes::{Replies, Reply};
+
+pub(crate) const KEEP_ALIVE_PATH: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
 /// Renewals of one stream that wait for their client.
 const RENEWALS_MAX: usize = 64;
 
-#[tonic::async_trait]
-impl Lease for Proxy {
-    async fn lease_grant(
-        &self,
-        request: Request<pb::LeaseGrantRequest>,
-    ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        let mut request = request.into_inner();
-        // A replica would draw the id, and each another.
-        if request.id == 0 {
-            request.id = rand::random_range(1..=i64::MAX);
-        }
-        self.order(
-            request,
-            |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await },
-        )
-        .await
+pub(crate) fn grant(proxy: Proxy, request: Request<Bytes>) -> Result<Reply, Status> {
+    let mut request: pb::LeaseGrantRequest = decode(request.into_inner())?;
+    // Otherwise each replica would draw a different id.
+    if request.id == 0 {
+        request.id = rand::random_range(1..=i64::MAX);
     }
+    Ok(proxy.order(Question::of(&request)))
+}
 
-    async fn lease_revoke(
-        &self,
-        request: Request<pb::LeaseRevokeRequest>,
-    ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        let request = request.into_inner();
-        self.order(request, |channel, request| async move {
-            LeaseClient::new(channel).lease_revoke(request).await
-        })
-        .await
-    }
-
-    type LeaseKeepAliveStream =
-        Pin<Box<dyn Stream<Item = Result<pb::LeaseKeepAliveResponse, Status>> + Send>>;
-
-    async fn lease_keep_alive(
-        &self,
-        request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
-        let (answers, output) = mpsc::channel(RENEWALS_MAX);
-        let (proxy, mut requests) = (self.clone(), request.into_inner());
-        tokio::spawn(async move {
-            while let Ok(Some(request)) = requests.message().await {
-                let answer = proxy.ask(request, renew).await.map(Response::into_inner);
-                if answers.send(answer).await.is_err() {
-                    return;
-                }
+pub(crate) fn keep_alive(proxy: Proxy, requests: tonic::Streaming<Bytes>) -> Replies {
+    let (answers, output) = mpsc::channel(RENEWALS_MAX);
+    let mut requests = Streaming::<pb::LeaseKeepAliveRequest>::from(requests);
+    tokio::spawn(async move {
+        while let Ok(Some(request)) = requests.message().await {
+            let question = Question {
+                message: encode(&request),
+                send: renew,
+                tally: |needed, comparison| tally(needed, comparison, decode::<pb::LeaseKeepAliveResponse>),
+            };
+            let answer = proxy.ask(question).await.map(Response::into_inner);
+            if answers.send(answer).await.is_err() {
+                return;
             }
-        });
-        Ok(Response::new(Box::pin(ReceiverStream::new(output))))
-    }
+        }
+    });
+    Box::pin(ReceiverStream::new(output))
+}
 
-    async fn lease_time_to_live(
-        &self,
-        request: Request<pb::LeaseTimeToLiveRequest>,
-    ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        let request = request.into_inner();
-        let ask = || {
-            self.ask(request, |channel, request| async move {
-                LeaseClient::new(channel).lease_time_to_live(request).await
-            })
-        };
-        // The second may change while they answer.
-        match ask().await {
-            Err(status) if status.code() == Code::Unavailable => ask().await,
+pub(crate) fn time_to_live(proxy: Proxy, request: Request<Bytes>) -> Result<Reply, Status> {
+    let question = Question::of(&decode::<pb::LeaseTimeToLiveRequest>(request.into_inner())?);
+    Ok(Box::pin(async move {
+        // The replicas disagree if the remaining time passes a whole second while they answer.
+        match proxy.ask(question.clone()).await {
+            Err(status) if status.code() == Code::Unavailable => proxy.ask(question).await,
             answer => answer,
         }
-    }
+    }))
+}
 
-    async fn lease_leases(
-        &self,
-        request: Request<pb::LeaseLeasesRequest>,
-    ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        let request = request.into_inner();
-        self.ask(
-            request,
-            |channel, request| async move { LeaseClient::new(channel).lease_leases(request).await },
-        )
-        .await
-    }
+pub(crate) fn list(proxy: Proxy, request: Request<Bytes>) -> Result<Reply, Status> {
+    Ok(proxy.ask(Question::of(&decode::<pb::LeaseLeasesRequest>(request.into_inner())?)))
 }
 
 /// Renews once, on a stream of its own.
-async fn renew(
-    channel: Channel,
-    request: Request<pb::LeaseKeepAliveRequest>,
-) -> Result<Response<pb::LeaseKeepAliveResponse>, Status> {
-    let requests = tokio_stream::once(request.into_inner());
-    let mut answers = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
-    let answer = answers.message().await?;
-    answer.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended without a response"))
+fn renew(replica: &Grpc, request: Request<Bytes>) -> Reply {
+    let requests = request.map(|message| Box::pin(tokio_stream::once(message)) as BoxStream<'static, Bytes>);
+    let opened = replica.streaming_encoded(KEEP_ALIVE_PATH, requests);
+    Box::pin(async move {
+        let answer = opened.await?.into_inner().message().await?;
+        answer.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended without a response"))
+    })
 }

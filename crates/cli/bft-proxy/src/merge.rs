@@ -18,7 +18,7 @@ pub(crate) struct Merge<T> {
     last: i64,
 }
 
-/// A replica may be so many revisions ahead of what is agreed: a liar fills no more of the memory.
+/// A replica may be so many revisions ahead of what is agreed: this bounds the memory that a Byzantine replica can fill.
 const AHEAD_MAX: usize = 16_384;
 
 impl<T: PartialEq> Merge<T> {

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use consensus::FaultModel;
-use tonic::transport::{Channel, Endpoint};
+use etcd_proto::Channel;
+use tonic::transport::Endpoint;
 
 /// Why the proxy cannot do its work.
 #[derive(Debug, thiserror::Error)]
@@ -16,7 +17,7 @@ pub enum ProxyError {
         /// As given.
         endpoint: String,
     },
-    /// So few replicas cannot outvote a liar.
+    /// So few replicas cannot outvote a Byzantine one.
     #[error(
         "{count} endpoints cannot tolerate a Byzantine member: list all members, at least 4, as \
          --endpoints HOST:PORT,HOST:PORT,…"
@@ -30,19 +31,19 @@ pub enum ProxyError {
     Serve(String),
 }
 
-/// All members of a cluster whose members may lie.
+/// All members of a Byzantine cluster.
 #[derive(Clone)]
 pub struct Replicas {
     channels: Arc<[Channel]>,
-    /// Who is asked to order things.
+    /// The replica that is asked to order requests.
     first: Arc<AtomicUsize>,
 }
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Replicas {
-    /// The members at these endpoints, `HOST:PORT` each: all of them, because how many may lie follows from their number.
-    /// Connects when somebody asks.
+    /// The members at these endpoints, `HOST:PORT` each: all of them, because `f` follows from their number.
+    /// Connects on first use.
     ///
     /// # Errors
     /// [`ProxyError`] if they are too few, or one of them is no endpoint.
@@ -53,7 +54,12 @@ impl Replicas {
         let channel = |endpoint: &String| {
             let parsed = Endpoint::from_shared(format!("http://{endpoint}"));
             let refused = |_| ProxyError::Endpoint { endpoint: endpoint.clone() };
-            Ok(parsed.map_err(refused)?.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy())
+            Ok(parsed
+                .map_err(refused)?
+                .connect_timeout(CONNECT_TIMEOUT)
+                .tcp_nodelay(true)
+                .connect_lazy()
+                .into())
         };
         let channels = endpoints.iter().map(channel).collect::<Result<_, ProxyError>>()?;
         Ok(Replicas { channels, first: Arc::default() })
@@ -69,12 +75,12 @@ impl Replicas {
         &self.channels
     }
 
-    /// Who is asked to order things.
+    /// The replica that is asked to order requests.
     pub(crate) fn first(&self) -> usize {
         self.first.load(Ordering::Relaxed) % self.channels.len()
     }
 
-    /// `index` did not answer, or was not borne out: the next one is asked first from now on.
+    /// `index` did not answer, or the others did not confirm its reply: the next one is asked first from now on.
     pub(crate) fn distrust(&self, index: usize) {
         let next = (index + 1) % self.channels.len();
         if self.first.compare_exchange(index, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
@@ -101,7 +107,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_is_distrusted_is_not_asked_first() {
+    async fn a_distrusted_replica_is_not_asked_first() {
         let replicas = Replicas::new(&vec!["h:1".to_owned(); 4]).unwrap();
         replicas.distrust(0);
         replicas.distrust(0);

@@ -5,24 +5,23 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
-use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use etcd_proto::{etcdserverpb as pb, mvccpb::Event};
-use pb::kv_server::Kv;
-use pb::watch_client::WatchClient;
+use bytes::Bytes;
+use etcd_proto::{Channel, Streaming, Unary, encode, etcdserverpb as pb, mvccpb::Event};
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
-use pb::watch_server::Watch;
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
+use tokio_stream::StreamExt;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt};
-use tonic::transport::Channel;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::Status;
 
+use crate::agreement::Question;
 use crate::ballot::Ballot;
 use crate::merge::Merge;
+use crate::routes::Replies;
 use crate::{MESSAGE_BYTES_MAX, Proxy};
 
 /// Answers that wait for their client; beyond that the replicas wait too.
@@ -35,18 +34,10 @@ type Answers = mpsc::Sender<Result<pb::WatchResponse, Status>>;
 /// What one replica tells.
 type News = mpsc::Receiver<pb::WatchResponse>;
 
-#[tonic::async_trait]
-impl Watch for Proxy {
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchResponse, Status>> + Send>>;
-
-    async fn watch(
-        &self,
-        request: Request<Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
-        let (answers, output) = mpsc::channel(ANSWERS_MAX);
-        tokio::spawn(serve(self.clone(), request.into_inner(), answers));
-        Ok(Response::new(Box::pin(ReceiverStream::new(output))))
-    }
+pub(crate) fn start(proxy: Proxy, requests: tonic::Streaming<Bytes>) -> Replies {
+    let (answers, output) = mpsc::channel(ANSWERS_MAX);
+    tokio::spawn(serve(proxy, requests.into(), answers));
+    Box::pin(ReceiverStream::new(output).map(|answer| Ok(encode(&answer?))))
 }
 
 /// One client's stream. Its watches end with it.
@@ -84,8 +75,9 @@ async fn serve(proxy: Proxy, mut requests: Streaming<pb::WatchRequest>, answers:
 
 /// One watch, from its creation on.
 async fn watch(proxy: Proxy, mut create: pb::WatchCreateRequest, id: i64, answers: Answers) {
-    let now = match proxy.range(Request::new(of_now())).await {
-        Ok(read) => read.into_inner().header.unwrap_or_default(),
+    let read = proxy.order(Question::of(&of_now())).await;
+    let now = match read.and_then(|read| pb::RangeRequest::decode_response(read.into_inner())) {
+        Ok(read) => read.header.unwrap_or_default(),
         Err(status) => return drop(answers.send(Err(status)).await),
     };
     if create.start_revision == 0 {
@@ -145,7 +137,7 @@ fn next<T: PartialEq>(
 ) -> Poll<Option<(usize, pb::WatchResponse)>> {
     let mut has_ended = true;
     for (index, news) in all.iter_mut().enumerate() {
-        // Whoever has no room gets some by what another one tells.
+        // A replica that is too far ahead gets room once another one's events are agreed.
         match if merge.has_room(index) { news.poll_recv(cx) } else { Poll::Pending } {
             Poll::Ready(Some(news)) => return Poll::Ready(Some((index, news))),
             Poll::Ready(None) => {}

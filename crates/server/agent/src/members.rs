@@ -204,7 +204,6 @@ async fn exchange(mut channel: Channel, request: &Request<Bytes>) -> Result<Resp
         false => Unanswered::Lost(chain(&error)),
     })?;
     let (head, body) = response.into_parts();
-    let body =
-        Body::new(body).collect().await.map_err(|status| Unanswered::Lost(status.message().to_owned()))?;
+    let body = body.collect().await.map_err(|status| Unanswered::Lost(status.message().to_owned()))?;
     Ok(Response::from_parts(head, body.to_bytes()))
 }

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use serde::de::DeserializeOwned;
@@ -47,76 +48,80 @@ impl Client {
     ///
     /// # Errors
     /// [`ApiFailure`].
-    pub async fn api_get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiFailure> {
-        self.api_json(Method::GET, path, Bytes::new()).await
+    pub fn api_get<T: DeserializeOwned>(&self, path: &str) -> impl Future<Output = Result<T, ApiFailure>> {
+        self.api_json(Method::GET, path, Bytes::new())
     }
 
     /// Sends `body` as JSON.
     ///
     /// # Errors
     /// [`ApiFailure`].
-    pub async fn api_send<T: DeserializeOwned>(
+    pub fn api_send<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<T, ApiFailure> {
+    ) -> impl Future<Output = Result<T, ApiFailure>> {
         let body = serde_json::to_vec(body).expect("requests have only text keys");
-        self.api_json(method, path, body.into()).await
+        self.api_json(method, path, body.into())
     }
 
     /// Sends a request, and returns a successful response as soon as its headers have come. Its body may be a stream.
     ///
     /// # Errors
     /// [`ApiFailure`].
-    pub async fn api_stream(
-        &self,
+    pub fn api_stream<'a>(
+        &'a self,
         method: Method,
-        path: &str,
+        path: &'a str,
         body: Bytes,
-    ) -> Result<Response<Body>, ApiFailure> {
-        self.api_upload(method, path, "application/json", || Body::new(Full::new(body.clone()))).await
+    ) -> BoxFuture<'a, Result<Response<Body>, ApiFailure>> {
+        Box::pin(async move {
+            self.api_upload(method, path, "application/json", &|| Body::new(Full::new(body.clone()))).await
+        })
     }
 
     /// As [`api_stream`](Client::api_stream), with a request body that may be a stream. `body` is called for each endpoint tried.
     ///
     /// # Errors
     /// [`ApiFailure`].
-    pub async fn api_upload(
-        &self,
+    pub fn api_upload<'a>(
+        &'a self,
         method: Method,
-        path: &str,
-        content_type: &str,
-        body: impl Fn() -> Body,
-    ) -> Result<Response<Body>, ApiFailure> {
-        let mut round = self.round();
-        while let Some(attempt) = round.next().await {
-            let request =
-                Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, content_type);
-            let request = request.body(body());
-            let request = request.map_err(|error| unserved(Cause::Refused, error))?;
-            let outcome = match attempt.connect().await {
-                Ok(channel) => self.within(send(attempt.peer, channel, request)).await,
-                Err(error) => Err(ApiFailure::Unserved(error)),
-            };
-            let error = match outcome {
-                Err(ApiFailure::Unserved(error)) if error.cause != Cause::Credentials => error,
-                Err(ApiFailure::Lost(detail)) if method == Method::GET => CallError::unreachable(detail),
-                Err(ApiFailure::Lost(detail)) => {
-                    attempt.failed(&CallError::unreachable(&detail));
-                    return Err(ApiFailure::Lost(detail));
-                }
-                outcome => {
-                    attempt.answered(matches!(
-                        outcome,
-                        Err(ApiFailure::Refused { status: StatusCode::UNAUTHORIZED, .. })
-                    ));
-                    return outcome;
-                }
-            };
-            round.failed(attempt, error);
-        }
-        Err(ApiFailure::Unserved(round.error()))
+        path: &'a str,
+        content_type: &'a str,
+        body: &'a (dyn Fn() -> Body + Sync),
+    ) -> BoxFuture<'a, Result<Response<Body>, ApiFailure>> {
+        Box::pin(async move {
+            let mut round = self.round();
+            while let Some(attempt) = round.next().await {
+                let request =
+                    Request::builder().method(&method).uri(path).header(header::CONTENT_TYPE, content_type);
+                let request = request.body(body());
+                let request = request.map_err(|error| unserved(Cause::Refused, error))?;
+                let outcome = match attempt.connect().await {
+                    Ok(channel) => self.within(send(attempt.peer, channel, request)).await,
+                    Err(error) => Err(ApiFailure::Unserved(error)),
+                };
+                let error = match outcome {
+                    Err(ApiFailure::Unserved(error)) if error.cause != Cause::Credentials => error,
+                    Err(ApiFailure::Lost(detail)) if method == Method::GET => CallError::unreachable(detail),
+                    Err(ApiFailure::Lost(detail)) => {
+                        attempt.failed(&CallError::unreachable(&detail));
+                        return Err(ApiFailure::Lost(detail));
+                    }
+                    outcome => {
+                        attempt.answered(matches!(
+                            outcome,
+                            Err(ApiFailure::Refused { status: StatusCode::UNAUTHORIZED, .. })
+                        ));
+                        return outcome;
+                    }
+                };
+                round.failed(attempt, error);
+            }
+            Err(ApiFailure::Unserved(round.error()))
+        })
     }
 
     /// Sends `body` as it is, and reads a JSON answer.
@@ -129,37 +134,54 @@ impl Client {
         path: &str,
         body: Bytes,
     ) -> Result<T, ApiFailure> {
-        let response = self.api_stream(method, path, body).await?;
-        let bytes = self.within(read(response.into_body())).await?;
-        serde_json::from_slice(if bytes.is_empty() { b"null" } else { &bytes })
-            .map_err(|error| ApiFailure::Lost(format!("the answer is not the expected JSON: {error}")))
+        serde_json::from_slice(&self.api_bytes(method, path, body).await?).map_err(unexpected_json)
+    }
+
+    /// Reads a whole answer. An empty one becomes JSON's `null`.
+    fn api_bytes<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, ApiFailure>> {
+        Box::pin(async move {
+            let response = self.api_stream(method, path, body).await?;
+            let bytes = self.within(read(response.into_body())).await?;
+            Ok(if bytes.is_empty() { Bytes::from_static(b"null") } else { bytes })
+        })
     }
 
     /// Posts a request that may run twice. It is sent again after a lost answer, or with a new login if the token has expired.
     ///
     /// # Errors
     /// [`ApiFailure`].
-    pub async fn api_post_idempotent(&self, path: &str, body: Bytes) -> Result<Bytes, ApiFailure> {
-        /// An answer may hold the whole service catalog.
-        const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
-        let mut retries = 0..2;
-        loop {
-            let answer = match self.api_stream(Method::POST, path, body.clone()).await {
-                Ok(response) => self.with_timeout(BODY_TIMEOUT).within(read(response.into_body())).await,
-                Err(failure) => Err(failure),
-            };
-            let may_help = matches!(
-                answer,
-                Err(ApiFailure::Lost(_)
-                    | ApiFailure::Refused {
-                        status: StatusCode::UNAUTHORIZED | StatusCode::GATEWAY_TIMEOUT,
-                        ..
-                    })
-            );
-            if !may_help || retries.next().is_none() {
-                return answer;
+    pub fn api_post_idempotent<'a>(
+        &'a self,
+        path: &'a str,
+        body: Bytes,
+    ) -> BoxFuture<'a, Result<Bytes, ApiFailure>> {
+        Box::pin(async move {
+            /// An answer may hold the whole service catalog.
+            const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+            let mut retries = 0..2;
+            loop {
+                let answer = match self.api_stream(Method::POST, path, body.clone()).await {
+                    Ok(response) => self.with_timeout(BODY_TIMEOUT).within(read(response.into_body())).await,
+                    Err(failure) => Err(failure),
+                };
+                let may_help = matches!(
+                    answer,
+                    Err(ApiFailure::Lost(_)
+                        | ApiFailure::Refused {
+                            status: StatusCode::UNAUTHORIZED | StatusCode::GATEWAY_TIMEOUT,
+                            ..
+                        })
+                );
+                if !may_help || retries.next().is_none() {
+                    return answer;
+                }
             }
-        }
+        })
     }
 
     async fn within<T>(&self, call: impl Future<Output = Result<T, ApiFailure>>) -> Result<T, ApiFailure> {
@@ -179,7 +201,7 @@ async fn send(
         Ok(response) => response,
         Err(error) => return Err(classify(peer, error).await),
     };
-    let (status, response) = (response.status(), response.map(Body::new));
+    let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
@@ -211,6 +233,10 @@ pub fn is_connect_error(error: &(dyn std::error::Error + 'static)) -> bool {
 
 async fn read(body: Body) -> Result<Bytes, ApiFailure> {
     Ok(body.collect().await.map_err(|status| ApiFailure::Lost(status.message().to_owned()))?.to_bytes())
+}
+
+fn unexpected_json(error: serde_json::Error) -> ApiFailure {
+    ApiFailure::Lost(format!("the answer is not the expected JSON: {error}"))
 }
 
 fn unserved(cause: Cause, detail: impl Display) -> ApiFailure {

@@ -1,10 +1,5 @@
-//! A client of a cluster: one connection for each endpoint, made when first needed. `failover.rs` chooses the endpoint.
-//!
-//! Invariants:
-//! - ReadEverywhere  A read goes to every endpoint before it fails.
-//! - WriteOnce       After a lost answer nobody can tell whether a write was executed, so it is reported as such and not sent again.
-//!   The next endpoint is tried only if this one cannot be connected to, or answers that it has no leader or is still catching up.
-//! - PasswordOnce    A rejected password is not tried at further endpoints.
+//! A client of a cluster: one connection for each endpoint, made when first needed. `failover.rs` chooses the endpoint,
+//! and `calls.rs` decides when a call goes on to the next.
 
 use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,20 +8,20 @@ use std::time::{Duration, Instant, SystemTime};
 use api_types::KEYSPACE_METADATA;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use etcd_proto::Channel;
+use futures_util::future::BoxFuture;
+use http::HeaderValue;
 use tls::Tls;
 use tls::rustls::ClientConfig;
 use tokio::sync::OnceCell;
 use tokio::time::timeout;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
-use tonic::{Code, Request, Response, Status, transport};
+use tonic::transport;
 
-use super::errors::{CallError, Cause, failed_write, is_outage};
+use super::calls::answer;
+use super::errors::{CallError, Cause, is_outage};
 use super::failover::Round;
-use super::proto::pb::auth_client::AuthClient;
-use super::proto::pb::kv_client::KvClient;
-use super::proto::pb::maintenance_client::MaintenanceClient;
+use super::proto::pb::AuthClient;
+use super::proto::pb::MaintenanceClient;
 use super::proto::pb::{AuthenticateRequest, StatusRequest};
 use super::{authority, dial};
 use report::failure::Failure;
@@ -35,9 +30,6 @@ use report::failure::Failure;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an answer may take: longer than a server takes to give up (etcd: 7 s with default timeouts).
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Between rounds over the endpoints while none answers.
-const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// Login and TLS settings of a client.
 #[derive(Clone, Debug, Default)]
@@ -48,33 +40,6 @@ pub struct Credentials {
     pub user: Option<(String, String)>,
     /// The keyspace that every request names; `None`: that of the port.
     pub keyspace: Option<String>,
-}
-
-/// A connection that sends the user's token and the keyspace with every request.
-pub type Channel = InterceptedService<transport::Channel, Token>;
-
-/// See [`Channel`].
-#[derive(Clone, Debug)]
-pub struct Token {
-    token: Option<MetadataValue<Ascii>>,
-    /// The user's name and password, in place of a token.
-    authorization: Option<MetadataValue<Ascii>>,
-    keyspace: Option<MetadataValue<Ascii>>,
-}
-
-impl Interceptor for Token {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert("token", token.clone());
-        }
-        if let Some(authorization) = &self.authorization {
-            request.metadata_mut().insert("authorization", authorization.clone());
-        }
-        if let Some(keyspace) = &self.keyspace {
-            request.metadata_mut().insert(KEYSPACE_METADATA, keyspace.clone());
-        }
-        Ok(request)
-    }
 }
 
 /// A client of a cluster.
@@ -164,9 +129,14 @@ impl Client {
     ///
     /// # Errors
     /// It takes no connection, or the password is wrong.
-    pub async fn connect_to(address: String, credentials: Arc<Credentials>) -> Result<Channel, CallError> {
-        let peer = Peer { address, credentials, logs_in: true, connection: Mutex::default() };
-        peer.connect(&Connection::default()).await
+    pub fn connect_to(
+        address: String,
+        credentials: Arc<Credentials>,
+    ) -> BoxFuture<'static, Result<Channel, CallError>> {
+        Box::pin(async move {
+            let peer = Peer { address, credentials, logs_in: true, connection: Mutex::default() };
+            peer.connect(&Connection::default()).await
+        })
     }
 
     /// A client without credentials that prints nothing.
@@ -202,136 +172,6 @@ impl Client {
         Client { timeout, ..self.clone() }
     }
 
-    /// A connection to the first endpoint that takes one.
-    ///
-    /// # Errors
-    /// None does, or the password is wrong.
-    pub async fn channel(&self) -> Result<Channel, Failure> {
-        Ok(self.try_read(async |channel| Ok(Response::new(channel))).await?)
-    }
-
-    /// A connection to the first endpoint that answers now, for a stream or a call without a deadline.
-    ///
-    /// # Errors
-    /// None does, or the password is wrong.
-    pub async fn live_channel(&self) -> Result<Channel, CallError> {
-        self.try_read(async |channel| {
-            match MaintenanceClient::new(channel.clone()).status(StatusRequest {}).await {
-                Err(status) if is_outage(&status) => Err(status),
-                // A user who may not ask for the status has reached the member all the same.
-                _ => Ok(Response::new(channel)),
-            }
-        })
-        .await
-    }
-
-    /// Waits for an endpoint that answers, however long that takes.
-    pub async fn await_live_channel(&self) -> Channel {
-        loop {
-            match self.live_channel().await {
-                Ok(channel) => return channel,
-                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
-            }
-        }
-    }
-
-    /// Asks something that changes nothing, at every endpoint until one answers (ReadEverywhere).
-    ///
-    /// # Errors
-    /// A refusal, or no answer from any.
-    pub async fn read<T>(
-        &self,
-        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Failure> {
-        Ok(self.try_read(call).await?)
-    }
-
-    /// As [`Client::read`], for callers that act on the kind of failure.
-    ///
-    /// # Errors
-    /// A refusal, or no answer from any.
-    pub async fn try_read<T>(
-        &self,
-        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, CallError> {
-        let mut round = self.round();
-        while let Some(attempt) = round.next().await {
-            let error = match attempt.connect().await {
-                Err(error) if error.cause == Cause::Credentials => return Err(error),
-                Err(error) => error,
-                Ok(channel) => match answer(self.timeout, call(channel)).await {
-                    Err(status) if is_outage(&status) => {
-                        attempt.peer.diagnose(CallError::of_status(&status)).await
-                    }
-                    result => {
-                        attempt.answered(is_logged_out(&result));
-                        return result.map_err(|status| CallError::of_status(&status));
-                    }
-                },
-            };
-            round.failed(attempt, error);
-        }
-        Err(round.error())
-    }
-
-    /// Asks for a change, once (WriteOnce).
-    ///
-    /// # Errors
-    /// A refusal, nobody to ask, or an answer that was lost.
-    pub async fn write<T>(
-        &self,
-        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status> + Clone,
-    ) -> Result<T, Failure> {
-        let mut round = self.round();
-        while let Some(attempt) = round.next().await {
-            let error = match attempt.connect().await {
-                Err(error) if error.cause == Cause::Credentials => return Err(error.into()),
-                Err(error) => error,
-                Ok(channel) => match answer(self.timeout, call.clone()(channel)).await {
-                    Err(status) if CallError::of_status(&status).had_no_effect() => {
-                        CallError::of_status(&status)
-                    }
-                    Err(status) if is_outage(&status) => {
-                        let error = attempt.peer.diagnose(CallError::of_status(&status)).await;
-                        attempt.failed(&error);
-                        return Err(if error.cause == Cause::Tls {
-                            error.into()
-                        } else {
-                            failed_write(&status)
-                        });
-                    }
-                    result => {
-                        attempt.answered(is_logged_out(&result));
-                        return result.map_err(|status| failed_write(&status));
-                    }
-                },
-            };
-            round.failed(attempt, error);
-        }
-        Err(round.error().into())
-    }
-
-    /// Makes a call once, at the most promising endpoint, for callers with their own rules for repeating it.
-    ///
-    /// # Errors
-    /// The server's status; `Unavailable` if no connection or login succeeds.
-    pub async fn attempt<T>(
-        &self,
-        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Status> {
-        let attempt =
-            self.round().next().await.ok_or_else(|| Status::unavailable("no endpoint was given"))?;
-        let result = match attempt.connect().await {
-            Ok(channel) => answer(self.timeout, call(channel)).await,
-            Err(error) => Err(Status::unavailable(Failure::from(error).what())),
-        };
-        match &result {
-            Err(status) if is_outage(status) => attempt.failed(&CallError::of_status(status)),
-            _ => attempt.answered(is_logged_out(&result)),
-        }
-        result
-    }
-
     /// Drops every connection, so that the next call connects and logs in again.
     pub fn disconnect(&self) {
         self.endpoints.iter().for_each(|peer| *peer.connection() = Arc::default());
@@ -343,11 +183,6 @@ impl Client {
 
     pub(super) fn timeout(&self) -> Duration {
         self.timeout
-    }
-
-    /// The key-value service on a connection, for answers of any size.
-    pub fn kv(channel: Channel) -> KvClient<Channel> {
-        KvClient::new(channel).max_decoding_message_size(usize::MAX)
     }
 }
 
@@ -374,38 +209,33 @@ impl Peer {
     pub(super) async fn connect(&self, connection: &Connection) -> Result<Channel, CallError> {
         let connect = async || {
             let Credentials { user, keyspace, .. } = &*self.credentials;
-            let channel = self.dial(connection).await?;
+            let mut channel = Channel::from(self.dial(connection).await?);
             if !self.logs_in {
-                let authorization = user.as_ref().map(basic_authorization);
-                return Ok(InterceptedService::new(
-                    channel,
-                    Token { token: None, authorization, keyspace: None },
-                ));
+                return Ok(match user {
+                    Some(user) => channel.with_header("authorization", basic_authorization(user)),
+                    None => channel,
+                });
             }
-            let token = match user {
-                Some((name, password)) => self.log_in(channel.clone(), name, password).await?,
-                None => None,
-            };
-            let keyspace = match keyspace {
-                Some(name) => {
-                    let login = Token { token: token.clone(), authorization: None, keyspace: None };
-                    Some(self.check_keyspace(InterceptedService::new(channel.clone(), login), name).await?)
-                }
-                None => None,
-            };
-            Ok(InterceptedService::new(channel, Token { token, authorization: None, keyspace }))
+            if let Some((name, password)) = user
+                && let Some(token) = self.log_in(channel.clone(), name, password).await?
+            {
+                channel = channel.with_header("token", token);
+            }
+            if let Some(name) = keyspace {
+                channel =
+                    channel.with_header(KEYSPACE_METADATA, name.parse().map_err(CallError::unreachable)?);
+                self.check_keyspace(channel.clone()).await?;
+            }
+            Ok(channel)
         };
         connection.logged_in.get_or_try_init(connect).await.cloned()
     }
 
     /// Checks that the server knows keyspaces. One that does not would ignore the metadata, and change the keys of `default`.
-    async fn check_keyspace(&self, channel: Channel, name: &str) -> Result<MetadataValue<Ascii>, CallError> {
-        let value: MetadataValue<Ascii> = name.parse().map_err(CallError::unreachable)?;
-        let mut request = Request::new(StatusRequest {});
-        request.metadata_mut().insert(KEYSPACE_METADATA, value.clone());
-        match timeout(ANSWER_TIMEOUT, MaintenanceClient::new(channel).status(request)).await {
-            Ok(Ok(response)) if response.metadata().contains_key(KEYSPACE_METADATA) => Ok(value),
-            Ok(Err(status)) if status.metadata().contains_key(KEYSPACE_METADATA) => Ok(value),
+    async fn check_keyspace(&self, channel: Channel) -> Result<(), CallError> {
+        match timeout(ANSWER_TIMEOUT, MaintenanceClient::new(channel).status(StatusRequest {})).await {
+            Ok(Ok(response)) if response.metadata().contains_key(KEYSPACE_METADATA) => Ok(()),
+            Ok(Err(status)) if status.metadata().contains_key(KEYSPACE_METADATA) => Ok(()),
             Ok(Err(status)) if is_outage(&status) => Err(self.diagnose(CallError::of_status(&status)).await),
             Ok(_) => Err(CallError::new(Cause::Refused, "this server does not support --keyspace", None)),
             Err(elapsed) => Err(CallError::unreachable(elapsed)),
@@ -415,15 +245,18 @@ impl Peer {
     /// Returns a token, or none if authentication is off.
     async fn log_in(
         &self,
-        channel: transport::Channel,
+        channel: Channel,
         name: &str,
         password: &str,
-    ) -> Result<Option<MetadataValue<Ascii>>, CallError> {
+    ) -> Result<Option<HeaderValue>, CallError> {
         let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
         match answer(ANSWER_TIMEOUT, AuthClient::new(channel).authenticate(request)).await {
-            Ok(answer) => {
-                answer.token.parse().map(Some).map_err(|_| CallError::unreachable("its token is not ASCII"))
-            }
+            Ok(answer) => answer
+                .into_inner()
+                .token
+                .parse()
+                .map(Some)
+                .map_err(|_| CallError::unreachable("its token is not ASCII")),
             Err(status) if status.message() == "etcdserver: authentication is not enabled" => Ok(None),
             Err(status) => Err(self.diagnose(CallError::of_login(name, &status)).await),
         }
@@ -455,23 +288,8 @@ impl Peer {
     }
 }
 
-/// Whether the token has expired, or the member has forgotten it.
-fn is_logged_out<T>(result: &Result<T, Status>) -> bool {
-    result.as_ref().is_err_and(|status| status.code() == Code::Unauthenticated)
-}
-
-fn basic_authorization((name, password): &(String, String)) -> MetadataValue<Ascii> {
+fn basic_authorization((name, password): &(String, String)) -> HeaderValue {
     format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))).parse().expect("base64 is ASCII")
-}
-
-async fn answer<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<T, Status> {
-    match timeout(limit, call).await {
-        Ok(answer) => answer.map(Response::into_inner),
-        Err(_) => Err(Status::deadline_exceeded(format!("no answer within {} s", limit.as_secs()))),
-    }
 }
 
 #[cfg(test)]

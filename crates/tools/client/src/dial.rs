@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use tls::Tls;
@@ -28,16 +29,18 @@ const PING_TIMEOUT: Duration = Duration::from_secs(6);
 ///
 /// # Errors
 /// It cannot be made within `timeout`, or the server's certificate is not accepted.
-pub async fn connect(
-    address: &str,
-    tls: Option<&Arc<Tls<ClientConfig>>>,
+pub fn connect<'a>(
+    address: &'a str,
+    tls: Option<&'a Arc<Tls<ClientConfig>>>,
     timeout: Duration,
-) -> Result<Channel, Error> {
-    let dialer = Dialer { address: address.into(), tls: tls.cloned() };
-    let authority = if dialer.socket_path().is_some() { "localhost" } else { address };
-    let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
-    let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
-    endpoint.connect_timeout(timeout).connect_with_connector(dialer).await
+) -> BoxFuture<'a, Result<Channel, Error>> {
+    Box::pin(async move {
+        let dialer = Dialer { address: address.into(), tls: tls.cloned() };
+        let authority = if dialer.socket_path().is_some() { "localhost" } else { address };
+        let endpoint = Endpoint::from_shared(format!("http://{authority}"))?;
+        let endpoint = endpoint.http2_keep_alive_interval(PING_INTERVAL).keep_alive_timeout(PING_TIMEOUT);
+        endpoint.connect_timeout(timeout).connect_with_connector(dialer).await
+    })
 }
 
 /// Makes a TLS handshake and sends nothing else. Under TLS 1.3 a server rejects the client's certificate only after the

@@ -24,6 +24,8 @@ pub struct CallError {
     pub advice: Option<&'static str>,
     /// The connection broke during the call, which a disagreement about TLS can cause too.
     pub is_broken_connection: bool,
+    /// The server does not have the method: it is etcd, or an earlier release.
+    pub is_unimplemented: bool,
 }
 
 /// Kinds of failure. Where endpoints fail differently, the greatest is reported: it says the most.
@@ -44,7 +46,13 @@ pub enum Cause {
 impl CallError {
     /// A failure that the server or the TLS layer explained.
     pub fn new(cause: Cause, detail: impl ToString, advice: Option<&'static str>) -> CallError {
-        CallError { cause, detail: detail.to_string(), advice, is_broken_connection: false }
+        CallError {
+            cause,
+            detail: detail.to_string(),
+            advice,
+            is_broken_connection: false,
+            is_unimplemented: false,
+        }
     }
 
     /// No connection, or no answer.
@@ -94,7 +102,8 @@ impl CallError {
             _ => return CallError::unreachable(detail),
         };
         let fallback = (cause == Cause::Unavailable).then_some("althing doctor");
-        CallError::new(cause, &detail, advice(&detail).or(fallback))
+        let is_unimplemented = status.code() == Code::Unimplemented;
+        CallError { is_unimplemented, ..CallError::new(cause, &detail, advice(&detail).or(fallback)) }
     }
 
     /// Classifies a failed login.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api_types::eventual::{Entry, KeyPage, PATH, RingInfo, RowPage, Written};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 
@@ -28,31 +29,35 @@ impl Target {
     ///
     /// # Errors
     /// The user is refused, or every member that knows the keyspace says that it cannot serve it.
-    pub async fn find(client: &Client) -> Result<Option<Target>, Failure> {
-        let Some(name) = client.keyspace().filter(|name| *name != api_types::DEFAULT_KEYSPACE) else {
-            return Ok(None);
-        };
-        let client = client.without_login();
-        match client.api_get(&format!("{PATH}/{name}")).await {
-            Ok(ring) => Ok(Some(Target { client, ring })),
-            Err(ApiFailure::Unserved(error)) if error.cause == Cause::Unavailable => Err(error.into()),
-            Err(failure @ ApiFailure::Refused { .. }) if is_of_known_keyspace(&failure) => {
-                Err(failure.into())
+    pub fn find(client: &Client) -> BoxFuture<'_, Result<Option<Target>, Failure>> {
+        Box::pin(async move {
+            let Some(name) = client.keyspace().filter(|name| *name != api_types::DEFAULT_KEYSPACE) else {
+                return Ok(None);
+            };
+            let client = client.without_login();
+            match client.api_get(&format!("{PATH}/{name}")).await {
+                Ok(ring) => Ok(Some(Target { client, ring })),
+                Err(ApiFailure::Unserved(error)) if error.cause == Cause::Unavailable => Err(error.into()),
+                Err(failure @ ApiFailure::Refused { .. }) if is_of_known_keyspace(&failure) => {
+                    Err(failure.into())
+                }
+                Err(_) => Ok(None),
             }
-            Err(_) => Ok(None),
-        }
+        })
     }
 
     /// As [`find`](Target::find), for a keyspace that must be eventual.
     ///
     /// # Errors
     /// It is not, or cannot be reached.
-    pub async fn open(client: &Client) -> Result<Target, Failure> {
-        let name = client.keyspace().ok_or_else(|| {
-            Failure::new("this needs a keyspace of the model eventual").next("--keyspace NAME")
-        })?;
-        let client = client.without_login();
-        Ok(Target { ring: client.api_get(&format!("{PATH}/{name}")).await?, client })
+    pub fn open(client: &Client) -> BoxFuture<'_, Result<Target, Failure>> {
+        Box::pin(async move {
+            let name = client.keyspace().ok_or_else(|| {
+                Failure::new("this needs a keyspace of the model eventual").next("--keyspace NAME")
+            })?;
+            let client = client.without_login();
+            Ok(Target { ring: client.api_get(&format!("{PATH}/{name}")).await?, client })
+        })
     }
 
     /// As [`find`](Target::find), but a write with a context cannot go to another model.
@@ -99,75 +104,85 @@ impl Target {
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn read(&self, key: &str, is_local: bool) -> Result<Option<Entry>, Failure> {
-        match self.client.api_get(&self.path(&format!("keys/{}?local={is_local}", encode(key)))).await {
-            Err(ApiFailure::Refused { code, .. }) if code == "not_found" => Ok(None),
-            entry => Ok(Some(entry?)),
-        }
+    pub fn read<'a>(&'a self, key: &'a str, is_local: bool) -> BoxFuture<'a, Result<Option<Entry>, Failure>> {
+        Box::pin(async move {
+            match self.client.api_get(&self.path(&format!("keys/{}?local={is_local}", encode(key)))).await {
+                Err(ApiFailure::Refused { code, .. }) if code == "not_found" => Ok(None),
+                entry => Ok(Some(entry?)),
+            }
+        })
     }
 
     /// Puts `value`, or without one deletes.
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn write(
-        &self,
-        key: &str,
+    pub fn write<'a>(
+        &'a self,
+        key: &'a str,
         value: Option<Bytes>,
-        context: Option<&str>,
-    ) -> Result<Written, Failure> {
-        let query = context.map(|context| format!("?context={}", encode(context))).unwrap_or_default();
-        let method = if value.is_some() { Method::PUT } else { Method::DELETE };
-        let path = self.path(&format!("keys/{}{query}", encode(key)));
-        Ok(self.client.api_json(method, &path, value.unwrap_or_default()).await?)
+        context: Option<&'a str>,
+    ) -> BoxFuture<'a, Result<Written, Failure>> {
+        Box::pin(async move {
+            let query = context.map(|context| format!("?context={}", encode(context))).unwrap_or_default();
+            let method = if value.is_some() { Method::PUT } else { Method::DELETE };
+            let path = self.path(&format!("keys/{}{query}", encode(key)));
+            Ok(self.client.api_json(method, &path, value.unwrap_or_default()).await?)
+        })
     }
 
     /// All keys with a prefix, sorted.
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn list(&self, prefix: &str, is_local: bool) -> Result<Vec<Entry>, Failure> {
-        let (mut entries, mut unreachable, mut cursor) = (Vec::new(), Vec::new(), Some(0.to_string()));
-        while let Some(start) = cursor {
-            let path = self.path(&format!(
-                "keys?prefix={}&local={is_local}&cursor={}",
-                encode(prefix),
-                encode(&start)
-            ));
-            let page: KeyPage = self.client.with_timeout(PAGE_TIMEOUT).api_get(&path).await?;
-            entries.extend(page.entries);
-            unreachable.extend(page.unreachable);
-            cursor = page.next;
-        }
-        unreachable.sort();
-        unreachable.dedup();
-        if !unreachable.is_empty() {
-            output::warning(format_args!(
-                "no answer from {}: keys may be missing or outdated",
-                unreachable.join(", ")
-            ));
-        }
-        entries.sort_by(|a, b| a.key.0.cmp(&b.key.0));
-        Ok(entries)
+    pub fn list<'a>(&'a self, prefix: &'a str, is_local: bool) -> BoxFuture<'a, Result<Vec<Entry>, Failure>> {
+        Box::pin(async move {
+            let (mut entries, mut unreachable, mut cursor) = (Vec::new(), Vec::new(), Some(0.to_string()));
+            while let Some(start) = cursor {
+                let path = self.path(&format!(
+                    "keys?prefix={}&local={is_local}&cursor={}",
+                    encode(prefix),
+                    encode(&start)
+                ));
+                let page: KeyPage = self.client.with_timeout(PAGE_TIMEOUT).api_get(&path).await?;
+                entries.extend(page.entries);
+                unreachable.extend(page.unreachable);
+                cursor = page.next;
+            }
+            unreachable.sort();
+            unreachable.dedup();
+            if !unreachable.is_empty() {
+                output::warning(format_args!(
+                    "no answer from {}: keys may be missing or outdated",
+                    unreachable.join(", ")
+                ));
+            }
+            entries.sort_by(|a, b| a.key.0.cmp(&b.key.0));
+            Ok(entries)
+        })
     }
 
     /// One page of rows, for a backup.
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn export(&self, cursor: &str) -> Result<RowPage, Failure> {
-        let path = self.path(&format!("rows?cursor={}", encode(cursor)));
-        Ok(self.client.with_timeout(PAGE_TIMEOUT).api_get(&path).await?)
+    pub fn export<'a>(&'a self, cursor: &'a str) -> BoxFuture<'a, Result<RowPage, Failure>> {
+        Box::pin(async move {
+            let path = self.path(&format!("rows?cursor={}", encode(cursor)));
+            Ok(self.client.with_timeout(PAGE_TIMEOUT).api_get(&path).await?)
+        })
     }
 
     /// Merges one page of a backup.
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn import(&self, page: &RowPage) -> Result<(), Failure> {
-        let patient = self.client.with_timeout(PAGE_TIMEOUT);
-        patient.api_send::<serde_json::Value>(Method::POST, &self.path("rows"), page).await?;
-        Ok(())
+    pub fn import<'a>(&'a self, page: &'a RowPage) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let patient = self.client.with_timeout(PAGE_TIMEOUT);
+            patient.api_send::<serde_json::Value>(Method::POST, &self.path("rows"), page).await?;
+            Ok(())
+        })
     }
 
     fn path(&self, resource: &str) -> String {

@@ -14,7 +14,8 @@ use http_body_util::Full;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 
-use crate::connect::{Channel, Connection, Peer};
+use crate::Channel;
+use crate::connect::{Connection, Peer};
 use crate::errors::{CallError, Cause};
 
 /// An endpoint that has answered within this time is not probed.
@@ -149,6 +150,7 @@ impl Drop for Attempt<'_> {
 mod tests {
     use std::sync::atomic::AtomicBool;
 
+    use etcd_proto::Unary;
     use http::{Method, Response};
     use tokio::net::TcpListener;
 
@@ -157,7 +159,7 @@ mod tests {
     use crate::api::ApiFailure;
     use crate::proto::pb::PutRequest;
 
-    /// Answers every request with an empty body, or none while it is paused.
+    /// Answers every request with an empty body, or none while it is paused. A gRPC `Put` pauses it.
     #[derive(Default)]
     struct Server {
         is_paused: AtomicBool,
@@ -182,6 +184,7 @@ mod tests {
         let mut held = Vec::new();
         while let Some(Ok((request, mut respond))) = connection.accept().await {
             server.requests.fetch_add((request.uri().path() != PROBE_PATH).into(), Ordering::Relaxed);
+            server.is_paused.fetch_or(request.uri().path() == PutRequest::PATH, Ordering::Relaxed);
             if !server.is_paused.load(Ordering::Relaxed) {
                 respond.send_response(Response::new(()), true).unwrap();
             }
@@ -214,11 +217,8 @@ mod tests {
     async fn a_write_without_an_answer_is_not_repeated_and_the_next_goes_elsewhere() {
         let ((first_address, first), (second_address, second)) = (server().await, server().await);
         let client = Client::to(&[first_address, second_address]);
-        let put = async |channel| {
-            first.is_paused.store(true, Ordering::Relaxed);
-            Client::kv(channel).put(PutRequest::default()).await
-        };
-        let failure = client.with_timeout(Duration::from_secs(1)).write(put).await.unwrap_err();
+        let failure =
+            client.with_timeout(Duration::from_secs(1)).write(&PutRequest::default()).await.unwrap_err();
         assert!(failure.what().contains("may or may not have been made"), "{failure}");
         assert_eq!(requests([&first, &second]), [1, 0]);
         post(&client).await.unwrap();

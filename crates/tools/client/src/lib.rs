@@ -3,6 +3,7 @@
 //! Not here: flags and printing, and the messages (`etcd-proto`, `api-types`).
 
 pub mod api;
+mod calls;
 mod connect;
 pub mod dial;
 mod endpoint;
@@ -17,9 +18,11 @@ pub mod session;
 pub mod srv;
 mod status;
 
-pub use connect::{Channel, Client, Credentials};
+pub use calls::EncodedRequest;
+pub use connect::{Client, Credentials};
 pub use endpoint::{authority, is_secure, is_unix};
 pub use errors::{CallError, Cause, is_outage, refused};
+pub use etcd_proto::Channel;
 use report::failure::Failure;
 pub use status::ServerStatus;
 

@@ -1,31 +1,31 @@
 //! The members of a cluster.
 
+use futures_util::future::BoxFuture;
 use report::failure::Failure;
 
 use super::connect::Client;
 use super::errors::CallError;
-use super::proto::pb::{self, cluster_client::ClusterClient};
+use super::proto::pb;
 
 /// Everybody who belongs to the cluster.
 ///
 /// # Errors
 /// No answer.
-pub async fn members(client: &Client) -> Result<Vec<pb::Member>, Failure> {
-    Ok(list_members(client, true).await?)
+pub fn members(client: &Client) -> BoxFuture<'_, Result<Vec<pb::Member>, Failure>> {
+    Box::pin(async move { Ok(list_members(client, true).await?) })
 }
 
 /// Everybody who belongs to the cluster, as far as one member knows: it answers without a leader, too.
 ///
 /// # Errors
 /// No answer.
-pub async fn known_members(client: &Client) -> Result<Vec<pb::Member>, CallError> {
-    list_members(client, false).await
+pub fn known_members(client: &Client) -> BoxFuture<'_, Result<Vec<pb::Member>, CallError>> {
+    Box::pin(async move { list_members(client, false).await })
 }
 
 async fn list_members(client: &Client, linearizable: bool) -> Result<Vec<pb::Member>, CallError> {
     let request = pb::MemberListRequest { linearizable };
-    let answer =
-        client.try_read(async |channel| ClusterClient::new(channel).member_list(request).await).await?;
+    let answer = client.try_read(&request).await?;
     Ok(answer.members)
 }
 
@@ -33,8 +33,8 @@ async fn list_members(client: &Client, linearizable: bool) -> Result<Vec<pb::Mem
 ///
 /// # Errors
 /// There is none, or no answer.
-pub async fn find(client: &Client, member: &str) -> Result<pb::Member, Failure> {
-    find_among(members(client).await?, member)
+pub fn find<'a>(client: &'a Client, member: &'a str) -> BoxFuture<'a, Result<pb::Member, Failure>> {
+    Box::pin(async move { find_among(members(client).await?, member) })
 }
 
 /// The one of `members` that has this name or id.

@@ -1,6 +1,7 @@
 //! Reads where a cluster's replicas are.
 
 use api_types::placement::{PATH, Placement};
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use report::failure::Failure;
 
@@ -9,17 +10,19 @@ use crate::connect::Client;
 
 impl Client {
     /// The placement as the first member that answers knows it, which needs no quorum. `None` from etcd, or from an older version.
-    pub async fn known_placement(&self) -> Option<Placement> {
-        self.api_get(&format!("{PATH}?local=true")).await.ok()
+    pub fn known_placement(&self) -> BoxFuture<'_, Option<Placement>> {
+        Box::pin(async move { self.api_get(&format!("{PATH}?local=true")).await.ok() })
     }
 
     /// The placement with every acknowledged change; with `drained`, as if that member were being drained.
     ///
     /// # Errors
     /// The cluster refuses, or does not answer.
-    pub async fn placement(&self, drained: Option<u64>) -> Result<Placement, Failure> {
-        let query = drained.map(|id| format!("?drain={id:x}")).unwrap_or_default();
-        self.api_get(&format!("{PATH}{query}")).await.map_err(failure)
+    pub fn placement(&self, drained: Option<u64>) -> BoxFuture<'_, Result<Placement, Failure>> {
+        Box::pin(async move {
+            let query = drained.map(|id| format!("?drain={id:x}")).unwrap_or_default();
+            self.api_get(&format!("{PATH}{query}")).await.map_err(failure)
+        })
     }
 }
 

@@ -1,17 +1,18 @@
 //! A lease that is kept alive while something is held: a lock, a leadership.
 //!
-//! Promise N1: by this process's own clock, [`Session::lost`] is over before the cluster can have given the lease
-//! to somebody else. The clock counts from when the last answered keep-alive was *sent*, so that a slow answer
-//! shortens the lease here and never lengthens it.
+//! Invariants:
+//! - `LostBeforeExpiry`: by this process's clock, [`Session::lost`] returns before the cluster can have expired the lease. The time
+//!   counts from when the last answered keep-alive was *sent*, so a slow response shortens the lease here and never lengthens it.
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::connect::{Channel, Client};
-use super::proto::pb::{self, lease_client::LeaseClient};
+use super::connect::Client;
+use super::proto::pb::{self, LeaseClient};
 use report::failure::Failure;
 
 /// Keep-alives in the time of one lease.
@@ -41,14 +42,15 @@ impl Session {
     ///
     /// # Errors
     /// The cluster's refusal, or no answer.
-    pub async fn open(client: &Client, ttl_seconds: i64) -> Result<Session, Failure> {
-        let sent = Instant::now();
-        let request = pb::LeaseGrantRequest { ttl: ttl_seconds, id: 0 };
-        let granted =
-            client.write(async |channel| LeaseClient::new(channel).lease_grant(request).await).await?;
-        let (lease, renewer) = (granted.id, client.clone());
-        let renewal = Renewal::start(granted.ttl, sent, async move || keep_alive(&renewer, lease).await);
-        Ok(Session { lease, renewal, client: client.clone() })
+    pub fn open(client: &Client, ttl_seconds: i64) -> BoxFuture<'_, Result<Session, Failure>> {
+        Box::pin(async move {
+            let sent = Instant::now();
+            let request = pb::LeaseGrantRequest { ttl: ttl_seconds, id: 0 };
+            let granted = client.write(&request).await?;
+            let (lease, renewer) = (granted.id, client.clone());
+            let renewal = Renewal::start(granted.ttl, sent, async move || keep_alive(&renewer, lease).await);
+            Ok(Session { lease, renewal, client: client.clone() })
+        })
     }
 
     /// Waits until the lease may be gone.
@@ -60,11 +62,12 @@ impl Session {
     ///
     /// # Errors
     /// No answer; the lease then expires by itself.
-    pub async fn close(self) -> Result<(), Failure> {
-        drop(self.renewal);
-        let request = pb::LeaseRevokeRequest { id: self.lease };
-        let revoke = async |channel: Channel| LeaseClient::new(channel).lease_revoke(request).await;
-        self.client.write(revoke).await.map(drop)
+    pub fn close(self) -> BoxFuture<'static, Result<(), Failure>> {
+        Box::pin(async move {
+            drop(self.renewal);
+            let request = pb::LeaseRevokeRequest { id: self.lease };
+            self.client.write(&request).await.map(drop)
+        })
     }
 }
 
@@ -92,19 +95,21 @@ impl Renewal {
     }
 
     /// Waits until less than `margin` is left of the lease.
-    pub async fn nearly_lost(&self, margin: Duration) {
-        let mut expires = self.expires.subscribe();
-        loop {
-            let at = *expires.borrow_and_update() - margin;
-            // A timer rounds up to the next millisecond, in which a lease that is gone would count as only nearly lost.
-            if at <= Instant::now() {
-                return;
+    pub fn nearly_lost(&self, margin: Duration) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let mut expires = self.expires.subscribe();
+            loop {
+                let at = *expires.borrow_and_update() - margin;
+                // A timer rounds up to the next millisecond, in which a lease that is gone would count as only nearly lost.
+                if at <= Instant::now() {
+                    return;
+                }
+                tokio::select! {
+                    () = tokio::time::sleep_until(at) => return,
+                    _ = expires.changed() => {}
+                }
             }
-            tokio::select! {
-                () = tokio::time::sleep_until(at) => return,
-                _ = expires.changed() => {}
-            }
-        }
+        })
     }
 
     /// Waits until the lease may be gone.
@@ -148,18 +153,20 @@ async fn keep(
 ///
 /// # Errors
 /// No answer from any endpoint.
-pub async fn keep_alive(client: &Client, lease: i64) -> Result<i64, Failure> {
-    let answers = client
-        .read(async |channel| {
-            let request = pb::LeaseKeepAliveRequest { id: lease };
-            let requests =
-                tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
-            let mut answers = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
-            let answer = answers.message().await?;
-            answer.map(tonic::Response::new).ok_or_else(|| tonic::Status::unavailable("the stream ended"))
-        })
-        .await?;
-    Ok(answers.ttl.max(0))
+pub fn keep_alive(client: &Client, lease: i64) -> BoxFuture<'_, Result<i64, Failure>> {
+    Box::pin(async move {
+        let answers = client
+            .read_with(|channel| async move {
+                let request = pb::LeaseKeepAliveRequest { id: lease };
+                let requests =
+                    tokio_stream::StreamExt::chain(tokio_stream::once(request), tokio_stream::pending());
+                let mut answers = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
+                let answer = answers.message().await?;
+                answer.ok_or_else(|| tonic::Status::unavailable("the stream ended"))
+            })
+            .await?;
+        Ok(answers.ttl.max(0))
+    })
 }
 
 #[cfg(test)]

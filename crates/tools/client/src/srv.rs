@@ -7,6 +7,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use hickory_resolver::TokioResolver;
 use hickory_resolver::net::NetError;
 use hickory_resolver::proto::rr::RData;
@@ -38,12 +39,18 @@ impl Found {
 ///
 /// # Errors
 /// There are no such records, or DNS does not answer.
-pub async fn find(service: &str, suffix: &str, domain: &str) -> Result<Vec<Found>, Failure> {
-    let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
-    match resolver {
-        Ok(resolver) => find_with(&resolver, service, suffix, domain).await,
-        Err(error) => Err(Failure::new(format_args!("cannot set up the DNS resolver: {error}"))),
-    }
+pub fn find<'a>(
+    service: &'a str,
+    suffix: &'a str,
+    domain: &'a str,
+) -> BoxFuture<'a, Result<Vec<Found>, Failure>> {
+    Box::pin(async move {
+        let resolver = TokioResolver::builder_tokio().and_then(|builder| builder.build());
+        match resolver {
+            Ok(resolver) => find_with(&resolver, service, suffix, domain).await,
+            Err(error) => Err(Failure::new(format_args!("cannot set up the DNS resolver: {error}"))),
+        }
+    })
 }
 
 async fn find_with(

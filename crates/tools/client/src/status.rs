@@ -1,6 +1,7 @@
 //! What a member says about itself: its answer to etcd's `Status` call, and its own typed status.
 
 use api_types::member_status::{MemberStatus, PATH};
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use report::failure::Failure;
 
@@ -8,7 +9,7 @@ use super::api::ApiFailure;
 use super::connect::Client;
 use super::errors::CallError;
 use super::legacy;
-use super::proto::pb::{self, maintenance_client::MaintenanceClient};
+use super::proto::pb;
 
 /// How one member is doing.
 #[derive(Clone, Debug)]
@@ -50,20 +51,22 @@ impl Client {
     ///
     /// # Errors
     /// None answers.
-    pub async fn try_status(&self) -> Result<ServerStatus, CallError> {
-        let answer = self
-            .try_read(async |channel| MaintenanceClient::new(channel).status(pb::StatusRequest {}).await)
-            .await?;
-        Ok(answer.into())
+    pub fn try_status(&self) -> BoxFuture<'_, Result<ServerStatus, CallError>> {
+        Box::pin(async move {
+            let answer = self.try_read(&pb::StatusRequest {}).await?;
+            Ok(answer.into())
+        })
     }
 
     /// The typed status of the first endpoint that answers. That needs no quorum.
-    pub async fn member_status(&self) -> Option<MemberStatus> {
-        match self.api_get(PATH).await {
-            Ok(status) => Some(status),
-            Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => legacy::fetch(self).await,
-            Err(_) => None,
-        }
+    pub fn member_status(&self) -> BoxFuture<'_, Option<MemberStatus>> {
+        Box::pin(async move {
+            match self.api_get(PATH).await {
+                Ok(status) => Some(status),
+                Err(ApiFailure::Refused { status: StatusCode::NOT_FOUND, .. }) => legacy::fetch(self).await,
+                Err(_) => None,
+            }
+        })
     }
 }
 

@@ -6,10 +6,10 @@
 //!                       socket ──▶ input ──▶ frames ──▶ Event::Message, Event::Ended
 //! ```
 //!
-//! Promises:
-//! - H1  flow control is kept in both directions, frame sizes and the server's stream limit are respected;
-//! - H2  response headers are not decoded: a unary call succeeded if and only if it was answered by a message,
-//!   because a gRPC server answers a failed one with trailers only.
+//! It keeps flow control in both directions, and respects frame sizes and the server's stream limit.
+//!
+//! It does not decode response headers. A unary call succeeded if and only if a message answered it, because a gRPC server answers a
+//! failed one with trailers only.
 
 use std::collections::HashMap;
 use std::io;

@@ -12,6 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use api_types::backup::manifest::Manifest;
 use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::buffered::BufWriter;
 use object_store::client::{HttpConnector, ReqwestConnector};
@@ -145,29 +146,42 @@ impl Archive {
     ///
     /// # Errors
     /// The store refuses, or does not answer; likewise below.
-    pub async fn list(&self, known: &[Stored]) -> Result<Vec<Stored>, Failure> {
-        let listing =
-            self.store.list_with_delimiter(Some(&self.prefix)).await.map_err(|error| self.failure(&error))?;
-        let names = listing.common_prefixes.iter().filter_map(Path::filename);
-        let names: BTreeMap<_, _> = names.filter_map(|name| Some((name, time_of(name)?))).collect();
-        let mut all = Vec::new();
-        for (name, begun) in names {
-            match known.iter().find(|stored| stored.name == name && stored.manifest.is_some()) {
-                Some(stored) => all.push(stored.clone()),
-                None => all.extend(self.describe(name, begun).await?),
+    pub fn list<'a>(&'a self, known: &'a [Stored]) -> BoxFuture<'a, Result<Vec<Stored>, Failure>> {
+        Box::pin(async move {
+            let listing = self
+                .store
+                .list_with_delimiter(Some(&self.prefix))
+                .await
+                .map_err(|error| self.failure(&error))?;
+            let names = listing.common_prefixes.iter().filter_map(Path::filename);
+            let names: BTreeMap<_, _> = names.filter_map(|name| Some((name, time_of(name)?))).collect();
+            let mut all = Vec::new();
+            for (name, begun) in names {
+                match known.iter().find(|stored| stored.name == name && stored.manifest.is_some()) {
+                    Some(stored) => all.push(stored.clone()),
+                    None => all.extend(self.describe(name, begun).await?),
+                }
             }
-        }
-        Ok(all)
+            Ok(all)
+        })
     }
 
     /// Writes a small file of a backup, durably.
-    pub async fn put(&self, name: &str, file: &str, text: String) -> Result<(), Failure> {
-        self.in_directory(name, |path| DirBuilder::new().recursive(true).mode(0o700).create(path)).await?;
-        self.store
-            .put(&self.path(name).join(file), text.into())
-            .await
-            .map(drop)
-            .map_err(|error| self.failure(&error))
+    pub fn put<'a>(
+        &'a self,
+        name: &'a str,
+        file: &'a str,
+        text: String,
+    ) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.in_directory(name, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
+                .await?;
+            self.store
+                .put(&self.path(name).join(file), text.into())
+                .await
+                .map(drop)
+                .map_err(|error| self.failure(&error))
+        })
     }
 
     /// Writes a large file of a backup, which appears when the writer is shut down.
@@ -177,51 +191,59 @@ impl Archive {
     }
 
     /// Removes one file of a backup, if it is there.
-    pub async fn remove(&self, name: &str, file: &str) -> Result<(), Failure> {
-        match self.store.delete(&self.path(name).join(file)).await {
-            Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
-            Err(error) => Err(self.failure(&error)),
-        }
+    pub fn remove<'a>(&'a self, name: &'a str, file: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            match self.store.delete(&self.path(name).join(file)).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(self.failure(&error)),
+            }
+        })
     }
 
     /// Removes a backup. The manifest goes first, so that what is left after a crash is not taken for a backup.
-    pub async fn delete(&self, name: &str) -> Result<(), Failure> {
-        self.remove(name, Manifest::FILE).await?;
-        for file in self.files(name).await? {
-            self.remove(name, file.location.filename().unwrap_or_default()).await?;
-        }
-        self.in_directory(name, |path| {
-            fs::remove_dir_all(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })
+    pub fn delete<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            self.remove(name, Manifest::FILE).await?;
+            for file in self.files(name).await? {
+                self.remove(name, file.location.filename().unwrap_or_default()).await?;
+            }
+            self.in_directory(name, |path| {
+                fs::remove_dir_all(&path).or_else(|error| if path.exists() { Err(error) } else { Ok(()) })
+            })
+            .await
         })
-        .await
     }
 
     /// Copies the backup at `location` into a temporary directory.
-    pub async fn download(location: &str) -> Result<TempDir, Failure> {
-        let (archive, directory, bar) =
-            (Archive::open(location)?, private_directory(&std::env::temp_dir())?, bytes_bar());
-        let Some(manifest) = archive.manifest(&archive.prefix).await? else {
-            return Err(Failure::new(format_args!("{location} has no readable {}", Manifest::FILE))
-                .next("althing snapshot list s3://BUCKET/PREFIX"));
-        };
-        let saved = manifest.keyspaces.iter().filter(|entry| !entry.missing);
-        for name in saved.map(file_name).chain([Ok(Manifest::FILE.to_owned())]) {
-            let name = name?;
-            let (object, path) = (archive.prefix.clone().join(name.as_str()), directory.path().join(name));
-            let cannot =
-                |error| unwritable(&path, &error).next("TMPDIR sets the directory for temporary files");
-            let size = archive.store.head(&object).await.map_err(|error| archive.failure(&error))?.size;
-            let mut file = File::create(&path).map_err(cannot)?;
-            // In parts, because the client's timeout and retries are for a whole request.
-            for start in (0..size).step_by(PART_BYTES) {
-                let part = archive.store.get_range(&object, start..size.min(start + PART_BYTES as u64)).await;
-                bar.wrap_write(&mut file)
-                    .write_all(&part.map_err(|error| archive.failure(&error))?)
-                    .map_err(cannot)?;
+    pub fn download(location: &str) -> BoxFuture<'_, Result<TempDir, Failure>> {
+        Box::pin(async move {
+            let (archive, directory, bar) =
+                (Archive::open(location)?, private_directory(&std::env::temp_dir())?, bytes_bar());
+            let Some(manifest) = archive.manifest(&archive.prefix).await? else {
+                return Err(Failure::new(format_args!("{location} has no readable {}", Manifest::FILE))
+                    .next("althing snapshot list s3://BUCKET/PREFIX"));
+            };
+            let saved = manifest.keyspaces.iter().filter(|entry| !entry.missing);
+            for name in saved.map(file_name).chain([Ok(Manifest::FILE.to_owned())]) {
+                let name = name?;
+                let (object, path) =
+                    (archive.prefix.clone().join(name.as_str()), directory.path().join(name));
+                let cannot =
+                    |error| unwritable(&path, &error).next("TMPDIR sets the directory for temporary files");
+                let size = archive.store.head(&object).await.map_err(|error| archive.failure(&error))?.size;
+                let mut file = File::create(&path).map_err(cannot)?;
+                // In parts, because the client's timeout and retries are for a whole request.
+                for start in (0..size).step_by(PART_BYTES) {
+                    let part =
+                        archive.store.get_range(&object, start..size.min(start + PART_BYTES as u64)).await;
+                    bar.wrap_write(&mut file)
+                        .write_all(&part.map_err(|error| archive.failure(&error))?)
+                        .map_err(cannot)?;
+                }
             }
-        }
-        bar.finish_and_clear();
-        Ok(directory)
+            bar.finish_and_clear();
+            Ok(directory)
+        })
     }
 
     /// `None` if it has no files.

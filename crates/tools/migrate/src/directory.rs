@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use api_types::backup::manifest::{Entry, Manifest};
 use client::Client;
 use encryption::{FileReader, Keyring};
+use futures_util::future::LocalBoxFuture;
 use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::json;
@@ -61,31 +62,38 @@ pub(super) fn check_new(client: &Client, directory: &Path) -> Result<(), Failure
 ///
 /// # Errors
 /// The directory exists or cannot be written, no keyspace can be read, or the backup that was written is partial.
-pub async fn save(client: &Client, from: &dyn Source, directory: &Path, keys: Option<&Keyring>) -> Outcome {
-    check_new(client, directory)?;
-    let (cannot, parent) = (|error| unwritable(directory, &error), parent(directory));
-    let (unfinished, mut manifest) = (tempfile::tempdir_in(parent).map_err(cannot)?, from.manifest());
-    let mut files = Files::new();
-    for entry in &mut manifest.keyspaces {
-        let saved = async {
-            let (export, path) = (from.export(entry).await?, unfinished.path().join(file_name(entry)?));
-            let gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
-            files.push((entry.clone(), source::save(client, entry, export, &path, keys).await?));
-            Ok(gaps)
-        };
-        let saved = saved.await.map_err(|failure: Failure| failure.what().to_owned());
-        entry.record(saved);
-    }
-    if files.is_empty() {
-        return Err(Failure::new(manifest.gaps().join("\n")));
-    }
-    let mut file = File::create(unfinished.path().join(Manifest::FILE)).map_err(cannot)?;
-    file.write_all(manifest.to_text().as_bytes()).and_then(|()| file.sync_all()).map_err(cannot)?;
-    sync(unfinished.path())
-        .and_then(|()| fs::rename(unfinished.path(), directory))
-        .and_then(|()| sync(parent))
-        .map_err(cannot)?;
-    report(client, &manifest, &files, "the backup was saved, but is partial")
+pub fn save<'a>(
+    client: &'a Client,
+    from: &'a dyn Source,
+    directory: &'a Path,
+    keys: Option<&'a Keyring>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        check_new(client, directory)?;
+        let (cannot, parent) = (|error| unwritable(directory, &error), parent(directory));
+        let (unfinished, mut manifest) = (tempfile::tempdir_in(parent).map_err(cannot)?, from.manifest());
+        let mut files = Files::new();
+        for entry in &mut manifest.keyspaces {
+            let saved = async {
+                let (export, path) = (from.export(entry).await?, unfinished.path().join(file_name(entry)?));
+                let gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
+                files.push((entry.clone(), source::save(client, entry, export, &path, keys).await?));
+                Ok(gaps)
+            };
+            let saved = saved.await.map_err(|failure: Failure| failure.what().to_owned());
+            entry.record(saved);
+        }
+        if files.is_empty() {
+            return Err(Failure::new(manifest.gaps().join("\n")));
+        }
+        let mut file = File::create(unfinished.path().join(Manifest::FILE)).map_err(cannot)?;
+        file.write_all(manifest.to_text().as_bytes()).and_then(|()| file.sync_all()).map_err(cannot)?;
+        sync(unfinished.path())
+            .and_then(|()| fs::rename(unfinished.path(), directory))
+            .and_then(|()| sync(parent))
+            .map_err(cannot)?;
+        report(client, &manifest, &files, "the backup was saved, but is partial")
+    })
 }
 
 /// Verifies every file of a backup.

@@ -141,7 +141,7 @@ impl Backup {
             Body::new(StreamBody::new(tokio_stream::iter(chunks)))
         };
         let client = api(client).with_timeout(TIMEOUT + Duration::from_secs(size / BYTES_PER_SECOND_MIN));
-        client.api_upload(Method::PUT, route, "application/octet-stream", body).await?;
+        client.api_upload(Method::PUT, route, "application/octet-stream", &body).await?;
         Ok(())
     }
 }

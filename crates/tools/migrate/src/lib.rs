@@ -32,6 +32,7 @@ use std::time::Duration;
 
 use client::{Cause, Client};
 use encryption::Keyring;
+use futures_util::future::LocalBoxFuture;
 use keyspaces::DEFAULT;
 use report::failure::{Failure, Outcome};
 use report::output;
@@ -61,45 +62,69 @@ pub struct ImportOptions {
 ///
 /// # Errors
 /// As for [`save_all_from`], or the cluster refuses or does not answer.
-pub async fn save_all(client: &Client, directory: &Path, keys: Option<&Keyring>) -> Outcome {
-    directory::check_new(client, directory)?;
-    save_all_from(client, &Cluster::open(client).await?, directory, keys).await
+pub fn save_all<'a>(
+    client: &'a Client,
+    directory: &'a Path,
+    keys: Option<&'a Keyring>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        directory::check_new(client, directory)?;
+        save_all_from(client, &Cluster::open(client).await?, directory, keys).await
+    })
 }
 
 /// Saves the client's keyspace from `from`. A partial file does not replace an older one, and gets the suffix `.partial` instead.
 ///
 /// # Errors
 /// The keyspace cannot be read, the file cannot be written, or the file that was written is partial.
-pub async fn save_from(client: &Client, from: &dyn Source, path: &Path, keys: Option<&Keyring>) -> Outcome {
-    let name = client.keyspace().unwrap_or(DEFAULT);
-    let entry = from.manifest().keyspaces.into_iter().find(|entry| entry.name == name);
-    let mut entry = entry.ok_or_else(|| Failure::new(format_args!("keyspace {name:?} does not exist")))?;
-    let (export, mut path) = (from.export(&entry).await?, path.to_owned());
-    entry.gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
-    if !entry.gaps.is_empty() && path.exists() {
-        path.as_mut_os_string().push(".partial");
-    }
-    source::save(client, &entry, export, &path, keys).await?.report(
-        client,
-        &path.display().to_string(),
-        None,
-    )?;
-    directory::conclude(client, &format!("{} was saved, but is partial", path.display()), &entry.named_gaps())
+pub fn save_from<'a>(
+    client: &'a Client,
+    from: &'a dyn Source,
+    path: &'a Path,
+    keys: Option<&'a Keyring>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        let name = client.keyspace().unwrap_or(DEFAULT);
+        let entry = from.manifest().keyspaces.into_iter().find(|entry| entry.name == name);
+        let mut entry =
+            entry.ok_or_else(|| Failure::new(format_args!("keyspace {name:?} does not exist")))?;
+        let (export, mut path) = (from.export(&entry).await?, path.to_owned());
+        entry.gaps = export.as_ref().map(|export| export.gaps.clone()).unwrap_or_default();
+        if !entry.gaps.is_empty() && path.exists() {
+            path.as_mut_os_string().push(".partial");
+        }
+        source::save(client, &entry, export, &path, keys).await?.report(
+            client,
+            &path.display().to_string(),
+            None,
+        )?;
+        directory::conclude(
+            client,
+            &format!("{} was saved, but is partial", path.display()),
+            &entry.named_gaps(),
+        )
+    })
 }
 
 /// Saves the client's keyspace from a running cluster.
 ///
 /// # Errors
 /// As for [`save_from`], or the cluster refuses or does not answer.
-pub async fn save(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
-    if let Some(cluster) = exporting_cluster(client).await? {
-        return save_from(client, &cluster, path, keys).await;
-    }
-    let file = format::of_keyspace(client).await?.save(client, path, keys).await?;
-    if client.keyspace().is_none() {
-        warn_of_omissions(client).await;
-    }
-    file.report(client, &path.display().to_string(), None)
+pub fn save<'a>(
+    client: &'a Client,
+    path: &'a Path,
+    keys: Option<&'a Keyring>,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        if let Some(cluster) = exporting_cluster(client).await? {
+            return save_from(client, &cluster, path, keys).await;
+        }
+        let file = format::of_keyspace(client).await?.save(client, path, keys).await?;
+        if client.keyspace().is_none() {
+            warn_of_omissions(client).await;
+        }
+        file.report(client, &path.display().to_string(), None)
+    })
 }
 
 /// `None` if the keyspace is saved by its model's own API. For `default` that is etcd's, as with `etcdctl`, unless the login needs a
@@ -147,33 +172,39 @@ pub fn status(client: &Client, path: &Path, keys: Option<&Keyring>) -> Outcome {
 ///
 /// # Errors
 /// The source cannot be read or is damaged, the target is not empty, or it refuses something.
-pub async fn import(client: &Client, source: &str, options: &ImportOptions) -> Outcome {
-    let (path, keys) = (Path::new(source), options.keys.as_ref());
-    if consul::is_url(source) {
-        return consul::import(client, source, options).await;
-    }
-    if archive::is_remote(source) && !options.follow {
-        return directory::restore(client, Archive::download(source).await?.path(), options).await;
-    }
-    if directory::is_backup(path) && !options.follow {
-        return directory::restore(client, path, options).await;
-    }
-    let format = format::of_file(path, keys)?;
-    let is_zookeeper = options.log_dir.is_some() || zookeeper::is_source(path);
-    if options.follow && rdb::is_url(source) {
-        rdb::follow(client, source).await
-    } else if options.follow {
-        if is_zookeeper || format.model() == Some(redis_store::MODEL) {
-            return Err(Failure::new("--follow works only with a running etcd or Redis")
-                .next("stop the writers, and omit --follow"));
+pub fn import<'a>(
+    client: &'a Client,
+    source: &'a str,
+    options: &'a ImportOptions,
+) -> LocalBoxFuture<'a, Outcome> {
+    Box::pin(async move {
+        let (path, keys) = (Path::new(source), options.keys.as_ref());
+        if consul::is_url(source) {
+            return consul::import(client, source, options).await;
         }
-        etcd::import(client, source, options).await
-    } else if is_zookeeper && matches!(format.model(), Some(keyspaces::ETCD | redis_store::MODEL)) {
-        // Our own formats are known by their magic bytes, and ignore `log_dir`.
-        zookeeper::import(client, path, options.log_dir.as_deref(), options.bump_revision).await
-    } else if rdb::is_url(source) {
-        rdb::import_url(client, source).await
-    } else {
-        format.import(client, path, options).await
-    }
+        if archive::is_remote(source) && !options.follow {
+            return directory::restore(client, Archive::download(source).await?.path(), options).await;
+        }
+        if directory::is_backup(path) && !options.follow {
+            return directory::restore(client, path, options).await;
+        }
+        let format = format::of_file(path, keys)?;
+        let is_zookeeper = options.log_dir.is_some() || zookeeper::is_source(path);
+        if options.follow && rdb::is_url(source) {
+            rdb::follow(client, source).await
+        } else if options.follow {
+            if is_zookeeper || format.model() == Some(redis_store::MODEL) {
+                return Err(Failure::new("--follow works only with a running etcd or Redis")
+                    .next("stop the writers, and omit --follow"));
+            }
+            etcd::import(client, source, options).await
+        } else if is_zookeeper && matches!(format.model(), Some(keyspaces::ETCD | redis_store::MODEL)) {
+            // Our own formats are known by their magic bytes, and ignore `log_dir`.
+            zookeeper::import(client, path, options.log_dir.as_deref(), options.bump_revision).await
+        } else if rdb::is_url(source) {
+            rdb::import_url(client, source).await
+        } else {
+            format.import(client, path, options).await
+        }
+    })
 }

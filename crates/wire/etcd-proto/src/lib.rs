@@ -1,51 +1,76 @@
-//! etcd's messages and clients, generated from `proto/`: what goes over the wire, and nothing else.
+//! etcd's protobuf messages, and a gRPC client for each of its services.
 //!
-//! `bytes` fields share the memory of the message that they came in.
-#![allow(missing_docs, clippy::all, clippy::unwrap_used)]
+//! `generated/` comes from `proto/`: `UPDATE_PROTO=1 cargo test -p proto-codegen` writes it. `bytes` fields share the memory of the
+//! message that they came in.
+//!
+//! The typed clients only encode and decode. All calls go through [`Grpc`], which carries encoded messages, so tonic's call path is
+//! compiled once and not for each method in each crate.
 
+mod channel;
+mod codec;
+mod grpc;
 mod reply_mode;
+mod response;
 
+pub use channel::Channel;
+pub use codec::{BytesCodec, Unary, decode, encode};
+pub use grpc::Grpc;
+use grpc::typed_client;
 pub use reply_mode::ReplyMode;
+pub use response::{Call, Streaming};
 
 /// Every service and message of etcd's API, as an encoded `FileDescriptorSet`, with field names as etcd spells them.
-pub const API_DESCRIPTION: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/gateway.bin"));
+pub const API_DESCRIPTION: &[u8] = include_bytes!("generated/descriptors.bin");
 
 /// The store's pairs and events.
+#[allow(missing_docs, clippy::all)]
 pub mod mvccpb {
-    tonic::include_proto!("mvccpb");
+    include!("generated/mvccpb.rs");
 }
 
 /// Permissions, users and roles.
+#[allow(missing_docs, clippy::all)]
 pub mod authpb {
-    tonic::include_proto!("authpb");
+    include!("generated/authpb.rs");
 }
 
 /// How etcd's files hold leases.
+#[allow(missing_docs, clippy::all)]
 pub mod leasepb {
-    tonic::include_proto!("leasepb");
+    include!("generated/leasepb.rs");
 }
 
-/// What etcd's API has no words for: importing history.
+/// Althing's additions: importing history, and grants with a scope.
+#[allow(missing_docs, clippy::all)]
 pub mod althingpb {
+    include!("generated/althingpb.rs");
     tonic::include_proto!("althingpb");
 }
 
 /// KV, Watch, Lease, Cluster, Maintenance, Auth.
+#[allow(missing_docs, clippy::all)]
 pub mod etcdserverpb {
+    include!("generated/etcdserverpb.rs");
     tonic::include_proto!("etcdserverpb");
 }
 
 /// Lock.
+#[allow(missing_docs, clippy::all)]
 pub mod v3lockpb {
+    include!("generated/v3lockpb.rs");
     tonic::include_proto!("v3lockpb");
 }
 
 /// Election.
+#[allow(missing_docs, clippy::all)]
 pub mod v3electionpb {
+    include!("generated/v3electionpb.rs");
     tonic::include_proto!("v3electionpb");
 }
 
 /// gRPC's health-checking protocol.
+#[allow(missing_docs, clippy::all)]
 pub mod health {
+    include!("generated/grpc.health.v1.rs");
     tonic::include_proto!("grpc.health.v1");
 }

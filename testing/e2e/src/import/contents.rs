@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::mvccpb::Event;
-use pb::auth_client::AuthClient;
-use pb::kv_client::KvClient;
-use pb::lease_client::LeaseClient;
-use pb::watch_client::WatchClient;
+use pb::AuthClient;
+use pb::KvClient;
+use pb::LeaseClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 use tonic::transport::{Channel, Endpoint};
 

@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use etcd_proto::etcdserverpb as pb;
-use etcd_proto::etcdserverpb::kv_client::KvClient;
-use etcd_proto::etcdserverpb::lease_client::LeaseClient;
+use etcd_proto::etcdserverpb::KvClient;
+use etcd_proto::etcdserverpb::LeaseClient;
 use pb::request_op::Request;
 use types::Rng;
 

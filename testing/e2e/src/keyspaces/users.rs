@@ -3,12 +3,12 @@
 use anyhow::{Context, ensure};
 use cluster::Cluster;
 use cluster::wait::PATIENCE;
+use etcd_proto::Streaming;
 use etcd_proto::etcdserverpb as pb;
-use pb::auth_client::AuthClient;
-use pb::kv_client::KvClient;
-use pb::watch_client::WatchClient;
+use pb::AuthClient;
+use pb::KvClient;
+use pb::WatchClient;
 use tokio_stream::StreamExt;
-use tonic::Streaming;
 
 const ROOT: &str = "--user root:secret";
 const ALICE: &str = "--user alice:secret";

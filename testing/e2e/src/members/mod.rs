@@ -9,8 +9,8 @@ use anyhow::{Context, ensure};
 use cluster::tools::Althing;
 use cluster::{Cluster, free_ports};
 use etcd_proto::etcdserverpb as pb;
-use pb::cluster_client::ClusterClient;
-use pb::maintenance_client::MaintenanceClient;
+use pb::ClusterClient;
+use pb::MaintenanceClient;
 use rustix::process::Signal;
 use tokio::runtime::Runtime;
 use workloads::etcd::{Load, LoadOptions};
@@ -204,11 +204,11 @@ impl Story {
 
 /// A change of the members that may be asked for again when its outcome is not known.
 trait Change {
-    async fn make(&self, cluster: ClusterClient<tonic::transport::Channel>) -> anyhow::Result<()>;
+    async fn make(&self, cluster: ClusterClient) -> anyhow::Result<()>;
 }
 
 impl Change for pb::MemberAddRequest {
-    async fn make(&self, mut cluster: ClusterClient<tonic::transport::Channel>) -> anyhow::Result<()> {
+    async fn make(&self, mut cluster: ClusterClient) -> anyhow::Result<()> {
         match cluster.member_add(self.clone()).await {
             Err(status) if !status.message().ends_with("Peer URLs already exists") => Err(status.into()),
             Ok(_) | Err(_) => Ok(()),
@@ -217,7 +217,7 @@ impl Change for pb::MemberAddRequest {
 }
 
 impl Change for pb::MemberRemoveRequest {
-    async fn make(&self, mut cluster: ClusterClient<tonic::transport::Channel>) -> anyhow::Result<()> {
+    async fn make(&self, mut cluster: ClusterClient) -> anyhow::Result<()> {
         match cluster.member_remove(*self).await {
             Err(status) if !status.message().ends_with("member not found") => Err(status.into()),
             Ok(_) | Err(_) => Ok(()),

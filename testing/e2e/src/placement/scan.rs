@@ -10,10 +10,10 @@ use cluster::redis::{Connection, Reply};
 use cluster::tools::Althing;
 use cluster::wait::{PATIENCE, eventually};
 use cluster::{Cluster, http};
-use etcd_proto::etcdserverpb::kv_client::KvClient;
+use etcd_proto::etcdserverpb::KvClient;
 use etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 use rand::distr::{Alphanumeric, SampleString};
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 use super::{EVENTS, SECOND};
 
@@ -134,7 +134,7 @@ fn measure(
     Ok(())
 }
 
-async fn connect(port: u16) -> anyhow::Result<KvClient<Channel>> {
+async fn connect(port: u16) -> anyhow::Result<KvClient> {
     // The client's windows must not be what holds the server back.
     let endpoint = Endpoint::from_shared(format!("http://127.0.0.1:{port}"))?
         .initial_stream_window_size(1 << 30)

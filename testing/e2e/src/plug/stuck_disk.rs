@@ -8,7 +8,7 @@ use cluster::Cluster;
 use cluster::tools::Althing;
 use cluster::tracer::Tracer;
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
+use pb::KvClient;
 use tokio::runtime::Runtime;
 use workloads::etcd::leader_of_majority;
 

@@ -3,15 +3,14 @@
 use bytes::Bytes;
 use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
-use tonic::transport::Channel;
+use pb::KvClient;
 
 /// What the server says when a request certainly had no effect (docs/services/etcd.md, D5).
 const REFUSALS: [&str; 3] =
     ["etcdserver: no leader", "etcdserver: too many requests", "etcdserver: mvcc: database space exceeded"];
 
 /// Asks one node, and says what came of it.
-pub async fn send(kv: &mut KvClient<Channel>, call: &Call) -> Outcome {
+pub async fn send(kv: &mut KvClient, call: &Call) -> Outcome {
     let answered = match call {
         Call::One(step) => send_step(kv, step).await,
         Call::Txn(txn) => send_txn(kv, txn).await,
@@ -23,7 +22,7 @@ pub async fn send(kv: &mut KvClient<Channel>, call: &Call) -> Outcome {
     }
 }
 
-async fn send_step(kv: &mut KvClient<Channel>, step: &Step) -> Result<(i64, Answer), tonic::Status> {
+async fn send_step(kv: &mut KvClient, step: &Step) -> Result<(i64, Answer), tonic::Status> {
     let (header, found) = match step {
         Step::Get(key) => {
             let response = kv.range(range_request(key, Bytes::new())).await?.into_inner();
@@ -47,7 +46,7 @@ async fn send_step(kv: &mut KvClient<Channel>, step: &Step) -> Result<(i64, Answ
     Ok((revision(header), Answer::One(found)))
 }
 
-async fn send_txn(kv: &mut KvClient<Channel>, txn: &checker::Txn) -> Result<(i64, Answer), tonic::Status> {
+async fn send_txn(kv: &mut KvClient, txn: &checker::Txn) -> Result<(i64, Answer), tonic::Status> {
     let request = pb::TxnRequest {
         compare: txn.compare.iter().map(compare).collect(),
         success: txn.then.iter().map(request_op).collect(),

@@ -20,8 +20,8 @@ use anyhow::{Context, ensure};
 use bytes::Bytes;
 use checker::{Call, Change, ClientId, Compare, History, Outcome, Revision, Step};
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
-use pb::maintenance_client::MaintenanceClient;
+use pb::KvClient;
+use pb::MaintenanceClient;
 use tokio::task::JoinHandle;
 use tonic::transport::{Channel, Endpoint};
 use types::{Rng, Time};
@@ -308,7 +308,7 @@ impl Shared {
     }
 
     /// Asks, and writes down what was asked and what came of it.
-    async fn ask(&self, client: u64, kv: &mut KvClient<Channel>, call: Call) -> Outcome {
+    async fn ask(&self, client: u64, kv: &mut KvClient, call: Call) -> Outcome {
         let asked = self.now();
         let op = self.history().invoke(ClientId(client), asked, call.clone());
         let outcome = calls::send(kv, &call).await;

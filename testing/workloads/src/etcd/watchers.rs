@@ -12,7 +12,7 @@ use bytes::Bytes;
 use checker::Change;
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::mvccpb;
-use pb::watch_client::WatchClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 
 use super::{Seen, Shared};

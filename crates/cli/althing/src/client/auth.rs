@@ -11,7 +11,7 @@ use super::user;
 use crate::failure::{Failure, Outcome};
 use check::CheckArgs;
 use client::Client;
-use client::proto::pb::{self, auth_client::AuthClient};
+use client::proto::pb;
 
 /// `althing auth`.
 #[derive(Clone, Debug, Subcommand)]
@@ -34,21 +34,17 @@ pub async fn run(client: &Client, command: &AuthCommand) -> Outcome {
     match command {
         AuthCommand::Enable => {
             ensure_root_role(client).await?;
-            client
-                .write(async |channel| AuthClient::new(channel).auth_enable(pb::AuthEnableRequest {}).await)
-                .await?;
+            client.write(&pb::AuthEnableRequest {}).await?;
             confirm(client, json!({ "enabled": true }), "authentication is on")
         }
         AuthCommand::Disable => {
-            client
-                .write(async |channel| AuthClient::new(channel).auth_disable(pb::AuthDisableRequest {}).await)
-                .await?;
+            client.write(&pb::AuthDisableRequest {}).await?;
             confirm(client, json!({ "enabled": false }), "authentication is off")
         }
         AuthCommand::Check(args) => check::run(client, args).await,
         AuthCommand::Status => {
-            let ask = async |channel| AuthClient::new(channel).auth_status(pb::AuthStatusRequest {}).await;
-            let pb::AuthStatusResponse { enabled, auth_revision, .. } = client.read(ask).await?;
+            let pb::AuthStatusResponse { enabled, auth_revision, .. } =
+                client.read(&pb::AuthStatusRequest {}).await?;
             let state = if enabled { "on" } else { "off" };
             let fields = json!({ "enabled": enabled, "auth_revision": auth_revision });
             confirm(client, fields, format_args!("authentication is {state}, auth revision {auth_revision}"))
@@ -58,8 +54,7 @@ pub async fn run(client: &Client, command: &AuthCommand) -> Outcome {
 
 /// Creates and grants the role if it is missing, as etcdctl does.
 async fn ensure_root_role(client: &Client) -> Result<(), Failure> {
-    let list = async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await;
-    if !client.read(list).await?.users.iter().any(|user| user == ROOT) {
+    if !client.read(&pb::AuthUserListRequest {}).await?.users.iter().any(|user| user == ROOT) {
         return Err(Failure::new("root user does not exist").next("althing user add root"));
     }
     if user::roles(client, ROOT).await?.iter().any(|role| role == ROOT) {

@@ -36,7 +36,7 @@ pub async fn run(client: &Client, args: &DelArgs) -> Outcome {
     }
     let (key, range_end) = args.range.bounds();
     let request = pb::DeleteRangeRequest { key, range_end, prev_kv: args.prev };
-    let response = client.write(async |channel| Client::kv(channel).delete_range(request).await).await?;
+    let response = client.write(&request).await?;
     let revision = show::revision(response.header.as_ref());
     if client.json {
         let prev: Vec<_> = response.prev_kvs.iter().map(show::pair).collect();

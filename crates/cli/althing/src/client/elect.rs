@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{self, readable};
 use crate::serve::shutdown_requested;
 use client::Client;
-use client::proto::v3electionpb::{CampaignRequest, LeaderRequest, election_client::ElectionClient};
+use client::proto::v3electionpb::{CampaignRequest, ElectionClient, LeaderRequest};
 use client::refused;
 use client::session::Session;
 
@@ -103,7 +103,7 @@ async fn observe(client: &Client, name: Bytes) -> Outcome {
 /// Prints leaders until the stream ends, and says why it ended.
 async fn print_leaders(
     client: &Client,
-    mut answers: tonic::Streaming<client::proto::v3electionpb::LeaderResponse>,
+    mut answers: etcd_proto::Streaming<client::proto::v3electionpb::LeaderResponse>,
 ) -> Result<Status, Failure> {
     loop {
         let answer = match answers.message().await {

@@ -85,7 +85,7 @@ pub async fn run(client: &Client, args: &GetArgs) -> Outcome {
         return run_eventual(&target, args).await;
     }
     let request = request(args);
-    let response = client.read(async |channel| Client::kv(channel).range(request.clone()).await).await?;
+    let response = client.read(&request).await?;
     if client.json {
         return output::json(&show::range(&response));
     }

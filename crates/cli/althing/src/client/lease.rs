@@ -11,7 +11,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{self, json_bytes, readable};
 use crate::table::Table;
 use client::Client;
-use client::proto::pb::{self, lease_client::LeaseClient};
+use client::proto::pb;
 use client::session::keep_alive;
 
 /// `althing lease`.
@@ -67,7 +67,7 @@ pub async fn run(client: &Client, command: &LeaseCommand) -> Outcome {
 
 async fn grant(client: &Client, ttl: i64) -> Outcome {
     let request = pb::LeaseGrantRequest { ttl, id: 0 };
-    let granted = client.write(async |channel| LeaseClient::new(channel).lease_grant(request).await).await?;
+    let granted = client.write(&request).await?;
     let id = lease_id(granted.id);
     match client.json {
         true => output::json(&json!({ "id": id, "ttl_seconds": granted.ttl })),
@@ -95,8 +95,7 @@ async fn keep(client: &Client, id: i64, once: bool) -> Outcome {
 
 async fn show(client: &Client, id: i64) -> Outcome {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-    let found =
-        client.read(async |channel| LeaseClient::new(channel).lease_time_to_live(request).await).await?;
+    let found = client.read(&request).await?;
     if found.ttl < 0 {
         return Err(gone(id));
     }
@@ -114,9 +113,7 @@ async fn show(client: &Client, id: i64) -> Outcome {
 }
 
 async fn list(client: &Client) -> Outcome {
-    let found = client
-        .read(async |channel| LeaseClient::new(channel).lease_leases(pb::LeaseLeasesRequest {}).await)
-        .await?;
+    let found = client.read(&pb::LeaseLeasesRequest {}).await?;
     let ids = found.leases.iter().map(|lease| lease_id(lease.id));
     if client.json {
         return output::json(&json!({ "leases": ids.collect::<Vec<_>>() }));
@@ -130,7 +127,7 @@ async fn list(client: &Client) -> Outcome {
 
 async fn revoke(client: &Client, id: i64) -> Outcome {
     let request = pb::LeaseRevokeRequest { id };
-    client.write(async |channel| LeaseClient::new(channel).lease_revoke(request).await).await?;
+    client.write(&request).await?;
     match client.json {
         true => output::json(&json!({ "id": lease_id(id), "revoked": true })),
         false => output::line(format_args!("lease {} revoked", lease_id(id))),

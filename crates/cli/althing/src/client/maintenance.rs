@@ -12,8 +12,8 @@ use crate::output::{self, size};
 use crate::table::Table;
 use client::Client;
 use client::members;
+use client::proto::pb;
 use client::proto::pb::alarm_request::AlarmAction;
-use client::proto::pb::{self, maintenance_client::MaintenanceClient};
 
 /// How long rewriting a large store may take.
 const REWRITE_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -53,7 +53,7 @@ pub enum AlarmCommand {
 pub async fn compact(client: &Client, &CompactArgs { revision, physical }: &CompactArgs) -> Outcome {
     let request = pb::CompactionRequest { revision, physical };
     let client = if physical { client.with_timeout(REWRITE_TIMEOUT) } else { client.clone() };
-    client.write(async |channel| Client::kv(channel).compact(request).await).await?;
+    client.write(&request).await?;
     confirm(&client, json!({ "compacted_revision": revision }), format_args!("compacted revision {revision}"))
 }
 
@@ -101,9 +101,7 @@ pub async fn defrag(client: &Client, args: &DefragArgs) -> Outcome {
 /// Returns the store's size before and after.
 async fn defrag_member(member: &Client) -> Result<(u64, u64), Failure> {
     let before = member.status().await?.size_bytes;
-    let defragment =
-        async |channel| MaintenanceClient::new(channel).defragment(pb::DefragmentRequest {}).await;
-    member.with_timeout(REWRITE_TIMEOUT).read(defragment).await?;
+    member.with_timeout(REWRITE_TIMEOUT).read(&pb::DefragmentRequest {}).await?;
     Ok((before, member.status().await?.size_bytes))
 }
 
@@ -113,13 +111,13 @@ async fn defrag_member(member: &Client) -> Result<(u64, u64), Failure> {
 /// The cluster's refusal, or no answer.
 pub async fn alarm(client: &Client, command: &AlarmCommand) -> Outcome {
     let list = pb::AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
-    let alarms = client.read(async |channel| MaintenanceClient::new(channel).alarm(list).await).await?.alarms;
+    let alarms = client.read(&list).await?.alarms;
     let (field, state) = match command {
         AlarmCommand::List => ("alarms", "active"),
         AlarmCommand::Disarm => {
             for &pb::AlarmMember { member_id, alarm } in &alarms {
                 let request = pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-                client.write(async |channel| MaintenanceClient::new(channel).alarm(request).await).await?;
+                client.write(&request).await?;
             }
             ("disarmed", "disarmed")
         }

@@ -12,7 +12,7 @@ use crate::table::Table;
 use api_types::placement::{MemberLoad, Placement, Role};
 use client::Client;
 use client::members::{find, members};
-use client::proto::pb::{self, cluster_client::ClusterClient};
+use client::proto::pb;
 
 /// `althing members`.
 #[derive(Clone, Debug, Args)]
@@ -136,7 +136,7 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
             .next("use a name that is not empty and has no comma or equals sign"));
     }
     let request = pb::MemberAddRequest { peer_urls: trimmed(peer_urls), is_learner };
-    let answer = client.write(async |channel| ClusterClient::new(channel).member_add(request).await).await?;
+    let answer = client.write(&request).await?;
     let added = answer.member.unwrap_or_default();
     let cluster: Vec<String> = answer
         .members
@@ -161,20 +161,20 @@ async fn add(client: &Client, name: &str, peer_urls: &[String], is_learner: bool
 
 async fn remove(client: &Client, member: &str) -> Outcome {
     let request = pb::MemberRemoveRequest { id: find(client, member).await?.id };
-    client.write(async |channel| ClusterClient::new(channel).member_remove(request).await).await?;
+    client.write(&request).await?;
     done(client, "removed", request.id)
 }
 
 async fn promote(client: &Client, member: &str) -> Outcome {
     let request = pb::MemberPromoteRequest { id: find(client, member).await?.id };
-    client.write(async |channel| ClusterClient::new(channel).member_promote(request).await).await?;
+    client.write(&request).await?;
     done(client, "promoted", request.id)
 }
 
 async fn update(client: &Client, member: &str, peer_urls: &[String]) -> Outcome {
     let id = find(client, member).await?.id;
     let request = pb::MemberUpdateRequest { id, peer_urls: trimmed(peer_urls) };
-    client.write(async |channel| ClusterClient::new(channel).member_update(request).await).await?;
+    client.write(&request).await?;
     done(client, "updated", id)
 }
 

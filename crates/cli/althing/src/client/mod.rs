@@ -30,6 +30,7 @@ use std::time::Duration;
 
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use clap::{Arg, Args, Command};
+use futures_util::future::LocalBoxFuture;
 
 use crate::failure::{Failure, Outcome, chain};
 use crate::output;
@@ -164,6 +165,10 @@ impl ClientArgs {
     /// # Errors
     /// Whatever the command's.
     pub fn run(&self, command: impl AsyncFnOnce(&Client) -> Outcome) -> Outcome {
+        block_on(Box::pin(command(&self.client()?)))
+    }
+
+    fn client(&self) -> Result<Client, Failure> {
         let given = self.given_endpoints()?;
         let is_secure = given.iter().any(|endpoint| client::is_secure(endpoint));
         let credentials = Arc::new(Credentials {
@@ -177,7 +182,7 @@ impl ClientArgs {
         if self.dial_timeout.is_some() {
             output::warning("--dial-timeout has no effect");
         }
-        tokio::task::LocalSet::new().block_on(&runtime()?, command(&client))
+        Ok(client)
     }
 
     /// `HOST:PORT` of every endpoint, for a command that supports neither TLS, Unix sockets nor logins.
@@ -231,6 +236,11 @@ impl ClientArgs {
         }
         Ok(endpoints)
     }
+}
+
+/// Takes a boxed future, so that the runtime's loop is compiled once and not for each command.
+fn block_on(command: LocalBoxFuture<'_, Outcome>) -> Outcome {
+    tokio::task::LocalSet::new().block_on(&runtime()?, command)
 }
 
 /// The endpoints that DNS names for a domain: those that speak TLS, if there are any.

@@ -7,7 +7,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output;
 use client::Client;
 use client::members;
-use client::proto::pb::{self, maintenance_client::MaintenanceClient};
+use client::proto::pb;
 
 /// `althing move-leader`.
 #[derive(Clone, Debug, Args)]
@@ -24,7 +24,7 @@ pub async fn run(client: &Client, args: &MoveLeaderArgs) -> Outcome {
     let target = members::find(client, &args.member).await?;
     let request = pb::MoveLeaderRequest { target_id: target.id };
     let (from, leader) = leader(client).await?;
-    leader.write(async |channel| MaintenanceClient::new(channel).move_leader(request).await).await?;
+    leader.write(&request).await?;
     match client.json {
         true => output::json(&json!({ "from": format!("{from:x}"), "to": format!("{:x}", target.id) })),
         false => output::line(format_args!("leadership moved from {from:x} to {:x}", target.id)),

@@ -75,7 +75,7 @@ pub async fn run(client: &Client, args: &PutArgs) -> Outcome {
         ignore_value: args.ignore_value,
     };
     let response = match &args.guard[..] {
-        [] => client.write(async |channel| Client::kv(channel).put(request).await).await?,
+        [] => client.write(&request).await?,
         guards => guard::put(client, guards, request).await?,
     };
     let revision = show::revision(response.header.as_ref());

@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output::{self, json_bytes, readable};
 use crate::table::Table;
 use client::Client;
-use client::proto::pb::{self, auth_client::AuthClient};
+use client::proto::pb;
 use grants::ScopeArgs;
 
 /// The role that may do everything, and the user who must have it.
@@ -109,7 +109,7 @@ pub async fn run(client: &Client, command: &RoleCommand) -> Outcome {
         }
         RoleCommand::Delete { name } => {
             let request = pb::AuthRoleDeleteRequest { role: name.clone() };
-            client.write(async |channel| AuthClient::new(channel).role_delete(request).await).await?;
+            client.write(&request).await?;
             confirm(client, json!({ "role": name, "deleted": true }), format_args!("role {name} deleted"))
         }
         RoleCommand::Get { name } => get(client, name).await,
@@ -131,7 +131,7 @@ pub async fn run(client: &Client, command: &RoleCommand) -> Outcome {
 /// The cluster's refusal, or no answer.
 pub async fn add(client: &Client, name: &str) -> Result<(), Failure> {
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    client.write(async |channel| AuthClient::new(channel).role_add(request).await).await.map(drop)
+    client.write(&request).await.map(drop)
 }
 
 /// The names of all roles.
@@ -139,8 +139,7 @@ pub async fn add(client: &Client, name: &str) -> Result<(), Failure> {
 /// # Errors
 /// The cluster's refusal, or no answer.
 pub async fn list(client: &Client) -> Result<Vec<String>, Failure> {
-    let list = async |channel| AuthClient::new(channel).role_list(pb::AuthRoleListRequest {}).await;
-    Ok(client.read(list).await?.roles)
+    Ok(client.read(&pb::AuthRoleListRequest {}).await?.roles)
 }
 
 /// Permissions for people. Scopes have a column if there are any.

@@ -35,7 +35,7 @@ pub async fn run(client: &Client, args: &TxnArgs) -> Outcome {
     if request.compare.is_empty() && request.success.is_empty() {
         output::warning("the transaction does nothing: it has no condition and no operation after `then`");
     }
-    let response = client.write(async |channel| Client::kv(channel).txn(request).await).await?;
+    let response = client.write(&request).await?;
     let revision = show::revision(response.header.as_ref());
     let answers = response.responses.iter().filter_map(|op| op.response.as_ref());
     if client.json {

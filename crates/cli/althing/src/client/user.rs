@@ -12,7 +12,7 @@ use crate::failure::{Failure, Outcome};
 use crate::output;
 use api_types::credentials::{DISCARD_PATH, DiscardOldPassword, ROTATE_PATH, RotatePassword};
 use client::Client;
-use client::proto::pb::{self, auth_client::AuthClient};
+use client::proto::pb;
 
 /// `althing user`.
 #[derive(Clone, Debug, Subcommand)]
@@ -102,14 +102,11 @@ pub async fn run(client: &Client, command: &UserCommand) -> Outcome {
         UserCommand::Add { name, no_password, source } => add(client, name, *no_password, source).await,
         UserCommand::Delete { name } => {
             let request = pb::AuthUserDeleteRequest { name: name.clone() };
-            client.write(async |channel| AuthClient::new(channel).user_delete(request).await).await?;
+            client.write(&request).await?;
             confirm(client, json!({ "user": name, "deleted": true }), format_args!("user {name} deleted"))
         }
         UserCommand::Get { name, detail } => get(client, name, *detail).await,
-        UserCommand::List => {
-            let list = async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await;
-            names(client, "users", &client.read(list).await?.users)
-        }
+        UserCommand::List => names(client, "users", &client.read(&pb::AuthUserListRequest {}).await?.users),
         UserCommand::Passwd { name, discard_old: true, .. } => {
             client
                 .api_send::<Value>(Method::POST, DISCARD_PATH, &DiscardOldPassword { user: name.clone() })
@@ -131,9 +128,7 @@ pub async fn run(client: &Client, command: &UserCommand) -> Outcome {
             let password = source.read(name)?;
             let request =
                 pb::AuthUserChangePasswordRequest { name: name.clone(), password, ..Default::default() };
-            client
-                .write(async |channel| AuthClient::new(channel).user_change_password(request).await)
-                .await?;
+            client.write(&request).await?;
             let fields = json!({ "user": name, "password_changed": true });
             confirm(client, fields, format_args!("password of user {name} changed"))
         }
@@ -144,7 +139,7 @@ pub async fn run(client: &Client, command: &UserCommand) -> Outcome {
         }
         UserCommand::RevokeRole { name, role } => {
             let request = pb::AuthUserRevokeRoleRequest { name: name.clone(), role: role.clone() };
-            client.write(async |channel| AuthClient::new(channel).user_revoke_role(request).await).await?;
+            client.write(&request).await?;
             let fields = json!({ "user": name, "role": role, "revoked": true });
             confirm(client, fields, format_args!("role {role} revoked from user {name}"))
         }
@@ -157,7 +152,7 @@ pub async fn run(client: &Client, command: &UserCommand) -> Outcome {
 /// The cluster's refusal, or no answer.
 pub async fn grant_role(client: &Client, name: &str, role: &str) -> Result<(), Failure> {
     let request = pb::AuthUserGrantRoleRequest { user: name.to_owned(), role: role.to_owned() };
-    client.write(async |channel| AuthClient::new(channel).user_grant_role(request).await).await.map(drop)
+    client.write(&request).await.map(drop)
 }
 
 /// The roles of a user.
@@ -166,7 +161,7 @@ pub async fn grant_role(client: &Client, name: &str, role: &str) -> Result<(), F
 /// The cluster's refusal, or no answer.
 pub async fn roles(client: &Client, name: &str) -> Result<Vec<String>, Failure> {
     let request = pb::AuthUserGetRequest { name: name.to_owned() };
-    Ok(client.read(async |channel| AuthClient::new(channel).user_get(request.clone()).await).await?.roles)
+    Ok(client.read(&request).await?.roles)
 }
 
 async fn add(client: &Client, name: &str, no_password: bool, source: &PasswordArgs) -> Outcome {
@@ -183,7 +178,7 @@ async fn add(client: &Client, name: &str, no_password: bool, source: &PasswordAr
     };
     let options = Some(etcd_proto::authpb::UserAddOptions { no_password });
     let request = pb::AuthUserAddRequest { name: name.to_owned(), password, options, ..Default::default() };
-    client.write(async |channel| AuthClient::new(channel).user_add(request).await).await?;
+    client.write(&request).await?;
     confirm(client, json!({ "user": name, "added": true }), format_args!("user {name} added"))
 }
 

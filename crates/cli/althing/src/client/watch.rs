@@ -12,7 +12,7 @@ use super::range::RangeArgs;
 use super::show;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, bad, faint, good, readable};
-use client::proto::pb::watch_client::WatchClient;
+use client::proto::pb::WatchClient;
 use client::proto::{mvccpb, pb};
 use client::{Cause, is_outage, refused};
 use client::{Channel, Client};

@@ -79,7 +79,7 @@ fn a_member_that_was_only_added_is_no_outage_and_its_name_is_quoted() {
 }
 
 fn raise_no_space(endpoint: &str) {
-    use etcd_proto::etcdserverpb::{self as pb, maintenance_client::MaintenanceClient};
+    use etcd_proto::etcdserverpb::{self as pb, MaintenanceClient};
     let action = pb::alarm_request::AlarmAction::Activate.into();
     let request = pb::AlarmRequest { action, member_id: 1, alarm: pb::AlarmType::Nospace.into() };
     tokio::runtime::Runtime::new().unwrap().block_on(async {

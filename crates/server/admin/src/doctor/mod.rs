@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use api_types::member_status::MemberStatus;
 use client::Client;
+use futures_util::future::BoxFuture;
 use report::failure::Failure;
 use serde_json::json;
 
@@ -70,43 +71,47 @@ impl Timing {
 ///
 /// # Errors
 /// The data directory cannot be measured.
-pub async fn examine(
-    client: &Client,
-    data_dir: Option<&Path>,
+pub fn examine<'a>(
+    client: &'a Client,
+    data_dir: Option<&'a Path>,
     timing: Timing,
-) -> Result<Vec<Finding>, Failure> {
-    let machine = machine::examine(data_dir)?;
-    let members = members::examine(client).await;
-    let has_quorum = members.is_ok() && members::has_quorum(client).await;
-    let timing = timing.or_told_by(members.as_deref().unwrap_or_default());
-    Ok(findings(&Facts {
-        heartbeat_interval: timing.heartbeat_interval.unwrap_or(HEARTBEAT_INTERVAL),
-        election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
-        machine,
-        has_quorum,
-        upgrade: if has_quorum { client.api_get(api_types::upgrade::PATH).await.ok() } else { None },
-        placement: if members.is_ok() { client.known_placement().await } else { None },
-        members,
-        own_certificate: client.certificate_expires_at().map(facts::seconds_until),
-    }))
+) -> BoxFuture<'a, Result<Vec<Finding>, Failure>> {
+    Box::pin(async move {
+        let machine = machine::examine(data_dir)?;
+        let members = members::examine(client).await;
+        let has_quorum = members.is_ok() && members::has_quorum(client).await;
+        let timing = timing.or_told_by(members.as_deref().unwrap_or_default());
+        Ok(findings(&Facts {
+            heartbeat_interval: timing.heartbeat_interval.unwrap_or(HEARTBEAT_INTERVAL),
+            election_timeout: timing.election_timeout.unwrap_or(ELECTION_TIMEOUT),
+            machine,
+            has_quorum,
+            upgrade: if has_quorum { client.api_get(api_types::upgrade::PATH).await.ok() } else { None },
+            placement: if members.is_ok() { client.known_placement().await } else { None },
+            members,
+            own_certificate: client.certificate_expires_at().map(facts::seconds_until),
+        }))
+    })
 }
 
 /// The keyspaces that would not serve without the member `id`.
 ///
 /// # Errors
 /// No endpoint tells who the members are.
-pub async fn obstacles_to_stopping(client: &Client, id: u64) -> Result<Vec<Obstacle>, Failure> {
-    let facts = Facts {
-        placement: client.known_placement().await,
-        members: Ok(members::examine(client).await?),
-        heartbeat_interval: Duration::ZERO,
-        election_timeout: Duration::ZERO,
-        machine: facts::Machine::default(),
-        has_quorum: false,
-        upgrade: None,
-        own_certificate: None,
-    };
-    Ok(can_stop::obstacles(&facts, id))
+pub fn obstacles_to_stopping(client: &Client, id: u64) -> BoxFuture<'_, Result<Vec<Obstacle>, Failure>> {
+    Box::pin(async move {
+        let facts = Facts {
+            placement: client.known_placement().await,
+            members: Ok(members::examine(client).await?),
+            heartbeat_interval: Duration::ZERO,
+            election_timeout: Duration::ZERO,
+            machine: facts::Machine::default(),
+            has_quorum: false,
+            upgrade: None,
+            own_certificate: None,
+        };
+        Ok(can_stop::obstacles(&facts, id))
+    })
 }
 
 /// Everything that there is to say, the cluster first.

@@ -3,13 +3,13 @@
 use std::fs::File;
 
 use encryption::{FileWriter, Keyring};
-use etcd_proto::etcdserverpb::{SnapshotRequest, maintenance_client::MaintenanceClient};
+use etcd_proto::etcdserverpb::{KvClient, MaintenanceClient, SnapshotRequest};
 use indicatif::{ProgressBar, ProgressStyle};
 use tempfile::NamedTempFile;
 
 use super::remote::probe;
 use super::snapshot::Snapshot;
-use client::{Channel, Client, refused};
+use client::{Channel, refused};
 use report::failure::Failure;
 
 /// Makes the member apply all that has been acknowledged, by a linearizable read.
@@ -17,7 +17,7 @@ use report::failure::Failure;
 /// # Errors
 /// The keyspace has no quorum.
 pub(super) async fn catch_up(channel: Channel) -> Result<(), Failure> {
-    Client::kv(channel).range(probe(0)).await.map(drop).map_err(|status| refused(&status))
+    KvClient::new(channel).range(probe(0)).await.map(drop).map_err(|status| refused(&status))
 }
 
 /// Writes the snapshot to `file`, and verifies it.

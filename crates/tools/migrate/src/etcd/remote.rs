@@ -2,11 +2,13 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use etcd_proto::Unary;
 use etcd_proto::etcdserverpb as pb;
 use tokio::task::JoinSet;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Status};
 
-use client::{Channel, Client, is_outage};
+use client::{Client, EncodedRequest, is_outage};
 
 /// How long after its first failure a call is still repeated: longer than an election or a restart takes.
 const RETRY_FOR: Duration = Duration::from_secs(20);
@@ -28,13 +30,20 @@ impl Remote {
     }
 
     /// Repeats a call until it is answered or refused. A write may therefore be executed twice.
-    pub(super) async fn call<T>(
-        &self,
-        call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Status> {
+    pub(super) async fn call<R: Unary>(&self, request: &R) -> Result<R::Response, Status> {
+        R::decode_response(self.repeat(&EncodedRequest::of(request)).await?)
+    }
+
+    /// Makes one attempt.
+    pub(super) async fn call_once<R: Unary>(&self, request: &R) -> Result<R::Response, Status> {
+        R::decode_response(self.attempt(&EncodedRequest::of(request)).await?)
+    }
+
+    /// As [`Remote::call`], with encoded messages.
+    pub(super) async fn repeat(&self, request: &EncodedRequest) -> Result<Bytes, Status> {
         let mut first_failure = None;
         loop {
-            match self.call_once(&call).await {
+            match self.attempt(request).await {
                 Err(status) if is_transient(&status) => {
                     if first_failure.get_or_insert_with(Instant::now).elapsed() > RETRY_FOR {
                         return Err(status);
@@ -46,12 +55,8 @@ impl Remote {
         }
     }
 
-    /// Makes one attempt.
-    pub(super) async fn call_once<T>(
-        &self,
-        call: impl AsyncFnOnce(Channel) -> Result<Response<T>, Status>,
-    ) -> Result<T, Status> {
-        self.client.attempt(call).await.inspect_err(|status| {
+    async fn attempt(&self, request: &EncodedRequest) -> Result<Bytes, Status> {
+        self.client.attempt(request).await.inspect_err(|status| {
             if has_old_token(status) {
                 self.client.disconnect();
             }
@@ -60,7 +65,7 @@ impl Remote {
 
     /// A linearizable read.
     pub(super) async fn range(&self, request: pb::RangeRequest) -> Result<pb::RangeResponse, Status> {
-        self.call(async |channel| Client::kv(channel).range(request.clone()).await).await
+        self.call(&request).await
     }
 }
 

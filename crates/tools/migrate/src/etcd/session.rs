@@ -9,7 +9,6 @@ use client::{Client, refused};
 use etcd_proto::authpb::{Permission, Role, User};
 use etcd_proto::etcdserverpb as pb;
 use kv::{AuthTable, ROOT};
-use pb::auth_client::AuthClient;
 use report::failure::Failure;
 use tonic::Status;
 
@@ -34,17 +33,10 @@ pub struct Session {
 impl Session {
     /// Reads what an earlier attempt has recorded. It changes nothing.
     pub async fn find(client: &Client) -> Result<Session, Failure> {
-        let roles = client
-            .read(async |channel| AuthClient::new(channel).role_list(pb::AuthRoleListRequest {}).await)
-            .await?;
-        let status = client
-            .read(async |channel| AuthClient::new(channel).auth_status(pb::AuthStatusRequest {}).await)
-            .await?;
-        let get = async |channel| {
-            AuthClient::new(channel).role_get(pb::AuthRoleGetRequest { role: ROLE.to_owned() }).await
-        };
+        let roles = client.read(&pb::AuthRoleListRequest {}).await?;
+        let status = client.read(&pb::AuthStatusRequest {}).await?;
         let records = if roles.roles.iter().any(|role| role == ROLE) {
-            client.read(get).await?.perm
+            client.read(&pb::AuthRoleGetRequest { role: ROLE.to_owned() }).await?.perm
         } else {
             Vec::new()
         };
@@ -103,33 +95,21 @@ impl Session {
             password: password.to_owned(),
             ..Default::default()
         };
-        unless_exists(
-            remote.call(async |channel| AuthClient::new(channel).user_add(add.clone()).await).await,
-        )?;
+        unless_exists(remote.call(&add).await)?;
         let grant = pb::AuthUserGrantRoleRequest { user: self.user.clone(), role: ROOT.to_owned() };
-        remote
-            .call(async |channel| AuthClient::new(channel).user_grant_role(grant.clone()).await)
-            .await
-            .map(drop)
+        remote.call(&grant).await.map(drop)
     }
 
     async fn clean_up(&self) -> Result<(), Status> {
         let remote = Remote::new(self.client.clone());
         let role = pb::AuthRoleDeleteRequest { role: ROLE.to_owned() };
-        unless_gone(
-            remote.call(async |channel| AuthClient::new(channel).role_delete(role.clone()).await).await,
-        )?;
-        let mut users = remote
-            .call(async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await)
-            .await?
-            .users;
+        unless_gone(remote.call(&role).await)?;
+        let mut users = remote.call(&pb::AuthUserListRequest {}).await?.users;
         users.retain(|name| name.starts_with(USER_PREFIX) && name.len() == self.user.len());
         users.sort_by_key(|name| *name == self.user);
         for name in users {
             let user = pb::AuthUserDeleteRequest { name };
-            unless_gone(
-                remote.call(async |channel| AuthClient::new(channel).user_delete(user.clone()).await).await,
-            )?;
+            unless_gone(remote.call(&user).await)?;
         }
         Ok(())
     }

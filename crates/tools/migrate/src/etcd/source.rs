@@ -4,16 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use encryption::Keyring;
+use etcd_proto::Streaming;
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::leasepb::Lease;
 use etcd_proto::mvccpb::{Event, event::EventType};
-use pb::auth_client::AuthClient;
-use pb::lease_client::LeaseClient;
-use pb::watch_client::WatchClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 use tempfile::NamedTempFile;
 use tokio_stream::StreamExt;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
 use super::batch::revision_of;
 use super::download::{cannot_write, download};
@@ -99,7 +98,7 @@ impl Source {
 
     /// The same with one attempt; `None` if the source is unreachable or has no quorum.
     pub(super) async fn try_revision(&mut self) -> Result<Option<i64>, Failure> {
-        match self.remote.call_once(async |channel| Client::kv(channel).range(probe(0)).await).await {
+        match self.remote.call_once(&probe(0)).await {
             Ok(found) => self.observe(found.header.unwrap_or_default()).map(Some),
             Err(status) if is_transient(&status) => Ok(None),
             Err(status) => Err(failure(status)),
@@ -143,14 +142,12 @@ impl Source {
 
     /// The leases that exist now. One that expires meanwhile is left out: its keys are deleted by then.
     pub(super) async fn leases(&self) -> Result<Vec<Lease>, Failure> {
-        let list = async |channel| lease_client(channel).lease_leases(pb::LeaseLeasesRequest {}).await;
-        let listed = self.remote.call(list).await.map_err(failure)?.leases;
+        let listed = self.remote.call(&pb::LeaseLeasesRequest {}).await.map_err(failure)?.leases;
         let lookups = listed.into_iter().map(|pb::LeaseStatus { id }| {
             let (remote, request) = (self.remote.clone(), pb::LeaseTimeToLiveRequest { id, keys: false });
             async move {
-                let found =
-                    remote.call(async |channel| lease_client(channel).lease_time_to_live(request).await);
-                Ok(Lease { id, ttl: found.await?.granted_ttl, remaining_ttl: 0 })
+                let found = remote.call(&request).await?;
+                Ok(Lease { id, ttl: found.granted_ttl, remaining_ttl: 0 })
             }
         });
         let mut leases = concurrently(lookups).await.map_err(failure)?;
@@ -160,8 +157,7 @@ impl Source {
 
     /// Whether users and roles are certainly still those of a snapshot.
     pub(super) async fn has_auth(&self, known: &Auth) -> Result<bool, Failure> {
-        let status = async |channel| AuthClient::new(channel).auth_status(pb::AuthStatusRequest {}).await;
-        match self.remote.call(status).await {
+        match self.remote.call(&pb::AuthStatusRequest {}).await {
             Ok(now) => Ok((now.enabled, now.auth_revision) == (known.is_enabled, known.revision)),
             // etcd 3.4, where nothing reveals a changed password.
             Err(status) if status.code() == Code::Unimplemented => {
@@ -173,9 +169,8 @@ impl Source {
     }
 
     async fn has_no_users_or_roles(&self) -> Result<bool, Status> {
-        let users = async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await;
-        let roles = async |channel| AuthClient::new(channel).role_list(pb::AuthRoleListRequest {}).await;
-        Ok(self.remote.call(users).await?.users.is_empty() && self.remote.call(roles).await?.roles.is_empty())
+        Ok(self.remote.call(&pb::AuthUserListRequest {}).await?.users.is_empty()
+            && self.remote.call(&pb::AuthRoleListRequest {}).await?.roles.is_empty())
     }
 
     /// Whether the revisions above `after` up to `upto` certainly did nothing but delete keys that had a lease. That goes on
@@ -217,10 +212,6 @@ pub(super) async fn watch(
 
 async fn new_channel(endpoint: &Endpoint) -> Result<Channel, Failure> {
     Ok(endpoint.client().live_channel().await?)
-}
-
-fn lease_client(channel: Channel) -> LeaseClient<Channel> {
-    LeaseClient::new(channel).max_decoding_message_size(usize::MAX)
 }
 
 fn failure(status: Status) -> Failure {

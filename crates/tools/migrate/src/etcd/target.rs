@@ -1,21 +1,18 @@
 //! Writing to the cluster that is imported into. Every write is repeated through an outage, and takes effect once.
 
-use std::cell::Cell;
-
 use bytes::Bytes;
-use etcd_proto::althingpb::{ImportRequest, history_client::HistoryClient};
+use etcd_proto::althingpb::ImportRequest;
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::leasepb::Lease;
 use etcd_proto::mvccpb::KeyValue;
-use pb::lease_client::LeaseClient;
 use prost::Message;
-use tonic::{Response, Status};
+use tonic::Status;
 
 use super::remote::{Remote, concurrently, count_all, is_compacted, probe, unless_exists};
 use super::session::Session;
 use super::snapshot::{Auth, EMPTY_REVISION, Summary};
 use super::users::Users;
-use client::{Channel, Client, refused};
+use client::{Client, EncodedRequest, refused};
 use report::failure::Failure;
 use report::output;
 
@@ -51,7 +48,7 @@ impl Target {
 
     /// The client's keyspace, whatever it holds.
     pub(super) async fn of(client: &Client) -> Result<Target, Failure> {
-        let found = client.read(async |channel| Client::kv(channel).range(probe(0)).await).await?;
+        let found = client.read(&probe(0)).await?;
         let revision =
             found.header.map(|header| header.revision).filter(|revision| *revision > EMPTY_REVISION);
         let written = Summary { revision: revision.unwrap_or(0), ..Summary::default() };
@@ -97,8 +94,7 @@ impl Target {
     /// # Errors
     /// A refusal, another writer, or no answer from any member; likewise below.
     pub(super) async fn write(&mut self, batch: ImportRequest) -> Result<(), Failure> {
-        let import = async |channel| HistoryClient::new(channel).import(batch.clone()).await;
-        let outcome = write_once(&self.remote, "exists already", import).await.map_err(|status| {
+        let outcome = write_once(&self.remote, "exists already", &batch).await.map_err(|status| {
             let (revision, size) = (batch.revision, output::size(batch.encoded_len() as u64));
             failure(&format!("the changes up to revision {revision} ({size})"), &status)
         })?;
@@ -118,7 +114,7 @@ impl Target {
             return Ok(());
         }
         let request = pb::CompactionRequest { revision, physical: false };
-        match self.remote.call(async |channel| Client::kv(channel).compact(request).await).await {
+        match self.remote.call(&request).await {
             Err(status) if !is_compacted(&status) => return Err(failure("a compaction", &status)),
             _ => self.written.compacted = revision,
         }
@@ -186,8 +182,7 @@ impl Target {
     async fn grant(&self, leases: &[Lease]) -> Result<(), Status> {
         let grants = leases.iter().map(|&Lease { id, ttl, .. }| {
             let (remote, request) = (self.remote.clone(), pb::LeaseGrantRequest { id, ttl });
-            let grant = async move |channel| LeaseClient::new(channel).lease_grant(request).await;
-            async move { unless_exists(remote.call(grant).await) }
+            async move { unless_exists(remote.call(&request).await) }
         });
         concurrently(grants).await.map(drop)
     }
@@ -209,19 +204,13 @@ enum Written {
 }
 
 /// Repeats a write that is refused with `duplicate` in its message if it has been executed before.
-async fn write_once<T>(
-    remote: &Remote,
-    duplicate: &str,
-    write: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
-) -> Result<Written, Status> {
-    let attempts = Cell::new(0);
-    let counted = async |channel| {
-        attempts.set(attempts.get() + 1);
-        write(channel).await
-    };
-    match remote.call(counted).await {
+async fn write_once(remote: &Remote, duplicate: &str, batch: &ImportRequest) -> Result<Written, Status> {
+    let request = EncodedRequest::of(batch);
+    match remote.repeat(&request).await {
         Ok(_) => Ok(Written::Now),
-        Err(status) if attempts.get() > 1 && status.message().contains(duplicate) => Ok(Written::Earlier),
+        Err(status) if request.times_sent() > 1 && status.message().contains(duplicate) => {
+            Ok(Written::Earlier)
+        }
         Err(status) => Err(status),
     }
 }

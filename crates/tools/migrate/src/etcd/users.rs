@@ -11,7 +11,6 @@ use client::api::ApiFailure;
 use etcd_proto::authpb::{Permission, Role, User, UserAddOptions};
 use etcd_proto::etcdserverpb as pb;
 use http::StatusCode;
-use pb::auth_client::AuthClient;
 use report::failure::Failure;
 use report::output;
 use tonic::Status;
@@ -55,11 +54,7 @@ impl Users {
     }
 
     pub(super) async fn enable(&self) -> Result<(), Failure> {
-        match self
-            .remote
-            .call(async |channel| AuthClient::new(channel).auth_enable(pb::AuthEnableRequest {}).await)
-            .await
-        {
+        match self.remote.call(&pb::AuthEnableRequest {}).await {
             // That refusal follows an attempt whose answer was lost.
             Err(status) if !status.message().contains("user name is empty") => {
                 Err(failure("the authentication setting", &status))
@@ -85,8 +80,7 @@ impl Users {
     pub(super) async fn add_role(&self, role: &Role) -> Result<(), Status> {
         let name = text(&role.name);
         let request = pb::AuthRoleAddRequest { name: name.clone() };
-        let add = async |channel| AuthClient::new(channel).role_add(request.clone()).await;
-        unless_exists(self.remote.call(add).await)?;
+        unless_exists(self.remote.call(&request).await)?;
         for permission in &role.key_permission {
             let Some(perm) = normalized(permission.clone()) else {
                 eprintln!(
@@ -96,21 +90,17 @@ impl Users {
                 continue;
             };
             let request = pb::AuthRoleGrantPermissionRequest { name: name.clone(), perm: Some(perm) };
-            let grant = async |channel| AuthClient::new(channel).role_grant_permission(request.clone()).await;
-            self.remote.call(grant).await?;
+            self.remote.call(&request).await?;
         }
         Ok(())
     }
 
     pub(super) async fn add_user(&self, user: &User) -> Result<(), Status> {
         let request = user_request(user);
-        let add = async |channel| AuthClient::new(channel).user_add(request.clone()).await;
-        unless_exists(self.remote.call(add).await)?;
+        unless_exists(self.remote.call(&request).await)?;
         for role in &user.roles {
             let request = pb::AuthUserGrantRoleRequest { user: text(&user.name), role: role.clone() };
-            self.remote
-                .call(async |channel| AuthClient::new(channel).user_grant_role(request.clone()).await)
-                .await?;
+            self.remote.call(&request).await?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use client::Client;
+use futures_util::future::LocalBoxFuture;
 use redis::{Import, Setting, Settings, split_words};
 use report::failure::Failure;
 use report::{input, output};
@@ -70,27 +71,29 @@ impl RedisConfig {
     ///
     /// # Errors
     /// The cluster's refusal, or no answer.
-    pub async fn apply(&self, client: &Client) -> Result<(), Failure> {
-        let settings = self
-            .taken
-            .clone()
-            .into_iter()
-            .map(|(name, value)| Setting { name: name.into(), value: value.into() });
-        let import = Import { settings: settings.collect(), ..Import::default() };
-        Target::open(client).await?.post("import", &[import.to_bytes()]).await?;
-        if !self.left_out.is_empty() {
-            output::warning(format_args!(
-                "left out: {}",
-                Vec::from_iter(self.left_out.iter().cloned()).join(", ")
-            ));
-        }
-        if self.left_out.contains("rename-command") {
-            output::warning("renamed commands keep their usual names: see `althing role deny-commands`");
-        }
-        for (name, user) in self.users.iter().filter(|(_, user)| !user.left_out().is_empty()) {
-            output::warning(format_args!("left out for user {name}: {}", user.left_out().join("; ")));
-        }
-        self.create_users(client).await
+    pub fn apply<'a>(&'a self, client: &'a Client) -> LocalBoxFuture<'a, Result<(), Failure>> {
+        Box::pin(async move {
+            let settings = self
+                .taken
+                .clone()
+                .into_iter()
+                .map(|(name, value)| Setting { name: name.into(), value: value.into() });
+            let import = Import { settings: settings.collect(), ..Import::default() };
+            Target::open(client).await?.post("import", &[import.to_bytes()]).await?;
+            if !self.left_out.is_empty() {
+                output::warning(format_args!(
+                    "left out: {}",
+                    Vec::from_iter(self.left_out.iter().cloned()).join(", ")
+                ));
+            }
+            if self.left_out.contains("rename-command") {
+                output::warning("renamed commands keep their usual names: see `althing role deny-commands`");
+            }
+            for (name, user) in self.users.iter().filter(|(_, user)| !user.left_out().is_empty()) {
+                output::warning(format_args!("left out for user {name}: {}", user.left_out().join("; ")));
+            }
+            self.create_users(client).await
+        })
     }
 
     async fn create_users(&self, client: &Client) -> Result<(), Failure> {

@@ -6,6 +6,7 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use client::Client;
+use futures_util::future::LocalBoxFuture;
 use futures_util::future::try_join_all;
 use http_body_util::BodyExt;
 use redis::follow::{Position, Step};
@@ -86,20 +87,22 @@ pub async fn follow(client: &Client, url: &str) -> Outcome {
 ///
 /// # Errors
 /// It follows no server, or holds no whole snapshot.
-pub async fn promote(client: &Client) -> Outcome {
-    let target = Target::open(client).await?;
-    let positions =
-        positions(&target).await?.ok_or_else(|| Failure::new("the keyspace follows no server"))?;
-    if positions.is_empty() {
-        return Err(Failure::new("the first copy has not finished")
-            .next("run the import again, or abandon it with FLUSHALL"));
-    }
-    target.post("follow", &[Step::Finish.to_bytes()]).await?;
-    output::warning(format_args!(
-        "primaries copied: {}; any others, and writes that had not arrived, are missing",
-        positions.len()
-    ));
-    report_finished(client).await
+pub fn promote(client: &Client) -> LocalBoxFuture<'_, Outcome> {
+    Box::pin(async move {
+        let target = Target::open(client).await?;
+        let positions =
+            positions(&target).await?.ok_or_else(|| Failure::new("the keyspace follows no server"))?;
+        if positions.is_empty() {
+            return Err(Failure::new("the first copy has not finished")
+                .next("run the import again, or abandon it with FLUSHALL"));
+        }
+        target.post("follow", &[Step::Finish.to_bytes()]).await?;
+        output::warning(format_args!(
+            "primaries copied: {}; any others, and writes that had not arrived, are missing",
+            positions.len()
+        ));
+        report_finished(client).await
+    })
 }
 
 async fn report_finished(client: &Client) -> Outcome {

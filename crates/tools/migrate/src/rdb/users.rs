@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use client::Client;
-use client::proto::pb::{self, auth_client::AuthClient};
-use etcd_proto::althingpb::{ChangeGrantRequest, Grant, grants_client::GrantsClient};
+use client::proto::pb;
+use etcd_proto::althingpb::{ChangeGrantRequest, Grant};
 use etcd_proto::authpb::{Permission, permission::Type};
 use kv::Scope;
 use report::failure::Failure;
@@ -17,14 +17,8 @@ const BCRYPT_COST: u32 = 10;
 
 /// Fails if a user or a role has one of these names.
 pub(super) async fn check_unused(client: &Client, names: &[String]) -> Result<(), Failure> {
-    let users = client
-        .read(async |channel| AuthClient::new(channel).user_list(pb::AuthUserListRequest {}).await)
-        .await?
-        .users;
-    let roles = client
-        .read(async |channel| AuthClient::new(channel).role_list(pb::AuthRoleListRequest {}).await)
-        .await?
-        .roles;
+    let users = client.read(&pb::AuthUserListRequest {}).await?.users;
+    let roles = client.read(&pb::AuthRoleListRequest {}).await?.roles;
     let used: Vec<_> =
         names.iter().filter(|name| users.contains(name) || roles.contains(name)).cloned().collect();
     if used.is_empty() {
@@ -45,7 +39,7 @@ pub(super) async fn create(
 ) -> Result<(), Failure> {
     let Some(digest) = user.password() else { return Ok(()) };
     let request = pb::AuthRoleAddRequest { name: name.to_owned() };
-    client.write(async |channel| AuthClient::new(channel).role_add(request).await).await?;
+    client.write(&request).await?;
     let keys = user
         .keys
         .iter()
@@ -58,14 +52,14 @@ pub(super) async fn create(
     for (scope, permission) in Vec::from_iter(keys.chain(denials)) {
         let grant = Some(Grant { scope: scope.to_string(), permission: Some(permission) });
         let request = ChangeGrantRequest { role: name.to_owned(), grant, revoke: false };
-        client.write(async |channel| GrantsClient::new(channel).change(request).await).await?;
+        client.write(&request).await?;
     }
     let hash = bcrypt::hash(digest, BCRYPT_COST).map_err(Failure::new)?;
     let hashed_password = BASE64_STANDARD.encode(format!("sha256:{hash}"));
     let request = pb::AuthUserAddRequest { name: name.to_owned(), hashed_password, ..Default::default() };
-    client.write(async |channel| AuthClient::new(channel).user_add(request).await).await?;
+    client.write(&request).await?;
     let request = pb::AuthUserGrantRoleRequest { user: name.to_owned(), role: name.to_owned() };
-    client.write(async |channel| AuthClient::new(channel).user_grant_role(request).await).await.map(drop)
+    client.write(&request).await.map(drop)
 }
 
 fn permission(pattern: &Pattern, access: KeyAccess) -> Permission {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use checker::Revision;
 use checker::watch::Compaction;
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
+use pb::KvClient;
 
 use super::{Shared, Wanderer};
 

@@ -8,8 +8,8 @@ use crate::etcd::Seen;
 use bytes::Bytes;
 use checker::leases::{Effect, LeaseCall, LeaseId, LeaseOutcome, LeaseRequest, LeasedChange};
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
-use pb::lease_client::LeaseClient;
+use pb::KvClient;
+use pb::LeaseClient;
 use tonic::transport::Channel;
 use trace::OpId;
 use types::Time;
@@ -140,10 +140,7 @@ async fn ask(channel: Channel, lease: LeaseId, request: LeaseRequest, ttl: u64) 
     })
 }
 
-async fn keep_alive(
-    client: &mut LeaseClient<Channel>,
-    lease: LeaseId,
-) -> Result<LeaseOutcome, tonic::Status> {
+async fn keep_alive(client: &mut LeaseClient, lease: LeaseId) -> Result<LeaseOutcome, tonic::Status> {
     let request = tokio_stream::once(pb::LeaseKeepAliveRequest { id: lease });
     let mut answers = client.lease_keep_alive(request).await?.into_inner();
     // The channel's timeout ends with the headers, and a member that loses power closes nothing.

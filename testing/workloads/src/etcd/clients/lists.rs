@@ -10,7 +10,7 @@ use crate::etcd::send;
 use bytes::Bytes;
 use checker::cycles::{Action, Ended, Key, Transaction, Value};
 use checker::{Answer, Call, Compare, Found, Item, Outcome, Step};
-use etcd_proto::etcdserverpb::kv_client::KvClient;
+use etcd_proto::etcdserverpb::KvClient;
 use trace::OpId;
 use types::{Rng, Time};
 

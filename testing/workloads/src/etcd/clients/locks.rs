@@ -13,11 +13,11 @@ use checker::leases::{FenceHistory, GuardedWrite, Hold, LeaseId, WriteOutcome};
 use checker::{Answer, Call, Compare, Found, Outcome, Revision, Step};
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::v3lockpb;
-use pb::kv_client::KvClient;
-use pb::lease_client::LeaseClient;
+use pb::KvClient;
+use pb::LeaseClient;
 use trace::OpId;
 use types::Rng;
-use v3lockpb::lock_client::LockClient;
+use v3lockpb::LockClient;
 
 use super::leases::{LEFT_MAX, end};
 use super::{Shared, Wanderer, client_id};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use checker::{Point, Replicas, Revision};
 use etcd_proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
+use pb::KvClient;
 use types::NodeId;
 
 use super::Shared;

@@ -11,7 +11,7 @@ use checker::watch::{Event, Heard, Keys, Message, Watch, WatchRequest, WatchStre
 use checker::{Item, Revision};
 use etcd_proto::etcdserverpb as pb;
 use etcd_proto::mvccpb;
-use pb::watch_client::WatchClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 use tokio::sync::mpsc::Sender;
 use types::Rng;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{Args, ValueEnum};
 use client::Client;
-use client::proto::pb::{self, auth_client::AuthClient};
+use client::proto::pb;
 use keyspaces::{DEFAULT, SYSTEM};
 use kv::{ANONYMOUS_ROLE, KeyRange, Policy, ROOT, Rule, Scope, Verb};
 use serde_json::{Value, json};
@@ -61,8 +61,7 @@ pub async fn run(client: &Client, args: &CheckArgs) -> Outcome {
         (Some(policy), Action::Write) => decide(&policy, &scope, Verb::Write, args),
         (Some(policy), Action::Run) => decide_command(&policy, &scope, args)?,
     };
-    let status = async |channel| AuthClient::new(channel).auth_status(pb::AuthStatusRequest {}).await;
-    if !client.read(status).await?.enabled {
+    if !client.read(&pb::AuthStatusRequest {}).await?.enabled {
         output::warning("authentication is off: this is the decision once it is on");
     }
     let permissions: Value = rules.iter().map(role::as_json).collect();

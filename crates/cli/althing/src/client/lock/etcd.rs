@@ -13,7 +13,7 @@ use crate::failure::{Failure, Outcome};
 use crate::serve::shutdown_requested;
 use client::Client;
 use client::proto::pb;
-use client::proto::v3lockpb::{LockRequest, lock_client::LockClient};
+use client::proto::v3lockpb::{LockClient, LockRequest};
 use client::refused;
 use client::session::Session;
 
@@ -86,7 +86,7 @@ async fn acquire<'a>(client: &Client, args: &'a LockArgs, session: &'a Session) 
 /// The revision at which the key was created, if it exists.
 async fn fence_of(client: &Client, key: &str) -> Result<Option<i64>, Failure> {
     let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-    let found = client.read(async |channel| Client::kv(channel).range(request.clone()).await).await?;
+    let found = client.read(&request).await?;
     Ok(found.kvs.first().map(|kv| kv.create_revision))
 }
 

@@ -38,7 +38,7 @@ pub async fn put(client: &Client, guards: &[Guard], put: pb::PutRequest) -> Resu
     }
     let success = vec![pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }];
     let request = pb::TxnRequest { compare, success, failure: Vec::new() };
-    let mut response = client.write(async |channel| Client::kv(channel).txn(request).await).await?;
+    let mut response = client.write(&request).await?;
     match response.responses.pop().and_then(|operation| operation.response) {
         Some(pb::response_op::Response::ResponsePut(put)) => {
             Ok(pb::PutResponse { header: response.header, ..put })
@@ -58,7 +58,7 @@ impl Guard {
             max_create_revision: self.fence,
             ..Default::default()
         };
-        let found = client.read(async |channel| Client::kv(channel).range(request.clone()).await).await?;
+        let found = client.read(&request).await?;
         let queue = Queue::new(&self.name, found.kvs.into_iter().map(to_pair));
         let key = queue.holder_key(self.fence).ok_or_else(|| not_held(std::slice::from_ref(self)))?;
         Ok(pb::Compare {

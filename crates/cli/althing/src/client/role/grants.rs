@@ -2,11 +2,10 @@
 
 use clap::Args;
 use client::Client;
-use client::proto::pb::{self, auth_client::AuthClient};
-use etcd_proto::althingpb::{self, grants_client::GrantsClient};
+use client::proto::pb;
+use etcd_proto::althingpb;
 use etcd_proto::authpb::{self, permission::Type};
 use kv::{GrantError, Permission, PermissionKind, Policy, Rule, Scope};
-use tonic::{Code, Response};
 
 use crate::failure::Failure;
 
@@ -40,19 +39,18 @@ impl ScopeArgs {
 /// The cluster's refusal, or no answer.
 pub async fn of_role(client: &Client, role: &str) -> Result<Policy, Failure> {
     let request = althingpb::ListGrantsRequest { role: role.to_owned() };
-    let list = async |channel| match GrantsClient::new(channel).list(request.clone()).await {
+    let scoped = match client.try_read(&request).await {
         // etcd and earlier releases have no scopes.
-        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Default::default())),
-        answer => answer,
+        Err(error) if error.is_unimplemented => althingpb::ListGrantsResponse::default(),
+        answer => answer?,
     };
-    let (scoped, mut policy) = (client.read(list).await?, Policy::default());
+    let mut policy = Policy::default();
     let rule = |scope, message| Rule { role: role.to_owned(), scope, permission: permission(message) };
     if scoped.built_in {
         policy.built_in.push(role.to_owned());
     } else {
         let request = pb::AuthRoleGetRequest { role: role.to_owned() };
-        let found =
-            client.read(async |channel| AuthClient::new(channel).role_get(request.clone()).await).await?;
+        let found = client.read(&request).await?;
         policy.rules.extend(found.perm.into_iter().map(|message| rule(None, message)));
     }
     for grant in scoped.grants {
@@ -84,21 +82,15 @@ pub async fn change(client: &Client, rule: &Rule, revoke: bool) -> Result<(), Fa
         Some(scope) => {
             let grant = Some(althingpb::Grant { scope: scope.to_string(), permission });
             let request = althingpb::ChangeGrantRequest { role, grant, revoke };
-            client.write(async |channel| GrantsClient::new(channel).change(request).await).await.map(drop)
+            client.write(&request).await.map(drop)
         }
         None if revoke => {
             let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-            client
-                .write(async |channel| AuthClient::new(channel).role_revoke_permission(request).await)
-                .await
-                .map(drop)
+            client.write(&request).await.map(drop)
         }
         None => {
             let request = pb::AuthRoleGrantPermissionRequest { name: role, perm: permission };
-            client
-                .write(async |channel| AuthClient::new(channel).role_grant_permission(request).await)
-                .await
-                .map(drop)
+            client.write(&request).await.map(drop)
         }
     }
 }
