@@ -1,10 +1,11 @@
-//! `cargo xtask layers`: every crate imports only from the folders that its own folder may import.
+//! `cargo xtask layers`: every crate imports only from the folders that its own folder may import, and some crates
+//! do not reach certain folders even through other crates.
 //!
 //! Development dependencies are not checked: they are in no shipped build.
 
 mod statics;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 use std::process::Command;
 
@@ -14,18 +15,33 @@ use serde_json::Value;
 use crate::command::{cargo_program, output, root};
 
 /// For each folder below `crates/`, the folders that its crates may import. `ARCHITECTURE.md` shows this table.
-const MAY_IMPORT: [(&str, &[&str]); 11] = [
+const MAY_IMPORT: [(&str, &[&str]); 12] = [
     ("base", &["base"]),
     ("consensus", &["base", "consensus"]),
     ("algorithms", &["base"]),
     ("machines", &["base", "algorithms", "machines"]),
-    ("runtime", &["base", "consensus", "algorithms", "runtime"]),
-    ("stores", &["base", "consensus", "algorithms", "machines", "runtime", "stores"]),
-    ("frontends", &["base", "consensus", "algorithms", "machines", "runtime", "stores"]),
-    ("tools", &["base", "consensus", "algorithms", "machines", "runtime", "stores", "frontends", "tools"]),
+    ("wire", &["base", "wire"]),
+    ("runtime", &["base", "consensus", "algorithms", "wire", "runtime"]),
+    ("stores", &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores"]),
+    ("frontends", &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores"]),
+    (
+        "tools",
+        &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores", "frontends", "tools"],
+    ),
     (
         "server",
-        &["base", "consensus", "algorithms", "machines", "runtime", "stores", "frontends", "tools", "server"],
+        &[
+            "base",
+            "consensus",
+            "algorithms",
+            "machines",
+            "wire",
+            "runtime",
+            "stores",
+            "frontends",
+            "tools",
+            "server",
+        ],
     ),
     ("simulation", &["base", "consensus", "algorithms", "machines", "simulation"]),
     (
@@ -35,6 +51,7 @@ const MAY_IMPORT: [(&str, &[&str]); 11] = [
             "consensus",
             "algorithms",
             "machines",
+            "wire",
             "runtime",
             "stores",
             "frontends",
@@ -44,6 +61,12 @@ const MAY_IMPORT: [(&str, &[&str]); 11] = [
             "cli",
         ],
     ),
+];
+
+/// For some crates, the folders and crates that they may not depend on, directly or through other crates.
+const MAY_NOT_REACH: [(&str, &[&str]); 2] = [
+    ("tools/client", &["stores", "frontends", "runtime/node", "runtime/serving"]),
+    ("server/member", &["frontends"]),
 ];
 
 /// Of the machines, `runtime` knows only their trait.
@@ -63,7 +86,7 @@ pub fn check() -> anyhow::Result<()> {
     let metadata =
         output(Command::new(cargo_program()).args(["metadata", "--no-deps", "--format-version=1"]))?;
     let imports = imports(&serde_json::from_str(&metadata)?)?;
-    let mut faults = Vec::new();
+    let mut faults = forbidden_paths(&imports);
     for (importer, imported) in &imports {
         let forbidden = imported.iter().filter(|imported| !may_import(importer, imported));
         faults.extend(forbidden.map(|imported| format!("{importer} may not import {imported}")));
@@ -99,6 +122,31 @@ fn imports(metadata: &Value) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
     Ok(imports)
 }
 
+/// The violations of [`MAY_NOT_REACH`], each with a shortest path of imports. A path ends at its first forbidden crate.
+fn forbidden_paths(imports: &BTreeMap<String, Vec<String>>) -> Vec<String> {
+    let mut faults = Vec::new();
+    for (start, forbidden) in MAY_NOT_REACH {
+        if !imports.contains_key(start) {
+            faults.push(format!("MAY_NOT_REACH names {start}, which does not exist"));
+        }
+        let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([(start, start.to_owned())]));
+        while let Some((importer, path)) = queue.pop_front() {
+            for imported in imports.get(importer).into_iter().flatten().map(String::as_str) {
+                if !seen.insert(imported) {
+                    continue;
+                }
+                let path = format!("{path} -> {imported}");
+                if forbidden.contains(&imported) || forbidden.contains(&folder(imported)) {
+                    faults.push(format!("{start} may not depend on {imported}: {path}"));
+                } else {
+                    queue.push_back((imported, path));
+                }
+            }
+        }
+    }
+    faults
+}
+
 fn may_import(importer: &str, imported: &str) -> bool {
     let allowed = MAY_IMPORT.iter().find(|(name, _)| *name == folder(importer));
     (folder(importer), imported) == MACHINE_TRAIT
@@ -117,7 +165,10 @@ mod tests {
     fn imports_point_one_way() {
         assert!(may_import("frontends/etcd", "runtime/node"));
         assert!(may_import("runtime/node", "machines/state-machine"));
+        assert!(may_import("runtime/serving", "wire/api-types"));
         for (importer, imported) in [
+            ("wire/api-types", "runtime/node"),
+            ("machines/kv", "wire/etcd-proto"),
             ("runtime/node", "machines/kv"),
             ("machines/kv", "consensus/raft"),
             ("frontends/resp", "frontends/etcd"),
@@ -127,6 +178,43 @@ mod tests {
         ] {
             assert!(!may_import(importer, imported), "{importer} imports {imported}");
         }
+    }
+
+    #[test]
+    fn the_client_reaches_no_server_crate() {
+        let faults = faults_of(&[
+            ("tools/client", &["wire/api-types", "tools/report", "runtime/tls"]),
+            ("tools/report", &["stores/keyspaces"]),
+            ("runtime/tls", &["runtime/serving"]),
+            ("stores/keyspaces", &["runtime/node"]),
+            ("server/member", &[]),
+        ]);
+        assert_eq!(
+            faults,
+            [
+                "tools/client may not depend on stores/keyspaces: tools/client -> tools/report -> stores/keyspaces",
+                "tools/client may not depend on runtime/serving: tools/client -> runtime/tls -> runtime/serving",
+            ]
+        );
+    }
+
+    #[test]
+    fn a_member_reaches_stores_but_no_front_end() {
+        let faults = faults_of(&[
+            ("tools/client", &[]),
+            ("server/member", &["stores/keyspaces", "server/config"]),
+            ("server/config", &["frontends/etcd"]),
+        ]);
+        let path = "server/member -> server/config -> frontends/etcd";
+        assert_eq!(faults, [format!("server/member may not depend on frontends/etcd: {path}")]);
+    }
+
+    #[test]
+    fn a_rule_for_a_renamed_crate_does_not_pass_silently() {
+        assert_eq!(
+            faults_of(&[("tools/client", &[])]),
+            ["MAY_NOT_REACH names server/member, which does not exist"]
+        );
     }
 
     #[test]
@@ -142,5 +230,12 @@ mod tests {
         ] });
         let expected = [("base/storage".to_owned(), vec!["base/types".to_owned(), "/repo/e2e".to_owned()])];
         assert_eq!(imports(&metadata).unwrap(), BTreeMap::from(expected));
+    }
+
+    fn faults_of(imports: &[(&str, &[&str])]) -> Vec<String> {
+        let owned = |(importer, imported): &(&str, &[&str])| {
+            (importer.to_string(), imported.iter().map(ToString::to_string).collect())
+        };
+        forbidden_paths(&imports.iter().map(owned).collect())
     }
 }
