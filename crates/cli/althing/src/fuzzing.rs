@@ -6,9 +6,9 @@ use sim_cli::show::{parse_node, parse_op, parse_time};
 use crate::client::{show, txn_syntax};
 use client::authority;
 
-pub use config::fuzzing::{config_file, urls};
+pub use config::fuzzing::urls;
 
-pub use crate::serve::fuzzing::flags;
+pub use crate::serve::fuzzing::{config_file, flags};
 
 /// A transaction is read or refused with the place of the mistake; returns it as it goes over the wire.
 ///

@@ -1,7 +1,6 @@
 //! `althing repair-quorum`: a survivor of a lost quorum goes on alone, because a person says so.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use clap::Args;
 use encryption::Keyring;
@@ -84,12 +83,7 @@ pub fn run(args: &RepairArgs) -> Outcome {
 
 /// Opens every group but group 0.
 fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<OfflineMember>, Failure> {
-    // Only new requests need a quota, and there are none.
-    let machine = |model: Arc<dyn member::Model>| match model.replication(0) {
-        member::Replication::Consensus(machine) => Some(machine),
-        member::Replication::Leaderless(_) => None,
-    };
-    let models: Vec<_> = built_in::models().into_iter().filter_map(machine).collect();
+    let models = built_in::models();
     let open = |StoredGroup { path, keyspace, model, .. }: &StoredGroup| {
         let refusal = |why: String| {
             Failure::new(format_args!("keyspace {keyspace} cannot be repaired: {why}")).next(format_args!(

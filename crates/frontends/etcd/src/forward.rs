@@ -8,6 +8,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use keyspaces::GroupId;
+use serving::client_port::Connection;
 use tonic::Status;
 
 use crate::context::ServerContext;
@@ -53,8 +54,12 @@ impl Remote<'_> {
     }
 
     /// Answers a request of the JSON gateway, or a health check.
-    pub(crate) async fn http(&self, mut request: Request<RequestBody>) -> Response<Body> {
-        let cors = match http_router::admit(self.default, &mut request, false) {
+    pub(crate) async fn http(
+        &self,
+        connection: &Connection,
+        mut request: Request<RequestBody>,
+    ) -> Response<Body> {
+        let cors = match http_router::admit(self.default, connection, &mut request) {
             Ok(cors) => cors,
             Err(rejection) => return http_router::rejected(rejection),
         };
@@ -72,7 +77,9 @@ impl Remote<'_> {
                 Err(error @ ForwardError::Lost) => plain(StatusCode::GATEWAY_TIMEOUT, error),
             }
         };
-        cors.apply(response.headers_mut());
+        if let Some(cors) = cors {
+            cors.apply(response.headers_mut());
+        }
         response
     }
 

@@ -1,34 +1,37 @@
-//! Routes plain HTTP requests to the JSON gateway, another API or an endpoint, after checking their host and origin.
+//! Routes plain HTTP requests to the JSON gateway or an endpoint, after checking their socket, host and origin.
 
 use std::sync::Arc;
 
-use forwarding::Forwarded;
-use http::{Method, Request, Response};
-use serving::http::{Cors, Rejection, SiteGuard};
+use http::{Method, Request, Response, StatusCode};
+use serving::client_port::{Connection, ListenerKind, has_grpc_content};
+use serving::http::{Cors, Rejection};
 
-use crate::auth::port_auth;
 use crate::context::ServerContext;
-use crate::grpc::{Body, RequestBody, delegate, http_response};
+use crate::grpc::{Body, RequestBody, from_routes};
 use crate::{endpoints, gateway};
 
-/// Answers a request that is not gRPC.
-pub(crate) async fn answer(context: Arc<ServerContext>, mut request: Request<RequestBody>) -> Response<Body> {
-    let is_gateway = gateway::owns_path(request.uri().path());
-    let is_other_api = !is_gateway && context.config.routes.owns(request.uri().path());
-    let cors = match request.extensions().get::<Forwarded>() {
-        // The member that the client addressed has checked it, by its own host names.
-        Some(Forwarded) => None,
-        None => match admit(&context, &mut request, is_other_api) {
-            Ok(cors) => Some(cors),
-            Err(rejection) => return rejected(rejection),
-        },
+/// Whether a request is gRPC. As in etcd, the gateway's paths take JSON whatever the content type says.
+pub(crate) fn is_grpc(request: &Request<RequestBody>) -> bool {
+    has_grpc_content(request.headers()) && !gateway::owns_path(request.uri().path())
+}
+
+/// Answers a request that is not gRPC, or that arrives where gRPC is not served.
+pub(crate) async fn answer(
+    context: Arc<ServerContext>,
+    connection: &Connection,
+    mut request: Request<RequestBody>,
+) -> Response<Body> {
+    if connection.kind == ListenerKind::Metrics {
+        return endpoints::answer(context, request).await;
+    }
+    let cors = match admit(&context, connection, &mut request) {
+        Ok(cors) => cors,
+        Err(rejection) => return rejected(rejection),
     };
     let mut response = if request.method() == Method::OPTIONS {
         Response::new(Body::Empty)
-    } else if is_gateway {
+    } else if gateway::owns_path(request.uri().path()) {
         gateway::answer(context, request).await
-    } else if is_other_api {
-        delegate(&context.config.routes, request).await
     } else {
         endpoints::answer(context, request).await
     };
@@ -38,19 +41,20 @@ pub(crate) async fn answer(context: Arc<ServerContext>, mut request: Request<Req
     response
 }
 
-pub(crate) fn rejected(Rejection { status, text }: Rejection) -> Response<Body> {
-    http_response(status, "text/plain; charset=utf-8", Body::Plain(text.into()))
-}
-
-/// Checks the host that a request names, and the site that it comes from.
+/// Checks that this socket serves such a request, and that its host and origin are allowed. Returns the response's CORS headers.
 pub(crate) fn admit(
     context: &ServerContext,
+    connection: &Connection,
     request: &mut Request<RequestBody>,
-    is_other_api: bool,
-) -> Result<Cors, Rejection> {
-    let (hosts, origins) = (&context.config.hosts, &context.config.origins);
-    let cors = Cors::check(request, hosts, origins)?;
-    let has_authentication = port_auth(request.extensions()).is_on(context.cluster().auth_status().enabled);
-    let guard = SiteGuard { origins, hosts, has_authentication };
-    if is_other_api { guard.check(request) } else { guard.check_etcd(request) }.map(|()| cors)
+) -> Result<Option<Cors>, Rejection> {
+    connection.kind.check(is_grpc(request))?;
+    if !context.config.enable_gateway && gateway::owns_path(request.uri().path()) {
+        let text = "the JSON gateway is turned off by --enable-grpc-gateway=false\n".to_owned();
+        return Err(Rejection { status: StatusCode::NOT_FOUND, text });
+    }
+    connection.check_site(request)
+}
+
+pub(crate) fn rejected(rejection: Rejection) -> Response<Body> {
+    rejection.into_response().map(from_routes)
 }

@@ -1,10 +1,11 @@
-//! Reads a server's metrics, health and status from inside its process.
+//! Reads the API's metrics and status from inside its process.
 
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use metrics::{Counter, HistogramSnapshot};
 use serving::health::{Report, Requests};
+use serving::prometheus::{Collector, Text};
 use tonic::Code;
 
 use crate::call::Call;
@@ -19,8 +20,8 @@ const WRITES: [Method; 3] = [Method::Put, Method::DeleteRange, Method::Txn];
 const SERVER_ERRORS: [Code; 5] =
     [Code::Unavailable, Code::DeadlineExceeded, Code::ResourceExhausted, Code::Internal, Code::DataLoss];
 
-/// Create it before the server, for the routes that the server will mount, and then [attach](crate::Server::attach) it.
-/// The reference is weak because the server owns those routes. It finds nothing unless the server runs.
+/// Finds nothing until an [`Api`](crate::Api) is [attached](crate::Api::attach) to it. As a [`Collector`] it counts the API's requests.
+/// The reference is weak because the API owns its collectors.
 #[derive(Clone, Debug, Default)]
 pub struct Inspector(pub(crate) Arc<OnceLock<Weak<Contexts>>>);
 
@@ -35,25 +36,6 @@ impl Inspector {
         maintenance::status(&self.contexts()?.default, Call::internal(), pb::StatusRequest {}).await.ok()
     }
 
-    /// The key-value requests in all keyspaces that exist now, and what the server's collectors report.
-    pub fn health(&self) -> Report {
-        let mut report = Report::default();
-        for context in self.contexts().iter().flat_map(|contexts| contexts.all()) {
-            for rpc in
-                WRITES.iter().chain(&[Method::Range]).map(|method| &context.metrics.rpcs[*method as usize])
-            {
-                report.count(Requests {
-                    service: keyspaces::ETCD.to_owned(),
-                    count: rpc.took.iter().map(Counter::get).sum(),
-                    errors: SERVER_ERRORS.iter().map(|code| rpc.handled[*code as usize].get()).sum(),
-                    seconds: Duration::from_nanos(rpc.took_nanos.get()).as_secs_f64(),
-                });
-            }
-            context.config.collectors.iter().for_each(|collector| collector.report_health(&mut report));
-        }
-        report
-    }
-
     /// How long writes took, for each kind and keyspace that has had any.
     pub fn write_times(&self) -> Vec<HistogramSnapshot> {
         WRITES.into_iter().flat_map(|method| self.times(method)).collect()
@@ -62,13 +44,6 @@ impl Inspector {
     /// How long reads took, for each keyspace that has had any.
     pub fn read_times(&self) -> Vec<HistogramSnapshot> {
         self.times(Method::Range)
-    }
-
-    /// The port of each certificate, and when it expires.
-    pub fn certificates(&self) -> Vec<(&'static str, SystemTime)> {
-        let contexts = self.contexts();
-        let certificates = contexts.iter().flat_map(|contexts| &contexts.default.config.certificates);
-        certificates.filter_map(|(port, tls)| Some((*port, tls.expires_at()?))).collect()
     }
 
     fn times(&self, method: Method) -> Vec<HistogramSnapshot> {
@@ -81,5 +56,26 @@ impl Inspector {
 
     fn contexts(&self) -> Option<Arc<Contexts>> {
         self.0.get()?.upgrade()
+    }
+}
+
+impl Collector for Inspector {
+    /// The API writes its own series.
+    fn write_metrics(&self, _: &mut Text) {}
+
+    /// The key-value requests in all keyspaces that exist now.
+    fn report_health(&self, report: &mut Report) {
+        for context in self.contexts().iter().flat_map(|contexts| contexts.all()) {
+            for rpc in
+                WRITES.iter().chain(&[Method::Range]).map(|method| &context.metrics.rpcs[*method as usize])
+            {
+                report.count(Requests {
+                    service: keyspaces::ETCD.to_owned(),
+                    count: rpc.took.iter().map(Counter::get).sum(),
+                    errors: SERVER_ERRORS.iter().map(|code| rpc.handled[*code as usize].get()).sum(),
+                    seconds: Duration::from_nanos(rpc.took_nanos.get()).as_secs_f64(),
+                });
+            }
+        }
     }
 }

@@ -5,8 +5,8 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use keyspaces::{DEFAULT, ETCD, KeyspaceError, Keyspaces, OpenKeyspace};
-use service_kit::RouteTable;
 use serving::Tasks;
+use serving::prometheus::Collectors;
 
 use crate::background;
 use crate::config::ServerConfig;
@@ -76,12 +76,8 @@ impl Contexts {
             context.quota.set_bytes(quota_bytes);
             return Some(context.clone());
         }
-        let config = ServerConfig {
-            quota_bytes,
-            routes: RouteTable::default(),
-            collectors: Vec::new(),
-            ..self.default.config.clone()
-        };
+        let config =
+            ServerConfig { quota_bytes, collectors: Collectors::default(), ..self.default.config.clone() };
         let (id, mut tasks) = (group.id, Tasks::default());
         let other = OtherKeyspace { default: self.default.clone(), keyspaces: keyspaces.clone(), group };
         let context = background::start(handle, config, Some(other), &mut tasks);

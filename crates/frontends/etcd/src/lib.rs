@@ -1,22 +1,23 @@
 //! The etcd v3 gRPC front-end: bytes to commands and back, with etcd's codes and texts.
 //!
 //! ```text
-//!   socket ─▶ HTTP/1 or HTTP/2 ─┬─▶ endpoints: /health /version /metrics
-//!                               └─▶ router ─▶ KV, Lease, Lock, Election, … ─▶ kv_store::Handle, kv::Reader
-//!                                         └─▶ Watch ◀── hub ◀── pump ◀── node's applied events
+//!   the client port ─▶ Api ─┬─▶ endpoints: /health /version /metrics
+//!                           └─▶ router ─▶ KV, Lease, Lock, Election, … ─▶ kv_store::Handle, kv::Reader
+//!                                     └─▶ Watch ◀── hub ◀── pump ◀── node's applied events
 //! ```
 //!
-//! [`Server::serve`] is all that a program needs; [`proto`] has the messages and clients for those who ask.
+//! A program starts an [`Api`] and gives it to a [`ClientPort`](serving::client_port::ClientPort). [`proto`] has the messages.
 //!
-//! Promises:
-//! - E1  Codes and texts of refusals are etcd's (`errors.rs`); what differs stands in `docs/services/etcd.md`.
-//! - E2  A write that may have happened is never answered with something that clients retry by themselves.
-//! - E3  Bytes from clients are decoded in place and never trusted: whatever comes, the answer is a status.
-//! - E4  No client is answered from the state before the member has caught up after its start (`catch_up`).
+//! Invariants:
+//! - `SameErrorsAsEtcd`: refusals have etcd's codes and texts (`errors.rs`); `docs/services/etcd.md` lists the differences.
+//! - `NoRetryAfterUnknownOutcome`: a write that may have taken effect never gets an error that clients retry by themselves.
+//! - `BadRequestGetsStatus`: whatever bytes a client sends, the answer is a status and never a panic.
+//! - `NoAnswerBeforeCatchUp`: no client is answered from the state before the member has caught up after its start (`catch_up`).
 //!
-//! Not here: what requests mean (`kv`), how they are replicated (`node`), and sockets, TLS and login (`serving`).
+//! Not here: what requests mean (`kv`), how they are replicated (`node`), and sockets, TLS, HTTP and login (`serving`).
 
 mod admission;
+mod api;
 mod auth;
 mod background;
 mod call;
@@ -41,7 +42,6 @@ mod keyspace_contexts;
 mod kv_service;
 mod lease;
 mod limits;
-mod listener;
 mod long_range;
 mod maintenance;
 mod method;
@@ -51,20 +51,17 @@ mod range_stream;
 mod recipes;
 mod reflection;
 mod router;
-mod server;
 mod snapshot;
 mod watch;
 mod watch_hub;
 
+pub use api::Api;
 pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ServerConfig};
 pub use endpoints::endpoint_routes;
 pub use etcd_proto as proto;
 pub use inspector::Inspector;
-pub use listener::{Listener, ListenerKind};
 pub use proto::API_DESCRIPTION;
-pub use server::{KeyspacePorts, Server};
 pub use snapshot::write_snapshot;
 // The types of `ServerConfig`'s fields.
 pub use serving::admission::{PrefixError, Prefixes, Priority};
-pub use serving::http::{AllowList, Keepalive};
 pub use serving::login::{Jwt, JwtError};

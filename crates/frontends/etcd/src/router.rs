@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::{Request, Response};
+use serving::routes::Pending;
 use tonic::Status;
 
+use crate::call::Call;
 use crate::context::ServerContext;
-use crate::grpc::{self, Body, RequestBody, server_stream, unary};
+use crate::grpc::{
+    Body, Decode, ErasedHandler, Reply, RequestBody, of_messages, server_stream, unary, unary_erased,
+};
 use crate::method::{Kind, Method};
 use crate::proto::etcdserverpb as pb;
 use crate::recipes::{election, lock};
@@ -15,16 +20,13 @@ use crate::{
     snapshot, watch,
 };
 
-/// Answers one gRPC request. It stays where it is for the busiest: a future that holds it is moved several times before it runs.
+/// Answers one gRPC request. The request is borrowed to keep this future small, because it is moved several times before it runs.
 pub(crate) async fn route(
     context: &Arc<ServerContext>,
     request: &mut Request<RequestBody>,
 ) -> Response<Body> {
     let Some(method) = Method::find(request.uri().path()) else {
-        return match context.config.routes.owns(request.uri().path()) {
-            true => Box::pin(grpc::delegate(&context.config.routes, std::mem::take(request))).await,
-            false => unknown(request.uri().path()).into_http(),
-        };
+        return unknown(request.uri().path()).into_http();
     };
     let context = match &context.other {
         Some(other) if is_cluster_wide(method) => &other.default,
@@ -33,47 +35,70 @@ pub(crate) async fn route(
     if context.cluster().handle.is_learner() && !is_for_learner(method) {
         return Box::pin(refuse(context, method, request, errors::NOT_FOR_LEARNER.into())).await;
     }
-    // The busiest stand here unboxed; every other would make the future of these larger.
+    // Only the most frequent calls are unboxed. Each further one could make the future of all of them larger.
     match method {
         Method::Range => {
             unary(context, method, request, |call, range| kv_service::range(context, call, range)).await
         }
         Method::Put => unary(context, method, request, |call, put| kv_service::put(context, call, put)).await,
         Method::Txn => unary(context, method, request, |call, txn| kv_service::txn(context, call, txn)).await,
+        Method::DeleteRange => {
+            let delete = |call, delete| kv_service::delete_range(context, call, delete);
+            Box::pin(unary(context, method, request, delete)).await
+        }
         Method::Watch => Box::pin(watch::watch(context, std::mem::take(request))).await,
         Method::LeaseKeepAlive => Box::pin(lease::keep_alive(context, std::mem::take(request))).await,
-        _ => Box::pin(route_rest(context, method, request)).await,
+        _ => Box::pin(route_rare(context, method, request)).await,
     }
 }
 
-async fn route_rest(
+async fn route_rare(
     context: &Arc<ServerContext>,
     method: Method,
     request: &mut Request<RequestBody>,
 ) -> Response<Body> {
+    match method.describe().2 {
+        Kind::Unary => {
+            let handler: ErasedHandler<'_, _> =
+                Box::new(move |call, bytes| answer_unary(context, method, call, bytes));
+            unary_erased(context, method, request, handler).await
+        }
+        Kind::ServerStream => {
+            let handler: ErasedHandler<'_, _> =
+                Box::new(move |call, bytes| open_stream(context, method, call, bytes));
+            server_stream(context, method, request, handler).await
+        }
+        // `route` has answered the other two.
+        Kind::BidiStream => reflection::answer(context, method, std::mem::take(request)).await,
+    }
+}
+
+/// Decodes the message of a rare unary call, and runs its handler.
+fn answer_unary(
+    context: &Arc<ServerContext>,
+    method: Method,
+    call: Call,
+    bytes: Bytes,
+) -> Pending<'_, Result<Body, Status>> {
     macro_rules! answer {
         ($handler:path) => {
-            unary(context, method, request, |call, message| $handler(context, call, message)).await
+            Box::pin(async move {
+                let message = Decode::from_message(bytes)?;
+                $handler(context, call, message).await?.into_body()
+            })
         };
     }
     // These requests hold no secrets. Changes of users do, and write their own lines.
     macro_rules! audited {
         ($handler:path) => {
-            unary(context, method, request, |call, message| async move {
+            Box::pin(async move {
+                let message = Decode::from_message(bytes)?;
                 let audit = auth::Administration::begin(context, &call, format!("{message:?}"));
-                audit.end($handler(context, call, message).await)
+                audit.end($handler(context, call, message).await)?.into_body()
             })
-            .await
         };
     }
     match method {
-        Method::RangeStream => {
-            server_stream(context, method, request, |call, message| {
-                range_stream::range_stream(context, call, message)
-            })
-            .await
-        }
-        Method::DeleteRange => answer!(kv_service::delete_range),
         Method::Compact => audited!(kv_service::compact),
         Method::LeaseGrant => answer!(lease::grant),
         Method::LeaseRevoke => answer!(lease::revoke),
@@ -85,10 +110,6 @@ async fn route_rest(
         Method::Proclaim => answer!(election::proclaim),
         Method::Leader => answer!(election::leader_of),
         Method::Resign => answer!(election::resign),
-        Method::Observe => {
-            server_stream(context, method, request, |call, message| election::observe(context, call, message))
-                .await
-        }
         Method::MemberList => answer!(cluster::member_list),
         Method::MemberAdd => audited!(cluster::member_add),
         Method::MemberRemove => audited!(cluster::member_remove),
@@ -96,16 +117,7 @@ async fn route_rest(
         Method::MemberPromote => audited!(cluster::member_promote),
         Method::MoveLeader => audited!(maintenance::move_leader),
         Method::Status => answer!(maintenance::status),
-        Method::Alarm => {
-            unary(context, method, request, |call, message: pb::AlarmRequest| async move {
-                if message.action() == pb::alarm_request::AlarmAction::Get {
-                    return maintenance::alarm(context, call, message).await;
-                }
-                let audit = auth::Administration::begin(context, &call, format!("{message:?}"));
-                audit.end(maintenance::alarm(context, call, message).await)
-            })
-            .await
-        }
+        Method::Alarm => answer!(alarm),
         Method::Downgrade => audited!(maintenance::downgrade),
         Method::Defragment => audited!(maintenance::defragment),
         Method::Hash => answer!(maintenance::hash),
@@ -131,24 +143,59 @@ async fn route_rest(
         Method::ListGrants => answer!(auth::list_grants),
         Method::Import => answer!(import::import),
         Method::HealthCheck => answer!(health::check),
-        Method::Reflect | Method::ReflectAlpha => {
-            reflection::answer(context, method, std::mem::take(request)).await
+        Method::Range | Method::Put | Method::Txn | Method::DeleteRange => {
+            unreachable!("`route` answers {method:?}")
         }
-        Method::Snapshot => {
-            server_stream(context, method, request, |call, message| async move {
-                let audit = auth::Administration::begin(context, &call, format!("{message:?}"));
-                audit.end(snapshot::snapshot(context, call, message).await)
-            })
-            .await
-        }
-        Method::HealthWatch => {
-            server_stream(context, method, request, |call, message| health::watch(context, call, message))
-                .await
-        }
-        Method::Range | Method::Put | Method::Txn | Method::Watch | Method::LeaseKeepAlive => {
-            unreachable!("they are answered in `route`")
-        }
+        Method::RangeStream
+        | Method::Observe
+        | Method::Snapshot
+        | Method::HealthWatch
+        | Method::Watch
+        | Method::LeaseKeepAlive
+        | Method::Reflect
+        | Method::ReflectAlpha => unreachable!("{method:?} is a stream"),
     }
+}
+
+/// Decodes the message of a call that is answered with a stream, and runs its handler.
+fn open_stream(
+    context: &Arc<ServerContext>,
+    method: Method,
+    call: Call,
+    bytes: Bytes,
+) -> Pending<'_, Result<tonic::body::Body, Status>> {
+    macro_rules! open {
+        ($handler:path) => {
+            Box::pin(async move {
+                let message = Decode::from_message(bytes)?;
+                $handler(context, call, message).await.map(of_messages)
+            })
+        };
+    }
+    match method {
+        Method::RangeStream => open!(range_stream::range_stream),
+        Method::Observe => open!(election::observe),
+        Method::HealthWatch => open!(health::watch),
+        Method::Snapshot => Box::pin(async move {
+            let message = Decode::from_message(bytes)?;
+            let audit = auth::Administration::begin(context, &call, format!("{message:?}"));
+            audit.end(snapshot::snapshot(context, call, message).await).map(of_messages)
+        }),
+        _ => unreachable!("{method:?} is not answered with a stream"),
+    }
+}
+
+/// Reading the alarms is not audited; changing them is.
+async fn alarm(
+    context: &Arc<ServerContext>,
+    call: Call,
+    request: pb::AlarmRequest,
+) -> Result<pb::AlarmResponse, Status> {
+    if request.action() == pb::alarm_request::AlarmAction::Get {
+        return maintenance::alarm(context, call, request).await;
+    }
+    let audit = auth::Administration::begin(context, &call, format!("{request:?}"));
+    audit.end(maintenance::alarm(context, call, request).await)
 }
 
 /// Answers a request for a keyspace that cannot be served. Logging in and managing the cluster still work.
@@ -188,10 +235,8 @@ async fn refuse(
         return status.into_http(); // its messages may never end
     }
     // The message is read, so that the client sees this answer and not a broken stream.
-    unary(context, method, request, |_call, _any: pb::WatchProgressRequest| async {
-        Err::<pb::WatchProgressRequest, _>(status)
-    })
-    .await
+    let handler: ErasedHandler<'_, _> = Box::new(|_, _| Box::pin(std::future::ready(Err(status))));
+    unary_erased(context, method, request, handler).await
 }
 
 /// As grpc-go words it.

@@ -1,6 +1,5 @@
 //! Accepts clients, and tells from their first byte which protocol they speak.
 
-use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -8,17 +7,14 @@ use keyspaces::Keyspaces;
 use service_kit::Host;
 use serving::health::Report;
 use serving::prometheus::{Collector, Text as Page};
-use serving::{Handler, Peer};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use serving::routes::Pending;
+use serving::{Handler, Peer, Stream};
+use tokio::io::AsyncReadExt;
 
 use crate::backend::Backend;
 use crate::binary::{self, Binary};
 use crate::connection::Connection;
 use crate::text::Text;
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The memcached service of one member. Cheap to clone.
 #[derive(Clone)]
@@ -31,12 +27,6 @@ impl Memcached {
         let reporter = backend.clone();
         host.spawn(async move { reporter.report_reads().await });
         Memcached(backend)
-    }
-
-    /// Both boxes keep the code of a connection in this crate. Generic code would be compiled in the caller's, which is optimised for size.
-    #[inline(never)]
-    fn serve_boxed(self, stream: Box<dyn Stream>, peer: Peer) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(self.converse(stream, peer))
     }
 
     async fn converse(self, mut stream: Box<dyn Stream>, peer: Peer) {
@@ -73,11 +63,7 @@ impl Handler for Memcached {
         "ERROR Too many open connections\r\n".to_owned()
     }
 
-    fn serve(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        peer: Peer,
-    ) -> impl Future<Output = ()> + Send {
-        self.serve_boxed(Box::new(stream), peer)
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(self.converse(stream, peer))
     }
 }

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use budget::memory::{Buffer, refuse_buffer};
 use redis::Request;
 use redis_store::Mode;
-use serving::HangupCheck;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use serving::{HangupCheck, Stream};
+use tokio::io::{AsyncReadExt, AsyncWrite};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::access::Grant;
@@ -33,10 +33,6 @@ const READ_BYTES: usize = 16 << 10;
 
 /// Larger buffers are given back when they are empty.
 const IDLE_CAPACITY_MAX: usize = 256 << 10;
-
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// The connection is broken, or its client must go.
 struct Gone;

@@ -9,12 +9,13 @@ use redis_store::layout_of;
 use service_kit::Host;
 use serving::health::Report;
 use serving::prometheus::{Collector, Text, quoted};
-use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Tasks, Traffic};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
+use serving::routes::Pending;
+use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks, Traffic};
+use tokio::io::AsyncWriteExt;
 use tokio::sync::watch;
 
 use crate::client::lock;
-use crate::connection::{Connection, Stream};
+use crate::connection::Connection;
 use crate::housekeeping;
 use crate::hub::Hub;
 use crate::session::Session;
@@ -193,7 +194,7 @@ impl Collector for Ports {
 }
 
 impl Server {
-    async fn serve_boxed(mut self, mut stream: Box<dyn Stream>, peer: Peer) {
+    async fn serve_client(mut self, mut stream: Box<dyn Stream>, peer: Peer) {
         let started = tokio::time::timeout(START_WAIT, self.hub.wait_for(Option::is_some));
         let hub = started.await.ok().and_then(|hub| hub.ok()?.clone());
         let refusal = match hub.map(|hub| (hub.connect(peer.address), hub)) {
@@ -219,11 +220,7 @@ impl Handler for Server {
         TOO_MANY_CLIENTS.to_owned()
     }
 
-    fn serve(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        peer: Peer,
-    ) -> impl Future<Output = ()> + Send {
-        self.serve_boxed(Box::new(stream), peer)
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(self.serve_client(stream, peer))
     }
 }

@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use budget::memory::{Buffer, refuse_buffer};
 use bytes::BytesMut;
 use kv::Caller;
-use serving::Peer;
+use serving::{Peer, Stream};
 use spans::Span;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
+use tokio::io::AsyncReadExt;
 use tokio::time::sleep;
 use znodes::protocol::{Malformed, Read, Request, split_packet_within};
 use znodes::{
@@ -44,11 +44,6 @@ const KEPT_BYTES_MAX: usize = 64 << 10;
 const ROUNDS_MAX: usize = 8;
 
 const PROTOCOL: &str = "zookeeper";
-
-/// A socket, with or without TLS.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 /// An action that is under way. It yields the user that a login found, or why it failed.
 type Pending<'a> = Pin<Box<dyn Future<Output = Result<Option<Caller>, String>> + Send + 'a>>;

@@ -10,14 +10,15 @@ use keyspaces::Keyspaces;
 use service_kit::Host;
 use serving::health::Report;
 use serving::prometheus::{Collector, Text};
-use serving::{Acceptor, Handler, Listener, Peer, Tasks};
+use serving::routes::Pending;
+use serving::{Acceptor, Handler, Listener, Peer, Stream, Tasks};
 use tls::rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use znode_store::Store;
 
-use crate::client::{Client, HANDSHAKE_TIMEOUT, Stream};
+use crate::client::{Client, HANDSHAKE_TIMEOUT};
 use crate::metrics;
 use crate::service::Service;
 use crate::words::Word;
@@ -184,7 +185,7 @@ impl Server {
 }
 
 impl PortHandler {
-    async fn serve_boxed(self, mut stream: Box<dyn Stream>, peer: Peer) {
+    async fn serve_or_relay(self, mut stream: Box<dyn Stream>, peer: Peer) {
         // A member that cannot read the catalog still answers `ruok`.
         let located = timeout(LOCATE_WAIT, self.forwarder.locate(&self.keyspace, 0)).await;
         let Ok(Ok(Some(group))) = located else { return self.server.serve(stream, peer).await };
@@ -203,12 +204,8 @@ impl Handler for PortHandler {
         self.server.subject = tls::subject(certificate);
     }
 
-    fn serve(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-        peer: Peer,
-    ) -> impl Future<Output = ()> + Send {
-        self.serve_boxed(Box::new(stream), peer)
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(self.serve_or_relay(stream, peer))
     }
 }
 

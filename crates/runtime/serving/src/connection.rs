@@ -7,14 +7,14 @@ use std::time::Duration;
 use budget::descriptors::{Permit, Port};
 use tls::rustls::ServerConfig as ServerTls;
 use tls::rustls::pki_types::CertificateDer;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 
 use crate::counted_io::{CountedIo, Traffic};
-use crate::listener::{Accepted, Listener};
+use crate::listener::{Accepted, Listener, Stream};
 use crate::login::PortPolicy;
+use crate::routes::Pending;
 use crate::shutdown::Shutdown;
 
 /// Before accepting again when the system refuses, most often because the process has no file descriptors left.
@@ -51,11 +51,41 @@ pub trait Handler: Clone + Send + 'static {
     }
 
     /// Serves one connection, on a task of its own, until the client leaves or the server stops.
-    fn serve(
-        self,
-        stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()>;
+}
+
+/// A [`Handler`] behind a pointer, so that the accept loop and the TLS handshake are compiled once for all protocols.
+trait BoxedHandler: Send {
+    fn duplicate(&self) -> Box<dyn BoxedHandler>;
+    fn refusal_text(&self, cause: &str) -> String;
+    fn start(
+        self: Box<Self>,
+        stream: Box<dyn Stream>,
         peer: Peer,
-    ) -> impl Future<Output = ()> + Send;
+        certificate: Option<CertificateDer<'static>>,
+    ) -> Pending<'static, ()>;
+}
+
+impl<H: Handler> BoxedHandler for H {
+    fn duplicate(&self) -> Box<dyn BoxedHandler> {
+        Box::new(self.clone())
+    }
+
+    fn refusal_text(&self, cause: &str) -> String {
+        self.refusal(cause)
+    }
+
+    fn start(
+        mut self: Box<Self>,
+        stream: Box<dyn Stream>,
+        peer: Peer,
+        certificate: Option<CertificateDer<'static>>,
+    ) -> Pending<'static, ()> {
+        if let Some(certificate) = &certificate {
+            self.inspect_certificate(certificate);
+        }
+        (*self).serve(stream, peer)
+    }
 }
 
 /// How a server accepts connections.
@@ -83,7 +113,15 @@ struct Connection {
 
 impl Acceptor {
     /// Accepts connections until shutdown, then waits for them to end. Dropping the future closes them.
-    pub async fn run(self, listener: Listener, handler: impl Handler) {
+    pub fn run(self, listener: Listener, handler: impl Handler) -> Pending<'static, ()> {
+        self.run_boxed(listener, Box::new(handler))
+    }
+
+    fn run_boxed(self, listener: Listener, handler: Box<dyn BoxedHandler>) -> Pending<'static, ()> {
+        Box::pin(self.accept(listener, handler))
+    }
+
+    async fn accept(self, listener: Listener, handler: Box<dyn BoxedHandler>) {
         let Listener { socket, tls, allows_plaintext, policy } = listener;
         let (mut connections, port) = (JoinSet::new(), Port::new(socket.name()));
         loop {
@@ -93,10 +131,10 @@ impl Acceptor {
                         Ok(permit) => {
                             let tls = tls.as_ref().map(|tls| tls.latest());
                             let connection = Connection { stream, permit, address, tls, allows_plaintext, policy };
-                            connections.spawn(self.clone().serve(connection, handler.clone()));
+                            connections.spawn(self.clone().serve(connection, handler.duplicate()));
                         }
                         Err(_) if tls.is_some() => {}
-                        Err(shortage) => drop(stream.refuse(handler.refusal(&shortage.cause).as_bytes())),
+                        Err(shortage) => drop(stream.refuse(handler.refusal_text(&shortage.cause).as_bytes())),
                     },
                     Err(error) => {
                         tracing::warn!(%error, "cannot accept a client connection");
@@ -111,7 +149,7 @@ impl Acceptor {
         while connections.join_next().await.is_some() {}
     }
 
-    async fn serve(self, connection: Connection, mut handler: impl Handler) {
+    async fn serve(self, connection: Connection, handler: Box<dyn BoxedHandler>) {
         let Connection { stream, permit, address, mut tls, allows_plaintext, policy } = connection;
         if allows_plaintext {
             match timeout(self.handshake_timeout, stream.is_plaintext()).await {
@@ -125,19 +163,21 @@ impl Acceptor {
             Err(error) => return tracing::debug!(%address, %error, "a client connection was closed at once"),
         };
         let Some(tls) = tls else {
-            return handler.serve(stream, Peer { policy, ..Peer::plaintext(address) }).await;
+            return handler.start(Box::new(stream), Peer { policy, ..Peer::plaintext(address) }, None).await;
         };
         let handshake = timeout(self.handshake_timeout, TlsAcceptor::from(tls).accept(stream)).await;
         match handshake {
             Ok(Ok(stream)) => {
-                let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-                if let Some(certificate) = certificate {
-                    handler.inspect_certificate(certificate);
-                }
-                let certificate = certificate
-                    .filter(|_| policy.certificates_name_users.unwrap_or(self.certificates_name_users));
-                let common_name = certificate.and_then(|it| tls::common_name(it)).map(Arc::from);
-                handler.serve(stream, Peer { address, is_secure: true, common_name, policy }).await;
+                let certificate =
+                    stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).cloned();
+                let names_user = policy.certificates_name_users.unwrap_or(self.certificates_name_users);
+                let common_name = certificate
+                    .as_ref()
+                    .filter(|_| names_user)
+                    .and_then(|it| tls::common_name(it))
+                    .map(Arc::from);
+                let peer = Peer { address, is_secure: true, common_name, policy };
+                handler.start(Box::new(stream), peer, certificate).await;
             }
             Ok(Err(error)) => {
                 let error = tls::explain(&error).unwrap_or_else(|| error.to_string());
@@ -161,11 +201,13 @@ mod tests {
     struct Echo(Shutdown);
 
     impl Handler for Echo {
-        async fn serve(self, mut stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, _: Peer) {
-            let byte = stream.read_u8().await.unwrap();
-            stream.write_u8(byte).await.unwrap();
-            self.0.requested().await;
-            stream.write_all(b"bye").await.unwrap();
+        fn serve(self, mut stream: Box<dyn Stream>, _: Peer) -> Pending<'static, ()> {
+            Box::pin(async move {
+                let byte = stream.read_u8().await.unwrap();
+                stream.write_u8(byte).await.unwrap();
+                self.0.requested().await;
+                stream.write_all(b"bye").await.unwrap();
+            })
         }
     }
 

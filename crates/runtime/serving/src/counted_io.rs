@@ -20,16 +20,15 @@ pub struct Traffic {
     pub received_bytes: Counter,
 }
 
-#[derive(Debug)]
 pub(crate) struct CountedIo {
-    stream: Stream,
+    stream: Box<dyn Stream>,
     traffic: Arc<Traffic>,
     /// Here, because an upgraded connection outlives its handler.
     _permit: Permit,
 }
 
 impl CountedIo {
-    pub(crate) fn new(stream: Stream, traffic: Arc<Traffic>, permit: Permit) -> CountedIo {
+    pub(crate) fn new(stream: Box<dyn Stream>, traffic: Arc<Traffic>, permit: Permit) -> CountedIo {
         CountedIo { stream, traffic, _permit: permit }
     }
 

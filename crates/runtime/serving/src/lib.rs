@@ -1,17 +1,19 @@
 //! What every front-end needs to serve clients: listeners, TLS, HTTP, login, admission control and the metrics format.
 //!
 //! ```text
-//!   Listener ──accept──▶ TLS, if any ──▶ a front-end's Handler ─┬─▶ its own wire protocol
-//!                                                               └─▶ http::serve ──▶ routes::RouteTable
+//!   Listener ──accept──▶ TLS, if any ──▶ a Handler ─┬─▶ a front-end's own wire protocol
+//!                                                   └─▶ http::serve ──▶ client_port ─┬─▶ routes::RouteTable
+//!                                                                                    └─▶ a model's KeyspaceApi
 //! ```
 //!
 //! A front-end runs its [`Acceptor`]s and background work as [`Tasks`]. It identifies clients with [`login`], and takes a permit from
-//! [`admission`] for each write. A [`Handler`] is a type parameter, so a connection costs no dynamic dispatch.
+//! [`admission`] for each write. A connection's stream and future are boxed, so TLS and the HTTP server are compiled only here.
 //!
 //! Not here: any wire protocol above HTTP, the table of users, and the node.
 
 pub mod access_log;
 pub mod admission;
+pub mod client_port;
 mod coalescing_io;
 mod connection;
 mod counted_io;
@@ -29,5 +31,5 @@ mod shutdown;
 pub use connection::{Acceptor, Handler, Peer};
 pub use counted_io::Traffic;
 pub use hangup::HangupCheck;
-pub use listener::Listener;
+pub use listener::{Listener, Stream};
 pub use shutdown::{Shutdown, Tasks};

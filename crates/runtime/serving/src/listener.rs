@@ -104,13 +104,10 @@ pub(crate) enum Accepted {
     Unix(UnixStream),
 }
 
-/// A connection of either kind. Boxed, so that the HTTP server is not compiled once more for Unix sockets.
-pub(crate) type Stream = Box<dyn Io>;
+/// A client's connection: a TCP or Unix socket, with or without TLS, or a tunnel from another member.
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
-pub(crate) trait Io: AsyncRead + AsyncWrite + Send + Sync + Unpin + std::fmt::Debug {}
-
-impl Io for TcpStream {}
-impl Io for UnixStream {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
 impl Accepted {
     /// Waits for the first byte, and returns whether it begins something other than TLS.
@@ -130,7 +127,7 @@ impl Accepted {
         }
     }
 
-    pub(crate) fn into_stream(self) -> io::Result<Stream> {
+    pub(crate) fn into_stream(self) -> io::Result<Box<dyn Stream>> {
         Ok(match self {
             Accepted::Tcp(stream) => {
                 stream.set_nodelay(true)?;

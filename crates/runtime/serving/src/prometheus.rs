@@ -1,6 +1,7 @@
 //! Prometheus' text exposition format, version 0.0.4.
 
 use std::fmt::{Display, Write};
+use std::sync::{Arc, OnceLock};
 
 use crate::health::Report;
 
@@ -19,6 +20,29 @@ pub trait Collector: Send + Sync + 'static {
 impl std::fmt::Debug for dyn Collector {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Collector")
+    }
+}
+
+/// All collectors of a process. Cheap to clone. It is handed out while they are still being started, and is empty until it is set.
+#[derive(Clone, Debug, Default)]
+pub struct Collectors(Arc<OnceLock<Vec<Arc<dyn Collector>>>>);
+
+impl Collectors {
+    /// Fills it. Only the first call has an effect.
+    pub fn set(&self, collectors: Vec<Arc<dyn Collector>>) {
+        self.0.get_or_init(|| collectors);
+    }
+
+    /// Adds the series of all of them to a page.
+    pub fn write_metrics(&self, text: &mut Text) {
+        self.0.get().into_iter().flatten().for_each(|collector| collector.write_metrics(text));
+    }
+
+    /// What all of them report now.
+    pub fn health(&self) -> Report {
+        let mut report = Report::default();
+        self.0.get().into_iter().flatten().for_each(|collector| collector.report_health(&mut report));
+        report
     }
 }
 

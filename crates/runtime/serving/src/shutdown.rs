@@ -5,6 +5,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::routes::Pending;
+
 /// The tasks of one server. Dropping it aborts them; [`stop`](Tasks::stop) lets them finish.
 #[derive(Debug, Default)]
 pub struct Tasks {
@@ -20,6 +22,11 @@ impl Tasks {
 
     /// Starts a task, which should return soon after the signal. Must be called inside a tokio runtime.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.spawn_boxed(Box::pin(task));
+    }
+
+    /// tokio's task code is compiled for each type of future, so all tasks have the same one.
+    fn spawn_boxed(&mut self, task: Pending<'static, ()>) {
         self.tasks.spawn(task);
     }
 

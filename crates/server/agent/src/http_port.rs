@@ -1,20 +1,16 @@
 //! The agent's HTTP port: the registry's APIs, the gossip members, `/health` and `/metrics`.
 
-use std::convert::Infallible;
 use std::future::ready;
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{HeaderValue, Request, Response, header};
-use http_body_util::BodyExt;
 use registry::Registry;
 use service_kit::{ApiError, json};
-use serving::http::{AllowList, Body, Settings, SiteGuard, full_body};
+use serving::http::{AllowList, Body, Settings, SiteGuard, full_body, responder};
 use serving::prometheus::{self, Collector, Text};
-use serving::routes::{Access, NoLogin, Route, RouteTable, handler};
-use serving::{Acceptor, Handler, Peer, Shutdown};
-use tokio::io::{AsyncRead, AsyncWrite};
+use serving::routes::{Access, NoLogin, Pending, Route, RouteTable, handler};
+use serving::{Acceptor, Handler, Peer, Shutdown, Stream};
 use tokio::net::TcpListener;
 
 use membership::GossipRoutes;
@@ -54,25 +50,25 @@ impl Handler for HttpPort {
         serving::http::refusal(cause)
     }
 
-    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
-        serving::http::serve(stream, peer, SETTINGS, &self.shutdown, |request| {
-            self.clone().answer(request.map(|body| body.map_err(io::Error::other).boxed_unsync()))
-        })
-        .await;
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        let shutdown = self.shutdown.clone();
+        serving::http::serve(stream, peer, SETTINGS, shutdown, responder(move |request| self.answer(request)))
     }
 }
 
 impl HttpPort {
-    async fn answer(self, request: Request<Body>) -> Result<Response<Body>, Infallible> {
+    fn answer(&self, request: Request<Body>) -> Pending<'static, Response<Body>> {
         // This port asks for no login, and has no flag that names an origin.
         let unnamed = &AllowList::default();
         if (SiteGuard { origins: unnamed, hosts: unnamed, has_authentication: false })
             .check(&request)
             .is_err()
         {
-            return Ok(ApiError::denied("an agent does not serve other sites' pages").into_response());
+            return Box::pin(ready(
+                ApiError::denied("an agent does not serve other sites' pages").into_response(),
+            ));
         }
-        Ok(self.routes.answer(request).await)
+        self.routes.answer(request)
     }
 }
 

@@ -11,8 +11,8 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use http_body_util::BodyExt;
 use keyspaces::export::{Export, Exporter, Request, Shards, Stopped};
-use keyspaces::{Catalog, DEFAULT, ETCD, GroupId, Keyspace, Ring, RunningGroup};
-use member::{Context, Model};
+use keyspaces::{Catalog, DEFAULT, ETCD, GroupId, Keyspace, Keyspaces, Model, Ring};
+use member::Context;
 use rpc::{Codec, StreamMethod};
 use service_kit::{Backup, BackupMethod};
 use serving::health::{Condition, Report};
@@ -62,16 +62,22 @@ struct Streamed {
 impl Cluster {
     /// Answers the other members from now on.
     pub(crate) fn start(context: &Context) -> Arc<Cluster> {
-        let exporter = |model: &Arc<dyn Model>| match (model.exporter(), model.backup(context)) {
-            (Some(exporter), _) => Some((model.name(), exporter)),
-            (None, BackupMethod::Streams(backup)) => {
-                Some((model.name(), Arc::new(Streamed { model: model.name(), backup }) as Arc<dyn Exporter>))
-            }
-            (None, BackupMethod::ByClient) => None,
+        let methods = context.backup_methods();
+        let exporter = |model: &Arc<dyn Model>| {
+            let streamed = || match methods.get(model.name())? {
+                BackupMethod::Streams(backup) => {
+                    Some(Arc::new(Streamed { model: model.name(), backup: backup.clone() })
+                        as Arc<dyn Exporter>)
+                }
+                BackupMethod::ByClient => None,
+            };
+            Some((model.name(), model.exporter().or_else(streamed)?))
         };
         let replicas = Replicas::start(context.host.clone(), context.keyspaces.clone());
-        let cluster =
-            Arc::new(Cluster { replicas, exporters: context.models.iter().filter_map(exporter).collect() });
+        let cluster = Arc::new(Cluster {
+            replicas,
+            exporters: context.keyspaces.models().iter().filter_map(exporter).collect(),
+        });
         let served = cluster.clone();
         context.host.keep_serving(context.host.rpc().serve_streams(&EXPORT, move |part| {
             let cluster = served.clone();
@@ -136,7 +142,7 @@ impl Cluster {
     }
 
     async fn local_part(&self, Part { model, group, request }: &Part) -> io::Result<Export> {
-        self.exporter(model)?.running(self.replicas.keyspaces.group(*group).as_deref(), request).await
+        self.exporter(model)?.running(&self.replicas.keyspaces, *group, request).await
     }
 
     async fn part_on(&self, member: NodeId, part: &Part) -> io::Result<Export> {
@@ -242,7 +248,8 @@ impl Shards for LiveShards<'_> {
 impl Exporter for Streamed {
     fn running<'a>(
         &'a self,
-        _: Option<&'a RunningGroup>,
+        _: &'a Keyspaces,
+        _: GroupId,
         request: &'a Request,
     ) -> Pending<'a, io::Result<Export>> {
         Box::pin(async move {

@@ -11,8 +11,7 @@ use api_types::backup::manifest::{Entry, Manifest};
 use bytes::Bytes;
 use encryption::Keyring;
 use keyspaces::export::{Export, Exporter, Shards, Stopped};
-use keyspaces::{Catalog, Group, Keyspace, Replica, Survivor};
-use member::{Model, Replication};
+use keyspaces::{Catalog, Group, Keyspace, Model, Replica, Survivor};
 use migrate::Source;
 use node::Survey;
 use report::failure::{Failure, chain};
@@ -88,9 +87,6 @@ impl StoppedMembers {
 
     fn choose(&self, model: &dyn Model, group: &Group) -> io::Result<Choice> {
         let (mut replicas, mut refusal) = (Vec::new(), "no given directory has a replica".to_owned());
-        let Replication::Consensus(machine) = model.replication(0) else {
-            return Err(io::Error::other(refusal));
-        };
         for (member, data_dir) in &self.members {
             for stored in
                 keyspaces::stored_groups(data_dir)?.into_iter().filter(|stored| stored.id == group.id)
@@ -99,7 +95,7 @@ impl StoppedMembers {
                 if self.catalog.as_ref().is_some_and(|catalog| catalog.is_retired(group.id, replica)) {
                     continue;
                 }
-                match machine.open_offline(&stored.path, self.keys.as_ref()) {
+                match model.open_offline(&stored.path, self.keys.as_ref()) {
                     Ok(opened) => replicas.push((stored.path, opened.survey().clone())),
                     Err(error) => refusal = chain(&error),
                 }

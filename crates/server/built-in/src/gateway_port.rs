@@ -8,6 +8,8 @@ use gateway::{Gateway, Link, Listener, Monitor};
 use member::{Context, Setup};
 use report::failure::{Failure, chain};
 
+use crate::options::gateway::GatewaySettings;
+
 /// A little less than a stopping member waits for its services, so that the snapshot is saved too.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
 
@@ -15,8 +17,13 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(2500);
 ///
 /// # Errors
 /// An address cannot be bound, or a file cannot be used.
-pub fn start(context: &Context, setup: &mut Setup, port: BoundPort) -> Result<Monitor, Failure> {
-    let (settings, host) = (&context.config.gateway, &context.host);
+pub fn start(
+    settings: &GatewaySettings,
+    context: &Context,
+    setup: &mut Setup,
+    port: BoundPort,
+) -> Result<Monitor, Failure> {
+    let host = &context.host;
     let tls = port.sockets.iter().find_map(|(_, tls)| tls.clone());
     let mut listeners: Vec<_> = port
         .sockets

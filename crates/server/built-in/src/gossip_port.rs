@@ -14,11 +14,12 @@ use service_kit::Host;
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::time::Instant;
 
-use config::GossipConfig;
 use config::ports::BoundPort;
 use membership::reconcile::Reconciler;
 use membership::{GossipRoutes, LISTENER, Metadata};
 use report::failure::Failure;
+
+use crate::options::GossipConfig;
 
 /// How often the member list is read for changed addresses.
 const REFRESH_EVERY: Duration = Duration::from_millis(500);

@@ -1,12 +1,23 @@
 //! The data models and services that ship with Althing, for [`member::Member::start`].
 
 mod dns;
-mod exporters;
+mod etcd_exporter;
 mod gateway_port;
 mod gossip_port;
 mod models;
 mod monitoring;
+pub mod options;
 mod services;
 
+use std::sync::Arc;
+
+use member::{ServedModel, Service};
+
 pub use models::models;
-pub use services::services;
+pub use options::Options;
+
+/// The models and services for one member.
+pub fn parts(options: Options) -> (Vec<ServedModel>, Vec<Arc<dyn Service>>) {
+    let inspector = etcd::Inspector::default();
+    (models::served(options.etcd.clone(), inspector.clone()), services::services(options, inspector))
+}

@@ -10,10 +10,14 @@ use member::Context;
 use monitor::RouteTotals;
 use serving::health::{Report, Requests};
 
+use crate::options;
+
 /// Where the counters are.
 pub struct Counters {
     /// The groups and the services.
     pub context: Context,
+    /// etcd's API.
+    pub inspector: etcd::Inspector,
     /// The gateway, if this member runs one.
     pub gateway: Arc<OnceLock<gateway::Monitor>>,
 }
@@ -35,7 +39,7 @@ impl monitor::Source for Counters {
         let mut sum = Requests::default();
         // Each of the gateway's routes has series of its own.
         for service in
-            self.context.inspector.health().requests.iter().filter(|it| it.service != config::gateway::NAME)
+            self.context.collectors.health().requests.iter().filter(|it| it.service != options::gateway::NAME)
         {
             sum.errors += service.errors;
             if self.is_protocol(service) {
@@ -61,9 +65,9 @@ impl monitor::Source for Counters {
 
 impl dashboard::Source for Counters {
     fn figures(&self) -> Figures {
-        let Context { inspector, keyspaces, .. } = &self.context;
+        let Counters { context: Context { collectors, keyspaces, .. }, inspector, .. } = self;
         let process = serving::process::read().unwrap_or_default();
-        let Report { requests, conditions } = inspector.health();
+        let Report { requests, conditions } = collectors.health();
         let syncs = keyspaces.groups().iter().map(|group| group.node.metrics().log_sync.snapshot()).collect();
         let latencies =
             [("write", inspector.write_times()), ("read", inspector.read_times()), ("sync", syncs)];

@@ -14,17 +14,19 @@ use report::failure::Failure;
 use service_kit::json;
 
 use crate::monitoring::Counters;
+use crate::options::gateway::prepare_snapshot;
+use crate::options::{self, Options};
 use crate::{dns, gateway_port, gossip_port};
 
 const IN_SYSTEM: NeededKeyspace = NeededKeyspace { name: SYSTEM, model: ETCD };
 
 const SERVICES: [(&str, Start); 13] = [
     ("admin", Start::Always(admin)),
-    ("backup", Start::Fallible(backup::start)),
+    ("backup", Start::Fallible(|_, context, setup| backup::start(context, setup))),
     (
         "traces",
-        Start::Always(|_, Context { host, config, .. }, setup| {
-            let traces = traces::Traces::start(host, spans::recorder(), config.traces.export.clone());
+        Start::Always(|shared, Context { host, .. }, setup| {
+            let traces = traces::Traces::start(host, spans::recorder(), shared.options.traces.export.clone());
             setup.add(traces.routes(), traces);
         }),
     ),
@@ -40,8 +42,8 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "transactions",
-        Start::Always(|_, Context { host, config, .. }, setup| {
-            let coordinator = coordinator::Coordinator::start(host, config.transaction_retention);
+        Start::Always(|shared, Context { host, .. }, setup| {
+            let coordinator = coordinator::Coordinator::start(host, shared.options.transaction_retention);
             setup.add(coordinator.routes(), coordinator);
         }),
     ),
@@ -51,7 +53,7 @@ const SERVICES: [(&str, Start); 13] = [
             let registry = shared.registry(context).clone();
             let dtm = dtm::Dtm::start(
                 &context.host,
-                context.config.saga_retention,
+                shared.options.saga_retention,
                 Arc::new(move || registry.catalog()),
             );
             setup.add(dtm.routes(), dtm);
@@ -59,10 +61,12 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "registry",
-        Start::Always(|shared, context, setup| {
+        Start::Fallible(|shared, context, setup| {
+            prepare_snapshot(&shared.options.gateway.snapshot_file)?;
             let registry = shared.registry(context);
             setup.add(registry.routes(), registry.clone());
             setup.routes.extend(gateway::Api::new(context.host.clone()).routes());
+            Ok(())
         }),
     ),
     ("dashboard", Start::Always(dashboard)),
@@ -77,9 +81,9 @@ const SERVICES: [(&str, Start); 13] = [
         }),
     ),
     (
-        config::gateway::NAME,
+        options::gateway::NAME,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
-            let monitor = gateway_port::start(context, setup, port)?;
+            let monitor = gateway_port::start(&shared.options.gateway, context, setup, port)?;
             shared.gateway.get_or_init(|| monitor);
             Ok(())
         }),
@@ -87,9 +91,9 @@ const SERVICES: [(&str, Start); 13] = [
     (
         membership::LISTENER,
         Start::OnPort(IN_SYSTEM, |shared, context, setup, port| {
-            let Context { config, host, keyspaces, .. } = context;
+            let Context { host, keyspaces, .. } = context;
             let gossip =
-                gossip_port::start(&config.gossip, &port, host, keyspaces, shared.registry(context))?;
+                gossip_port::start(&shared.options.gossip, &port, host, keyspaces, shared.registry(context))?;
             setup.add(gossip.routes(), gossip);
             Ok(())
         }),
@@ -102,7 +106,7 @@ const SERVICES: [(&str, Start); 13] = [
                 &context.config.data_dir,
                 context.config.encryption.clone(),
             );
-            monitor.start(Counters { context: context.clone(), gateway: shared.gateway.clone() });
+            monitor.start(shared.counters(context));
             setup.add(monitor.routes(), monitor);
         }),
     ),
@@ -111,12 +115,13 @@ const SERVICES: [(&str, Start); 13] = [
 #[derive(Clone, Copy)]
 enum Start {
     Always(fn(&Shared, &Context, &mut Setup)),
-    Fallible(fn(&Context, &mut Setup) -> Result<(), Failure>),
+    Fallible(fn(&Shared, &Context, &mut Setup) -> Result<(), Failure>),
     OnPort(NeededKeyspace, fn(&Shared, &Context, &mut Setup, BoundPort) -> Result<(), Failure>),
 }
 
-#[derive(Default)]
 struct Shared {
+    options: Options,
+    inspector: etcd::Inspector,
     registry: OnceLock<Arc<Registry>>,
     gateway: Arc<OnceLock<gateway::Monitor>>,
 }
@@ -128,8 +133,8 @@ struct BuiltIn {
 }
 
 /// The services for one member.
-pub fn services() -> Vec<Arc<dyn Service>> {
-    let shared = Arc::new(Shared::default());
+pub fn services(options: Options, inspector: etcd::Inspector) -> Vec<Arc<dyn Service>> {
+    let shared = Arc::new(Shared { options, inspector, registry: OnceLock::new(), gateway: Arc::default() });
     SERVICES
         .map(|(name, start)| Arc::new(BuiltIn { name, start, shared: shared.clone() }) as Arc<dyn Service>)
         .into()
@@ -153,7 +158,7 @@ impl Service for BuiltIn {
                 start(&self.shared, context, setup);
                 Ok(())
             }
-            Start::Fallible(start) => start(context, setup),
+            Start::Fallible(start) => start(&self.shared, context, setup),
             Start::OnPort(_, start) => port.map_or(Ok(()), |port| start(&self.shared, context, setup, port)),
         }
     }
@@ -162,22 +167,28 @@ impl Service for BuiltIn {
 impl Shared {
     fn registry(&self, context: &Context) -> &Arc<Registry> {
         self.registry
-            .get_or_init(|| Registry::for_member(context.host.clone(), context.config.registry_names.clone()))
+            .get_or_init(|| Registry::for_member(context.host.clone(), self.options.registry_names.clone()))
+    }
+
+    fn counters(&self, context: &Context) -> Counters {
+        Counters {
+            context: context.clone(),
+            inspector: self.inspector.clone(),
+            gateway: self.gateway.clone(),
+        }
     }
 }
 
-fn admin(_: &Shared, context: &Context, setup: &mut Setup) {
-    let Context { config, host, keyspaces, forwarder, inspector, .. } = context;
+fn admin(shared: &Shared, context: &Context, setup: &mut Setup) {
+    let Context { config, host, keyspaces, forwarder, .. } = context;
     let reserved = context.reserved_names();
-    let settings = context.models.iter().map(|model| (model.name(), model.settings())).collect();
-    let models =
-        context.models.iter().map(|model| (model.name().to_owned(), model.backup(context))).collect();
+    let models = context.backup_methods();
     let member = context.clone();
     let doctor = DoctorRoutes {
         status: Arc::new(move || member.status()),
         host: host.clone(),
         keyspaces: keyspaces.clone(),
-        inspector: inspector.clone(),
+        inspector: shared.inspector.clone(),
         heartbeat_interval: config.heartbeat,
         election_timeout: config.election_timeout,
     };
@@ -188,8 +199,7 @@ fn admin(_: &Shared, context: &Context, setup: &mut Setup) {
             forwarder: forwarder.clone(),
         })
         .routes(),
-        Arc::new(KeyspaceRoutes { host: host.clone(), keyspaces: keyspaces.clone(), reserved, settings })
-            .routes(),
+        Arc::new(KeyspaceRoutes { host: host.clone(), keyspaces: keyspaces.clone(), reserved }).routes(),
         Arc::new(PlacementRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
         Arc::new(UpgradeRoutes { keyspaces: keyspaces.clone() }).routes(),
         Arc::new(BackupRoutes { keyspaces: keyspaces.clone(), forwarder: forwarder.clone(), models })
@@ -201,7 +211,7 @@ fn admin(_: &Shared, context: &Context, setup: &mut Setup) {
 }
 
 fn dashboard(shared: &Shared, context: &Context, setup: &mut Setup) {
-    let counters = Counters { context: context.clone(), gateway: shared.gateway.clone() };
+    let counters = shared.counters(context);
     let registry = shared.registry(context).clone();
     let dashboard =
         Dashboard::start(&context.host, context.keyspaces.clone(), counters, move || registry.catalog());

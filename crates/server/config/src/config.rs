@@ -6,21 +6,18 @@ use std::time::Duration;
 
 use consensus_dispatch::{ProtocolName, UnknownProtocol};
 use encryption::Keyring;
-use etcd::{ListenerKind, ServerConfig};
+use serving::client_port::ListenerKind;
 
-use super::api;
+use super::api::ApiSettings;
 use super::backup::BackupSettings;
 use super::budgets::Budgets;
 use super::certificates::{self, Certificates, DialingIdentity};
 use super::data_dir::DataDir;
 use super::flags::CONSENSUS;
-use super::gateway::{GatewaySettings, snapshot_file};
-use super::gossip::GossipConfig;
 use super::members::Members;
 use super::ports::{self, Ports};
 use super::settings::Settings;
 use super::tokens::JwtOptions;
-use super::trace_settings::TraceSettings;
 use super::url::{Address, Url};
 use crate::key_file::{self, ENCRYPTION_KEY_FILE};
 use report::failure::Failure;
@@ -37,7 +34,7 @@ const HTTP_URLS: &str = "listen-client-http-urls";
 const METRICS_URLS: &str = "listen-metrics-urls";
 const PEER_URLS: &str = "listen-peer-urls";
 
-/// What `serve` needs to know.
+/// What a member needs to know, whichever models and services it runs.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// This member and the others.
@@ -84,24 +81,12 @@ pub struct Config {
     pub peer_dialing: Option<DialingIdentity>,
     /// JSON web tokens, if users get such.
     pub jwt: Option<JwtOptions>,
-    /// The client API's settings, but for those that need files.
-    pub api: ServerConfig,
-    /// The gateway, if `--listen` names it.
-    pub gateway: GatewaySettings,
-    /// Gossip, if `--listen` names it.
-    pub gossip: GossipConfig,
-    /// The registry's datacenter and DNS domain.
-    pub registry_names: registry::Names,
-    /// How long the records of finished transactions are kept.
-    pub transaction_retention: Duration,
-    /// The same for sagas and dtm's other types.
-    pub saga_retention: Duration,
+    /// The client port, and the limits and logins that all APIs share.
+    pub api: ApiSettings,
     /// The memory and disk that it may use.
     pub budgets: Budgets,
     /// The schedule of backups, if there is one.
     pub backup: Option<BackupSettings>,
-    /// How requests are traced.
-    pub traces: TraceSettings,
     /// Whether a backup without a login may hold znodes that ACLs protect: by its flag, or because every client has a certificate.
     pub allows_anonymous_backups: bool,
     /// Where services may connect.
@@ -148,13 +133,6 @@ impl Config {
             data_dir: data_dir.path.clone(),
             zone: zone(settings)?,
             advertise_client,
-            registry_names: super::registry_names::from_settings(settings)?,
-            gossip: GossipConfig::from_settings(settings, &ports)?,
-            gateway: GatewaySettings::from_settings(
-                settings,
-                &ports,
-                snapshot_file(&data_dir.path, encryption.clone()),
-            )?,
             encryption,
             ports,
             reuse_port: settings.is_on("socket-reuse-port")?,
@@ -169,15 +147,8 @@ impl Config {
             snapshot_count: settings.number_or_default("snapshot-count", u64::MAX)?,
             catchup_entries: settings.number_or_default("snapshot-catchup-entries", u32::MAX.into())?,
             jwt: JwtOptions::from_settings(settings)?,
-            transaction_retention: Duration::from_secs(settings.seconds(
-                "transaction-retention",
-                1,
-                u32::MAX.into(),
-            )?),
-            saga_retention: Duration::from_secs(settings.seconds("saga-retention", 1, u32::MAX.into())?),
             budgets: Budgets::from_settings(settings)?,
             backup: BackupSettings::from_settings(settings)?,
-            traces: TraceSettings::from_settings(settings)?,
             allows_anonymous_backups: settings.is_on("allow-anonymous-backups")?
                 || requires_client_certificates(settings),
             allow_outbound: settings.text("allow-outbound").parse().map_err(|error| {
@@ -185,7 +156,7 @@ impl Config {
                     .next("--allow-outbound=db.example.com,10.0.0.0/8")
             })?,
             outbound_tls: certificates::outbound(settings)?,
-            api: api::from_settings(settings, election_timeout)?,
+            api: ApiSettings::from_settings(settings)?,
             election_timeout,
             members,
             listen_client,

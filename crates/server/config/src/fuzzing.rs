@@ -9,13 +9,16 @@ use super::settings::Settings;
 use super::url::Url;
 use report::failure::Failure;
 
+/// Reads the flags that are left to the models and services.
+pub type ReadRest = fn(&Settings, &Config);
+
 /// A configuration file's settings make a configuration or are refused.
 ///
 /// # Panics
 /// As said.
-pub fn config_file(text: &str) {
+pub fn config_file(text: &str, read_rest: ReadRest) {
     let Ok(in_file) = file::parse("f.yaml", text) else { return };
-    check(Settings::merge(&BTreeMap::new(), &BTreeMap::new(), Some(in_file)));
+    check(Settings::merge(&BTreeMap::new(), &BTreeMap::new(), Some(in_file)), read_rest);
 }
 
 /// URLs are written as they mean, and mean the same when read again.
@@ -33,16 +36,18 @@ pub fn urls(text: &str) {
 ///
 /// # Panics
 /// The configuration contradicts itself.
-pub fn given(flags: &BTreeMap<&'static str, String>, variables: &BTreeMap<String, String>) {
-    check(Settings::merge(flags, variables, None));
+pub fn given(
+    flags: &BTreeMap<&'static str, String>,
+    variables: &BTreeMap<String, String>,
+    read_rest: ReadRest,
+) {
+    check(Settings::merge(flags, variables, None), read_rest);
 }
 
-fn check(settings: Result<Settings, Failure>) {
-    let Ok(config) =
-        settings.and_then(|settings| Config::from_settings(&settings, &DataDir::unused(&settings)))
-    else {
-        return;
-    };
+fn check(settings: Result<Settings, Failure>, read_rest: ReadRest) {
+    let Ok(settings) = settings else { return };
+    let Ok(config) = Config::from_settings(&settings, &DataDir::unused(&settings)) else { return };
+    read_rest(&settings, &config);
     assert!(config.members.all.contains_key(&config.members.name));
     assert!(config.members.all.values().all(|urls| !urls.is_empty()));
     assert!(!config.listen_client.is_empty() && !config.listen_peer.is_empty());

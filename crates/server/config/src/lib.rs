@@ -3,6 +3,8 @@
 //! ```text
 //!   flags, ETCD_*, file ──▶ Settings ──▶ DataDir ──▶ Config
 //! ```
+//!
+//! Not here: the flags of single front-ends are listed here, but `built-in` reads their values.
 
 mod api;
 pub mod backup;
@@ -15,25 +17,21 @@ mod file;
 pub mod flags;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-pub mod gateway;
-mod gossip;
 pub mod key_file;
 mod members;
 pub mod ports;
-mod registry_names;
 pub mod settings;
 mod tokens;
-mod trace_settings;
 pub mod url;
 pub mod values;
 pub mod yaml;
 
 use std::path::Path;
 
+pub use api::ApiSettings;
 pub use config::Config;
 use data_dir::DataDir;
 use discovery::discover;
-pub use gossip::GossipConfig;
 use report::failure::Failure;
 use settings::Settings;
 pub use tokens::JwtOptions;

@@ -1,8 +1,8 @@
 //! What was set, and where: a flag wins over the configuration file, and that over a variable. Empty means unset.
 //!
-//! Promises:
-//! - S1  nothing that was set is ignored in silence: it works, or a warning or a refusal names it;
-//! - S2  every refusal names the place where the value was set.
+//! Invariants:
+//! - `NoSettingIgnored`: whatever was set takes effect, or a warning or a refusal names it.
+//! - `RefusalNamesSource`: every refusal names the place where the value was set.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -160,6 +160,18 @@ impl Settings {
     /// What has been noted, one sentence each.
     pub fn warnings(&self) -> Vec<String> {
         self.warnings.borrow().clone()
+    }
+
+    /// A duration, raised to `min` with a warning; `None` if it is zero.
+    ///
+    /// # Errors
+    /// It is no duration.
+    pub fn duration_at_least(&self, name: &'static str, min: Duration) -> Result<Option<Duration>, Failure> {
+        let duration = Some(self.duration(name)?).filter(|duration| !duration.is_zero());
+        if let Some(short) = duration.filter(|duration| *duration < min) {
+            self.warn(format!("{} is {short:?}: using the minimum of {min:?}", self.cite(name)));
+        }
+        Ok(duration.map(|duration| duration.max(min)))
     }
 
     /// Refuses the flag's value: `why` completes `--flag is "value", …`, and `example` is a value that works.

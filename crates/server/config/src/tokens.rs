@@ -4,8 +4,8 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use etcd::Jwt;
 use report::input::{InputError, read_bytes};
+use serving::login::Jwt;
 
 use super::settings::Settings;
 use super::values;

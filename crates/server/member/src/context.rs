@@ -1,23 +1,28 @@
 //! What a member gives its models and services.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use config::Config;
-use etcd::{Inspector, KeyspacePorts};
 use forwarding::Forwarder;
 use keyspaces::Keyspaces;
-use service_kit::Host;
+use service_kit::{BackupMethod, Host};
 use serving::Acceptor;
+use serving::client_port::ClientPort;
+use serving::prometheus::Collectors;
+use tls::Tls;
+use tls::rustls::ServerConfig as ServerTls;
+use tokio::sync::watch;
 
 use crate::health::Health;
-use crate::{Model, Service};
+use crate::{Frontend, Service};
 
 /// A running member, as its models and services see it. Cheap to clone.
 #[derive(Clone)]
 pub struct Context {
     /// Its configuration.
     pub config: Arc<Config>,
-    /// Keyspaces of any model.
+    /// The data models, and their keyspaces and replicas.
     pub keyspaces: Keyspaces,
     /// Etcd keyspaces, users, peers and outbound connections.
     pub host: Host,
@@ -25,13 +30,15 @@ pub struct Context {
     pub forwarder: Forwarder,
     /// Accepts connections on a port of one's own, and does the TLS handshake.
     pub acceptor: Acceptor,
-    /// Reads the client port's status and metrics, once it serves.
-    pub inspector: Inspector,
-    /// Every model.
-    pub models: Arc<[Arc<dyn Model>]>,
+    /// The metrics and health of all parts. Empty until they have all started.
+    pub collectors: Collectors,
+    /// The certificates of the peer port and the client port, by the port's name.
+    pub certificates: Vec<(&'static str, Arc<Tls<ServerTls>>)>,
     /// Every service, started or not.
     pub services: Arc<[Arc<dyn Service>]>,
-    pub(crate) client_port: Arc<OnceLock<KeyspacePorts>>,
+    /// By the name of the model.
+    pub(crate) frontends: Arc<OnceLock<BTreeMap<&'static str, Frontend>>>,
+    pub(crate) client_port: Arc<OnceLock<ClientPort>>,
     pub(crate) started_services: Arc<OnceLock<Vec<&'static str>>>,
     pub(crate) health: Arc<Health>,
 }
@@ -40,18 +47,26 @@ impl Context {
     /// Waits until every replica has caught up, except those whose group is down as a whole. `false` if the member fails first.
     pub async fn ready(&self) -> bool {
         self.keyspaces.default_store().wait_ready().await
-            && self.health.unready.subscribe().wait_for(Option::is_none).await.is_ok()
+            && self.unready().wait_for(Option::is_none).await.is_ok()
     }
 
-    /// Serves etcd's API on further ports; `None` until the client port serves.
-    pub fn etcd_ports(&self) -> Option<&KeyspacePorts> {
+    /// Follows why the member is not ready; `None` while it is.
+    pub fn unready(&self) -> watch::Receiver<Option<String>> {
+        self.health.unready.subscribe()
+    }
+
+    /// The client port; `None` until every model and service has started.
+    pub fn client_port(&self) -> Option<&ClientPort> {
         self.client_port.get()
     }
 
     /// The names in `--listen` that a keyspace can have only with the given model, or not at all.
     pub fn reserved_names(&self) -> Vec<(&'static str, Option<&'static str>)> {
-        let of_models =
-            self.models.iter().filter_map(|model| Some((model.default_keyspace()?, Some(model.name()))));
+        let of_models = self
+            .keyspaces
+            .models()
+            .iter()
+            .filter_map(|model| Some((model.default_keyspace()?, Some(model.name()))));
         let of_services = self.services.iter().filter_map(|service| {
             let needed = service.port_needs()?;
             Some((service.name(), (needed.name == service.name()).then_some(needed.model)))
@@ -59,7 +74,13 @@ impl Context {
         of_models.chain(of_services).collect()
     }
 
-    pub(crate) fn model(&self, name: &str) -> Option<&Arc<dyn Model>> {
-        self.models.iter().find(|model| model.name() == name)
+    /// How clients export and import the keyspaces of each model, by its name. Empty until the services start.
+    pub fn backup_methods(&self) -> BTreeMap<String, BackupMethod> {
+        let frontends = self.frontends.get().into_iter().flatten();
+        frontends.map(|(model, frontend)| ((*model).to_owned(), frontend.backup.clone())).collect()
+    }
+
+    pub(crate) fn frontend(&self, model: &str) -> Option<&Frontend> {
+        self.frontends.get()?.get(model)
     }
 }

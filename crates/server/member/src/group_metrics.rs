@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use keyspaces::RunningGroup;
 use serving::prometheus::{Collector, Text, quoted};
 
-use crate::{Context, ReplicaStatus};
+use crate::Context;
 
 /// A family's name, type and help text, and a group's sample.
 type Family = (&'static str, &'static str, &'static str, fn(&RunningGroup) -> Option<u64>);
@@ -67,19 +67,14 @@ impl Collector for GroupMetrics {
         for (name, kind, help, value) in FAMILIES {
             family(name, kind, help, &value);
         }
-        let replicas: Vec<ReplicaStatus> =
-            self.0.models.iter().flat_map(|model| model.status(&self.0)).collect();
-        let status = |group: &RunningGroup| {
-            replicas.iter().find(|replica| replica.keyspace == group.keyspace && replica.shard == group.shard)
-        };
         family("size_bytes", "gauge", "Size of the data as the quota counts it.", &|group| {
-            Some(status(group)?.size_bytes)
+            Some(group.usage().size_bytes)
         });
         family(
             "quota_bytes",
             "gauge",
             "The group's share of its keyspace's quota, if there is one.",
-            &|group| Some(status(group)?.quota_bytes).filter(|bytes| *bytes > 0),
+            &|group| Some(group.usage().quota_bytes).filter(|bytes| *bytes > 0),
         );
 
         let name = "althing_group_log_sync_duration_seconds";

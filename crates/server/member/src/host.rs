@@ -2,24 +2,31 @@
 
 use std::sync::Arc;
 
-use etcd::ServerConfig;
+use config::Config;
 use keyspaces::{ETCD, Keyspace, Keyspaces, RESTORING_OPTION, SYSTEM};
 use kv_store::Handle;
 use service_kit::{Directory, Host, HostSettings, Outbound, StoreLimits};
 use serving::Shutdown;
-use serving::login::{Passwords, Tokens};
+use serving::login::{Jwt, Passwords, Tokens};
 use types::NodeId;
 
 /// What the services get from this member.
-pub fn host(keyspaces: &Keyspaces, api: &ServerConfig, outbound: Outbound, shutdown: Shutdown) -> Host {
+pub fn host(
+    keyspaces: &Keyspaces,
+    config: &Config,
+    jwt: Option<Jwt>,
+    outbound: Outbound,
+    shutdown: Shutdown,
+) -> Host {
+    let api = &config.api;
     let settings = HostSettings {
         limits: StoreLimits {
-            timeout: api.request_timeout(),
+            timeout: keyspaces::request_timeout(config.election_timeout),
             request_bytes_max: api.max_request_bytes,
             quota_bytes: api.quota_bytes,
-            lease_ttl_min_seconds: api.lease_ttl_min_seconds(),
+            lease_ttl_min_seconds: keyspaces::lease_ttl_min_seconds(config.election_timeout),
         },
-        tokens: Tokens::new(api.auth_token_ttl, api.jwt.clone()),
+        tokens: Tokens::new(api.auth_token_ttl, jwt),
         passwords: Passwords::new(api.bcrypt_cost),
         outbound,
         rpc: keyspaces.rpc().clone(),

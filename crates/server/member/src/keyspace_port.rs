@@ -5,7 +5,6 @@
 use std::time::{Duration, Instant};
 
 use config::ports::BoundPort;
-use futures_util::future::select_all;
 use keyspaces::{ETCD, KeyspaceError, Keyspaces};
 use report::failure::Failure;
 use serving::Tasks;
@@ -31,7 +30,7 @@ pub async fn serve(context: Context, port: BoundPort) {
         let model = tokio::select! {
             catalog = changes.next() => catalog.keyspace(&port.name).map_or(ETCD, |keyspace| &keyspace.model).to_owned(),
             // A leaderless replica runs even while this member has no quorum, and so no current catalog.
-            model = running_model(&context, &port.name), if !has_tried => model.to_owned(),
+            model = context.keyspaces.wait_for_supervised(&port.name), if !has_tried => model.to_owned(),
             () = context.host.shutdown().requested() => break,
         };
         has_tried = true;
@@ -48,15 +47,15 @@ pub async fn serve(context: Context, port: BoundPort) {
     }
 }
 
-async fn running_model(context: &Context, keyspace: &str) -> &'static str {
-    let (_, first, _) = select_all(context.models.iter().map(|model| model.wait_for(keyspace))).await;
-    context.models[first].name()
-}
-
 fn start(context: &Context, model: &str, port: &BoundPort) -> Result<Tasks, Failure> {
     let unknown = || Failure::new(format_args!("no front-end serves the model {model} of {}", port.name));
     let mut tasks = Tasks::default();
-    context.model(model).ok_or_else(unknown)?.serve(context, &port.name, port.listeners()?, &mut tasks);
+    (context.frontend(model).ok_or_else(unknown)?.serve_port)(
+        context,
+        &port.name,
+        port.listeners()?,
+        &mut tasks,
+    );
     Ok(tasks)
 }
 

@@ -7,7 +7,8 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use etcd::{Listener, ListenerKind};
+use serving::Listener;
+use serving::client_port::ListenerKind;
 use tls::Tls;
 use tls::rustls::ServerConfig as ServerTls;
 
@@ -19,7 +20,7 @@ use report::failure::{Failure, chain};
 /// What clients connect to.
 pub struct Sockets {
     /// For the client and metrics URLs.
-    pub listeners: Vec<Listener>,
+    pub listeners: Vec<(Listener, ListenerKind)>,
     /// For `--listen`.
     pub ports: Vec<BoundPort>,
 }
@@ -53,7 +54,7 @@ pub fn bind(config: &Config) -> Result<(Sockets, SocketFiles), Failure> {
             Some(tls) => Listener::encrypted(socket, tls),
             None => socket,
         };
-        listener.with_kind(kind)
+        (listener, kind)
     };
     // An address that is listed as both http:// and https:// is one socket.
     let wanted = config.listen_client.iter().filter(|(url, _)| url.is_secure || !is_listed_as(url, true));

@@ -1,20 +1,17 @@
 //! A member from start to stop.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::gateway::prepare_snapshot;
 use config::ports::BoundPort;
 use config::{Config, JwtOptions};
-use etcd::{Server, ServerConfig};
 use forwarding::Forwarder;
-use futures_util::future::select_all;
-use keyspaces::{ETCD, GroupFailure, Runner, RunningGroup};
+use keyspaces::{ETCD, GroupFailure, LocalReplica, Runner, RunningGroup};
 use kv_store::{Node, NodeError, StartError};
 use report::failure::{Failure, chain};
-use serving::routes::with_openapi;
-use serving::{Acceptor, Tasks};
+use serving::Tasks;
 
 use crate::budgets::Budgets;
 use crate::encrypted_data::{KeysInUse, check_keys};
@@ -25,14 +22,13 @@ use crate::host::host;
 use crate::keyspace_port::{self, create_needed};
 use crate::listen::{self, SocketFiles};
 use crate::node_config::node_config;
-use crate::{Context, Model, Replication, Service, Setup, counted_routes, status};
+use crate::{Context, ServedModel, Service, Setup, client_port, counted_routes, status};
 
 /// How long clients have to take their last answers.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A running member.
 pub struct Member {
-    server: Server,
     tasks: Tasks,
     groups: Runner,
     node: Node,
@@ -54,6 +50,7 @@ pub enum Fault {
 /// Keeps a stopped member's state open. Dropping it waits for the storage engines, which a process that exits need not do.
 pub struct Stopped {
     _groups: Vec<Arc<RunningGroup>>,
+    _replicas: Vec<LocalReplica>,
     _context: Context,
 }
 
@@ -65,14 +62,11 @@ impl Member {
     /// No model is etcd, a port is taken, the data cannot be opened, two routes clash, or a service cannot start.
     pub fn start(
         config: Config,
-        models: Vec<Arc<dyn Model>>,
+        models: Vec<ServedModel>,
         services: Vec<Arc<dyn Service>>,
     ) -> Result<Member, Fault> {
-        if models.iter().all(|model| model.name() != ETCD) {
-            return Err(Failure::new(format_args!(
-                "a member needs the model {ETCD}, for the keyspace default"
-            ))
-            .into());
+        if models.iter().all(|served| served.model.name() != ETCD) {
+            return Err(without_etcd().into());
         }
         check_keys(&config.data_dir, config.encryption.as_ref())?;
         let (sockets, socket_files) = listen::bind(&config)?;
@@ -85,26 +79,28 @@ impl Member {
             _ => Failure::new(chain(&error)).into(),
         })?;
         Budgets::configure(&config);
-        prepare_snapshot(&config.gateway.snapshot_file)?;
         let data_dir = config.data_dir.display();
         tracing::info!(name = config.members.name, consensus = %node.handle().protocol(), %data_dir, "started");
-        let certificates = node_config.peer_tls.iter().map(|tls| ("peer", tls.accepting.clone())).collect();
-        let api = ServerConfig { jwt, certificates, ..config.api.clone() };
+        let peer_tls = node_config.peer_tls.as_ref().map(|tls| ("peer", tls.accepting.clone()));
+        let client_tls =
+            sockets.listeners.iter().find_map(|(listener, _)| Some(("client", listener.tls()?.clone())));
 
-        let groups = Runner::start(node.handle(), node_config, keyspace_settings(&config, &models, &node));
+        let settings = keyspaces::Settings {
+            models: models.iter().map(|served| served.model.clone()).collect(),
+            addresses: config.ports.advertised(node.handle().id()),
+            zone: config.zone.clone(),
+            default_quota_bytes: config.api.quota_bytes,
+        };
+        let groups = Runner::start(node.handle(), node_config, settings);
         let (keyspaces, mut setup) = (groups.keyspaces(), Setup::default());
-        let host = host(&keyspaces, &api, outbound, setup.tasks.shutdown());
+        let host = host(&keyspaces, &config, jwt, outbound, setup.tasks.shutdown());
         let context = Context {
-            config: Arc::new(config),
             forwarder: Forwarder::start(host.clone(), keyspaces.clone()),
-            acceptor: Acceptor {
-                handshake_timeout: api.handshake_timeout,
-                certificates_name_users: api.certificates_name_users,
-                traffic: Arc::default(),
-                shutdown: setup.tasks.shutdown(),
-            },
-            inspector: Default::default(),
-            models: models.into(),
+            acceptor: config.api.port.acceptor(setup.tasks.shutdown()),
+            config: Arc::new(config),
+            collectors: Default::default(),
+            certificates: peer_tls.into_iter().chain(client_tls).collect(),
+            frontends: Arc::default(),
             services: services.into(),
             client_port: Arc::default(),
             started_services: Arc::default(),
@@ -112,25 +108,21 @@ impl Member {
             keyspaces,
             host,
         };
-        let keyspace_ports = start_parts(&context, &mut setup, sockets.ports)?;
+        let keyspace_ports = start_parts(&context, &mut setup, models, sockets.ports)?;
 
-        let Setup { routes, collectors, mut tasks } = setup;
-        let api = ServerConfig {
-            routes: context.host.route_table(with_openapi(routes)).map_err(Failure::new)?,
-            collectors,
-            unready: Some(context.health.unready.subscribe()),
-            keyspaces: Some(context.keyspaces.clone()),
-            forwarder: Some(context.forwarder.clone()),
-            users: Some(context.host.users().clone()),
-            ..api
-        };
-        let server = Server::serve(node.handle(), sockets.listeners, api);
-        server.attach(&context.inspector);
-        context.client_port.get_or_init(|| server.keyspace_ports());
+        let Setup { routes, keyspace_api, collectors, mut tasks } = setup;
+        context.collectors.set(collectors);
+        client_port::start(
+            &context,
+            routes,
+            keyspace_api.ok_or_else(without_etcd)?,
+            sockets.listeners,
+            &mut tasks,
+        )?;
         for port in keyspace_ports {
             tasks.spawn(keyspace_port::serve(context.clone(), port));
         }
-        Ok(Member { server, tasks, groups, node, context, _socket_files: socket_files })
+        Ok(Member { tasks, groups, node, context, _socket_files: socket_files })
     }
 
     /// What its models and services see.
@@ -150,51 +142,35 @@ impl Member {
                 GroupFailure::NeedsRestart(_) => Fault::Rebuild(failure.to_string()),
                 other => Failure::new(chain(&other)).into(),
             },
-            (failure, ..) = select_all(self.context.models.iter().map(|model| model.failed())) => failure.into(),
         }
     }
 
-    /// After a fault, lets the clients of the client port take their last answers.
+    /// After a fault, lets the clients take their last answers.
     pub async fn drain(self) {
-        self.server.stop(DRAIN_TIMEOUT).await;
+        self.tasks.stop(DRAIN_TIMEOUT).await;
     }
 
     /// Hands its leaderships over, finishes the requests in flight, and stops every replica.
     pub async fn stop(self) -> Stopped {
         self.groups.hand_over().await;
-        tokio::join!(self.tasks.stop(DRAIN_TIMEOUT), self.server.stop(DRAIN_TIMEOUT));
+        self.tasks.stop(DRAIN_TIMEOUT).await;
         self.groups.hand_over().await; // it may have been elected again while it drained
-        let groups = self.context.keyspaces.groups();
-        for model in &*self.context.models {
-            model.stop().await;
-        }
+        let (groups, replicas) = (self.context.keyspaces.groups(), self.context.keyspaces.replicas());
         self.groups.stop().await;
         self.node.stop().await;
-        Stopped { _groups: groups, _context: self.context }
+        Stopped { _groups: groups, _replicas: replicas, _context: self.context }
     }
 }
 
-fn keyspace_settings(config: &Config, models: &[Arc<dyn Model>], node: &Node) -> keyspaces::Settings {
-    let mut settings = keyspaces::Settings {
-        models: Vec::new(),
-        addresses: config.ports.advertised(node.handle().id()),
-        zone: config.zone.clone(),
-        check_ring: None,
-    };
-    // `keyspaces` has etcd's machine itself, since group 0 runs it.
-    for model in models.iter().filter(|model| model.name() != ETCD) {
-        match model.replication(config.api.quota_bytes) {
-            Replication::Consensus(machine) => settings.models.push(machine),
-            Replication::Leaderless(check) => settings.check_ring = Some(check),
-        }
-    }
-    settings
+fn without_etcd() -> Failure {
+    Failure::new(format_args!("a member needs the model {ETCD}, for the keyspace default"))
 }
 
-/// Starts the models and services. Returns the ports that none of them claims, which follow their keyspace's model.
+/// Starts the front-ends and services. Returns the ports that none of them claims, which follow their keyspace's model.
 fn start_parts(
     context: &Context,
     setup: &mut Setup,
+    models: Vec<ServedModel>,
     mut ports: Vec<BoundPort>,
 ) -> Result<Vec<BoundPort>, Failure> {
     let mut claim = |listener: &str, keyspace: &'static str, model: &'static str| {
@@ -203,12 +179,15 @@ fn start_parts(
         context.host.spawn(create_needed(context.keyspaces.clone(), keyspace, model, awaited));
         Some(port)
     };
-    for model in &*context.models {
-        model.start(context, setup);
+    let mut frontends = BTreeMap::new();
+    for ServedModel { model, start_frontend } in models {
+        let frontend = start_frontend(context, setup);
         if let Some(port) = model.default_keyspace().and_then(|name| claim(name, name, model.name())) {
-            model.serve(context, &port.name, port.listeners()?, &mut setup.tasks);
+            (frontend.serve_port)(context, &port.name, port.listeners()?, &mut setup.tasks);
         }
+        frontends.insert(model.name(), frontend);
     }
+    context.frontends.get_or_init(|| frontends);
     let mut services = Vec::new();
     for service in &*context.services {
         let port = service.port_needs().map(|needed| claim(service.name(), needed.name, needed.model));

@@ -6,6 +6,7 @@ use config::ports::BoundPort;
 use report::failure::Failure;
 use service_kit::Route;
 use serving::Tasks;
+use serving::client_port::KeyspaceApi;
 use serving::prometheus::Collector;
 
 use crate::Context;
@@ -20,7 +21,7 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Starts its background work, and adds its routes and metrics. Called once, after every model has started.
+    /// Starts its background work, and adds its routes and metrics. Called once, after every model's front-end has started.
     ///
     /// # Errors
     /// It cannot start, and so neither can the member.
@@ -41,6 +42,8 @@ pub struct NeededKeyspace {
 pub struct Setup {
     /// For the client port, in any order.
     pub routes: Vec<Route>,
+    /// What answers the client port's requests that have no route. The front-end of the keyspace `default` sets it.
+    pub keyspace_api: Option<Arc<dyn KeyspaceApi>>,
     /// For `/metrics`.
     pub collectors: Vec<Arc<dyn Collector>>,
     /// Waited for when the member stops.

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 use api_types::groups::GroupStatus;
-use api_types::member_status::{MemberStatus, ModelStatus, PATH};
-use keyspaces::{DEFAULT, RunningGroup};
+use api_types::member_status::{MemberStatus, ModelStatus, PATH, ReplicaStatus};
+use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
 use metrics::HistogramSnapshot;
 use node::Outage;
 use service_kit::{ApiError, Route, json};
@@ -17,19 +17,25 @@ use crate::Context;
 impl Context {
     /// This member's parts and their health. It reads a few files, and may wait for a state machine's lock.
     pub fn status(&self) -> MemberStatus {
-        let (default, report) = (self.keyspaces.default_store(), self.inspector.health());
+        let (default, report) = (self.keyspaces.default_store(), self.collectors.health());
         let (metrics, process) = (default.metrics(), serving::process::read().unwrap_or_default());
         let round_trips =
             metrics.peers().into_iter().filter_map(|(_, peer)| p99(&peer.round_trip.snapshot()));
-        let (models, certificates) = (self.model_statuses(), self.inspector.certificates().into_iter());
-        let mut groups = self.statuses_of_groups(&models);
+        let replicas = self.keyspaces.replicas();
+        let certificates =
+            self.certificates.iter().filter_map(|(port, tls)| Some((*port, tls.expires_at()?)));
+        let mut groups = self.group_statuses();
         groups.retain(|group| group.keyspace != DEFAULT);
-        MemberStatus {
+        let mut status = MemberStatus {
             release: Some(env!("CARGO_PKG_VERSION").to_owned()),
-            models,
+            models: self
+                .keyspaces
+                .models()
+                .iter()
+                .map(|model| model_status(model.name(), &replicas))
+                .collect(),
             services: self.started_services.get().into_iter().flatten().map(ToString::to_string).collect(),
             groups,
-            rings: self.models.iter().flat_map(|model| model.rings()).collect(),
             conditions: report.conditions,
             requests: report.requests,
             is_encrypted: self.config.encryption.is_some(),
@@ -47,23 +53,15 @@ impl Context {
             damaged_records: metrics.damaged_at_start.get() + metrics.scrub_damage.get(),
             rebuilds: metrics.state_rebuilds.get(),
             mismatches: metrics.state_mismatches.get(),
-        }
+            ..MemberStatus::default()
+        };
+        replicas.iter().for_each(|replica| replica.handle.describe(&mut status));
+        status
     }
 
     /// This member's replicas of all consensus groups, that of `default` first.
     pub fn group_statuses(&self) -> Vec<GroupStatus> {
-        self.statuses_of_groups(&self.model_statuses())
-    }
-
-    fn model_statuses(&self) -> Vec<ModelStatus> {
-        let models = self.models.iter();
-        models
-            .map(|model| ModelStatus { name: model.name().to_owned(), replicas: model.status(self) })
-            .collect()
-    }
-
-    fn statuses_of_groups(&self, models: &[ModelStatus]) -> Vec<GroupStatus> {
-        self.keyspaces.groups().iter().map(|group| group_status(group, models)).collect()
+        self.keyspaces.groups().iter().map(|group| group_status(group)).collect()
     }
 }
 
@@ -78,10 +76,18 @@ pub(crate) fn route(context: &Context) -> Route {
     Route::get(PATH, Access::User, Some(operation), answer)
 }
 
-fn group_status(group: &RunningGroup, models: &[ModelStatus]) -> GroupStatus {
+fn model_status(model: &str, replicas: &[LocalReplica]) -> ModelStatus {
+    let status = |LocalReplica { keyspace, shard, handle, .. }: &LocalReplica| {
+        let Usage { size_bytes, quota_bytes } = handle.usage();
+        ReplicaStatus { keyspace: keyspace.clone(), shard: *shard, size_bytes, quota_bytes }
+    };
+    let replicas = replicas.iter().filter(|replica| replica.model == model).map(status).collect();
+    ModelStatus { name: model.to_owned(), replicas }
+}
+
+fn group_status(group: &RunningGroup) -> GroupStatus {
     let RunningGroup { keyspace, shard, node, .. } = group;
-    let mut replicas = models.iter().flat_map(|model| &model.replicas);
-    let sizes = replicas.find(|replica| replica.keyspace == *keyspace && replica.shard == *shard);
+    let Usage { size_bytes, quota_bytes } = group.usage();
     let (metrics, (voters, quorum)) = (node.metrics(), node.voters());
     let faults = metrics.damaged_at_start.get() + metrics.scrub_damage.get() + metrics.state_mismatches.get();
     GroupStatus {
@@ -98,8 +104,8 @@ fn group_status(group: &RunningGroup, models: &[ModelStatus]) -> GroupStatus {
         term: node.epoch(),
         index: metrics.proposals_committed.get(),
         applied: metrics.proposals_applied.get(),
-        size_bytes: sizes.map_or_else(|| node.disk_bytes(), |sizes| sizes.size_bytes),
-        quota_bytes: sizes.map_or(0, |sizes| sizes.quota_bytes),
+        size_bytes,
+        quota_bytes,
     }
 }
 

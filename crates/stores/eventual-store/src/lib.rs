@@ -1,7 +1,7 @@
 //! Eventually consistent keyspaces on real disks and sockets.
 //!
 //! ```text
-//!   catalog ──▶ Runner ──▶ one replica for each keyspace
+//!   catalog ──▶ EventualModel's supervisor ──▶ one replica for each keyspace
 //!
 //!   front-ends ──Store──▶ core thread: anti-entropy and SWIM ──▶ write-ahead log, one sync for each batch
 //!        peers ──links──▶      │                             └─▶ engine ◀── listings
@@ -25,18 +25,19 @@ mod floor;
 mod links;
 mod listing;
 mod liveness;
+mod model;
 mod options;
 mod questions;
 mod replica;
-mod runner;
 mod store;
 mod stores;
+mod supervisor;
 mod wal;
 
 pub use anti_entropy::PARTITIONS;
 pub use error::{Error, Failure, Fault, OpenError};
 pub use listing::{Listing, Row, Source};
+pub use model::EventualModel;
 pub use options::Options;
-pub use runner::Runner;
 pub use store::{MemberStatus, Status, Store};
 pub use stores::Stores;

@@ -43,7 +43,7 @@ impl Options {
     ];
 
     /// The length of the random secret that a new keyspace must be given.
-    pub const SECRET_BYTES: usize = 32;
+    pub(crate) const SECRET_BYTES: usize = 32;
 
     /// Checks a new keyspace, whose number of replicas has been filled in.
     ///

@@ -23,7 +23,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Stores {
     pub(crate) keyspaces: Keyspaces,
     pub(crate) running: watch::Sender<Running>,
-    /// Tells the runner that a request waits for it.
+    /// Tells the supervisor that a request waits for it.
     pub(crate) wake: Arc<Notify>,
 }
 
@@ -50,11 +50,6 @@ impl Stores {
             return Err(unavailable(name, "its directory is an old copy"));
         }
         Ok(store)
-    }
-
-    /// Waits until the keyspace `name` runs here, however long it takes until somebody creates it.
-    pub async fn wait_for(&self, name: &str) {
-        self.running.subscribe().wait_for(|running| running.stores.contains_key(name)).await.ok(); // the sender lives in `self`
     }
 
     /// All that run here, by name.

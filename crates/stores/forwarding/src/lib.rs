@@ -22,5 +22,5 @@ mod users;
 
 pub use forwarder::{ForwardError, Forwarder, Incoming};
 pub use http_client::{API_PROTOCOL, Upstreams};
-pub use origin::{Forwarded, Origin};
+pub use origin::Origin;
 pub use routes::{FindTarget, Target};

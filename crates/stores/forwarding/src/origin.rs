@@ -16,10 +16,6 @@ pub struct Origin {
     pub subject: Option<String>,
 }
 
-/// The extension of a request that came through a tunnel. No header stands for it, so a client cannot set it.
-#[derive(Clone, Copy, Debug)]
-pub struct Forwarded;
-
 impl Origin {
     /// The sender of an HTTP request.
     pub fn of<B>(request: &Request<B>) -> Origin {

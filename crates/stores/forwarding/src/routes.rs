@@ -5,12 +5,12 @@ use std::sync::Arc;
 use http::Request;
 use keyspaces::Catalog;
 use service_kit::{ApiError, Route};
+use serving::client_port::Forwarded;
 use serving::http::Body;
 use serving::routes::{Intercepted, Interceptor, Pending};
 
 use crate::forwarder::Forwarder;
 use crate::http_client::API_PROTOCOL;
-use crate::origin::Forwarded;
 
 /// The shard that a request needs.
 #[derive(Clone, Debug, PartialEq, Eq)]

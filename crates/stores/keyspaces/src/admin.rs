@@ -10,8 +10,9 @@ use node::{Feature, MemberInfo, Version};
 
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
+use crate::etcd_model::ETCD;
 use crate::locate::LocatedKeyspace;
-use crate::model::{ETCD, RESTORING_OPTION};
+use crate::model::RESTORING_OPTION;
 use crate::observe::catalog_members;
 use crate::placement::first_catalog;
 use crate::repair::restored_mark;
@@ -48,7 +49,7 @@ impl Keyspaces {
             let next = catalog.create(spec, members)?;
             let room = budget::disk::admit(spec.shards as u64 * NEW_SHARD_BYTES);
             room.map_err(|shortage| KeyspaceError::Unavailable(shortage.cause))?;
-            self.check_ring(spec, &next).map(|()| next)
+            self.check_placed(spec, &next).map(|()| next)
         })
         .await?;
         tracing::info!(keyspace = name, model = spec.model, "created a keyspace");
@@ -86,7 +87,7 @@ impl Keyspaces {
             let spec = update.applied_to(keyspace);
             self.check_spec(&spec)?;
             let next = seen.update(name, update)?;
-            self.check_ring(&spec, &next)?;
+            self.check_placed(&spec, &next)?;
             if self.replace_catalog(generation, &next).await? {
                 return Ok(());
             }
@@ -199,11 +200,10 @@ impl Keyspaces {
     fn check_spec(&self, spec: &Spec) -> Result<(), KeyspaceError> {
         self.check_not_byzantine()?;
         let invalid = |message: String| Err(KeyspaceError::Invalid(message));
-        let mut known: Vec<_> = self.0.settings.models.iter().map(|model| model.name()).collect();
-        known.extend(self.0.settings.check_ring.map(|_| EVENTUAL));
-        if !known.contains(&spec.model.as_str()) {
+        let Some(model) = self.model(&spec.model) else {
+            let known: Vec<_> = self.models().iter().map(|model| model.name()).collect();
             return invalid(format!("unknown model {:?}: use one of {}", spec.model, known.join(", ")));
-        }
+        };
         if spec.name == SYSTEM && spec.model != ETCD {
             return invalid(format!("keyspace {SYSTEM:?} must have the model {ETCD}"));
         }
@@ -214,14 +214,17 @@ impl Keyspaces {
         if let Some((zone, Err(rule))) = spec.leader_zone.as_ref().map(|zone| (zone, check_zone(zone))) {
             return invalid(format!("invalid zone {zone:?}: {rule}"));
         }
-        self.model(&spec.model).map_or(Ok(()), |model| model.check(spec)).map_err(KeyspaceError::Invalid)
+        model.check(spec).map_err(KeyspaceError::Invalid)
     }
 
-    /// Checks the options of a ring against the number of replicas that it has in `created`.
-    fn check_ring(&self, spec: &Spec, created: &Catalog) -> Result<(), KeyspaceError> {
-        let ring = created.keyspace(&spec.name).filter(|keyspace| keyspace.ring.is_some());
-        let Some((keyspace, check)) = ring.zip(self.0.settings.check_ring) else { return Ok(()) };
-        check(&Spec { replicas: keyspace.replicas, ..spec.clone() }).map_err(KeyspaceError::Invalid)
+    /// Has the model check `spec` with the number of replicas that it has in `next`.
+    fn check_placed(&self, spec: &Spec, next: &Catalog) -> Result<(), KeyspaceError> {
+        let Some((keyspace, model)) = next.keyspace(&spec.name).zip(self.model(&spec.model)) else {
+            return Ok(());
+        };
+        model
+            .check_placed(&Spec { replicas: keyspace.replicas, ..spec.clone() })
+            .map_err(KeyspaceError::Invalid)
     }
 }
 

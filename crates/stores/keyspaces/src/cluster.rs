@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica, Spec};
+use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica};
 use futures_util::future::join_all;
 use kv::{Caller, ClusterChange, Command, Response, StoredCatalog};
 use node::{Feature, ProposeError, Version};
@@ -14,26 +14,25 @@ use tokio::sync::{Notify, watch};
 use types::{NodeId, Wire};
 
 use crate::error::KeyspaceError;
+use crate::etcd_model::{ETCD, EtcdReplica};
 use crate::group::RunningGroup;
-use crate::model::{EtcdModel, Model};
+use crate::model::Model;
 use crate::repair::Repair;
+use crate::replicas::{LocalReplica, Supervised};
 use crate::restarts::FailedReplica;
 use crate::status::Reports;
-
-/// Checks the options of a new keyspace of the model `eventual`, whose replicas are filled in. The error is for the operator.
-pub type RingCheck = fn(&Spec) -> Result<(), String>;
 
 /// What a process offers besides group 0.
 #[derive(Default)]
 pub struct Settings {
-    /// The data models other than etcd.
+    /// The data models.
     pub models: Vec<Arc<dyn Model>>,
     /// This member's advertised `--listen` ports.
     pub addresses: Vec<ListenerAddress>,
     /// This member's `--zone`. A member that has one creates the catalog.
     pub zone: Option<String>,
-    /// `None` if this process does not offer the model `eventual`.
-    pub check_ring: Option<RingCheck>,
+    /// The quota of a keyspace without one of its own; 0 is none.
+    pub default_quota_bytes: u64,
 }
 
 /// The keyspaces of a cluster, as one member sees them. Cheap to clone.
@@ -47,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) settings: Settings,
     rpc: Rpc,
     pub(crate) running: watch::Sender<Running>,
+    /// By the name of the model.
+    pub(crate) supervised: watch::Sender<BTreeMap<&'static str, Supervised>>,
     /// Tells the host that the catalog may have changed.
     pub(crate) wake_host: Notify,
     pub(crate) wake_reconciler: Notify,
@@ -63,7 +64,6 @@ pub(crate) struct Running {
     /// Ascending by id, group 0 first.
     pub(crate) groups: Vec<Arc<RunningGroup>>,
     pub(crate) failed: Vec<FailedReplica>,
-    failed_rings: Vec<FailedReplica>,
     /// The leaders of the placed groups, as far as they are known.
     pub(crate) leaders: BTreeMap<GroupId, NodeId>,
 }
@@ -107,13 +107,14 @@ impl Keyspaces {
     pub(crate) fn new(
         default: kv_store::Handle,
         config: node::Config,
-        mut settings: Settings,
+        settings: Settings,
         rpc: Rpc,
     ) -> Keyspaces {
-        settings.models.insert(0, Arc::new(EtcdModel));
         let node = node::Handle::clone(&default);
         let replica = Replica { member: default.id(), serial: 0 };
-        let group_0 = RunningGroup::new(GroupId(0), DEFAULT, 0, replica, node, Arc::new(default.clone()));
+        let handle = EtcdReplica::new(default.clone(), settings.default_quota_bytes);
+        let local = LocalReplica { model: ETCD, keyspace: DEFAULT.to_owned(), shard: 0, handle };
+        let group_0 = RunningGroup::new(GroupId(0), replica, node, local);
         let running = watch::Sender::new(Running { groups: vec![Arc::new(group_0)], ..Running::default() });
         let (wake_host, wake_reconciler) = Default::default();
         let reports = Mutex::new(Reports::new(config.election_timeout));
@@ -123,6 +124,7 @@ impl Keyspaces {
             settings,
             rpc,
             running,
+            supervised: Default::default(),
             wake_host,
             wake_reconciler,
             reports,
@@ -159,20 +161,6 @@ impl Keyspaces {
     /// Every group that runs in this process, ascending by id, group 0 first.
     pub fn groups(&self) -> Vec<Arc<RunningGroup>> {
         self.0.running.borrow().groups.clone()
-    }
-
-    /// The replicas that should run in this process, and have failed.
-    pub fn failed_replicas(&self) -> Vec<FailedReplica> {
-        let running = self.0.running.borrow();
-        [&running.failed[..], &running.failed_rings].concat()
-    }
-
-    /// Sets those of them that belong to eventual keyspaces, which are run elsewhere.
-    pub fn set_failed_rings(&self, failed: Vec<FailedReplica>) {
-        self.0.running.send_if_modified(|running| {
-            running.failed_rings = failed;
-            false // nobody waits for this
-        });
     }
 
     /// The catalog as this member last saw it; empty while the member catches up after its start.
@@ -302,13 +290,28 @@ impl Keyspaces {
         }
     }
 
-    pub(crate) fn model(&self, name: &str) -> Option<&Arc<dyn Model>> {
+    /// Every data model of this process.
+    pub fn models(&self) -> &[Arc<dyn Model>] {
+        &self.0.settings.models
+    }
+
+    /// The quota of a keyspace without one of its own; 0 is none.
+    pub fn default_quota_bytes(&self) -> u64 {
+        self.0.settings.default_quota_bytes
+    }
+
+    /// The quota that holds for `keyspace`; 0 is none.
+    pub(crate) fn quota_bytes(&self, keyspace: &Keyspace) -> u64 {
+        crate::quota_bytes(keyspace).unwrap_or(self.default_quota_bytes())
+    }
+
+    /// The data model called `name`.
+    pub fn model(&self, name: &str) -> Option<&Arc<dyn Model>> {
         self.0.settings.models.iter().find(|model| model.name() == name)
     }
 
-    /// How long one request to a group may take: disk and network, and two elections.
     pub(crate) fn timeout(&self) -> Duration {
-        Duration::from_secs(5) + 2 * self.0.config.election_timeout
+        crate::request_timeout(self.0.config.election_timeout)
     }
 
     pub(crate) async fn barrier(&self) -> Result<(), KeyspaceError> {

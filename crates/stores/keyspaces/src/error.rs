@@ -55,6 +55,9 @@ pub enum GroupFailure {
     /// A replica has failed, and its files are still in use. A new process can start it.
     #[error("keyspace {:?}: {}", .0.keyspace, .0.cause)]
     NeedsRestart(crate::FailedReplica),
+    /// A model's [`Supervisor`](crate::Supervisor) cannot go on.
+    #[error(transparent)]
+    Supervisor(Box<dyn std::error::Error + Send + Sync>),
     /// The task that runs the groups panicked.
     #[error("the task that runs the keyspaces panicked")]
     Panic,

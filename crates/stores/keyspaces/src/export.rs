@@ -6,14 +6,14 @@ use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use catalog::Keyspace;
+use catalog::{GroupId, Keyspace};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use node::Keyring;
 use tokio::sync::mpsc;
 use types::NodeId;
 
-use crate::group::RunningGroup;
+use crate::cluster::Keyspaces;
 
 const CHUNK_BYTES: usize = 256 << 10;
 
@@ -76,10 +76,11 @@ pub trait Shards: Sync {
 
 /// Writes the backup files of one model.
 pub trait Exporter: Send + Sync {
-    /// What this member's replica has applied. `group` is `None` for a keyspace without groups.
+    /// What this member's replica has applied. `id` is that of its group or ring.
     fn running<'a>(
         &'a self,
-        group: Option<&'a RunningGroup>,
+        keyspaces: &'a Keyspaces,
+        id: GroupId,
         request: &'a Request,
     ) -> BoxFuture<'a, io::Result<Export>>;
 

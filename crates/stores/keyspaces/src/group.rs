@@ -10,6 +10,8 @@ use tokio::sync::Mutex;
 use types::Wire;
 
 use crate::error::KeyspaceError;
+use crate::etcd_model::EtcdReplica;
+use crate::replicas::{LocalReplica, ReplicaHandle, Usage};
 
 /// The users and roles are copied in one log entry, which has to fit a peer's frame.
 const USERS_BYTES_MAX: usize = 32 << 20;
@@ -26,7 +28,8 @@ pub struct RunningGroup {
     /// Its members, leader, status and metrics.
     pub node: node::Handle,
     pub(crate) replica: Replica,
-    machine: Arc<dyn Any + Send + Sync>,
+    model: &'static str,
+    pub(crate) handle: Arc<dyn ReplicaHandle>,
     /// Held while users are copied, so that waiting requests do not each propose a copy.
     copying: Mutex<()>,
 }
@@ -34,31 +37,36 @@ pub struct RunningGroup {
 impl RunningGroup {
     pub(crate) fn new(
         id: GroupId,
-        keyspace: &str,
-        shard: usize,
         replica: Replica,
         node: node::Handle,
-        machine: Arc<dyn Any + Send + Sync>,
+        local: LocalReplica,
     ) -> RunningGroup {
-        RunningGroup {
-            id,
-            keyspace: keyspace.to_owned(),
-            shard,
-            node,
-            replica,
-            machine,
-            copying: Mutex::new(()),
-        }
+        let LocalReplica { model, keyspace, shard, handle } = local;
+        RunningGroup { id, keyspace, shard, node, replica, model, handle, copying: Mutex::new(()) }
     }
 
     /// The handle that its [`Model`](crate::Model) made, if that is a `T`.
-    pub fn machine<T: Any>(&self) -> Option<&T> {
-        self.machine.downcast_ref()
+    pub fn machine<T: ReplicaHandle>(&self) -> Option<&T> {
+        (&*self.handle as &dyn Any).downcast_ref()
     }
 
     /// Its store, if its model is etcd.
     pub fn kv(&self) -> Option<&kv_store::Handle> {
-        self.machine()
+        self.machine::<EtcdReplica>().map(|replica| &replica.store)
+    }
+
+    /// Its size and quota. It may wait for the state machine's lock.
+    pub fn usage(&self) -> Usage {
+        self.handle.usage()
+    }
+
+    pub(crate) fn as_replica(&self) -> LocalReplica {
+        LocalReplica {
+            model: self.model,
+            keyspace: self.keyspace.clone(),
+            shard: self.shard,
+            handle: self.handle.clone(),
+        }
     }
 
     /// Whether this member leads it.

@@ -23,6 +23,7 @@ use crate::error::GroupFailure;
 use crate::group::RunningGroup;
 use crate::model::{QUOTA_OPTION, RESTORING_OPTION, Started};
 use crate::observe::catalog_members;
+use crate::replicas::LocalReplica;
 use crate::restarts::{FailedReplica, Restart};
 
 /// Between two looks at the catalog: usually, and while clients wait for this member to catch up or for a new keyspace.
@@ -56,6 +57,7 @@ struct Hosted {
 
 /// A replica that is being opened.
 struct Starting<'a> {
+    model: &'static str,
     keyspace: &'a Keyspace,
     shard: usize,
     replica: Replica,
@@ -138,20 +140,15 @@ impl Host {
         Ok(())
     }
 
-    /// Updates the quotas, and stops the replicas that must start again with other options.
+    /// Gives the replicas their quotas and options, and stops those that must start again for that.
     async fn apply_options(&mut self, catalog: &Catalog) {
         let mut outdated = Vec::new();
         for (id, hosted) in &self.replicas {
             let Some((keyspace, _)) = catalog.group(*id) else { continue };
-            let model = self.keyspaces.model(&keyspace.model);
-            if model.as_ref().is_some_and(|model| model.update_options(&hosted.group, keyspace)) {
-                continue;
-            }
-            if hosted.options != start_options(keyspace) {
+            let has_options = hosted.group.handle.update(keyspace, self.keyspaces.quota_bytes(keyspace));
+            if !has_options && hosted.options != start_options(keyspace) {
                 tracing::info!(keyspace = keyspace.name, group = id.0, "restarting a group with new options");
                 outdated.push(*id);
-            } else if let Some(model) = model {
-                model.update_quota(&hosted.group, keyspace);
             }
         }
         join_all(self.withdraw(&outdated).into_iter().map(node::Node::stop)).await;
@@ -208,16 +205,17 @@ impl Host {
                 }
             }
         }
-        for Starting { keyspace, shard, replica, hosts, task } in starting {
+        for Starting { model, keyspace, shard, replica, hosts, task } in starting {
             let (id, name) = (keyspace.groups[shard].id, &keyspace.name);
             let Ok(started) = task.await else {
                 self.record_failure((id, replica), name, "it panicked while it started".to_owned(), true);
                 continue;
             };
             match started {
-                Ok(Started { node, machine }) => {
+                Ok(Started { node, handle }) => {
                     tracing::info!(keyspace = name, group = id.0, "started a group");
-                    let group = Arc::new(RunningGroup::new(id, name, shard, replica, node.handle(), machine));
+                    let local = LocalReplica { model, keyspace: name.clone(), shard, handle };
+                    let group = Arc::new(RunningGroup::new(id, replica, node.handle(), local));
                     group.node.set_full_member(catalog.is_full_member(replica.member));
                     self.replicas.insert(id, Hosted { node, group, options: start_options(keyspace), hosts });
                     self.publish_groups();
@@ -279,15 +277,16 @@ impl Host {
         let (group, hosts) = (&keyspace.groups[shard], Arc::default());
         record_hosts(&hosts, group.all_replicas().chain([replica]));
         let config = group_config(&self.keyspaces, keyspace, group, replica, Arc::clone(&hosts));
-        let (id, owned) = (group.id, keyspace.clone());
+        let (id, owned, model_name) = (group.id, keyspace.clone(), model.name());
+        let quota_bytes = self.keyspaces.quota_bytes(keyspace);
         let data_dir = data_dir(&self.keyspaces.0.config).map(Path::to_owned);
         let task = tokio::task::spawn_blocking(move || {
             let created =
                 data_dir.map_or(Ok(()), |data_dir| directory::create(&data_dir, id, replica.serial, &owned));
             created.map_err(|source| StartError::System { what: "a directory in groups/", source })?;
-            model.start(config, &owned, shard)
+            model.start_group(config, &owned, shard, quota_bytes)
         });
-        Some(Starting { keyspace, shard, replica, hosts, task })
+        Some(Starting { model: model_name, keyspace, shard, replica, hosts, task })
     }
 
     fn member(&self) -> NodeId {

@@ -7,6 +7,8 @@
 //!   status messages between members ──▶ who is up, who leads ──▶ the planner, leadership transfers, Keyspaces::locate
 //! ```
 //!
+//! Each keyspace has a [`Model`], and each of its replicas here a [`ReplicaHandle`]. Code that works on all keyspaces uses only these.
+//!
 //! Until an operator asks for a keyspace, a zone or a drain, there is no catalog, and nothing here proposes anything but
 //! a new version (`upgrade`).
 //!
@@ -16,6 +18,7 @@ mod admin;
 mod cluster;
 mod directory;
 mod error;
+mod etcd_model;
 pub mod export;
 mod group;
 mod host;
@@ -27,11 +30,13 @@ mod observe;
 mod placement;
 mod reconciler;
 mod repair;
+mod replicas;
 mod restarts;
 mod runner;
 mod setting;
 mod status;
 mod survivor;
+mod timeouts;
 mod upgrade;
 mod versions;
 
@@ -40,17 +45,20 @@ pub use catalog::{
     Load, Member, Move, PlacementError, Plan, Replica, Ring, SYSTEM, Spec, Topology, Update, VOTERS_MAX,
     VoterChangeError, ZoneLoss, check_name, check_zone,
 };
-pub use cluster::{Changes, Keyspaces, OpenKeyspace, RingCheck, Settings};
+pub use cluster::{Changes, Keyspaces, OpenKeyspace, Settings};
 pub use directory::{StoredGroup, stored_groups};
 pub use error::{GroupFailure, KeyspaceError};
+pub use etcd_model::{ETCD, EtcdModel};
 pub use group::RunningGroup;
 pub use locate::{LocatedKeyspace, ShardLocation};
-pub use model::{ETCD, EtcdModel, Model, QUOTA_OPTION, RESTORING_OPTION, Started, quota_bytes};
+pub use model::{Model, QUOTA_OPTION, RESTORING_OPTION, Started, Supervisor, quota_bytes};
 pub use node::{Feature, Version};
 pub use observe::is_voter;
 pub use repair::restored_mark;
+pub use replicas::{LocalReplica, ReplicaHandle, Usage};
 pub use restarts::{FailedReplica, Restart};
 pub use runner::Runner;
 pub use setting::{Setting, Values, hide_secrets};
 pub use survivor::Survivor;
+pub use timeouts::{lease_ttl_min_seconds, request_timeout};
 pub use upgrade::{GroupVersion, MemberVersions, UpgradeStatus};

@@ -1,18 +1,21 @@
-//! A data model: how to start a group with its state machine.
+//! What a data model implements.
 
-use std::any::Any;
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use catalog::{Keyspace, Spec};
 use consensus_dispatch::ProtocolName;
+use futures_util::future::BoxFuture;
 use node::{Config, Feature, Keyring, OfflineMember, RepairError, StartError};
+use tokio::sync::oneshot;
 
-use crate::group::RunningGroup;
-use crate::setting::Setting;
-
-/// The name of the etcd data model, which every cluster has.
-pub const ETCD: &str = "etcd";
+use crate::cluster::Keyspaces;
+use crate::export::Exporter;
+use crate::replicas::ReplicaHandle;
+use crate::setting::{Setting, hide_secrets};
 
 /// The option that limits a keyspace's size, in bytes.
 pub const QUOTA_OPTION: &str = "quota-bytes";
@@ -20,87 +23,124 @@ pub const QUOTA_OPTION: &str = "quota-bytes";
 /// The option that hides `system` from the services while a backup is written into it.
 pub const RESTORING_OPTION: &str = "restoring";
 
-/// A data model that keyspaces can have.
-pub trait Model: Send + Sync {
-    /// Its name in `--model`.
+/// The task that runs a model's replicas outside consensus groups. An error ends the process.
+pub type Supervisor = BoxFuture<'static, Result<(), Box<dyn Error + Send + Sync>>>;
+
+/// A data model that keyspaces can have: their options, their replicas and their backup files. One value serves one member.
+///
+/// A model whose shards are consensus groups implements [`start_group`](Model::start_group) and [`open_offline`](Model::open_offline).
+/// A leaderless one implements [`supervise`](Model::supervise) instead. Either way its replicas appear in [`Keyspaces::replicas`].
+pub trait Model: Send + Sync + 'static {
+    /// Its name in `--model` and in the catalog.
     fn name(&self) -> &'static str;
 
-    /// The consensus protocol of its keyspaces unless the operator names one; `None` is the cluster's.
+    /// The options of its keyspaces, as `keyspace show` lists them. By default the quota is the only one.
+    fn settings(&self) -> &'static [Setting] {
+        &[Setting::QUOTA]
+    }
+
+    /// A keyspace that a starting member creates with this model if `--listen` names it. By default there is none.
+    fn default_keyspace(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// The consensus protocol of a new keyspace unless the operator names one. By default it is the cluster's.
     fn default_protocol(&self) -> Option<ProtocolName> {
         None
     }
 
-    /// Checks the shards and options of a new or updated keyspace.
+    /// Completes an operator's request for a new keyspace, before it is checked. `protocol` is the consensus protocol that the
+    /// request names. By default that is all that is filled in.
     ///
     /// # Errors
     /// What is wrong, for the operator.
-    fn check(&self, spec: &Spec) -> Result<(), String>;
+    fn complete(&self, spec: &mut Spec, protocol: Option<&str>) -> Result<(), String> {
+        if let Some(protocol) = protocol {
+            spec.protocol = protocol.parse::<ProtocolName>().map_err(|error| error.to_string())?.number().0;
+        }
+        Ok(())
+    }
 
-    /// What the cluster's version must have for the options of `spec`, because older members would ignore them.
+    /// Checks a new or updated keyspace before the catalog places it. By default its options must be among the
+    /// [`settings`](Model::settings).
+    ///
+    /// # Errors
+    /// What is wrong, for the operator.
+    fn check(&self, spec: &Spec) -> Result<(), String> {
+        Setting::check_all(self.settings(), spec)
+    }
+
+    /// Checks it again once the catalog has filled in its number of replicas, before the change is stored. By default it passes.
+    ///
+    /// # Errors
+    /// What is wrong, for the operator.
+    fn check_placed(&self, _spec: &Spec) -> Result<(), String> {
+        Ok(())
+    }
+
+    /// What the cluster's version must have before `spec` is created, because older members would ignore its options. By default
+    /// nothing is needed.
     fn required_feature(&self, _spec: &Spec) -> Option<Feature> {
         None
     }
 
-    /// Starts this member's replica of one shard. May block.
+    /// The options of a keyspace, whenever a user asks for them. By default these are the stored ones, with secrets hidden.
+    fn shown_options(&self, keyspace: &Keyspace) -> BTreeMap<String, String> {
+        hide_secrets(&keyspace.options)
+    }
+
+    /// Starts this member's replica of one shard, whenever the catalog has a group for it here and it does not run. May block.
+    /// `quota_bytes` is that of the whole keyspace; 0 is none. By default it fails, for a model that has no groups.
     ///
     /// # Errors
     /// The replica's data cannot be opened.
-    fn start(&self, config: Config, keyspace: &Keyspace, shard: usize) -> Result<Started, StartError>;
-
-    /// Gives a running replica all options that `keyspace` has now. `false` if the model can change only the quota in place.
-    fn update_options(&self, _group: &RunningGroup, _keyspace: &Keyspace) -> bool {
-        false
+    fn start_group(
+        &self,
+        _config: Config,
+        _keyspace: &Keyspace,
+        _shard: usize,
+        _quota_bytes: u64,
+    ) -> Result<Started, StartError> {
+        Err(no_groups())
     }
 
-    /// Gives a running replica the quota that `keyspace` has now. A change of any other option restarts the replica.
-    fn update_quota(&self, _group: &RunningGroup, _keyspace: &Keyspace) {}
-
-    /// Opens the replica in a stopped member's group directory, for `repair-quorum`.
+    /// Opens the directory of a group's replica that does not run, for a repair or a backup. May block, and is also called without a
+    /// running member. By default it fails, for a model that has no groups.
     ///
     /// # Errors
     /// It cannot be opened, or cannot go on alone.
-    fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError>;
+    fn open_offline(&self, _directory: &Path, _keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
+        Err(no_groups().into())
+    }
+
+    /// Called once when the member starts. The task starts and stops the model's replicas as the catalog changes, and reports them
+    /// with [`Keyspaces::publish_replicas`]. After `stop` it stops them all and ends. By default there is no task, because groups are
+    /// run for the model.
+    fn supervise(&self, _keyspaces: &Keyspaces, _stop: oneshot::Receiver<()>) -> Option<Supervisor> {
+        None
+    }
+
+    /// What writes its backup files without a quorum, and from stopped members. Also called without a running member. By default
+    /// there is none, and its keyspaces are backed up only through its front-end.
+    fn exporter(&self) -> Option<Arc<dyn Exporter>> {
+        None
+    }
 }
 
-/// A replica that was started.
+/// A group's replica that was started.
 #[derive(Debug)]
 pub struct Started {
     /// Its threads.
     pub node: node::Node,
     /// What front-ends get from [`RunningGroup::machine`](crate::RunningGroup::machine).
-    pub machine: Arc<dyn Any + Send + Sync>,
-}
-
-/// The etcd data model. Its machine is a [`kv_store::Handle`].
-#[derive(Debug)]
-pub struct EtcdModel;
-
-impl Model for EtcdModel {
-    fn name(&self) -> &'static str {
-        ETCD
-    }
-
-    fn check(&self, spec: &Spec) -> Result<(), String> {
-        if spec.shards != 1 {
-            return Err(
-                "an etcd keyspace has exactly one shard, because its revisions order all of its keys"
-                    .to_owned(),
-            );
-        }
-        Setting::check_all(&[Setting::QUOTA], spec)
-    }
-
-    fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
-        OfflineMember::open(directory, kv_store::KvBinding::default(), keys)
-    }
-
-    fn start(&self, config: Config, _: &Keyspace, _: usize) -> Result<Started, StartError> {
-        let node = kv_store::Node::start(&config)?;
-        Ok(Started { machine: Arc::new(node.handle()), node: node.into() })
-    }
+    pub handle: Arc<dyn ReplicaHandle>,
 }
 
 /// A keyspace's own quota, in bytes.
 pub fn quota_bytes(keyspace: &Keyspace) -> Option<u64> {
     keyspace.options.get(QUOTA_OPTION)?.parse().ok()
+}
+
+fn no_groups() -> StartError {
+    StartError::System { what: "a consensus group of this model", source: io::ErrorKind::Unsupported.into() }
 }

@@ -10,13 +10,16 @@ use crate::error::GroupFailure;
 use crate::host::Host;
 use crate::{leadership, reconciler, status, upgrade};
 
-/// Runs all groups but group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
+/// Runs all replicas but that of group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
 #[derive(Debug)]
 pub struct Runner {
     keyspaces: Keyspaces,
     rpc_listener: rpc::Listener,
     stop: oneshot::Sender<()>,
     host: JoinSet<Result<(), GroupFailure>>,
+    /// The tasks of the models that run their own replicas, and what stops each.
+    supervisors: JoinSet<Result<(), GroupFailure>>,
+    stop_supervisors: Vec<oneshot::Sender<()>>,
     /// The reconciler, the status messages and the leadership transfers.
     background: JoinSet<()>,
 }
@@ -33,7 +36,15 @@ impl Runner {
         background.spawn(status::run(keyspaces.clone()));
         background.spawn(leadership::run(keyspaces.clone()));
         background.spawn(upgrade::raise_new_cluster(keyspaces.clone()));
-        Runner { keyspaces, rpc_listener, stop, host, background }
+        let (mut supervisors, mut stop_supervisors) = (JoinSet::new(), Vec::new());
+        for model in keyspaces.models() {
+            let (stop, stopped) = oneshot::channel();
+            if let Some(supervisor) = model.supervise(&keyspaces, stopped) {
+                supervisors.spawn(async { supervisor.await.map_err(GroupFailure::Supervisor) });
+                stop_supervisors.push(stop);
+            }
+        }
+        Runner { keyspaces, rpc_listener, stop, host, supervisors, stop_supervisors, background }
     }
 
     /// Access for front-ends.
@@ -41,9 +52,13 @@ impl Runner {
         self.keyspaces.clone()
     }
 
-    /// Waits for a failure that cannot be kept to one group. The process must then end. Cancel safe.
+    /// Waits for a failure that cannot be kept to one replica. The process must then end. Cancel safe.
     pub async fn failed(&mut self) -> GroupFailure {
-        match self.host.join_next().await {
+        let ended = tokio::select! {
+            ended = self.host.join_next() => ended,
+            ended = self.supervisors.join_next(), if !self.supervisors.is_empty() => ended,
+        };
+        match ended {
             Some(Ok(Err(failure))) => failure,
             _ => GroupFailure::Panic,
         }
@@ -57,8 +72,12 @@ impl Runner {
         join_all(transfers).await;
     }
 
-    /// Stops every group but group 0, which must be stopped afterwards.
+    /// Stops every replica but that of group 0, which must be stopped afterwards: they all use its peer port.
     pub async fn stop(mut self) {
+        for stop in self.stop_supervisors {
+            stop.send(()).ok(); // or it has failed
+        }
+        while self.supervisors.join_next().await.is_some() {}
         self.background.shutdown().await;
         self.rpc_listener.stop().await;
         self.stop.send(()).ok(); // or the host has failed

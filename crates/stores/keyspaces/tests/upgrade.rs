@@ -3,9 +3,10 @@
 #![expect(clippy::unwrap_used, reason = "the helpers of tests")]
 
 use std::net::TcpListener;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use keyspaces::{ETCD, Feature, KeyspaceError, Keyspaces, Runner, Settings, Version};
+use keyspaces::{ETCD, EtcdModel, Feature, KeyspaceError, Keyspaces, Runner, Settings, Version};
 use kv_store::{Cluster, Config, Node, Storage};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -132,7 +133,8 @@ impl Members {
     fn spawn(&mut self, index: usize) {
         let config = self.config(index);
         let node = Node::start(&config).unwrap();
-        self.running[index] = Some((Runner::start(node.handle(), config, Settings::default()), node));
+        let settings = Settings { models: vec![Arc::new(EtcdModel::default())], ..Settings::default() };
+        self.running[index] = Some((Runner::start(node.handle(), config, settings), node));
     }
 
     async fn stop(&mut self, index: usize) {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use keyspaces::export::{Chunks, Export, Exporter, Request, Shards, Stopped};
-use keyspaces::{Keyspace, Keyspaces, RunningGroup};
+use keyspaces::{GroupId, Keyspace, Keyspaces, RunningGroup};
 use node::OfflineMember;
 use redis::RdbTrailer;
 use redis::reshard::{SlotRange, SlotSet};
@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Writes RDB files. Each slot is in a file once, as it was at some moment while the export began.
 #[derive(Debug)]
-pub struct RdbExporter;
+pub(crate) struct RdbExporter;
 
 /// The shards as clients reach them: each needs its quorum, and a partial file is `Unsupported`.
 pub(crate) struct LinkedShards<'a> {
@@ -37,11 +37,13 @@ pub(crate) struct LinkedShards<'a> {
 impl Exporter for RdbExporter {
     fn running<'a>(
         &'a self,
-        group: Option<&'a RunningGroup>,
+        keyspaces: &'a Keyspaces,
+        id: GroupId,
         request: &'a Request,
     ) -> BoxFuture<'a, io::Result<Export>> {
         Box::pin(async move {
-            let shard = group.and_then(RunningGroup::machine::<Shard>).ok_or_else(deleted)?;
+            let group = keyspaces.group(id);
+            let shard = group.as_deref().and_then(RunningGroup::machine::<Shard>).ok_or_else(deleted)?;
             local_part(shard.inspect(|state| state.export()).await, &request.scope)
         })
     }

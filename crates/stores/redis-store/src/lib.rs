@@ -25,7 +25,6 @@ mod shard;
 pub use admission::admit_command;
 pub use backup::{RdbKeyspace, RedisBackup, check_databases, import_batches};
 pub use binding::Listener;
-pub use export::RdbExporter;
 pub use layout::layout_of;
 pub use link::{Link, Observer};
 pub use model::{MODEL, RedisModel};

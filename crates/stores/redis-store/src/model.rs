@@ -3,10 +3,12 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use keyspaces::{Keyspace, Model, RunningGroup, Setting, Spec, Started, Values};
+use keyspaces::export::Exporter;
+use keyspaces::{Keyspace, Model, ReplicaHandle, Setting, Spec, Started, Usage, Values};
 use node::{Config, Durability, Keyring, LeaseReads, Node, OfflineMember, RepairError, StartError};
 
 use crate::binding::{Listeners, RedisBinding};
+use crate::export::RdbExporter;
 use crate::layout::layout_of;
 use crate::shard::Shard;
 
@@ -16,12 +18,9 @@ pub const MODEL: &str = "redis";
 /// What the options for sizes accept. A request must fit into one frame between members, with room for others.
 const SIZE_LIMITS: std::ops::RangeInclusive<usize> = 1024..=30 << 20;
 
-/// Starts the groups of Redis keyspaces. Its machine is a [`Shard`].
+/// The model of Redis keyspaces. Each replica's handle is a [`Shard`].
 #[derive(Debug)]
-pub struct RedisModel {
-    /// For keyspaces without a quota of their own; 0 is none.
-    pub default_quota_bytes: u64,
-}
+pub struct RedisModel;
 
 impl RedisModel {
     /// The option that says when a write counts as stored: `disk` or `memory`.
@@ -57,17 +56,19 @@ impl RedisModel {
     pub fn size_option(keyspaces: &keyspaces::Keyspaces, keyspace: &str, option: &str) -> Option<usize> {
         keyspaces.catalog().keyspace(keyspace)?.options.get(option)?.parse().ok()
     }
-
-    /// One shard's share of the keyspace's quota.
-    fn shard_quota_bytes(&self, keyspace: &Keyspace) -> u64 {
-        let shares = layout_of(keyspace).map_or(1, |layout| layout.quota_shares().max(1));
-        keyspaces::quota_bytes(keyspace).unwrap_or(self.default_quota_bytes).div_ceil(shares as u64)
-    }
 }
 
 impl Model for RedisModel {
     fn name(&self) -> &'static str {
         MODEL
+    }
+
+    fn settings(&self) -> &'static [Setting] {
+        Self::SETTINGS
+    }
+
+    fn default_keyspace(&self) -> Option<&'static str> {
+        Some("redis")
     }
 
     fn check(&self, spec: &Spec) -> Result<(), String> {
@@ -88,7 +89,13 @@ impl Model for RedisModel {
         Ok(())
     }
 
-    fn start(&self, mut config: Config, keyspace: &Keyspace, shard: usize) -> Result<Started, StartError> {
+    fn start_group(
+        &self,
+        mut config: Config,
+        keyspace: &Keyspace,
+        shard: usize,
+        quota_bytes: u64,
+    ) -> Result<Started, StartError> {
         let is_chosen =
             |option: &str, value: &str| keyspace.options.get(option).is_some_and(|chosen| chosen == value);
         config.lease_reads =
@@ -99,17 +106,32 @@ impl Model for RedisModel {
         let (node, handle) = Node::start(&config, RedisBinding { shard, listeners: listeners.clone() })?;
         let reader = handle.reader().clone();
         let account = budget::memory::Account::open(&keyspace.name, shard, move || reader.used_memory());
-        let replica = Shard::new(handle, listeners, account, self.shard_quota_bytes(keyspace));
-        Ok(Started { node, machine: Arc::new(replica) })
-    }
-
-    fn update_quota(&self, group: &RunningGroup, keyspace: &Keyspace) {
-        if let Some(shard) = group.machine::<Shard>() {
-            shard.set_quota_bytes(self.shard_quota_bytes(keyspace));
-        }
+        let replica = Shard::new(handle, listeners, account, shard_quota_bytes(keyspace, quota_bytes));
+        Ok(Started { node, handle: Arc::new(replica) })
     }
 
     fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
         OfflineMember::open(directory, RedisBinding::default(), keys)
     }
+
+    fn exporter(&self) -> Option<Arc<dyn Exporter>> {
+        Some(Arc::new(RdbExporter))
+    }
+}
+
+impl ReplicaHandle for Shard {
+    fn usage(&self) -> Usage {
+        Usage { size_bytes: self.reader().used_memory(), quota_bytes: self.quota_bytes() }
+    }
+
+    fn update(&self, keyspace: &Keyspace, quota_bytes: u64) -> bool {
+        self.set_quota_bytes(shard_quota_bytes(keyspace, quota_bytes));
+        false
+    }
+}
+
+/// One shard's share of the keyspace's quota.
+fn shard_quota_bytes(keyspace: &Keyspace, quota_bytes: u64) -> u64 {
+    let shares = layout_of(keyspace).map_or(1, |layout| layout.quota_shares().max(1));
+    quota_bytes.div_ceil(shares as u64)
 }

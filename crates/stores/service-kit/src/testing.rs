@@ -1,7 +1,6 @@
 //! A real member in the test's own process, with the keyspaces `default`, `system` and `other`.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,15 +108,14 @@ impl TestCluster {
         self.host.spawn(async move {
             while let Ok((stream, address)) = listener.accept().await {
                 let (routes, shutdown) = (routes.clone(), host.shutdown().clone());
-                host.spawn(async move {
-                    let peer = Peer::plaintext(address);
-                    serving::http::serve(stream, peer, HTTP, &shutdown, |request| {
-                        let request = request.map(|body| body.map_err(std::io::Error::other).boxed_unsync());
-                        let answer = routes.answer(request);
-                        async move { Ok::<_, Infallible>(answer.await) }
-                    })
-                    .await;
-                });
+                let respond = serving::http::responder(move |request| routes.answer(request));
+                host.spawn(serving::http::serve(
+                    Box::new(stream),
+                    Peer::plaintext(address),
+                    HTTP,
+                    shutdown,
+                    respond,
+                ));
             }
         });
         address

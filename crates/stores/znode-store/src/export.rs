@@ -3,8 +3,8 @@
 use std::io;
 
 use futures_util::future::BoxFuture;
-use keyspaces::RunningGroup;
 use keyspaces::export::{Export, Exporter, Request, Stopped};
+use keyspaces::{GroupId, Keyspaces, RunningGroup};
 use node::OfflineMember;
 
 use crate::model::ZnodesBinding;
@@ -12,16 +12,19 @@ use crate::store::Store;
 
 /// Writes the backup files of ZooKeeper keyspaces.
 #[derive(Debug)]
-pub struct ImageExporter;
+pub(crate) struct ImageExporter;
 
 impl Exporter for ImageExporter {
     fn running<'a>(
         &'a self,
-        group: Option<&'a RunningGroup>,
+        keyspaces: &'a Keyspaces,
+        id: GroupId,
         request: &'a Request,
     ) -> BoxFuture<'a, io::Result<Export>> {
         Box::pin(async move {
-            let store = group.and_then(RunningGroup::machine::<Store>).ok_or(io::ErrorKind::NotFound)?;
+            let group = keyspaces.group(id);
+            let store =
+                group.as_deref().and_then(RunningGroup::machine::<Store>).ok_or(io::ErrorKind::NotFound)?;
             Ok(file(store.export(request.is_anonymous).await?))
         })
     }

@@ -8,7 +8,6 @@ pub mod options;
 mod rights;
 mod store;
 
-pub use export::ImageExporter;
 pub use model::{MODEL, ZookeeperModel};
 pub use rights::rights_from;
 pub use store::Store;

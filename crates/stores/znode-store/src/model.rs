@@ -4,27 +4,34 @@ use std::path::Path;
 use std::sync::Arc;
 
 use consensus_dispatch::ProtocolName;
-use keyspaces::{Keyspace, Model, RunningGroup, Setting, Spec, Started};
+use keyspaces::export::Exporter;
+use keyspaces::{Keyspace, Model, ReplicaHandle, Setting, Spec, Started, Usage};
 use node::{Binding, Config, Keyring, Node, OfflineMember, RepairError, Source, StartError};
 use state_machine::{Feature, LeaderTimers};
 use znodes::{Command, Machine, Settings, Timers};
 
+use crate::export::ImageExporter;
 use crate::options;
 use crate::store::Store;
 
 /// The model's name in `--model`.
 pub const MODEL: &str = "zookeeper";
 
-/// Starts the groups of ZooKeeper keyspaces. Its machine is a [`Store`].
+/// The model of ZooKeeper keyspaces. Each replica's handle is a [`Store`].
 #[derive(Debug)]
-pub struct ZookeeperModel {
-    /// The quota of a keyspace that was created without one; 0 is none.
-    pub default_quota_bytes: u64,
-}
+pub struct ZookeeperModel;
 
 impl Model for ZookeeperModel {
     fn name(&self) -> &'static str {
         MODEL
+    }
+
+    fn settings(&self) -> &'static [Setting] {
+        options::SETTINGS
+    }
+
+    fn default_keyspace(&self) -> Option<&'static str> {
+        Some("zookeeper")
     }
 
     fn default_protocol(&self) -> Option<ProtocolName> {
@@ -46,24 +53,40 @@ impl Model for ZookeeperModel {
         spec.options.keys().any(|name| name != keyspaces::QUOTA_OPTION).then_some(Feature::CurrentZooKeeper)
     }
 
-    fn start(&self, config: Config, keyspace: &Keyspace, _: usize) -> Result<Started, StartError> {
-        let quota_bytes = keyspaces::quota_bytes(keyspace).unwrap_or(self.default_quota_bytes);
+    fn start_group(
+        &self,
+        config: Config,
+        keyspace: &Keyspace,
+        _: usize,
+        quota_bytes: u64,
+    ) -> Result<Started, StartError> {
         let (node, handle) = Node::start(&config, ZnodesBinding)?;
         let store = Store::new(handle, &keyspace.name, quota_bytes, config.election_timeout);
         store.set_settings(settings_of(keyspace));
-        Ok(Started { node, machine: Arc::new(store) })
-    }
-
-    fn update_options(&self, group: &RunningGroup, keyspace: &Keyspace) -> bool {
-        if let Some(store) = group.machine::<Store>() {
-            store.set_quota_bytes(keyspaces::quota_bytes(keyspace).unwrap_or(self.default_quota_bytes));
-            store.set_settings(settings_of(keyspace));
-        }
-        true
+        Ok(Started { node, handle: Arc::new(store) })
     }
 
     fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
         OfflineMember::open(directory, ZnodesBinding, keys)
+    }
+
+    fn exporter(&self) -> Option<Arc<dyn Exporter>> {
+        Some(Arc::new(ImageExporter))
+    }
+}
+
+impl ReplicaHandle for Store {
+    fn usage(&self) -> Usage {
+        Usage {
+            size_bytes: self.replica().statistics().size_bytes,
+            quota_bytes: self.quota_bytes().unwrap_or(0),
+        }
+    }
+
+    fn update(&self, keyspace: &Keyspace, quota_bytes: u64) -> bool {
+        self.set_quota_bytes(quota_bytes);
+        self.set_settings(settings_of(keyspace));
+        true
     }
 }
 

@@ -27,7 +27,7 @@ pub const BUILT_IN: &[BuiltIn] = &[
         try_line: |port| format!("dig @127.0.0.1 -p {port} consul.service.consul SRV"),
     },
     BuiltIn {
-        name: config::gateway::NAME,
+        name: built_in::options::gateway::NAME,
         dev_port: 8080,
         protocol: "HTTP, gRPC and WebSocket, over TCP",
         try_line: |port| format!("althing route list    # the gateway serves these at 127.0.0.1:{port}"),

@@ -17,8 +17,8 @@ use crate::failure::{Failure, Outcome, chain};
 use crate::key_file::KeyFileArg;
 use crate::logging;
 use crate::serve::{raise_file_limit, shutdown_requested};
+use built_in::options::gateway::{GatewayPort, THREADS_MAX, prepare_snapshot, snapshot_file};
 use client::Client;
-use config::gateway::{GatewayPort, THREADS_MAX, prepare_snapshot, snapshot_file};
 
 /// `althing gateway`.
 #[derive(Debug, clap::Args)]

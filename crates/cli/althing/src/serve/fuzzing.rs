@@ -3,6 +3,8 @@
 use std::ffi::OsString;
 
 use clap::{Args, Command, FromArgMatches};
+use config::Config;
+use config::settings::Settings;
 
 use super::args::{ServeArgs, command_line};
 use crate::client::ClientArgs;
@@ -23,5 +25,18 @@ pub fn flags(text: &str) {
         return;
     };
     let Ok(args) = ServeArgs::from_arg_matches(&matches) else { return };
-    config::fuzzing::given(&args.given, &variables);
+    config::fuzzing::given(&args.given, &variables, read_options);
+}
+
+/// A configuration file's settings make a configuration or are refused.
+///
+/// # Panics
+/// As said.
+pub fn config_file(text: &str) {
+    config::fuzzing::config_file(text, read_options);
+}
+
+/// A refusal is as good as a result; only a panic is a fault.
+fn read_options(settings: &Settings, config: &Config) {
+    built_in::Options::from_settings(settings, config).ok();
 }

@@ -11,12 +11,14 @@ use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 
+use built_in::Options;
 use config::settings::{self, Settings};
 use config::{Config, configure, url, values};
-use etcd::{ETCD_API_VERSION, ListenerKind};
+use etcd::ETCD_API_VERSION;
 use member::{Fault, Member};
 use report::escape::shell_word;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serving::client_port::ListenerKind;
 use tokio::runtime::Runtime;
 
 use super::args::ServeArgs;
@@ -58,21 +60,23 @@ pub fn run_in(args: &ServeArgs, host: Host<impl Future<Output = &'static str>>) 
     let mut settings = Settings::gather(&args.given, args.config_file.as_deref(), settings::environment()?)?;
     args.warn(&settings);
     (host.start_logging)(&settings)?;
-    let config = configure(&mut settings);
+    let configured =
+        configure(&mut settings).and_then(|config| Ok((Options::from_settings(&settings, &config)?, config)));
     // They may explain a refusal.
     for warning in settings.warnings() {
         tracing::warn!("{warning}");
     }
-    let config = config?;
-    spans::recorder().set_memory_bytes(config.traces.memory_bytes);
-    if let Some(ratio) = config.traces.sample_ratio {
+    let (options, config) = configured?;
+    spans::recorder().set_memory_bytes(options.traces.memory_bytes);
+    if let Some(ratio) = options.traces.sample_ratio {
         spans::recorder().set_sample_ratio(ratio);
     }
     raise_file_limit();
     let runtime = runtime()?;
     let started = {
         let _runtime = runtime.enter();
-        Member::start(config.clone(), built_in::models(), built_in::services())
+        let (models, services) = built_in::parts(options);
+        Member::start(config.clone(), models, services)
     };
     let member = started.map_err(|fault| failure(fault, &config, host.restart))?;
     runtime.block_on(serve(member, &config, host))

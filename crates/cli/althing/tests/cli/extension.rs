@@ -12,8 +12,8 @@ use config::ports::BoundPort;
 use config::settings::Settings;
 use http::Request;
 use http_body_util::BodyExt;
-use keyspaces::{Keyspace, Keyspaces, RunningGroup, Spec, Started};
-use member::{Context, Member, Model, ReplicaStatus, Replication, Service, Setup};
+use keyspaces::{Keyspace, Keyspaces, Model, ReplicaHandle, RunningGroup, Started, Usage};
+use member::{Context, Frontend, Member, ServedModel, Service, Setup};
 use node::{Binding, Keyring, MachineHandle, Node, OfflineMember, RepairError, Source, StartError};
 use report::failure::Failure;
 use serde_json::{Value, json};
@@ -22,7 +22,6 @@ use serving::health::{Condition, Report};
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Operation, Outcome, Pending, handler};
-use serving::{Listener, Tasks};
 use state_machine::{
     EntryContext, Fatal, Header, InstallError, LeaderTimers, Record, RecordIter, Records, Snapshot, Space,
     StateMachine,
@@ -84,9 +83,14 @@ fn start(data_dir: &Path) -> (Member, Client) {
         ("listen-client-urls", format!("http://{clients}")),
         ("listen-peer-urls", format!("http://{peers}")),
     ];
-    let config = config::configure(&mut Settings::gather(&flags.into(), None, []).unwrap()).unwrap();
-    let (mut models, mut services) = (built_in::models(), built_in::services());
-    models.push(Arc::new(RegisterModel));
+    let mut settings = Settings::gather(&flags.into(), None, []).unwrap();
+    let config = config::configure(&mut settings).unwrap();
+    let (mut models, mut services) =
+        built_in::parts(built_in::Options::from_settings(&settings, &config).unwrap());
+    models.push(ServedModel::new(RegisterModel, |context, _| Frontend {
+        serve_port: Box::new(|_, _, _, _| {}),
+        backup: BackupMethod::Streams(Arc::new(Registers(context.keyspaces.clone()))),
+    }));
     services.push(Arc::new(Greeter));
     (Member::start(config, models, services).unwrap(), Client::to(&[clients]))
 }
@@ -144,42 +148,15 @@ impl Model for RegisterModel {
         "register"
     }
 
-    fn replication(&self, _: u64) -> Replication {
-        Replication::Consensus(Arc::new(RegisterModel))
-    }
-
-    fn serve(&self, _: &Context, _: &str, _: Vec<Listener>, _: &mut Tasks) {}
-
-    fn status(&self, context: &Context) -> Vec<ReplicaStatus> {
-        let status = |group: &Arc<RunningGroup>| {
-            let size_bytes = value(group)?.len() as u64;
-            Some(ReplicaStatus {
-                keyspace: group.keyspace.clone(),
-                shard: group.shard,
-                size_bytes,
-                quota_bytes: 0,
-            })
-        };
-        context.keyspaces.groups().iter().filter_map(status).collect()
-    }
-
-    fn backup(&self, context: &Context) -> BackupMethod {
-        BackupMethod::Streams(Arc::new(Registers(context.keyspaces.clone())))
-    }
-}
-
-impl keyspaces::Model for RegisterModel {
-    fn name(&self) -> &'static str {
-        "register"
-    }
-
-    fn check(&self, _: &Spec) -> Result<(), String> {
-        Ok(())
-    }
-
-    fn start(&self, config: node::Config, _: &Keyspace, _: usize) -> Result<Started, StartError> {
+    fn start_group(
+        &self,
+        config: node::Config,
+        _: &Keyspace,
+        _: usize,
+        _: u64,
+    ) -> Result<Started, StartError> {
         let (node, handle) = Node::start(&config, RegisterModel)?;
-        Ok(Started { node, machine: Arc::new(handle) })
+        Ok(Started { node, handle: Arc::new(RegisterReplica(handle)) })
     }
 
     fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
@@ -199,8 +176,16 @@ impl Binding for RegisterModel {
     }
 }
 
+struct RegisterReplica(MachineHandle<Register>);
+
+impl ReplicaHandle for RegisterReplica {
+    fn usage(&self) -> Usage {
+        Usage { size_bytes: self.0.reader().lock().unwrap().len() as u64, quota_bytes: 0 }
+    }
+}
+
 fn value(group: &RunningGroup) -> Option<Bytes> {
-    Some(group.machine::<MachineHandle<Register>>()?.reader().lock().unwrap().clone())
+    Some(group.machine::<RegisterReplica>()?.0.reader().lock().unwrap().clone())
 }
 
 struct Registers(Keyspaces);
@@ -223,7 +208,7 @@ impl Backup for Registers {
     fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {
         Box::pin(async move {
             let (group, data) = (self.group(keyspace).await, data.collect().await.unwrap().to_bytes());
-            let machine = group.machine::<MachineHandle<Register>>().unwrap();
+            let RegisterReplica(machine) = group.machine().unwrap();
             machine.propose(&data, Duration::from_secs(30)).await.unwrap();
             Ok(())
         })

@@ -23,5 +23,5 @@ pub(crate) use access::{AccessLevel, access_level};
 pub(crate) use access_log::{Administration, note_denial, note_keys, note_read, note_txn_reads};
 pub(crate) use grants::{change_grant, list_grants};
 pub(crate) use identity::{admit, admit_root, sync_users};
-pub(crate) use port::{check_port, port_auth};
+pub(crate) use port::check_port;
 pub(crate) use service::*;

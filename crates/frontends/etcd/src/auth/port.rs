@@ -1,7 +1,7 @@
 //! What a keyspace's port refuses because of its own policy. The member that the client connected to checks it, before any forwarding.
 
 use http::{Extensions, Request};
-use keyspaces::{DEFAULT, SYSTEM};
+use keyspaces::SYSTEM;
 use serving::Peer;
 use serving::access_log::Client;
 use serving::login::PortAuth;
@@ -15,15 +15,17 @@ const RESTRICTED: &str = "etcdserver: permission denied: this port is guarded le
 const NEEDS_AUTH: &str = "etcdserver: permission denied: this port has auth=required, and etcd's API has no login until `althing auth enable`";
 
 /// Whether the clients of a request's port must log in.
-pub(crate) fn port_auth(extensions: &Extensions) -> PortAuth {
+pub(super) fn port_auth(extensions: &Extensions) -> PortAuth {
     extensions.get::<Peer>().map(|peer| peer.policy.auth).unwrap_or_default()
 }
 
-/// Checks a request on the port of `keyspace`. `method` is its RPC, if it is one of etcd's.
+/// Checks a request on the port of `keyspace`. `method` is its RPC, if it is one of etcd's. `is_route` says that one of the
+/// cluster's routes would answer it.
 pub(crate) fn check_port<B>(
     default: &ServerContext,
     keyspace: &str,
     method: Option<Method>,
+    is_route: bool,
     request: &Request<B>,
 ) -> Result<(), Status> {
     let Some(peer) = request.extensions().get::<Peer>() else { return Ok(()) };
@@ -35,7 +37,7 @@ pub(crate) fn check_port<B>(
     let is_refused = match method {
         Some(method) if access_level(method) == AccessLevel::Public => false,
         Some(method) => lacks_auth || keyspace == SYSTEM || !stays_in_keyspace(method),
-        None => path.starts_with("/debug/") || (keyspace == DEFAULT && default.config.routes.owns(path)),
+        None => path.starts_with("/debug/") || is_route,
     };
     if !is_refused {
         return Ok(());

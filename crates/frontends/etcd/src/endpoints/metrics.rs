@@ -27,9 +27,7 @@ pub(crate) fn page(context: &ServerContext) -> String {
     clients(&mut text, &context.metrics);
     peers(&mut text, context);
     rpcs(&mut text, &context.metrics);
-    for collector in &context.config.collectors {
-        collector.write_metrics(&mut text);
-    }
+    context.config.collectors.write_metrics(&mut text);
     serving::process::write_metrics(&mut text);
     text.finish()
 }

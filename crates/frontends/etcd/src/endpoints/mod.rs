@@ -40,7 +40,7 @@ enum Endpoint {
     Profile,
 }
 
-/// The method, path and access rule of each endpoint that is served beside [`ServerConfig::routes`](crate::ServerConfig::routes).
+/// The method, path and access rule of each endpoint that is served beside the client port's routes.
 pub fn endpoint_routes() -> impl Iterator<Item = (&'static Methods, &'static str, Access)> {
     TABLE.routes().map(|route| (&route.method, &*route.path, route.access))
 }

@@ -8,8 +8,9 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue};
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::StreamBody;
+use http_body_util::{BodyExt, StreamBody};
 use prost::Message;
+use serving::http::ResponseBody;
 use tokio_stream::{Stream, StreamExt};
 use tonic::codec::{BufferSettings, EncodeBody, SingleMessageCompressionOverride};
 use tonic::{Code, Status};
@@ -55,6 +56,11 @@ pub(crate) fn http_response(
     *response.status_mut() = status;
     response.headers_mut().insert(http::header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
+}
+
+/// The body of a response from a route table.
+pub(crate) fn from_routes(body: serving::http::Body) -> Body {
+    Body::Other(Box::pin(body.map_err(|error| Status::internal(error.to_string()))))
 }
 
 /// One gRPC message that is made while it is sent, its prefix first. A failure breaks it off.
@@ -142,6 +148,21 @@ impl Counted {
 impl Drop for Counted {
     fn drop(&mut self) {
         self.count(Code::Cancelled);
+    }
+}
+
+/// Only streams are boxed.
+impl From<Body> for ResponseBody {
+    fn from(body: Body) -> ResponseBody {
+        match body {
+            Body::Empty => ResponseBody::Empty,
+            Body::Plain(bytes) => ResponseBody::Full(bytes),
+            Body::Message(bytes) => ResponseBody::WithTrailers(bytes, success),
+            Body::Trailers => ResponseBody::Trailers(success),
+            stream @ (Body::Stream(_) | Body::Other(_)) => {
+                ResponseBody::Boxed(stream.map_err(std::io::Error::other).boxed_unsync())
+            }
+        }
     }
 }
 

@@ -7,10 +7,11 @@
 //!
 //! Unary calls do not go through tonic's server, whose generated code boxes every call's future and body and
 //! allocates two 8 KiB buffers. A message is decoded in place: its byte strings share the connection's buffer.
+//!
+//! [`unary`] is compiled once for each call site, so only the frequent calls use it. All others share [`unary_erased`].
 
 mod body;
 mod compression;
-mod delegate;
 mod frame;
 mod request_body;
 
@@ -20,20 +21,20 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use etcd_proto::ReplyMode;
 use http::{Extensions, HeaderMap};
 use kv::Caller;
 use prost::Message;
 use serving::Peer;
+use serving::routes::Pending;
 use spans::Span;
-use tokio_stream::Stream;
 use tonic::codec::{BufferSettings, CompressionEncoding};
 use tonic::codegen::Service;
 use tonic::{Code, Status, Streaming};
 use tonic_prost::ProstCodec;
 
-pub(crate) use body::{Body, chunked_message, http_response, of_chunks, of_messages};
-pub(crate) use delegate::{delegate, from_routes};
+pub(crate) use body::{Body, chunked_message, from_routes, http_response, of_chunks, of_messages};
 pub(crate) use frame::encode_beginning;
 pub(crate) use request_body::RequestBody;
 #[cfg(feature = "fuzzing")]
@@ -62,6 +63,40 @@ pub(crate) trait Reply {
 impl<M: Message> Reply for M {
     fn into_body(self) -> Result<Body, Status> {
         frame::encode(&self).map(Body::Message)
+    }
+}
+
+impl Reply for Body {
+    fn into_body(self) -> Result<Body, Status> {
+        Ok(self)
+    }
+}
+
+/// A handler whose message types are erased. It gets the request's message undecoded.
+pub(crate) type ErasedHandler<'a, T> =
+    Box<dyn FnOnce(Call, Bytes) -> Pending<'a, Result<T, Status>> + Send + 'a>;
+
+/// What a handler takes its request as: any message, or its bytes.
+pub(crate) trait Decode: Sized {
+    /// Reads a request's message.
+    ///
+    /// # Errors
+    /// `Internal`, as grpc-go words it, if the bytes are no such message.
+    fn from_message(bytes: Bytes) -> Result<Self, Status>;
+}
+
+impl<M: Message + Default> Decode for M {
+    fn from_message(bytes: Bytes) -> Result<M, Status> {
+        M::decode(bytes)
+            .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))
+    }
+}
+
+struct Undecoded(Bytes);
+
+impl Decode for Undecoded {
+    fn from_message(bytes: Bytes) -> Result<Undecoded, Status> {
+        Ok(Undecoded(bytes))
     }
 }
 
@@ -105,7 +140,7 @@ pub(crate) async fn unary<Req, Res, Fut>(
     handler: impl FnOnce(Call, Req) -> Fut,
 ) -> http::Response<Body>
 where
-    Req: Message + Default,
+    Req: Decode,
     Res: Reply,
     Fut: Future<Output = Result<Res, Status>>,
 {
@@ -121,6 +156,16 @@ where
             status.into_http()
         }
     }
+}
+
+/// Answers one unary call, at the cost of boxing its handler and that handler's future.
+pub(crate) async fn unary_erased(
+    context: &ServerContext,
+    method: Method,
+    request: &mut http::Request<RequestBody>,
+    handler: ErasedHandler<'_, Body>,
+) -> http::Response<Body> {
+    unary(context, method, request, |call, Undecoded(bytes)| handler(call, bytes)).await
 }
 
 fn begin_span(method: Method, headers: &HeaderMap) -> Span {
@@ -176,22 +221,16 @@ pub(crate) async fn stream<Req: Message + Default + 'static>(
     body::respond_stream(output, context.clone(), method, started)
 }
 
-/// Answers one request with a stream.
-pub(crate) async fn server_stream<Req, Res, Fut, Out>(
+/// Answers one request with the stream that `handler` makes with [`of_messages`].
+pub(crate) async fn server_stream(
     context: &Arc<ServerContext>,
     method: Method,
     request: &mut http::Request<RequestBody>,
-    handler: impl FnOnce(Call, Req) -> Fut,
-) -> http::Response<Body>
-where
-    Req: Message + Default,
-    Res: Message + Default + 'static,
-    Fut: Future<Output = Result<Out, Status>>,
-    Out: Stream<Item = Result<Res, Status>> + Send + 'static,
-{
+    handler: ErasedHandler<'_, tonic::body::Body>,
+) -> http::Response<Body> {
     let started = context.metrics.rpc_started(method);
-    match serve_unary(context, method, request, handler).await {
-        Ok(output) => body::respond_stream(of_messages(output), context.clone(), method, started),
+    match serve_unary(context, method, request, |call, Undecoded(bytes)| handler(call, bytes)).await {
+        Ok(output) => body::respond_stream(output, context.clone(), method, started),
         Err(status) => {
             context.metrics.rpc_handled(method, status.code(), started);
             status.into_http()
@@ -226,21 +265,22 @@ async fn serve_unary<Req, Res, Fut>(
     handler: impl FnOnce(Call, Req) -> Fut,
 ) -> Result<Res, Status>
 where
-    Req: Message + Default,
+    Req: Decode,
     Fut: Future<Output = Result<Res, Status>>,
 {
-    let (call, message) = receive(context, method, request).await?;
+    let (call, bytes) = receive(context, method, request).await?;
     let (peer, caller) = (call.peer, call.caller.clone());
+    let message = Req::from_message(bytes)?;
     handler(call, message)
         .await
         .inspect_err(|status| auth::note_denial(context, method, peer, &caller, status))
 }
 
-async fn receive<Req: Message + Default>(
+async fn receive(
     context: &ServerContext,
     method: Method,
     request: &mut http::Request<RequestBody>,
-) -> Result<(Call, Req), Status> {
+) -> Result<(Call, Bytes), Status> {
     let call = admit(context, method, request.headers(), request.extensions()).await?;
     let bytes_max = match method {
         Method::Import => context.config.receive_bytes_max().max(IMPORT_BYTES_MAX),
@@ -251,10 +291,7 @@ async fn receive<Req: Message + Default>(
         false => received.message,
         true => compression::inflate(request.headers(), &received.message, bytes_max)?,
     };
-    let call = Call { message_bytes: bytes.len(), ..call };
-    let message = Req::decode(bytes)
-        .map_err(|error| Status::internal(format!("grpc: error unmarshalling request: {error}")))?;
-    Ok((call, message))
+    Ok((Call { message_bytes: bytes.len(), ..call }, bytes))
 }
 
 /// Reads the message of a call that is refused anyway.

@@ -2,13 +2,15 @@
 
 use std::net::SocketAddr;
 
-use crate::common::{TestServer, exchange, http_get, within};
+use crate::common::{TestServer, exchange, http_get, serve, within};
+use etcd::ServerConfig;
 use etcd::proto::health::HealthCheckRequest;
 use etcd::proto::health::health_check_response::ServingStatus;
 use etcd::proto::health::health_client::HealthClient;
-use etcd::{AllowList, Listener, Server, ServerConfig};
 use futures_util::{SinkExt, StreamExt};
 use http::{HeaderValue, StatusCode};
+use serving::client_port::{ListenerKind, PortSettings};
+use serving::http::AllowList;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::tungstenite::Error;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -155,7 +157,8 @@ async fn with_authentication_debug_pages_take_root_and_the_others_stay_open() {
     let server = TestServer::guarded_with(config()).await;
     let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let metrics_address = socket.local_addr().unwrap();
-    let _metrics = Server::serve(server.node.handle(), [Listener::from(socket).for_metrics()], config());
+    let _metrics =
+        serve(server.node.handle(), socket.into(), ListenerKind::Metrics, PortSettings::default(), config());
     let (ann, root) =
         (server.token("ann", "ann's").await.unwrap(), server.token("root", "root's").await.unwrap());
     for address in [server.address, metrics_address] {
@@ -215,8 +218,8 @@ async fn a_web_page_watches_over_a_websocket() {
 
 #[tokio::test]
 async fn a_websocket_is_for_pages_that_are_listed() {
-    let config = ServerConfig { origins: AllowList::parse("http://good"), ..ServerConfig::default() };
-    let server = TestServer::with(config).await;
+    let port = PortSettings { origins: AllowList::parse("http://good"), ..PortSettings::default() };
+    let server = TestServer::with_port(port).await;
     assert!(websocket(&server, "lease/keepalive", &[("origin", "http://good")]).await.is_ok());
     let refused = |answer: Result<_, Error>| match answer {
         Err(Error::Http(response)) => response.status(),
@@ -243,12 +246,12 @@ async fn websocket(
 /// As etcd's `--cors` and `--host-whitelist`.
 #[tokio::test]
 async fn pages_and_names_that_are_not_listed_are_not_served() {
-    let config = ServerConfig {
+    let port = PortSettings {
         origins: AllowList::parse("http://good"),
         hosts: AllowList::parse("etcd.local"),
-        ..ServerConfig::default()
+        ..PortSettings::default()
     };
-    let server = TestServer::with(config).await;
+    let server = TestServer::with_port(port).await;
     let ask = async |host: &str, origin: &str| {
         let request = format!("GET /version HTTP/1.0\r\nhost: {host}\r\norigin: {origin}\r\n\r\n");
         exchange(server.address, request.as_bytes()).await

@@ -6,11 +6,10 @@ use std::time::{Duration, Instant};
 use budget::memory::{Buffer, refuse_buffer};
 use redis::limits::COMMAND_BYTES_MAX;
 use redis::{Error, Output};
-use serving::Shutdown;
+use serving::{Shutdown, Stream};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 
 use super::session::Session;
-use crate::connection::Stream;
 use crate::parser::Parser;
 
 /// Replies are sent when no further command has arrived, or at this size.

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use eventual_store::Stores;
 use keyspaces::Keyspaces;
 use service_kit::Users;
-use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Tasks};
-use tokio::io::{AsyncRead, AsyncWrite};
+use serving::routes::Pending;
+use serving::{Acceptor, Handler, Listener, Peer, Shutdown, Stream, Tasks};
 use tokio::sync::Semaphore;
 
 use super::connection;
@@ -66,12 +66,13 @@ impl Handler for Server {
         crate::server::TOO_MANY_CLIENTS.to_owned()
     }
 
-    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
-        let stream = Box::new(stream);
-        let Ok(_place) = self.places.try_acquire() else {
-            return connection::refuse(stream, "max number of clients reached").await;
-        };
-        let id = self.last_client.fetch_add(1, Ordering::Relaxed) + 1;
-        connection::serve(stream, Session::new(self.context, id, peer), &self.shutdown).await;
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(async move {
+            let Ok(_place) = self.places.try_acquire() else {
+                return connection::refuse(stream, "max number of clients reached").await;
+            };
+            let id = self.last_client.fetch_add(1, Ordering::Relaxed) + 1;
+            connection::serve(stream, Session::new(self.context, id, peer), &self.shutdown).await;
+        })
     }
 }

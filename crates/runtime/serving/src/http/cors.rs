@@ -8,9 +8,10 @@
 //!
 //! The Host check stops DNS rebinding, where another site makes its own name resolve to this server in order to read its responses.
 
-use http::{HeaderMap, HeaderValue, Request, StatusCode, Uri, header};
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Uri, header};
 
 use super::allow_list::AllowList;
+use super::body::{Body, text_response};
 use crate::connection::Peer;
 
 /// The CORS headers for the response to one request.
@@ -26,6 +27,13 @@ pub struct Rejection {
     pub status: StatusCode,
     /// Its body, in plain text.
     pub text: String,
+}
+
+impl Rejection {
+    /// The response to send.
+    pub fn into_response(self) -> Response<Body> {
+        text_response(self.status, self.text)
+    }
 }
 
 impl Cors {

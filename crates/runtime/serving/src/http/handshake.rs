@@ -26,33 +26,31 @@ const READ_AHEAD_BYTES_MAX: usize = 4 << 10;
 const HOLD_MAX: Duration = Duration::from_secs(30);
 
 /// A stream that first returns the bytes that were read ahead from it.
-pub struct Rewound<S> {
+pub(crate) struct Rewound<S> {
     unread: Bytes,
     stream: S,
 }
 
-/// Holds a connection until `ready` resolves to true or a request begins. With no `ready` it is not held.
+/// Holds a connection until `ready` resolves to true or a request begins.
 ///
 /// Returns `None` if the connection is to be closed.
-pub async fn hold_handshake<S: AsyncRead + Unpin>(
+pub(crate) async fn hold_handshake<S: AsyncRead + Unpin>(
     mut stream: S,
-    ready: Option<impl Future<Output = bool>>,
+    ready: impl Future<Output = bool>,
     shutdown: &Shutdown,
 ) -> Option<Rewound<S>> {
     let mut read = BytesMut::new();
-    if let Some(ready) = ready {
-        let request_begun = async {
-            while is_only_handshake(&read) {
-                stream.read_buf(&mut read).await.ok().filter(|count| *count > 0)?;
-            }
-            Some(())
-        };
-        tokio::select! {
-            begun = request_begun => begun?,
-            is_ready = ready => is_ready.then_some(())?,
-            () = tokio::time::sleep(HOLD_MAX) => return None,
-            () = shutdown.requested() => return None,
+    let request_begun = async {
+        while is_only_handshake(&read) {
+            stream.read_buf(&mut read).await.ok().filter(|count| *count > 0)?;
         }
+        Some(())
+    };
+    tokio::select! {
+        begun = request_begun => begun?,
+        is_ready = ready => is_ready.then_some(())?,
+        () = tokio::time::sleep(HOLD_MAX) => return None,
+        () = shutdown.requested() => return None,
     }
     Some(Rewound { unread: read.freeze(), stream })
 }

@@ -14,13 +14,13 @@ mod server;
 use http::Request;
 
 pub use allow_list::AllowList;
-pub use body::{Body, full_body};
+pub use body::{Body, ResponseBody, from_network, full_body, text_response};
 pub use cors::{Cors, Rejection};
 pub use cross_site::SiteGuard;
 pub use error::ApiError;
 pub(crate) use error::ErrorBody;
-pub use handshake::{Rewound, hold_handshake};
-pub use server::{Keepalive, Settings, refusal, serve};
+pub(crate) use handshake::hold_handshake;
+pub use server::{Keepalive, Responder, Settings, refusal, responder, serve};
 
 /// The values of a query parameter, not percent-decoded. A parameter without `=` has the empty value.
 pub fn query_values<'r, B>(request: &'r Request<B>, name: &'r str) -> impl Iterator<Item = &'r str> {

@@ -1,21 +1,24 @@
 //! Serves HTTP/1 and HTTP/2 on one connection.
+//!
+//! Nothing here is generic, because hyper and h2 would be compiled again for each type of stream, future and body.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use http::{Request, Response};
-use hyper::body::{Body, Incoming};
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::authority_io::AuthorityIo;
+use super::body::{Body, ResponseBody, from_network};
 use super::guarded_io::GuardedIo;
 use crate::coalescing_io::CoalescingIo;
 use crate::connection::Peer;
+use crate::listener::Stream;
+use crate::routes::Pending;
 use crate::shutdown::Shutdown;
 
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
@@ -47,24 +50,45 @@ pub struct Keepalive {
     pub timeout: Duration,
 }
 
-/// Passes each request to `route`, with the [`Peer`] as an extension, until the connection ends. After `shutdown`, the requests in
+/// Answers the requests of one connection.
+pub type Responder = Box<dyn Fn(Request<Incoming>) -> Pending<'static, Response<ResponseBody>> + Send + Sync>;
+
+/// A responder that works with the body type of routes.
+pub fn responder(
+    answer: impl Fn(Request<Body>) -> Pending<'static, Response<Body>> + Send + Sync + 'static,
+) -> Responder {
+    Box::new(move |request| {
+        let response = answer(request.map(from_network));
+        Box::pin(async move { response.await.map(ResponseBody::Boxed) })
+    })
+}
+
+/// Passes each request to `respond`, with the [`Peer`] as an extension, until the connection ends. After `shutdown`, the requests in
 /// flight are still answered.
-pub async fn serve<F, B>(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+pub fn serve(
+    stream: Box<dyn Stream>,
     peer: Peer,
     settings: Settings,
-    shutdown: &Shutdown,
-    route: impl Fn(Request<Incoming>) -> F,
-) where
-    F: Future<Output = Result<Response<B>, Infallible>> + Send + 'static,
-    B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Send + 'static,
-{
+    shutdown: Shutdown,
+    respond: Responder,
+) -> Pending<'static, ()> {
+    Box::pin(serve_connection(stream, peer, settings, shutdown, respond))
+}
+
+async fn serve_connection(
+    stream: Box<dyn Stream>,
+    peer: Peer,
+    settings: Settings,
+    shutdown: Shutdown,
+    respond: Responder,
+) {
     let stream = GuardedIo::new(stream, settings.handshake_timeout, settings.ping_interval_min);
     let io = TokioIo::new(CoalescingIo::new(AuthorityIo::new(stream)));
     let builder = builder(&settings);
     let service = service_fn(|mut request: Request<Incoming>| {
         request.extensions_mut().insert(peer.clone());
-        route(request)
+        let response = respond(request);
+        async move { Ok::<_, Infallible>(response.await) }
     });
     let connection = builder.serve_connection_with_upgrades(io, service);
     tokio::pin!(connection);

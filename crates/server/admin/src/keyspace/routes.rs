@@ -1,14 +1,11 @@
 //! Serves `/althing/v1/keyspaces`. Any user may read; changes need role `root`.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use consensus_dispatch::{ProtocolName, ProtocolNumber};
-use eventual_store::Options;
+use consensus_dispatch::ProtocolNumber;
 use http::{Method, Request, StatusCode};
 use keyspaces::{
-    Catalog, CatalogError, DEFAULT, ETCD, EVENTUAL, GroupId, Keyspace, KeyspaceError, Keyspaces, Setting,
-    Spec, Update,
+    Catalog, CatalogError, DEFAULT, ETCD, GroupId, Keyspace, KeyspaceError, Keyspaces, Spec, Update,
 };
 use kv::Need;
 use node::MemberInfo;
@@ -33,8 +30,6 @@ pub struct KeyspaceRoutes {
     pub keyspaces: Keyspaces,
     /// Names that `--listen` gives another meaning, each with the one model that a keyspace of that name may have.
     pub reserved: Vec<(&'static str, Option<&'static str>)>,
-    /// The options of each model.
-    pub settings: BTreeMap<&'static str, &'static [Setting]>,
 }
 
 impl KeyspaceRoutes {
@@ -153,14 +148,9 @@ impl KeyspaceRoutes {
             options,
             ..self.keyspaces.default_spec(&name, model)
         };
-        if model == EVENTUAL {
-            if consensus.is_some() {
-                return Err(ApiError::invalid("a keyspace of the model eventual has no consensus protocol"));
-            }
-            spec.secret = rand::random::<[u8; Options::SECRET_BYTES]>().to_vec();
-        }
-        if let Some(consensus) = consensus {
-            spec.protocol = consensus.parse::<ProtocolName>().map_err(ApiError::invalid)?.number().0;
+        // An unknown model is refused when the keyspace is created.
+        if let Some(model) = self.keyspaces.model(model) {
+            model.complete(&mut spec, consensus.as_deref()).map_err(ApiError::invalid)?;
         }
         Ok(spec)
     }
@@ -177,7 +167,8 @@ impl KeyspaceRoutes {
     }
 
     fn describe(&self, catalog: &Catalog, keyspace: &Keyspace) -> KeyspaceInfo {
-        let settings = self.settings.get(keyspace.model.as_str()).copied().unwrap_or_default();
+        let model = self.keyspaces.model(&keyspace.model);
+        let settings = model.map(|model| model.settings()).unwrap_or_default();
         let advertised = catalog.addresses().iter().filter(|address| address.listener == keyspace.name);
         KeyspaceInfo {
             name: keyspace.name.clone(),
@@ -189,8 +180,8 @@ impl KeyspaceRoutes {
             state: if keyspace.is_ready() { "ready" } else { "creating" }.to_owned(),
             replicas: keyspace.replicas,
             leader_zone: keyspace.leader_zone.clone(),
-            options: match keyspace.ring.as_ref().and(Options::of(keyspace).ok()) {
-                Some(options) => options.describe(),
+            options: match model {
+                Some(model) => model.shown_options(keyspace),
                 None => keyspaces::hide_secrets(&keyspace.options),
             },
             settings: settings.iter().map(|it| (it.name.to_owned(), it.values.to_string())).collect(),

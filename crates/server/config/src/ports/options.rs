@@ -9,7 +9,7 @@ use crate::values;
 
 const NAMES: &str = "auth, admin, cert-file, key-file, trusted-ca-file, client-cert-auth and client-crl-file";
 /// The services whose ports have no login.
-const WITHOUT_USERS: [&str; 3] = ["gateway", "dns", membership::LISTENER];
+const WITHOUT_USERS: [&str; 3] = ["gateway", "dns", "gossip"];
 
 /// The options of one address. The default follows the client port in everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -17,7 +17,7 @@ pub async fn run(context: Context) {
     let mut history = VecDeque::new();
     loop {
         tokio::time::sleep(INTERVAL).await;
-        history.push_back(context.inspector.health().requests);
+        history.push_back(context.collectors.health().requests);
         if history.len() > INTERVALS {
             context.health.state().of_services = conditions(history.make_contiguous());
             history.pop_front();

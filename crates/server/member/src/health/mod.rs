@@ -18,9 +18,8 @@ mod replicas;
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use etcd::Inspector;
 use serving::health::{Condition, Report, Requests};
-use serving::prometheus::{Collector, Text, quoted};
+use serving::prometheus::{Collector, Collectors, Text, quoted};
 use tokio::sync::watch;
 
 use crate::{Context, Setup};
@@ -46,14 +45,14 @@ struct State {
 pub(crate) struct AwaitedKeyspace(Arc<Health>, &'static str);
 
 /// Adds the member's own conditions to the report, and writes the whole report as series.
-struct HealthMetrics(Arc<Health>, Inspector);
+struct HealthMetrics(Arc<Health>, Collectors);
 
 /// Starts the background work. Call it after the models and services have started.
 pub(crate) fn start(context: &Context, setup: &mut Setup) {
     peers::start(context);
     context.host.spawn(replicas::run(context.clone()));
     context.host.spawn(failures::run(context.clone()));
-    setup.collectors.push(Arc::new(HealthMetrics(context.health.clone(), context.inspector.clone())));
+    setup.collectors.push(Arc::new(HealthMetrics(context.health.clone(), context.collectors.clone())));
 }
 
 impl Health {

@@ -1,15 +1,14 @@
 //! The shop's HTTP servers: backends of the gateway, and participants of transactions.
 
-use std::convert::Infallible;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::{HeaderValue, Response, StatusCode};
-use serving::http::{Body, Settings, full_body};
-use serving::{Acceptor, Handler, Peer, Shutdown};
-use tokio::io::{AsyncRead, AsyncWrite};
+use serving::http::{Body, Settings, full_body, responder};
+use serving::routes::Pending;
+use serving::{Acceptor, Handler, Peer, Shutdown, Stream};
 
 use super::client::DemoClient;
 use super::{Demo, any_item, work};
@@ -70,21 +69,20 @@ pub(super) fn start(demo: &mut Demo, role: Role) -> io::Result<u16> {
 }
 
 impl Handler for Backend {
-    async fn serve(self, stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static, peer: Peer) {
-        serving::http::serve(stream, peer, SETTINGS, &self.shutdown, |request| {
-            self.clone()
-                .answer(request.uri().path().to_owned(), request.headers().get("traceparent").cloned())
-        })
-        .await;
+    fn serve(self, stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        let shutdown = self.shutdown.clone();
+        let respond = responder(move |request| {
+            Box::pin(
+                self.clone()
+                    .answer(request.uri().path().to_owned(), request.headers().get("traceparent").cloned()),
+            )
+        });
+        serving::http::serve(stream, peer, SETTINGS, shutdown, respond)
     }
 }
 
 impl Backend {
-    async fn answer(
-        self,
-        path: String,
-        traceparent: Option<HeaderValue>,
-    ) -> Result<Response<Body>, Infallible> {
+    async fn answer(self, path: String, traceparent: Option<HeaderValue>) -> Response<Body> {
         let status = match (self.role, path.as_str()) {
             (_, "/health") => StatusCode::OK,
             (Role::Web, _) => after(2..12, StatusCode::OK).await,
@@ -99,7 +97,7 @@ impl Backend {
         };
         let mut response = Response::new(full_body(format!("{status}\n")));
         *response.status_mut() = status;
-        Ok(response)
+        response
     }
 
     async fn add_to_cart(&self, traceparent: Option<HeaderValue>) -> StatusCode {

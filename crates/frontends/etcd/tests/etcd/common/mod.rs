@@ -11,8 +11,11 @@ use etcd::proto::etcdserverpb::kv_client::KvClient;
 use etcd::proto::etcdserverpb::{
     AuthenticateRequest, MemberAddRequest, PutRequest, RangeRequest, RangeResponse, ResponseHeader,
 };
-use etcd::{Listener, Server, ServerConfig};
-use kv_store::{Cluster, Config, Node, Storage};
+use etcd::{Api, ServerConfig};
+use kv_store::{Cluster, Config, Handle, Node, Storage};
+use service_kit::RouteTable;
+use serving::client_port::{ClientPort, ListenerKind, PortSettings};
+use serving::{Listener, Tasks};
 use tls::Tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -41,10 +44,24 @@ impl Interceptor for Shows {
 /// A connection of somebody.
 pub type As = InterceptedService<Channel, Shows>;
 
+/// Serves etcd's API on one socket, without routes, until the returned tasks stop or are dropped.
+pub fn serve(
+    handle: Handle,
+    listener: Listener,
+    kind: ListenerKind,
+    port: PortSettings,
+    config: ServerConfig,
+) -> Tasks {
+    let mut tasks = Tasks::default();
+    let api = Api::start(handle, config, &mut tasks);
+    ClientPort::new(port, RouteTable::default(), Arc::new(api)).listen(listener, kind, &mut tasks);
+    tasks
+}
+
 /// A running server and a connection to it.
 pub struct TestServer {
     pub node: Node,
-    pub server: Option<Server>,
+    pub server: Option<Tasks>,
     pub address: SocketAddr,
     pub channel: Channel,
     pub kv: KvClient<Channel>,
@@ -56,10 +73,12 @@ impl TestServer {
     }
 
     pub async fn with(config: ServerConfig) -> TestServer {
-        let cluster = Cluster::parse("alone=http://127.0.0.1:1", "test").expect("a cluster");
-        let mut node_config = Config::new("alone", cluster, Storage::Ephemeral);
-        node_config.listen_peers = vec!["http://127.0.0.1:0".to_owned()];
-        TestServer::of(node_config, config, true).await
+        TestServer::of(alone(), config, true).await
+    }
+
+    pub async fn with_port(port: PortSettings) -> TestServer {
+        let listen = |socket| (Listener::from(socket), ListenerKind::Everything);
+        TestServer::of_listener(alone(), port, ServerConfig::default(), true, listen).await
     }
 
     /// A server that has served, and then lost the only other member and with it the leader.
@@ -124,35 +143,34 @@ impl TestServer {
 
     /// A server whose client port shows certificates. Its own `channel` and `kv` cannot be used.
     pub async fn encrypted(options: tls::Options) -> TestServer {
-        TestServer::encrypted_with(options, |listener| listener).await
+        TestServer::encrypted_with(options, ListenerKind::Everything).await
     }
 
     /// The same, of which only the pages for operators are served.
     pub async fn encrypted_for_metrics(options: tls::Options) -> TestServer {
-        TestServer::encrypted_with(options, Listener::for_metrics).await
+        TestServer::encrypted_with(options, ListenerKind::Metrics).await
     }
 
-    async fn encrypted_with(options: tls::Options, change: impl FnOnce(Listener) -> Listener) -> TestServer {
+    async fn encrypted_with(options: tls::Options, kind: ListenerKind) -> TestServer {
         let protocols = vec!["h2".to_owned(), "http/1.1".to_owned()];
         let tls = Arc::new(Tls::accepting(tls::Options { protocols, ..options }).expect("certificates"));
-        let cluster = Cluster::parse("alone=http://127.0.0.1:1", "test").expect("a cluster");
-        let mut node_config = Config::new("alone", cluster, Storage::Ephemeral);
-        node_config.listen_peers = vec!["http://127.0.0.1:0".to_owned()];
-        let listen = |socket| change(Listener::encrypted(socket, tls));
-        let server_config = ServerConfig { certificates_name_users: true, ..ServerConfig::default() };
-        TestServer::of_listener(node_config, server_config, true, listen).await
+        let listen = |socket| (Listener::encrypted(socket, tls), kind);
+        let port = PortSettings { certificates_name_users: true, ..PortSettings::default() };
+        TestServer::of_listener(alone(), port, ServerConfig::default(), true, listen).await
     }
 
     /// A server of this node; `ready`: returns once it serves.
     pub async fn of(node_config: Config, config: ServerConfig, ready: bool) -> TestServer {
-        TestServer::of_listener(node_config, config, ready, Listener::from).await
+        let listen = |socket| (Listener::from(socket), ListenerKind::Everything);
+        TestServer::of_listener(node_config, PortSettings::default(), config, ready, listen).await
     }
 
     async fn of_listener(
         mut node_config: Config,
+        port: PortSettings,
         config: ServerConfig,
         ready: bool,
-        listen: impl FnOnce(TcpListener) -> Listener,
+        listen: impl FnOnce(TcpListener) -> (Listener, ListenerKind),
     ) -> TestServer {
         node_config.client_urls = vec!["http://127.0.0.1:2379".to_owned()];
         node_config.heartbeat_interval = Duration::from_millis(20);
@@ -163,7 +181,8 @@ impl TestServer {
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("its address");
-        let server = Server::serve(node.handle(), [listen(listener)], config);
+        let (listener, kind) = listen(listener);
+        let server = serve(node.handle(), listener, kind, port, config);
         let channel = Channel::from_shared(format!("http://{address}")).expect("an address").connect_lazy();
         let kv = KvClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
         TestServer { node, server: Some(server), address, channel, kv }
@@ -207,6 +226,14 @@ impl TestServer {
     pub async fn range(&mut self, request: RangeRequest) -> Result<RangeResponse, Status> {
         self.kv.range(request).await.map(tonic::Response::into_inner)
     }
+}
+
+/// The only member of a cluster, in memory.
+fn alone() -> Config {
+    let cluster = Cluster::parse("alone=http://127.0.0.1:1", "test").expect("a cluster");
+    let mut config = Config::new("alone", cluster, Storage::Ephemeral);
+    config.listen_peers = vec!["http://127.0.0.1:0".to_owned()];
+    config
 }
 
 /// The two members of a cluster, in memory.

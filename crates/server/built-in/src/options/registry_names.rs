@@ -1,9 +1,8 @@
 //! `--datacenter`, `--dns-domain` and `--strict-consul`.
 
+use config::settings::Settings;
 use registry::Names;
 use report::failure::Failure;
-
-use super::settings::Settings;
 
 /// Leaves room in a DNS name for the datacenter and an IPv6 address.
 const DOMAIN_BYTES_MAX: usize = 128;

@@ -3,11 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use config::ports::Ports;
+use config::settings::Settings;
 use membership::{KEY_FLAG, LISTENER};
 use report::failure::Failure;
-
-use super::ports::Ports;
-use super::settings::Settings;
 
 /// The flags of the gossip port.
 #[derive(Clone, Debug)]

@@ -1,9 +1,8 @@
 //! The `--trace-*` flags.
 
-use traces::{ExportUrl, SampleRatio};
-
-use super::settings::Settings;
+use config::settings::Settings;
 use report::failure::Failure;
+use traces::{ExportUrl, SampleRatio};
 
 const RATIO: &str = "trace-sample-ratio";
 const HEADERS_FILE: &str = "trace-export-headers-file";

@@ -4,16 +4,15 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use config::ports::Ports;
+use config::settings::Settings;
+use config::values;
 use encryption::{KeyError, Keyring};
 use gateway::{AccessLogTarget, Acme, Listener, Sites, SnapshotFile};
+use report::failure::Failure;
 use service_kit::AllowList;
 use tls::Tls;
 use tls::rustls::ServerConfig;
-
-use super::ports::Ports;
-use super::settings::Settings;
-use super::values;
-use report::failure::Failure;
 
 /// Its name in `--listen`.
 pub const NAME: &str = "gateway";

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use consensus::Waiting;
-use keyspaces::{Catalog, FailedReplica, Feature, GroupId, Keyspaces, Restart};
+use keyspaces::{Catalog, EVENTUAL, FailedReplica, Feature, GroupId, LocalReplica, Restart};
 use kv::AuthStatus;
 use node::MemberInfo;
 use storage::Engine;
@@ -18,24 +19,15 @@ use crate::directory;
 use crate::error::{Failure, Fault, FaultCell};
 use crate::floor::Floor;
 use crate::replica::{Definition, Replica};
+use crate::store::Store;
 use crate::stores::{Running, Stores};
 
 /// Between two looks at group 0's state, unless a request or a change of the catalog asks for one.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs a member's eventual keyspaces.
-#[derive(Debug)]
-pub struct Runner {
-    stores: Stores,
-    root: PathBuf,
-    stop: oneshot::Sender<()>,
-    task: JoinSet<Result<(), Failure>>,
-}
-
 struct Supervisor {
     stores: Stores,
     root: PathBuf,
-    default_quota_bytes: u64,
     failures: UnboundedSender<Failure>,
     started: Instant,
     replicas: BTreeMap<GroupId, Replica>,
@@ -64,48 +56,32 @@ impl Wanted {
     }
 }
 
-impl Runner {
-    /// Follows the catalog. `default_quota_bytes` holds for keyspaces without a quota; 0 is none. Must be called inside a tokio runtime.
-    pub fn start(keyspaces: Keyspaces, data_dir: &Path, default_quota_bytes: u64) -> Runner {
-        let stores = Stores { keyspaces, running: Default::default(), wake: Default::default() };
-        let root = directory::root(data_dir);
-        let ((report, failures), (stop, stopped)) = (mpsc::unbounded_channel(), oneshot::channel());
-        let supervisor = Supervisor {
-            stores: stores.clone(),
-            floor: Floor::read(&root),
-            root: root.clone(),
-            default_quota_bytes,
-            failures: report,
-            started: Instant::now(),
-            replicas: BTreeMap::new(),
-            restarts: BTreeMap::new(),
-            has_caught_up: false,
-            followed: None,
-            known_rings: None,
-        };
-        let mut task = JoinSet::new();
-        task.spawn(supervisor.run(stopped, failures));
-        Runner { stores, root, stop, task }
-    }
-
-    /// Access for front-ends.
-    pub fn stores(&self) -> Stores {
-        self.stores.clone()
-    }
-
-    /// Waits for a failure that cannot be kept to one keyspace. The process must then end. Cancel safe.
-    pub async fn failed(&mut self) -> Failure {
-        match self.task.join_next().await {
-            Some(Ok(Err(failure))) => failure,
-            _ => Failure { path: self.root.clone(), fault: Fault::Panic },
-        }
-    }
-
-    /// Stops every keyspace. Group 0, whose peer port they use, must be stopped afterwards.
-    pub async fn stop(mut self) {
-        self.stop.send(()).ok(); // or it has failed
-        self.task.join_next().await;
-    }
+/// Follows the catalog until `stop`, and then stops every replica.
+///
+/// # Errors
+/// A failure that cannot be kept to one keyspace.
+pub(crate) async fn supervise(
+    stores: Stores,
+    root: PathBuf,
+    stop: oneshot::Receiver<()>,
+) -> Result<(), Failure> {
+    let (report, failures) = mpsc::unbounded_channel();
+    let supervisor = Supervisor {
+        stores,
+        floor: Floor::read(&root),
+        root: root.clone(),
+        failures: report,
+        started: Instant::now(),
+        replicas: BTreeMap::new(),
+        restarts: BTreeMap::new(),
+        has_caught_up: false,
+        followed: None,
+        known_rings: None,
+    };
+    // On a task of its own, so that a panic is reported with the directory.
+    let mut task = JoinSet::new();
+    task.spawn(supervisor.run(stop, failures));
+    task.join_next().await.and_then(Result::ok).unwrap_or(Err(Failure { path: root, fault: Fault::Panic }))
 }
 
 impl Supervisor {
@@ -262,7 +238,7 @@ impl Supervisor {
         let path = directory::of_ring(&self.root, definition.id);
         let fault = FaultCell { path: path.clone(), failures: self.failures.clone() };
         let (keyspaces, definition, quota_bytes) =
-            (self.stores.keyspaces.clone(), definition.clone(), self.default_quota_bytes);
+            (self.stores.keyspaces.clone(), definition.clone(), self.stores.keyspaces.default_quota_bytes());
         let replica =
             blocking(&path, move || Replica::start(&keyspaces, &definition, quota_bytes, fault)).await?;
         tracing::info!(keyspace = replica.store.name(), path = %path.display(), "started an eventual keyspace");
@@ -283,10 +259,18 @@ impl Supervisor {
     }
 
     fn publish(&self, users: Option<AuthStatus>) {
-        self.stores.keyspaces.set_failed_rings(self.failed().map(|restart| restart.failed.clone()).collect());
         let stores =
             self.replicas.values().map(|replica| (replica.store.name().to_owned(), replica.store.clone()));
-        self.stores.running.send_replace(Running { stores: stores.collect(), users });
+        let stores: BTreeMap<_, _> = stores.collect();
+        let local = |(name, store): (&String, &Store)| LocalReplica {
+            model: EVENTUAL,
+            keyspace: name.clone(),
+            shard: 0,
+            handle: Arc::new(store.clone()),
+        };
+        let failed = self.failed().map(|restart| restart.failed.clone()).collect();
+        self.stores.keyspaces.publish_replicas(EVENTUAL, stores.iter().map(local).collect(), failed);
+        self.stores.running.send_replace(Running { stores, users });
     }
 }
 

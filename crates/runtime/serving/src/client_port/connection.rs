@@ -1,0 +1,174 @@
+//! One connection to the client port: sends each request to a route or to the model's API.
+
+use std::sync::Arc;
+
+use http::{Method, Request, Response};
+use hyper::body::Incoming;
+use spans::Span;
+
+use super::{ClientPort, KEYSPACE_HEADER, ListenerKind, has_grpc_content, named_keyspace};
+use crate::http::{
+    Body, Cors, Rejection, Responder, ResponseBody, SiteGuard, from_network, full_body, hold_handshake,
+};
+use crate::routes::Pending;
+use crate::{Handler, Peer, Shutdown, Stream};
+
+/// The extension of a request that came through a tunnel. No header stands for it, so a client cannot set it.
+#[derive(Clone, Copy, Debug)]
+pub struct Forwarded;
+
+/// Where a client has connected. Cheap to clone.
+#[derive(Clone)]
+pub struct Connection {
+    /// Which APIs its socket serves.
+    pub kind: ListenerKind,
+    /// The keyspace that its port belongs to; `None` on a client or metrics URL.
+    pub keyspace: Option<Arc<str>>,
+    /// Whether another member has forwarded the client.
+    pub is_forwarded: bool,
+    port: ClientPort,
+    shutdown: Shutdown,
+}
+
+impl Connection {
+    pub(super) fn new(
+        port: ClientPort,
+        kind: ListenerKind,
+        keyspace: Option<&str>,
+        shutdown: Shutdown,
+    ) -> Connection {
+        Connection { kind, keyspace: keyspace.map(Arc::from), is_forwarded: false, port, shutdown }
+    }
+
+    pub(super) fn forwarded(self) -> Connection {
+        Connection { is_forwarded: true, ..self }
+    }
+
+    /// Whether a path has a route that this socket may serve.
+    pub fn has_route(&self, path: &str) -> bool {
+        self.kind != ListenerKind::Metrics && !self.port.0.api.owns(path) && self.port.0.routes.has_path(path)
+    }
+
+    /// Has the route table answer a request, after checking its protocol, host and origin.
+    pub fn answer_route(&self, request: Request<Body>) -> Pending<'static, Response<Body>> {
+        let connection = self.clone();
+        Box::pin(async move {
+            connection.check_and_dispatch(request).await.unwrap_or_else(Rejection::into_response)
+        })
+    }
+
+    /// Checks the host that a plain HTTP request to the model's API names, and the site that it comes from. Returns the CORS headers
+    /// for the response. A forwarded request has none: the member that the client addressed has checked it, by its own host names.
+    ///
+    /// # Errors
+    /// The host or the site is not allowed.
+    pub fn check_site<B>(&self, request: &mut Request<B>) -> Result<Option<Cors>, Rejection> {
+        self.guard(request, |guard, request| guard.check_etcd(request))
+    }
+
+    fn guard<B>(
+        &self,
+        request: &mut Request<B>,
+        check: fn(&SiteGuard<'_>, &mut Request<B>) -> Result<(), Rejection>,
+    ) -> Result<Option<Cors>, Rejection> {
+        if self.is_forwarded {
+            return Ok(None);
+        }
+        let (hosts, origins) = (&self.port.0.settings.hosts, &self.port.0.settings.origins);
+        let cors = Cors::check(request, hosts, origins)?;
+        let auth = request.extensions().get::<Peer>().map(|peer| peer.policy.auth).unwrap_or_default();
+        let has_authentication = auth.is_on(self.port.0.api.is_auth_enabled());
+        check(&SiteGuard { origins, hosts, has_authentication }, request).map(|()| Some(cors))
+    }
+
+    async fn check_and_dispatch(&self, mut request: Request<Body>) -> Result<Response<Body>, Rejection> {
+        let is_grpc = has_grpc_content(request.headers());
+        self.kind.check(is_grpc)?;
+        if is_grpc {
+            return Ok(self.dispatch(request).await);
+        }
+        let cors = self.guard(&mut request, |guard, request| guard.check(request))?;
+        let is_preflight = request.method() == Method::OPTIONS;
+        let mut response =
+            if is_preflight { Response::new(full_body("")) } else { self.dispatch(request).await };
+        if let Some(cors) = cors {
+            cors.apply(response.headers_mut());
+        }
+        Ok(response)
+    }
+
+    /// Runs the route in a span that lasts until the head of the response.
+    async fn dispatch(&self, request: Request<Body>) -> Response<Body> {
+        let mut span = begin_span(&request);
+        let response = span.scope(self.port.0.routes.dispatch(request)).await;
+        span.annotate("http.response.status_code", response.status().as_u16());
+        if response.status().is_server_error() {
+            span.fail(response.status());
+        }
+        response
+    }
+
+    fn respond(
+        &self,
+        api: &Responder,
+        mut request: Request<Incoming>,
+    ) -> Pending<'static, Response<ResponseBody>> {
+        if self.is_forwarded {
+            request.extensions_mut().insert(Forwarded);
+        }
+        // A keyspace's own port has a policy, which the API applies before it passes a request on to a route.
+        if self.keyspace.is_some() || !self.has_route(request.uri().path()) {
+            return api(request);
+        }
+        let named = named_keyspace(request.headers()).cloned();
+        let answer = self.answer_route(request.map(from_network));
+        Box::pin(async move {
+            let mut response = answer.await;
+            response.headers_mut().extend(named.map(|name| (KEYSPACE_HEADER, name)));
+            response.map(ResponseBody::Boxed)
+        })
+    }
+}
+
+impl Handler for Connection {
+    fn refusal(&self, cause: &str) -> String {
+        crate::http::refusal(cause)
+    }
+
+    fn serve(self, mut stream: Box<dyn Stream>, peer: Peer) -> Pending<'static, ()> {
+        Box::pin(async move {
+            let (api, settings, shutdown) =
+                (self.port.0.api.clone(), self.port.0.settings.http, self.shutdown.clone());
+            if let Some(ready) = api.catching_up() {
+                let Some(held) = hold_handshake(stream, ready, &shutdown).await else { return };
+                stream = Box::new(held);
+            }
+            let api = api.connect(self.clone());
+            crate::http::serve(
+                stream,
+                peer,
+                settings,
+                shutdown,
+                Box::new(move |request| self.respond(&api, request)),
+            )
+            .await;
+        })
+    }
+}
+
+fn begin_span<B>(request: &Request<B>) -> Span {
+    let (method, path) = (request.method(), request.uri().path());
+    let mut span = Span::of_request("api", "request", request.headers());
+    span.rename(format_args!("{method} {}", api_of(path)));
+    span.annotate("url.path", path);
+    // A read may be a long poll.
+    if method == Method::GET {
+        span.quiet();
+    }
+    span
+}
+
+/// The first three segments of a path. Names of locks, services and transactions come after them.
+fn api_of(path: &str) -> &str {
+    path.match_indices('/').nth(3).map_or(path, |(end, _)| &path[..end])
+}

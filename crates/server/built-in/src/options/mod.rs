@@ -1,0 +1,61 @@
+//! The flags of the built-in models and services. They are read here because their types belong to front-ends, which `config` does
+//! not import.
+
+mod etcd;
+pub mod gateway;
+mod gossip;
+mod registry_names;
+mod traces;
+
+use std::time::Duration;
+
+use ::etcd::ServerConfig;
+use config::Config;
+use config::settings::Settings;
+use report::failure::Failure;
+
+use self::gateway::{GatewaySettings, snapshot_file};
+pub use self::gossip::GossipConfig;
+pub use self::traces::TraceSettings;
+
+/// What the built-in models and services need to know beyond the member's [`Config`].
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// etcd's API.
+    pub etcd: ServerConfig,
+    /// The gateway, if `--listen` names it.
+    pub gateway: GatewaySettings,
+    /// Gossip, if `--listen` names it.
+    pub gossip: GossipConfig,
+    /// The registry's datacenter and DNS domain.
+    pub registry_names: registry::Names,
+    /// How long the records of finished transactions are kept.
+    pub transaction_retention: Duration,
+    /// The same for sagas and dtm's other types.
+    pub saga_retention: Duration,
+    /// How requests are traced.
+    pub traces: TraceSettings,
+}
+
+impl Options {
+    /// Reads the flags. `config` was made from the same `settings`.
+    ///
+    /// # Errors
+    /// A value cannot be read, or two contradict each other.
+    pub fn from_settings(settings: &Settings, config: &Config) -> Result<Options, Failure> {
+        let snapshot_file = snapshot_file(&config.data_dir, config.encryption.clone());
+        Ok(Options {
+            registry_names: registry_names::from_settings(settings)?,
+            gossip: GossipConfig::from_settings(settings, &config.ports)?,
+            gateway: GatewaySettings::from_settings(settings, &config.ports, snapshot_file)?,
+            transaction_retention: Duration::from_secs(settings.seconds(
+                "transaction-retention",
+                1,
+                u32::MAX.into(),
+            )?),
+            saga_retention: Duration::from_secs(settings.seconds("saga-retention", 1, u32::MAX.into())?),
+            traces: TraceSettings::from_settings(settings)?,
+            etcd: self::etcd::from_settings(settings)?,
+        })
+    }
+}

@@ -1,0 +1,83 @@
+//! The data model `etcd`. It is in this crate because group 0 runs it.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use catalog::{Keyspace, Spec};
+use node::{Config, Keyring, OfflineMember, RepairError, StartError};
+
+use crate::export::Exporter;
+use crate::model::{Model, Started};
+use crate::replicas::{ReplicaHandle, Usage};
+use crate::setting::Setting;
+
+/// The name of the etcd data model, which every cluster has.
+pub const ETCD: &str = "etcd";
+
+/// The etcd data model. Front-ends reach its replicas through [`RunningGroup::kv`](crate::RunningGroup::kv).
+#[derive(Default)]
+pub struct EtcdModel {
+    /// Writes etcd's snapshot files, whose format only the front-end knows.
+    pub exporter: Option<Arc<dyn Exporter>>,
+}
+
+pub(crate) struct EtcdReplica {
+    pub(crate) store: kv_store::Handle,
+    quota_bytes: AtomicU64,
+}
+
+impl Model for EtcdModel {
+    fn name(&self) -> &'static str {
+        ETCD
+    }
+
+    fn check(&self, spec: &Spec) -> Result<(), String> {
+        if spec.shards != 1 {
+            return Err(
+                "an etcd keyspace has exactly one shard, because its revisions order all of its keys"
+                    .to_owned(),
+            );
+        }
+        Setting::check_all(self.settings(), spec)
+    }
+
+    fn start_group(
+        &self,
+        config: Config,
+        _: &Keyspace,
+        _: usize,
+        quota_bytes: u64,
+    ) -> Result<Started, StartError> {
+        let node = kv_store::Node::start(&config)?;
+        Ok(Started { handle: EtcdReplica::new(node.handle(), quota_bytes), node: node.into() })
+    }
+
+    fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
+        OfflineMember::open(directory, kv_store::KvBinding::default(), keys)
+    }
+
+    fn exporter(&self) -> Option<Arc<dyn Exporter>> {
+        self.exporter.clone()
+    }
+}
+
+impl EtcdReplica {
+    pub(crate) fn new(store: kv_store::Handle, quota_bytes: u64) -> Arc<EtcdReplica> {
+        Arc::new(EtcdReplica { store, quota_bytes: quota_bytes.into() })
+    }
+}
+
+impl ReplicaHandle for EtcdReplica {
+    fn usage(&self) -> Usage {
+        Usage {
+            size_bytes: self.store.status().size_bytes,
+            quota_bytes: self.quota_bytes.load(Ordering::Relaxed),
+        }
+    }
+
+    fn update(&self, _: &Keyspace, quota_bytes: u64) -> bool {
+        self.quota_bytes.store(quota_bytes, Ordering::Relaxed);
+        false
+    }
+}

@@ -1,0 +1,104 @@
+//! The replicas that run in this process, whatever their model and however they replicate.
+
+use std::any::Any;
+use std::fmt;
+use std::sync::Arc;
+
+use api_types::member_status::MemberStatus;
+use catalog::Keyspace;
+
+use crate::cluster::Keyspaces;
+use crate::restarts::FailedReplica;
+
+/// A running replica of one shard, in a consensus group or a ring.
+pub trait ReplicaHandle: Any + Send + Sync {
+    /// Its size and quota. Called for each status and each page of metrics; it may wait for a state machine's lock.
+    fn usage(&self) -> Usage;
+
+    /// Called on a group's replica after each change of the catalog, with the quota of the whole keyspace (0 is none). Returns whether
+    /// it has taken all options as well. If not, it is restarted when an option other than the quota has changed. By default it takes
+    /// nothing.
+    fn update(&self, _keyspace: &Keyspace, _quota_bytes: u64) -> bool {
+        false
+    }
+
+    /// Adds to the member's status what is neither its usage nor the state of a consensus group. By default there is nothing more.
+    fn describe(&self, _status: &mut MemberStatus) {}
+}
+
+/// How much a replica holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Usage {
+    /// The size of its data, as the quota counts it.
+    pub size_bytes: u64,
+    /// Its share of the keyspace's quota; 0 is no limit.
+    pub quota_bytes: u64,
+}
+
+/// A replica that runs in this process.
+#[derive(Clone, Debug)]
+pub struct LocalReplica {
+    /// The name of its model.
+    pub model: &'static str,
+    /// The name of its keyspace.
+    pub keyspace: String,
+    /// Which shard of the keyspace it is, from 0.
+    pub shard: usize,
+    /// The replica. Its state stays open while this is held.
+    pub handle: Arc<dyn ReplicaHandle>,
+}
+
+/// What a model's [`Supervisor`](crate::Supervisor) has published last.
+pub(crate) struct Supervised {
+    running: Vec<LocalReplica>,
+    failed: Vec<FailedReplica>,
+}
+
+impl Keyspaces {
+    /// Every replica that runs in this process: those of groups first, ascending by id.
+    pub fn replicas(&self) -> Vec<LocalReplica> {
+        let mut replicas: Vec<_> = self.groups().iter().map(|group| group.as_replica()).collect();
+        replicas.extend(self.0.supervised.borrow().values().flat_map(|model| &model.running).cloned());
+        replicas
+    }
+
+    /// The replicas that should run in this process, and have failed.
+    pub fn failed_replicas(&self) -> Vec<FailedReplica> {
+        let mut failed = self.0.running.borrow().failed.clone();
+        failed.extend(self.0.supervised.borrow().values().flat_map(|model| &model.failed).cloned());
+        failed
+    }
+
+    /// Replaces the list of the replicas that `model` supervises.
+    pub fn publish_replicas(
+        &self,
+        model: &'static str,
+        running: Vec<LocalReplica>,
+        failed: Vec<FailedReplica>,
+    ) {
+        self.0.supervised.send_modify(|models| drop(models.insert(model, Supervised { running, failed })));
+    }
+
+    /// Waits until a supervised replica of the keyspace `name` runs, and returns its model. Such a replica may serve while group 0 has
+    /// no quorum, when [`changes`](Keyspaces::changes) yields no catalog.
+    pub async fn wait_for_supervised(&self, name: &str) -> &'static str {
+        let mut models = self.0.supervised.subscribe();
+        loop {
+            let found = models
+                .borrow_and_update()
+                .values()
+                .flat_map(|model| &model.running)
+                .find_map(|replica| (replica.keyspace == name).then_some(replica.model));
+            if let Some(model) = found {
+                return model;
+            }
+            models.changed().await.ok(); // the sender lives in `self`
+        }
+    }
+}
+
+impl fmt::Debug for dyn ReplicaHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ReplicaHandle")
+    }
+}
