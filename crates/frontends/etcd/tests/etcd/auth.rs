@@ -85,7 +85,7 @@ async fn call(channel: &Channel, path: &str, kind: &str, token: Option<&str>) ->
     status.map(|status| (status.code(), status.message().to_owned()))
 }
 
-/// S1, and CVE-2026-33413: no RPC is left open by forgetting it. The list of RPCs is the server's own.
+/// No RPC is left open by forgetting it, as in CVE-2026-33413 (`AccessChecked`). The list of RPCs is the server's own.
 #[tokio::test(flavor = "multi_thread")]
 async fn every_rpc_is_walked_by_everybody() {
     let server = TestServer::guarded().await;
