@@ -118,7 +118,7 @@ fn simulated(by: NodeId, bytes: &[u8]) -> Signature {
     Signature(signature)
 }
 
-/// Hashes nothing: a replica's keys never change, and its secret must not reach a fingerprint.
+/// Hashes nothing: a replica's keys never change, and its secret key must stay out of the hash that simulations use to compare states.
 impl Hash for Keys {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }

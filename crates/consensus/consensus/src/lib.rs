@@ -1,9 +1,13 @@
-//! What every consensus protocol shares: the [`Consensus`] trait, membership, and the client-side pieces that both drivers use.
+//! What every consensus protocol shares: the [`Consensus`] trait, membership, and the handling of client requests.
 //!
 //! [`Consensus`] extends [`Protocol`], whose types are re-exported here. The [`protocol`] crate states the contract between a core (the
 //! pure state machine of one replica) and its driver (the server or a simulator, which does the I/O).
 //!
-//! A driver passes client requests to the core through a [`Submitter`], and serves no client until its [`RestartGate`] is open.
+//! A driver passes client requests to the core through a [`Submitter`]. After a restart, a [`RestartGate`] keeps it from serving clients
+//! until the replica has applied everything that it may have served before.
+//!
+//! The feature `conformance` adds the test suite that every protocol must pass. The feature `planted` adds known bugs that tests can
+//! switch on, to show that the checks catch them.
 
 mod admin;
 mod config;

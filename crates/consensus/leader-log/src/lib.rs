@@ -41,7 +41,8 @@
 //! - `HandlerMatchesRole`: a leader's handlers run only on a leader, and a follower's only on a follower of the sender.
 //! - `DamagedReplicaAbstains`: a replica that lost durable state joins no quorum that depends on that state.
 //! - `CheckQuorum`: a leader that has not heard from a quorum for an election timeout steps down.
-//! - `LeaderStickiness`: a follower that hears its leader ignores candidates, except the target of a leadership transfer.
+//! - `LeaderStickiness`: a follower that has heard from its leader within an election timeout ignores candidates, except the target of
+//!   a leadership transfer.
 //! - `OneChangeAtATime`: a membership change starts only after the previous one is committed, and changes voters by joint consensus.
 //! - `LeaseExcludesElection`: a lease read is answered only while no other leader can have been elected.
 //! - `VoterDiskPinned`: a voter counts only with the disk that it had at bootstrap or at its promotion.

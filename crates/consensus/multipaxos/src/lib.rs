@@ -2,13 +2,17 @@
 //!
 //! ```text
 //!   phase 1, once for all slots that are not known to be chosen
-//!     proposer ── Prepare{ballot, first} ──▶ acceptors ── Promise{chosen, accepted} ──▶ for each slot, the value with the
-//!   phase 2, for every slot                                                             highest ballot, or a no-op
-//!     leader   ── Append (accept!) ────────▶ acceptors ── Appended, Accepted ─────────▶ a quorum accepted a slot: chosen
+//!     proposer ── Prepare{ballot, first} ──▶ acceptors ── Promise{chosen, accepted} ──▶ per slot: the highest ballot's value, or a no-op
+//!
+//!   phase 2, for every slot
+//!     leader   ── Append ──────────────────▶ acceptors ── Appended or Accepted ───────▶ a slot is chosen once a quorum has accepted it
 //!
 //!   slots   1   2   3   4   5 │ 6   7                 │ .   9   10  .   12
 //!           log: chosen       │ log: current ballot   │ window: beyond a gap, or in an older ballot
 //! ```
+//!
+//! An acceptor's log has no gaps. It keeps all other accepted values in a buffer, the *window*. `Append` is the Paxos accept request.
+//! `Appended` acknowledges the log up to a slot, and `Accepted` acknowledges slots beyond a gap.
 //!
 //! [`leader_log::Replica`] does everything that needs only an established leader: replication, reads, membership changes and
 //! checkpoints. This crate adds leader election, and an acceptor that takes slots in any order. The shared layer calls a ballot an
@@ -20,15 +24,16 @@
 //! - `ElectionSafety`: a ballot contains its proposer's id and is durable before it is used, so it has at most one leader.
 //! - `DurableBeforeReply`: promises and accepted values are durable before any message reports them.
 //! - `CommitByQuorum`: a new leader proposes every inherited value again in its own ballot, so each slot is chosen by its own quorum.
-//! - `LogEpochsOrdered`: the log records the ballot in which this replica accepted each slot, and its ballot only rises.
-//! - `LeaderStickiness`: a proposer first runs a pre-vote, and an acceptor that hears a leader promises nothing.
+//! - `LogEpochsOrdered`: the log records the ballot in which this replica accepted each slot, and a replica's ballot never decreases.
+//! - `LeaderStickiness`: a proposer first runs a pre-vote, and an acceptor that has recently heard from a leader makes no promise.
 //! - `OneChangeAtATime`: a configuration is proposed only when all earlier slots are chosen, and is never accepted beyond a gap.
 //!
 //! It adds these:
 //!
 //! - `HighestBallotWins`: for each slot, a new leader proposes the value with the highest ballot that a quorum has reported.
 //! - `NoGapsAfterPhase1`: a new leader proposes a value or a no-op for every slot up to the last one reported.
-//! - `PromiseIsComplete`: a promise reports chosen as well as accepted values. An acceptor that cannot report them does not promise.
+//! - `PromiseIsComplete`: a promise reports chosen as well as accepted values. An acceptor that no longer has all the requested
+//!   slots in memory does not promise.
 //! - `AcceptedValueIsKept`: an accepted value is never truncated. Only a later ballot or a checkpoint replaces it.
 //! - `LogInCurrentBallot`: the log holds the chosen values, then those accepted without gaps in the current ballot. All other accepted
 //!   values are in the window.
@@ -44,8 +49,10 @@
 //! | `choose` | phase 2 at the leader: counting slots that were accepted beyond a gap |
 //! | `recovery` | rebuilding the log and the window after a restart |
 //! | `message`, `record` | peer messages, and durable state |
+//! | `planted` | known bugs that tests can switch on, to show that the checks catch them |
 //!
-//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), the meaning of commands (`kv`).
+//! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
+//! commands (`kv`).
 //!
 //! # Source
 //! Lamport, "The Part-Time Parliament" (1998) and "Paxos Made Simple" (2001); Chandra, Griesemer and Redstone, "Paxos Made

@@ -28,7 +28,7 @@ pub enum Message {
         /// The first slot that the proposer does not know to be chosen.
         first: Slot,
     },
-    /// Grants a pre-vote: the sender hears no leader, and can report every slot that the proposer lacks.
+    /// Grants a pre-vote: the sender has not recently heard from a leader, and can report every slot that the proposer lacks.
     Support {
         /// The ballot of the `Canvass` that this answers.
         ballot: Epoch,
@@ -41,7 +41,7 @@ pub enum Message {
         ballot: Epoch,
         /// The proposer's incarnation.
         incarnation: u64,
-        /// Whether this is a leadership transfer. If so, an acceptor promises even though it still hears the old leader.
+        /// Whether this is a leadership transfer. If so, an acceptor promises even if it has recently heard from the old leader.
         told: bool,
         /// The first slot to report.
         first: Slot,

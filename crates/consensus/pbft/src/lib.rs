@@ -52,7 +52,8 @@
 //! The other files hold data: `log` and `pool` (slots and pending requests in memory), `request`, `message` and `proof` (what is sent),
 //! `statement` and `digest` (what is signed), and `record` (what is stored).
 //!
-//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), what commands mean (`kv`).
+//! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
+//! commands (`kv`).
 
 #[macro_use]
 mod planted;

@@ -104,7 +104,7 @@ impl Raft {
         self.send_control(from, reply, self.gate_meta(), out);
     }
 
-    /// Whether this replica neither hears another leader than `candidate`, nor has granted one a lease.
+    /// Whether this replica has neither recently heard from a leader other than `candidate`, nor granted one a lease.
     fn is_free_to_vote(&self, now: Now, candidate: NodeId) -> bool {
         let has_no_leader = !self.hears_other_leader(now, candidate);
         plant!(self, FollowsWhoeverStands assumes has_no_leader);

@@ -15,7 +15,8 @@
 //!   every committed entry (§5.4.1).
 //! - `DurableBeforeReply`: the term, the vote and the entries are durable before any reply that depends on them (Figure 2).
 //! - `CommitByQuorum`: a leader starts its term with an entry of its own. Committing that entry commits all before it (§5.4.2).
-//! - `LeaderStickiness`: a pre-vote precedes each election, and voters that hear a leader refuse it (dissertation §9.6, §4.2.3).
+//! - `LeaderStickiness`: a pre-vote precedes each election, and voters that have recently heard from a leader refuse it
+//!   (dissertation §9.6, §4.2.3).
 //!
 //! | file | subject |
 //! |---|---|
@@ -24,7 +25,8 @@
 //! | `message`, `record` | the election messages; the durable term and vote |
 //! | `invariants`, `planted` | checks of the state; known bugs that tests can switch on |
 //!
-//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), the meaning of commands (`kv`).
+//! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
+//! commands (`kv`).
 //!
 //! # Source
 //! Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm" (2014); Ongaro, "Consensus: Bridging Theory and

@@ -19,7 +19,8 @@ pub enum Message {
         term: u64,
         /// Whether this is a pre-vote, which changes no replica's term or vote.
         pre: bool,
-        /// Whether the leader is transferring leadership to this candidate. Voters then vote even if they still hear that leader.
+        /// Whether the leader is transferring leadership to this candidate. Voters then vote even if they have recently heard
+        /// from that leader.
         told: bool,
         /// The candidate's disk.
         incarnation: u64,

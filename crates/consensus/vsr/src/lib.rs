@@ -27,7 +27,7 @@
 //!   leads, and before a backup acknowledges the initial log.
 //! - `CommitByQuorum`: a view commits nothing until a quorum has adopted its whole initial log.
 //! - `DamagedReplicaAbstains`: a damaged replica counts in a view change only if its log was no better than the chosen one.
-//! - `LeaderStickiness`: a replica that hears its primary does not agree to a view change.
+//! - `LeaderStickiness`: a replica that has recently heard from its primary does not agree to a view change.
 //!
 //! It adds these:
 //!
@@ -42,9 +42,10 @@
 //! | `new_view` | the new primary chooses a log and starts the view; backups adopt that log |
 //! | `state_transfer` | the new primary fetches the entries that it lacks |
 //! | `message`, `record` | peer messages, and durable state |
+//! | `planted` | known bugs that tests can switch on, to show that the checks catch them |
 //!
-//! Not here: sockets, disks and clocks (the drivers), the client table (`consensus::Submitter` and the state machine), the meaning of
-//! commands (`kv`).
+//! Not here: sockets, disks and clocks (the server or a simulator), the client table (`consensus::Submitter` and the state machine),
+//! the meaning of commands (`kv`).
 //!
 //! # Source
 //! Liskov and Cowling, "Viewstamped Replication Revisited" (2012).

@@ -18,7 +18,8 @@ use types::{Epoch, Slot};
 /// A message from one replica to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// The sender hears no primary, and requests a new view or agrees to one. Like a pre-vote, this changes no replica's view.
+    /// The sender has not recently heard from a primary, and requests a new view or agrees to one. Like a pre-vote, this changes no
+    /// replica's view.
     StartViewChange {
         /// The requested view.
         view: Epoch,

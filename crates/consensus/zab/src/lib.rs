@@ -1,8 +1,8 @@
 //! ZAB, ZooKeeper's atomic broadcast, without I/O: fast leader election, discovery, synchronisation and broadcast.
 //!
 //! ```text
-//!   Looking ──a quorum votes for it──▶ Discovering ──a quorum accepts its epoch──▶ Elected ──epoch durable──▶ Leader
-//!    ▲   │                                  └── another replica's history is more recent: that replica leads the epoch
+//!   Looking ──wins a quorum's votes──▶ Discovering ──a quorum accepts its epoch──▶ Elected ──currentEpoch durable──▶ Leader
+//!    ▲   │                                  └── another replica's history is more recent: the candidate hands the epoch to that replica
 //!    │   └──NEWEPOCH──▶ Accepted ──NEWLEADER──▶ Follower
 //!    └── timeout, in any state but Elected; or the leader loses its quorum
 //! ```
@@ -16,7 +16,8 @@
 //! | acceptedEpoch, currentEpoch | `Replica::epoch`, `Zab::current_epoch` |
 //! | election notification, CEPOCH | [`Message::Vote`], which also carries the voter's accepted epoch |
 //! | NEWEPOCH, ACKEPOCH | [`Message::NewEpoch`], [`Message::AckEpoch`] |
-//! | NEWLEADER and its ACK | the first `Append`, which says where the initial history ends; `Appended` up to that slot |
+//! | NEWLEADER | the leader's first `Append`, which says where the initial history ends |
+//! | ACK of NEWLEADER | an `Appended` that covers the whole initial history |
 //! | PROPOSE, ACK, COMMIT | `Append`, `Appended`, `Commit` |
 //! | DIFF, TRUNC, SNAP | entries after the last matching slot; truncation; the chunks of a checkpoint |
 //! | observer | learner |
@@ -28,7 +29,8 @@
 //! - `LeaderCompleteness`: a leader starts with the most recent history of a quorum, which holds every committed entry.
 //! - `DurableBeforeReply`: currentEpoch is durable before the leader leads, and before a follower acknowledges the initial history.
 //! - `CommitByQuorum`: a leader commits nothing until a quorum durably holds its initial history, with its epoch as currentEpoch.
-//! - `LeaderStickiness`: a replica that hears its leader, or has just accepted a candidate's epoch, ignores other replicas' votes.
+//! - `LeaderStickiness`: a replica that has recently heard from its leader, or has just accepted a candidate's epoch, ignores other
+//!   replicas' votes.
 //!
 //! It adds these:
 //!
@@ -44,8 +46,10 @@
 //! | `discovery` | phase 1: establishing a new epoch, and finding the most recent history |
 //! | `synchronisation` | phase 2: adopting the leader's history |
 //! | `message`, `record` | peer messages, and durable state |
+//! | `planted` | known bugs that tests can switch on, to show that the checks catch them |
 //!
-//! Not here: sockets, disks and clocks (the drivers), sessions and retries (`consensus::Submitter`), the meaning of commands (`kv`).
+//! Not here: sockets, disks and clocks (the server or a simulator), sessions and retries (`consensus::Submitter`), the meaning of
+//! commands (`kv`).
 //!
 //! # Source
 //! Junqueira, Reed and Serafini, "Zab: High-performance broadcast for primary-backup systems", DSN'11; Medeiros,

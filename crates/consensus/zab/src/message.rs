@@ -35,7 +35,7 @@ pub enum Message {
         epoch: u64,
         /// The candidate's incarnation.
         incarnation: u64,
-        /// Whether this is a leadership transfer. If so, a follower accepts even though it still hears the old leader.
+        /// Whether this is a leadership transfer. If so, a follower accepts even if it has recently heard from the old leader.
         told: bool,
     },
     /// ACKEPOCH: the sender takes no further part in earlier epochs, and accepts this one from no other candidate.

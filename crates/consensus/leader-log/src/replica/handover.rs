@@ -5,8 +5,8 @@
 //!                                 └── still leading after an election timeout: resume
 //! ```
 //!
-//! The target marks its vote requests, so that voters grant them although they still hear the old leader. `TimeoutNow` may be delayed
-//! for any time, so a leader that has sent one serves no lease reads for the rest of its epoch.
+//! The target marks its vote requests, so that voters grant them although they have recently heard from the old leader. `TimeoutNow`
+//! may be delayed for any time, so a leader that has sent one serves no lease reads for the rest of its epoch.
 //!
 //! A leader also starts a transfer by itself when its disk stalls, or when a voter with a higher priority is up to date.
 //!

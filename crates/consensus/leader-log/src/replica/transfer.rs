@@ -1,5 +1,8 @@
 //! Sends a checkpoint to a peer whose next entries the leader has compacted.
 //!
+//! The driver (the I/O layer) opens a snapshot of the state machine and reads it in chunks. The peer *stages* each chunk, that is,
+//! stores it on disk, and installs the checkpoint once it has them all.
+//!
 //! ```text
 //!   ReadChunk{i} ──driver──▶ ChunkRead{i} ──Chunk{i}──▶ peer ──ChunkAck{next}──▶ ReadChunk{i + window} ...
 //!        ▲                                                          … Appended{at}: continue with entries
@@ -10,8 +13,8 @@
 //! peer would need another checkpoint at once, and a large state would be sent for ever.
 //!
 //! The driver's snapshot is closed as soon as the peer has staged all of it, because an open snapshot pins disk space and the
-//! installation may take minutes. The last chunk stays in memory: resending it checks that the peer has not restarted and lost the
-//! rest.
+//! installation may take minutes. The leader keeps the last chunk in memory and resends it while it waits. The reply shows whether
+//! the peer is still installing, or has restarted and lost the staged chunks.
 
 use bytes::Bytes;
 use consensus::{CheckpointMeta, Dest, Event, Lane, Out, TransferId, WriteSeq};
@@ -91,7 +94,7 @@ impl Transfer {
 }
 
 impl Replica {
-    /// Starts a transfer to each of `peers`. One that has been silent for an election timeout must first answer a heartbeat.
+    /// Starts a transfer to each of `peers`. A peer that has been silent for an election timeout must first answer a heartbeat.
     pub(crate) fn begin_transfers(&mut self, now: Now, peers: &[NodeId], out: &mut Out<impl Core>) {
         let (epoch, timeout) = (self.epoch, self.config.election_timeout);
         for peer in peers {
@@ -122,8 +125,8 @@ impl Replica {
         leading.progress.iter().find(|(_, progress)| is_it(progress)).map(|(peer, _)| *peer)
     }
 
-    /// Asks the driver for the next chunk, if the window allows. Once all are staged, closes the snapshot and resends the last chunk
-    /// on a retry.
+    /// Asks the driver for the next chunk, if the window allows. If the peer has staged every chunk, closes the snapshot instead; a
+    /// retry then resends the last chunk from memory.
     fn read_chunk(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         let window = if buggify!(self.config.buggify, "replica.transfer.one_chunk") {
             1
@@ -185,7 +188,8 @@ impl Replica {
         if failed || gives_up {
             return self.give_up_transfer(from, out);
         }
-        // A lower count is stale, or comes from a restarted peer. Ignoring it lets that transfer time out and start again.
+        // An acknowledgement below `acked` is stale, or comes from a peer that restarted and lost its chunks. Both are ignored. After a
+        // restart, the transfer therefore times out and starts again.
         if next >= transfer.acked && next <= transfer.next {
             transfer.acked = next;
             transfer.idle = 0;
@@ -232,7 +236,8 @@ impl Replica {
         }
     }
 
-    /// Ends a transfer because the peer has acknowledged new slots, and starts to send its backlog.
+    /// Ends a transfer and starts to send the peer's backlog. Called when the peer acknowledges new log slots, which means that it has
+    /// installed the checkpoint or no longer needs it.
     pub(crate) fn finish_transfer(&mut self, peer: NodeId, out: &mut Out<impl Core>) {
         self.close_transfer(peer, out);
         if let Some(progress) =
@@ -271,8 +276,8 @@ impl Replica {
         }
     }
 
-    /// Stops holding back compaction for peers that have reached `unretained`, where the log is compacted anyway, or that are not
-    /// catching up.
+    /// Stops holding back compaction for peers that have caught up to `unretained`, or that are not catching up. `unretained` is the
+    /// highest slot that the retention limits allow compaction to delete.
     pub(crate) fn forget_backlogs(&mut self, unretained: Slot) {
         let Some(leading) = self.leading.as_deref_mut() else { return };
         for progress in leading.progress.values_mut() {

@@ -26,7 +26,8 @@ fn run(seed: u64, adjust: impl Fn(&mut Config)) -> Result<(), String> {
     cluster.check_recovery(check_progress)
 }
 
-/// Makes up to `f` replicas faulty. Returns the one among them that follows the protocol on a disk that gets damaged, if any.
+/// Makes up to `f` replicas faulty. Each one misbehaves, or gets a *twin* (a second node with the same identity and keys, so that the
+/// pair equivocates), or follows the protocol but suffers disk damage when it crashes. Returns the replica with the bad disk, if any.
 fn choose_faulty(cluster: &mut Cluster, rng: &mut Rng, nodes: u64) -> Option<u64> {
     let behaviours: [Behaviour; 4] =
         [byzantine::silent, byzantine::equivocating, byzantine::arbitrary, byzantine::arbitrary];
@@ -43,6 +44,8 @@ fn choose_faulty(cluster: &mut Cluster, rng: &mut Rng, nodes: u64) -> Option<u64
 }
 
 /// Performs one random action or fault.
+///
+/// A twin's node number is its replica's plus `TWIN`. A node that defers events simulates a slow state machine.
 fn random_step(
     cluster: &mut conformance::Cluster<Pbft>,
     rng: &mut Rng,
@@ -129,7 +132,7 @@ fn correct_replicas_agree_and_recover_under_random_faults() {
     assert!(failures.is_empty(), "{failures:#?}");
 }
 
-/// Random faults alone expose many of the planted bugs. `bank` has a regression test for each.
+/// Random faults alone expose many of the known bugs that tests can switch on (`Planted`). `bank.rs` has a regression test for each.
 #[cfg(feature = "planted")]
 #[test]
 fn random_faults_catch_planted_bugs() {
@@ -144,7 +147,8 @@ fn random_faults_catch_planted_bugs() {
         LeavesViewEarly,
     ];
     for bug in bugs {
-        // An assertion that fails while a core first starts ends the run as a panic, because there is no node to stop yet.
+        // The cluster normally catches a failed assertion and reports it as an error. One that fails while the cluster is being built
+        // escapes as a panic, which also counts as catching the bug.
         let fails =
             |seed| match std::panic::catch_unwind(|| run(seed, |config| config.planted = Some(bug.id()))) {
                 Ok(result) => result.is_err(),

@@ -4,7 +4,8 @@ use consensus::Consensus;
 
 consensus::conformance_suite!(crate::Raft);
 
-/// If Raft declared no capabilities, the suite would fail because Raft does not refuse the requests.
+/// The suite requires a protocol to refuse every feature that it does not declare. This test declares no reads or membership changes
+/// for Raft, so the suite must fail on its first request, a local read that node 1 serves.
 #[test]
 #[should_panic(expected = "level: Local } at node 1")]
 fn an_undeclared_capability_fails_the_suite() {
@@ -12,7 +13,8 @@ fn an_undeclared_capability_fails_the_suite() {
     consensus::conformance::refusals::all_but_these_are_refused::<crate::Raft>(&Default::default(), &nothing);
 }
 
-/// Each of these conformance tests fails when the bug that it targets is planted.
+/// Each pair is a known bug and a conformance test (a *claim*). The test must fail when that bug is switched on (*planted*). The bugs
+/// are described in `planted.rs`, in this crate and in `leader-log`.
 #[cfg(feature = "planted")]
 #[test]
 fn claims_fail_where_bugs_are_planted() {
@@ -50,7 +52,7 @@ fn claims_fail_where_bugs_are_planted() {
     }
 }
 
-/// Random faults alone expose these bugs. `bank` has a scripted scenario for each.
+/// Random faults alone expose these bugs. `bank.rs` has a scripted scenario for each.
 #[cfg(feature = "planted")]
 #[test]
 fn random_faults_catch_planted_bugs() {

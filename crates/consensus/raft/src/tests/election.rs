@@ -24,7 +24,7 @@ fn one_node_leads_itself_at_once_and_then_sleeps() {
     assert!(cluster.in_flight.is_empty());
 }
 
-/// Dissertation §4.2.3: even a real candidate is ignored while a leader lives.
+/// Ongaro's dissertation §4.2.3: even a real candidate is ignored while a leader lives.
 #[test]
 fn a_follower_that_hears_its_leader_ignores_candidates() {
     let mut cluster = Cluster::new(3);
@@ -41,7 +41,7 @@ fn a_follower_that_hears_its_leader_ignores_candidates() {
     assert_eq!(term(&cluster, 2), 9, "an election timeout later it listens");
 }
 
-/// Dissertation §6.2: clients of a leader that is cut off must not wait for ever.
+/// Ongaro's dissertation §6.2: clients of a leader that is cut off must not wait for ever.
 #[test]
 fn a_leader_without_a_quorum_steps_down_within_an_election_timeout() {
     let mut cluster = Cluster::new(5);

@@ -1,4 +1,4 @@
-//! Tests of lease reads: they need no message while the lease lasts, and end before another node can lead.
+//! Tests of lease reads: a leader that holds a lease serves reads locally, and its lease ends before another node can be elected.
 
 use crate::Message;
 use leader_log::Common;
@@ -10,6 +10,8 @@ use types::Time;
 use super::stage::Cluster;
 use crate::Config;
 
+/// A cluster with leases enabled, led by node 1. With peers, it holds no lease yet: it must first measure their clock rates over
+/// several heartbeats.
 fn leased(nodes: u64, adjust: impl Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::with(nodes, |config| {
         config.lease_drift_ppm = Some(10_000);
@@ -44,8 +46,9 @@ fn a_lease_read_without_a_lease_falls_back_to_read_index() {
     );
 }
 
+/// With `lease_serves_followers`, the leader answers a follower's read from its lease, without a heartbeat round to confirm that it leads.
 #[test]
-fn a_lease_saves_a_follower_the_round_only_where_that_is_configured() {
+fn a_follower_read_uses_the_leaders_lease_only_if_configured() {
     for is_configured in [true, false] {
         let mut cluster = leased(3, |config| config.lease_serves_followers = is_configured);
         cluster.run_for(ms(2_000));
@@ -75,8 +78,9 @@ fn a_lease_ends_once_timeout_now_is_sent() {
     cluster.assert_safe();
 }
 
+/// A single voter is a quorum, so its lease needs no heartbeats and holds however far the clock advances.
 #[test]
-fn a_group_of_one_has_a_lease_of_its_own() {
+fn a_single_voter_always_holds_a_lease() {
     let mut cluster = leased(1, |_| {});
     cluster.now = Time(5_000_000_000);
     assert!(reads_alone(&mut cluster, 1));

@@ -55,7 +55,8 @@ fn the_first_leader_appends_the_initial_configuration() {
     cluster.assert_safe();
 }
 
-/// Dissertation §4.2.2: the leader steps down once its removal is committed. Here it also tells the best successor to campaign at once.
+/// Ongaro's dissertation §4.2.2: the leader steps down once its removal is committed. This implementation also tells the most
+/// up-to-date voter to campaign at once.
 #[test]
 fn a_removed_leader_hands_over() {
     let mut cluster = three_and_two();
@@ -73,10 +74,10 @@ fn a_removed_leader_hands_over() {
     cluster.assert_safe();
 }
 
-/// The leader of two removes itself, and only its own log holds the final configuration. The other node cannot win against that longer
-/// log, so the removed one must campaign.
+/// The leader of a two-node group removes itself, and both nodes restart while only its log holds the final configuration. The other
+/// node still needs its vote, but cannot get it with a shorter log. So the removed node must campaign, and finish the change.
 #[test]
-fn a_leader_that_removed_itself_leads_again_if_it_must() {
+fn a_leader_that_removed_itself_is_re_elected_to_finish_the_change() {
     let mut cluster = Cluster::new(2);
     cluster.elect(1);
     cluster.reconfigure(1, &[remove(1)]);
@@ -99,7 +100,7 @@ fn a_leader_that_removed_itself_leads_again_if_it_must() {
     cluster.assert_safe();
 }
 
-/// A read round must complete when the only member that it still waits for is removed.
+/// A ReadIndex read waits for a quorum to acknowledge a heartbeat. It must complete if the only member yet to reply is removed.
 #[test]
 fn a_read_does_not_wait_for_a_removed_member() {
     let mut cluster = Cluster::new(2);
@@ -128,7 +129,7 @@ fn a_joint_configuration_needs_both_majorities() {
     cluster.run_for(second());
     cluster.isolate(2);
     cluster.isolate(3);
-    // The change is a replacement of two: its new majority is {1, 4, 5}, its old one needs 2 or 3.
+    // Replace voters 2 and 3 with 4 and 5. All of the new voters {1, 4, 5} are reachable, but a majority of the old ones needs 2 or 3.
     cluster.reconfigure(1, &[promote(4), promote(5), remove(2), remove(3)]);
     cluster.run_for(Duration::from_millis(300));
     assert!(cluster.raft(1).membership().is_joint() && cluster.raft(4).membership().is_joint());
@@ -162,6 +163,8 @@ fn a_change_continues_after_a_restart() {
     cluster.assert_safe();
 }
 
+/// During a leadership transfer, the leader holds back proposals so that the target can catch up, and refuses a second transfer. Here
+/// the target is unreachable, so the transfer times out and the leader resumes.
 #[test]
 fn a_transfer_that_fails_leaves_everything_as_it_was() {
     let mut cluster = three_and_two();
@@ -178,7 +181,8 @@ fn a_transfer_that_fails_leaves_everything_as_it_was() {
     cluster.assert_safe();
 }
 
-/// Heartbeats need no disk, so no follower would time out.
+/// A leader whose disk completes no write for an election timeout must transfer leadership itself. It still sends heartbeats, so no
+/// follower would start an election.
 #[test]
 fn a_leader_whose_disk_stalls_hands_over() {
     let mut cluster = three_and_two();
@@ -195,7 +199,8 @@ fn a_leader_whose_disk_stalls_hands_over() {
     cluster.assert_safe();
 }
 
-/// Dissertation §3.10: leader stickiness does not apply to the target of a leadership transfer.
+/// Ongaro's dissertation §3.10: leader stickiness does not apply to the target of a leadership transfer, which sets `told` in its
+/// vote requests.
 #[test]
 fn voters_that_hear_the_leader_vote_only_for_its_transfer_target() {
     let mut cluster = three_and_two();

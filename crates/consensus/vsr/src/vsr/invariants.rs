@@ -6,7 +6,8 @@ use types::{BrokenInvariant, ensure_invariant};
 use super::Vsr;
 
 impl Invariants for Vsr {
-    /// Only a view's primary leads it. `log_view` never exceeds the view, and equals it at the primary.
+    /// Checks that only a view's primary leads it (`ElectionSafety`), and that `log_view`, the paper's "last normal view", never exceeds
+    /// the current view and equals it while this replica leads (`HistoryWithinEpoch`).
     fn check(&self) -> Result<(), BrokenInvariant> {
         let (view, log_view, leader) = (self.epoch, self.log_view, self.leader);
         ensure_invariant!(

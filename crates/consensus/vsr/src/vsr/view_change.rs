@@ -11,7 +11,7 @@
 //! replies, so the new primary reaches a quorum even if no other replica does.
 //!
 //! StartViewChange works like a pre-vote: agreeing changes neither the view nor any durable state. A view is entered only when a quorum
-//! hears no primary, so an isolated replica cannot disturb the others.
+//! has stopped hearing from the primary, so an isolated replica cannot disturb the others.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §4.2. Unlike in the paper, a view contains its primary's id, and is requested before it is entered. The

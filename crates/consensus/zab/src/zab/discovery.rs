@@ -137,7 +137,7 @@ impl Zab {
         if epoch < self.epoch.number {
             return self.tell_epoch(from, out);
         }
-        // A candidate must not depose a leader that we still hear, or that holds our lease (`LeaderStickiness`).
+        // A candidate must not depose a leader that we have recently heard from, or that holds our lease (`LeaderStickiness`).
         let has_leader = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
         if has_leader && !is_transfer {
             return;

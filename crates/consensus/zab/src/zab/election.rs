@@ -6,8 +6,8 @@
 //!                   └── no leader within [T, 2T): next round
 //! ```
 //!
-//! Every replica votes for the candidate with the greatest (currentEpoch, zxid, id) that it hears. A follower that hears its leader
-//! ignores votes. The leader answers them with a heartbeat, so a latecomer joins it at once.
+//! Every replica votes for the candidate with the greatest (currentEpoch, zxid, id) that it hears from. A follower that has recently
+//! heard from its leader ignores votes. The leader answers them with a heartbeat, so a latecomer joins it at once.
 //!
 //! An election changes no durable state, and safety does not depend on its result: the winner still needs a quorum to accept its epoch,
 //! and yields to any more recent history. The rules only have to make the election end:
