@@ -6,8 +6,9 @@
 //!   acceptor ── Accepted ──▶ leader
 //! ```
 //!
-//! Phase 2 otherwise uses [`Common::Append`] and [`Common::Appended`]. An acceptor that receives a ballot which is too low replies with
-//! its own, in a [`Common::HeartbeatAck`]. Any message may be lost, duplicated, reordered, stale or malformed.
+//! Phase 2 otherwise uses [`Common::Append`], the accept request, and [`Common::Appended`], which acknowledges all slots up to a given one.
+//! An acceptor that receives a ballot which is too low replies with its own, in a [`Common::HeartbeatAck`]. Any message may be lost,
+//! duplicated, reordered, stale or malformed.
 //!
 //! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its promises,
 //! so it must not count in a quorum.
@@ -65,7 +66,8 @@ pub enum Message {
     Accepted {
         /// The ballot in which they were accepted.
         ballot: Epoch,
-        /// The acceptor's disk and process start. The leader discards this acknowledgement if either changes.
+        /// Identifies the acceptor's disk and its current run. The leader discards this acknowledgement if the acceptor restarts or its
+        /// disk is replaced.
         by: Stamp,
         /// The first accepted slot.
         first: Slot,
@@ -77,7 +79,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// Whether a correct replica could have sent this. Other messages are dropped before any handler sees them.
+    /// Whether a correct replica could have sent this. A message that fails this check is dropped before any handler sees it.
     pub(crate) fn is_well_formed(&self) -> bool {
         let (ballot, highest_slot) = match self {
             Message::Canvass { ballot, first, .. } | Message::Prepare { ballot, first, .. } => {
@@ -94,7 +96,7 @@ impl Message {
             Message::Accepted { ballot, first, last, .. } => (ballot, first.max(last)),
             Message::Common(_) => return true, // the shared layer validates its own messages
         };
-        // The bound leaves room to add to these numbers without overflow.
+        // `NUMBER_MAX` leaves room to add to these numbers without overflow.
         ballot.number < NUMBER_MAX && highest_slot.0 < NUMBER_MAX
     }
 }

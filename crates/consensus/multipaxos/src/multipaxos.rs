@@ -1,6 +1,9 @@
 //! One Multi-Paxos replica: its state, its callbacks for the shared replication layer, and the routing of messages to handlers.
 //!
 //! Each child module implements one part of [`MultiPaxos`], and defines the state that only this part needs.
+//!
+//! The shared layer, [`Replica`], does everything that needs only an established leader, and calls a ballot an *epoch*. An *incarnation* is
+//! a random number that identifies a replica's disk. `plant!` injects a known bug in tests, and does nothing otherwise.
 
 mod accept;
 mod choose;
@@ -59,7 +62,8 @@ struct Peer {
 leader_log::protocol! { MultiPaxos: "multipaxos", Message, Meta }
 
 impl Core for MultiPaxos {
-    /// Any slot may be accepted again in a later ballot, so a slot's ballot does not identify the entries before it.
+    /// Raft's log matching property does not hold. Any slot may be accepted again in a later ballot, so two logs with the same ballot at a
+    /// slot may differ before it.
     const IS_LOG_ORDERED: bool = false;
 
     fn restored(config: Config, seed: u64, disk: Recovered<MultiPaxos>, now: Now) -> MultiPaxos {
@@ -70,7 +74,8 @@ impl Core for MultiPaxos {
         (meta.promised, meta.hard_state)
     }
 
-    /// Only a ballot's proposer may lead in it. No node may lead in ballot 0, which marks gaps, even if it claims the id 0.
+    /// Only a ballot's proposer may lead in it. Ballot 0 marks slots without a value, so no node may lead in it, not even one that claims
+    /// the id 0.
     fn may_lead_in(ballot: Epoch, node: NodeId) -> bool {
         ballot.proposer == node && ballot > Epoch::default()
     }
@@ -80,6 +85,7 @@ impl Core for MultiPaxos {
         Meta { promised: self.epoch, chosen, hard_state: self.hard_state() }
     }
 
+    /// The durable state of a new disk, or of a survivor that an operator forces to continue after the loss of a quorum.
     fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
         Meta { promised: epoch, chosen: Slot::ZERO, hard_state }
     }
@@ -92,7 +98,8 @@ impl Core for MultiPaxos {
         }
     }
 
-    /// Drops a proposer's or leader's state. In a new ballot, the values that are not known to be chosen also leave the log.
+    /// Drops a proposer's or leader's state. If the ballot `is_new`, also moves the values that are not known to be chosen from the log to
+    /// the window.
     fn settle(&mut self, is_new: bool) {
         self.campaign = Campaign::None;
         self.out_of_order_acks.clear();
@@ -101,6 +108,7 @@ impl Core for MultiPaxos {
         }
     }
 
+    /// The election timer has expired.
     fn miss_leader(&mut self, now: Now, out: &mut Out<MultiPaxos>) {
         self.start_pre_vote(now, out);
     }
@@ -155,7 +163,7 @@ impl Core for MultiPaxos {
     /// merge two configurations that do not follow from each other (`OneChangeAtATime`).
     fn may_reconfigure(&self) -> bool {
         let is_all_chosen = self.commit == self.log.last();
-        plant!(self, ConfiguresUnsettled assumes is_all_chosen);
+        plant!(self, ReconfiguresEarly assumes is_all_chosen);
         is_all_chosen
     }
 

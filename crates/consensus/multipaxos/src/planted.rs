@@ -1,7 +1,8 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
 //!
-//! The string before each bug is its row in the bug bank. The `bug_` methods are hooks that handlers call through `plant!`. Each
-//! leaves the correct behaviour unchanged unless its bug is planted.
+//! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
+//! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves
+//! the correct behaviour unchanged unless its bug is planted.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +20,7 @@ types::bank! {
     /// A new leader does not fill gaps with no-ops, and stalls at the first one (Paxi: "TODO nil gap?").
     "liveness" LeavesGaps,
     /// An acceptor ignores proposers that lack a value which it has executed (Summerset's snapshots).
-    "liveness" IgnoresWhoLags,
+    "liveness" IgnoresLaggingProposer,
     /// A duplicated promise counts twice (OmniPaxos's ballot leader election).
     "leader change" CountsPromisesTwice,
     /// A new leader takes the first value reported for a slot, not the one with the highest ballot (atlasdb #1504,
@@ -29,7 +30,7 @@ types::bank! {
     "leader change" IgnoresAccepted,
     /// A configuration is proposed before all earlier slots are chosen, so a later leader may merge two configurations that do not
     /// follow from each other.
-    "membership" ConfiguresUnsettled,
+    "membership" ReconfiguresEarly,
     /// An acceptor accepts a configuration although it lacks earlier slots.
     "membership" AcceptsConfigurationsAhead,
     /// Unreadable values are treated as never accepted ("Protocol-Aware Recovery", FAST'18).
@@ -45,7 +46,7 @@ types::bank! {
 }
 
 impl MultiPaxos {
-    /// Blanks the chosen values of a promise that reports from `first` on.
+    /// Replaces the chosen values with blanks, which mean "nothing accepted", in a promise that reports from `first` on.
     pub(crate) fn bug_omit_chosen(&self, first: Slot, mut accepted: Vec<Record>) -> Vec<Record> {
         if planted!(self, PromiseOmitsChosen) {
             let chosen_count = self.commit.next().above(first) as usize;
@@ -54,9 +55,9 @@ impl MultiPaxos {
         accepted
     }
 
-    /// Claims that no chosen slot can be reported.
+    /// Makes an acceptor claim that it cannot report chosen slots, so that it ignores a proposer that asks for one.
     pub(crate) fn bug_ignore_lagging_proposer(&self, first: Slot, can_report: bool) -> bool {
-        can_report && !(planted!(self, IgnoresWhoLags) && first <= self.commit)
+        can_report && !(planted!(self, IgnoresLaggingProposer) && first <= self.commit)
     }
 
     /// Credits a repeated promise to a voter that has not promised.

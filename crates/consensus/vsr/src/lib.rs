@@ -9,7 +9,8 @@
 //!
 //! This is the durable variant: a replica writes its view and its log to disk before it reports them, so a restart needs no recovery
 //! protocol. [`leader_log::Replica`] does everything that needs only an established primary: replication, reads, membership changes and
-//! checkpoints. This crate adds view changes.
+//! checkpoints. This crate adds view changes. The *best* log is the one with the latest last normal view and, among those, the longest. A
+//! view's *initial log* is the log with which its primary starts it.
 //!
 //! | the paper | here |
 //! |---|---|
@@ -26,7 +27,8 @@
 //! - `DurableBeforeReply`: the view and the log are durable before DoViewChange reports them. `log_view` is durable before the primary
 //!   leads, and before a backup acknowledges the initial log.
 //! - `CommitByQuorum`: a view commits nothing until a quorum has adopted its whole initial log.
-//! - `DamagedReplicaAbstains`: a damaged replica counts in a view change only if its log was no better than the chosen one.
+//! - `DamagedReplicaAbstains`: a replica whose log is damaged counts in a view change only if that log was no better than the
+//!   chosen one.
 //! - `LeaderStickiness`: a replica that has recently heard from its primary does not agree to a view change.
 //!
 //! It adds these:

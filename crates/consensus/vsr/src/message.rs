@@ -6,8 +6,8 @@
 //!   the new primary             ── GetState ──▶ the holder of the best log ── NewState ──▶ the new primary
 //! ```
 //!
-//! All other messages are in [`leader_log::Common`]. A view's first `Append`s are the paper's StartView, later ones are Prepare, and
-//! `Appended` is PrepareOk. Any message may be lost, duplicated, reordered, stale or malformed.
+//! All other messages are in [`leader_log::Common`]. In the terms of "Viewstamped Replication Revisited", a view's first `Append`s are
+//! StartView, later ones are Prepare, and `Appended` is PrepareOk. Any message may be lost, duplicated, reordered, stale or malformed.
 //!
 //! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its views and
 //! its log, so it must not count in a quorum.
@@ -34,12 +34,13 @@ pub enum Message {
         view: Epoch,
         /// The sender's incarnation.
         incarnation: u64,
-        /// In a leadership transfer, the view whose primary started it; leases granted to that primary are void. Otherwise view 0.
+        /// In a leadership transfer, the view of the primary that started the transfer. Read leases granted to that primary are void. In
+        /// any other view change, this is view 0.
         told: Epoch,
         /// A summary of the sender's log.
         history: History,
     },
-    /// The new primary asks for the entries that it lacks of the log that the receiver reported in `DoViewChange`.
+    /// The receiver has reported the best log in `DoViewChange`, and the new primary asks for the entries that it lacks.
     GetState {
         /// The view that is about to start.
         view: Epoch,
@@ -47,7 +48,7 @@ pub enum Message {
         after: Slot,
         /// The view of the primary's entry at `after`.
         after_epoch: Epoch,
-        /// The primary's commit index. The logs certainly match up to here, so the receiver falls back to it if `after` differs.
+        /// The primary's commit index. The logs certainly match up to here, so the receiver sends from here if the logs differ at `after`.
         commit: Slot,
     },
     /// The reply to `GetState`.
@@ -71,7 +72,8 @@ pub enum Message {
 /// that the other holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History {
-    /// The latest view whose whole initial log the replica has adopted.
+    /// The paper's "last normal view": the latest view whose whole initial log (the log with which the primary started that view) the
+    /// replica has adopted.
     pub log_view: Epoch,
     /// The last slot. For a damaged log, the last slot that it held before the damage.
     pub last: Slot,
@@ -99,9 +101,9 @@ impl Message {
         }
     }
 
-    /// Whether a correct replica could have sent this. Other messages are dropped before any handler sees them.
+    /// Whether a correct replica could have sent this. A message that fails this check is dropped before any handler sees it.
     pub(crate) fn is_well_formed(&self) -> bool {
-        // The bound leaves room to add to these numbers without overflow.
+        // `NUMBER_MAX` leaves room to add to these numbers without overflow.
         let is_in_range = |view: &Epoch| view.number < NUMBER_MAX;
         match self {
             Message::StartViewChange { view, .. } => is_in_range(view),

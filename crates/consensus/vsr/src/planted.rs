@@ -1,7 +1,11 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
 //!
-//! The string before each bug is its row in the bug bank. The `bug_` methods are hooks that handlers call through `plant!`. Each
-//! leaves the correct behaviour unchanged unless its bug is planted.
+//! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
+//! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves
+//! the correct behaviour unchanged unless its bug is planted.
+//!
+//! A view's *initial log* is the log with which its primary starts it. `log_view` is the paper's "last normal view": the latest view whose
+//! whole initial log a replica has adopted.
 
 use leader_log::planted;
 use types::{Epoch, Slot};
@@ -11,18 +15,18 @@ use crate::{History, Vsr};
 types::bank! {
     /// A replica truncates its uncommitted entries before a state transfer, as the paper says, and then joins a view change
     /// (Vanlightly's `VSR.tla`: three view changes lose a committed operation).
-    "leader change" CutsBeforeAsking,
+    "leader change" TruncatesBeforeFetching,
     /// A replica forgets its `log_view` when it restarts (the paper's diskless recovery: Michael et al., DISC'17).
     "restart" ForgetsLogView,
     /// A primary leads before its `log_view` is durable (TigerBeetle #2253).
     "leader change" LeadsEarly,
     /// A backup acknowledges a view's initial log without updating its `log_view` (TigerBeetle #2253).
-    "leader change" TakesOverLate,
+    "leader change" AcksWithStaleLogView,
     /// A backup that adopts a shorter log keeps its own entries beyond it, and later appears more up to date than replicas that
     /// continued that log (found by simulator seed 37272).
-    "leader change" KeepsRest,
+    "leader change" KeepsStaleSuffix,
     /// The new primary starts the view with its own log, whatever the DoViewChange messages report.
-    "leader change" BeginsWithItsOwn,
+    "leader change" StartsViewWithOwnLog,
     /// The longest log wins a view change, whatever its `log_view`.
     "leader change" ComparesLength,
     /// Any log with the latest `log_view` wins a view change, however short it is.
@@ -30,7 +34,7 @@ types::bank! {
     /// A damaged replica counts in the quorum of a view change, however much it lost ("Protocol-Aware Recovery", FAST'18).
     "corruption" CountsDamaged,
     /// A backup that granted the primary a lease joins a view change before it expires, while lease reads go on.
-    "reads" BreaksPromise,
+    "reads" JoinsViewDuringLease,
     /// DoViewChange is sent before the view is durable.
     "early release" JoinsEarly,
 }
@@ -38,7 +42,7 @@ types::bank! {
 impl Vsr {
     /// Truncates all uncommitted entries before a state transfer.
     pub(crate) fn bug_truncate_before_state_transfer(&mut self) {
-        if planted!(self, CutsBeforeAsking) && self.log.last() > self.commit {
+        if planted!(self, TruncatesBeforeFetching) && self.log.last() > self.commit {
             let first = self.commit.next();
             self.truncate_from(first);
         }
@@ -49,7 +53,7 @@ impl Vsr {
         if planted!(self, ForgetsLogView) { Epoch::default() } else { log_view }
     }
 
-    /// Ranks logs by only one of their two criteria.
+    /// Ranks logs by their length alone or by their `log_view` alone, instead of by both.
     pub(crate) fn bug_misrank(
         &self,
         rank: impl Fn(&History) -> (Epoch, Slot),

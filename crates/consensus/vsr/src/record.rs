@@ -3,12 +3,13 @@
 use leader_log::HardState;
 use types::{Epoch, Slot};
 
-/// The meta record, which is written atomically with the log changes of the same flush.
+/// The meta record, which is written atomically with the log changes from the same batch of inputs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Meta {
     /// The latest view that the replica has entered.
     pub view: Epoch,
-    /// The latest view whose whole initial log it has adopted: the paper's "last normal view".
+    /// VSR's "last normal view": the latest view whose whole initial log (the log with which the primary started that view) the replica has
+    /// adopted.
     pub log_view: Epoch,
     /// While the log is damaged, the last slot that it held before the damage. Otherwise 0.
     pub reach: Slot,

@@ -1,6 +1,10 @@
 //! One VSR replica: its state, its callbacks for the shared replication layer, and the routing of messages to handlers.
 //!
 //! Each child module implements one part of [`Vsr`], and defines the state that only this part needs.
+//!
+//! The shared layer, [`Replica`], does everything that needs only an established primary, and calls a view an *epoch*. A view's *initial
+//! log* is the log with which its primary starts it. The *meta record* is the durable state besides the log. `plant!` injects a known bug
+//! in tests, and does nothing otherwise.
 
 mod invariants;
 mod new_view;
@@ -27,7 +31,7 @@ pub struct Vsr {
     pub(crate) last_before_damage: Slot,
     /// This replica's part in a view change.
     pub(crate) change: ViewChange,
-    /// Its state as the primary of a view that has not started yet.
+    /// This replica's state as the primary of a view that has not started yet.
     pub(crate) new_view: NewView,
 }
 
@@ -38,7 +42,7 @@ impl Core for Vsr {
         let last_written = last_written(&disk);
         let (replica, meta) = Replica::restored(config, seed, disk, now);
         let meta = meta.unwrap_or_default();
-        // An unfinished repair may have truncated the damaged records already. The meta record still says how far they reached.
+        // An unfinished repair of the log may have truncated the damaged records already. `meta.reach` still holds their last slot.
         let last_before_damage = last_written.max(meta.reach);
         let change = ViewChange::after_restart(replica.config.id, meta.view, meta.log_view);
         Vsr { replica, log_view: meta.log_view, last_before_damage, change, new_view: NewView::default() }
@@ -65,6 +69,7 @@ impl Core for Vsr {
         Meta { view: self.epoch, log_view, reach, hard_state: self.hard_state() }
     }
 
+    /// The meta record of a new disk, or of a survivor that an operator forces to continue after the loss of a quorum.
     fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
         Meta { view: epoch, log_view: epoch, reach: Slot::ZERO, hard_state }
     }
@@ -97,6 +102,7 @@ impl Core for Vsr {
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Vsr>) {
+        // An incarnation identifies the sender's disk. A member with a new disk has forgotten its views and its log, and must not count.
         let is_replaced_disk = message.incarnation().is_some_and(|disk| self.is_other_disk(from, disk));
         if is_replaced_disk || !message.is_well_formed() {
             return;

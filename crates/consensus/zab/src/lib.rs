@@ -36,7 +36,7 @@
 //!
 //! - `HistoryWithinEpoch`: currentEpoch never exceeds acceptedEpoch, and equals it on the leader.
 //! - `FullHistoryAdopted`: a follower sets currentEpoch only when it holds that epoch's whole initial history.
-//! - `PrimaryOrder`: beyond the initial history, a synchronised log holds only a prefix of the leader's proposals.
+//! - `PrimaryOrder`: once a replica has adopted the initial history, the rest of its log is a prefix of the leader's proposals.
 //!
 //! # Files
 //! | file | subject |

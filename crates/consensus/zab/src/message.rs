@@ -7,6 +7,8 @@
 //!   the elected candidate ── Lead ──▶ the replica with the most recent history, if that is another one
 //! ```
 //!
+//! A replica's *history* is its log. Names in capitals are those of the ZAB paper (Junqueira, Reed and Serafini, DSN'11).
+//!
 //! All other messages are in [`leader_log::Common`]. Any message may be lost, duplicated, reordered, stale or malformed.
 //!
 //! An *incarnation* is a random number that identifies a replica's disk. A member whose disk was replaced has forgotten its epochs and
@@ -24,14 +26,14 @@ pub enum Message {
         round: u64,
         /// The voter's incarnation.
         incarnation: u64,
-        /// The vote, and the voter's own standing as a candidate.
+        /// The vote, and the facts by which others rank the voter as a candidate.
         ballot: Ballot,
         /// Whether the receiver should reply with its own vote. False in replies, so that they cause no further replies.
         asks: bool,
     },
     /// NEWEPOCH: the elected candidate proposes a new epoch.
     NewEpoch {
-        /// Later than every epoch that the candidate's voters had accepted.
+        /// The proposed epoch. It is later than every epoch that the candidate's voters had accepted.
         epoch: u64,
         /// The candidate's incarnation.
         incarnation: u64,
@@ -51,7 +53,8 @@ pub enum Message {
     Lead {
         /// The epoch to lead.
         epoch: u64,
-        /// The replicas that accepted it. The receiver counts them again, since its history may hold a later configuration.
+        /// The replicas that accepted it. The receiver checks again that they are a quorum, since its history may hold a later
+        /// configuration.
         accepted_by: Vec<Acceptor>,
     },
     /// A message of the shared replication layer.
@@ -74,7 +77,7 @@ pub struct Ballot {
     pub accepted: u64,
     /// How recent its history is.
     pub history: History,
-    /// Whether the voter is a candidate itself: it may lead, and it hears a quorum.
+    /// Whether the voter is a candidate itself: it is eligible to lead, and it has received votes from a quorum in this round.
     pub stands: bool,
     /// The candidate that it votes for, or `None` if it hears none.
     pub choice: Option<NodeId>,
@@ -84,7 +87,8 @@ pub struct Ballot {
 /// entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct History {
-    /// The paper's currentEpoch: the latest epoch whose initial history the replica has adopted.
+    /// The paper's currentEpoch: the latest epoch whose initial history (the log with which the leader started that epoch) the replica has
+    /// adopted.
     pub current: u64,
     /// The last entry.
     pub last: Zxid,
@@ -110,9 +114,9 @@ impl Message {
         }
     }
 
-    /// Whether a correct replica could have sent this. Other messages are dropped before any handler sees them.
+    /// Whether a correct replica could have sent this. A message that fails this check is dropped before any handler sees it.
     pub(crate) fn is_well_formed(&self) -> bool {
-        // The bound leaves room to add to these numbers without overflow.
+        // `NUMBER_MAX` leaves room to add to these numbers without overflow.
         match self {
             Message::Vote { round, ballot, .. } => {
                 *round < NUMBER_MAX && ballot.history.is_possible(ballot.accepted)

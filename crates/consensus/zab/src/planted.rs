@@ -1,7 +1,11 @@
 //! Known bugs that a test can plant in a replica, to prove that a checker notices them. Only compiled with the feature `planted`.
 //!
-//! The string before each bug is its row in the bug bank. The `bug_` methods are hooks that handlers call through `plant!`. Each
-//! leaves the correct behaviour unchanged unless its bug is planted.
+//! The string before each bug is its category in the *bug bank*, the catalogue of these bugs in `reliability/bug-bank.md`. "Early release"
+//! means that a replica acts on a write before it is durable. The `bug_` methods are hooks that handlers call through `plant!`. Each leaves
+//! the correct behaviour unchanged unless its bug is planted.
+//!
+//! An epoch's *initial history* is the log with which its leader starts it. A replica's currentEpoch is the latest epoch whose initial
+//! history it has adopted.
 
 use consensus::{Out, WriteSeq};
 use leader_log::{Common, planted};
@@ -18,7 +22,7 @@ types::bank! {
     "log matching" KeepsTail,
     /// A follower counts as synchronised although it lacks the last proposal, which was in flight while it joined
     /// (ZOOKEEPER-4785; 4394 and 4925).
-    "leader change" TakesOverInPart,
+    "leader change" AdoptsPartialHistory,
     /// Histories are compared by their last zxid alone, ignoring currentEpoch.
     "leader change" ComparesZxids,
     /// The accepted epoch is not durable, so after a restart the replica accepts it from another candidate.
@@ -27,10 +31,10 @@ types::bank! {
     "leader change" AcceptsTwice,
     /// An elected leader keeps its own history, even if a follower's is more recent (Jepsen on Redis-Raft: total loss on
     /// failover).
-    "leader change" LeadsWithLess,
+    "leader change" LeadsWithStaleHistory,
     /// A replica that hears no quorum is a candidate, and attracts votes although it can never lead (Howard and Abraham 2020;
     /// Cloudflare 2020).
-    "liveness" StandsUnheard,
+    "liveness" CampaignsWithoutQuorum,
     /// ACKEPOCH is sent before the accepted epoch is durable.
     "early release" AcceptsEarly,
     /// A leader leads before its currentEpoch is durable.
@@ -55,7 +59,7 @@ impl Zab {
         let lacks_at_most_one = self.following.start.is_some_and(|start| self.log.last().next() >= start);
         has_history
             || planted!(self, EpochBeforeHistory)
-            || (planted!(self, TakesOverInPart) && lacks_at_most_one)
+            || (planted!(self, AdoptsPartialHistory) && lacks_at_most_one)
     }
 
     /// Reports currentEpoch as 0, so that only zxids decide.

@@ -1,6 +1,10 @@
 //! One ZAB replica: its state, its callbacks for the shared replication layer, and the routing of messages to handlers.
 //!
 //! Each child module implements one phase of [`Zab`], and defines the state that only this phase needs.
+//!
+//! The shared layer, [`Replica`], does everything that needs only an established leader. An epoch's *initial history* is the log with which
+//! its leader starts it. The *meta record* is the durable state besides the log. `plant!` injects a known bug in tests, and does nothing
+//! otherwise.
 
 mod discovery;
 mod election;
@@ -22,9 +26,9 @@ pub struct Zab {
     pub(crate) replica: Replica,
     /// The paper's currentEpoch: the latest epoch whose initial history this replica has adopted.
     pub(crate) current_epoch: u64,
-    /// The latest election round that it took part in. It is not durable, and restarts at 0.
+    /// The latest election round that this replica took part in. The round is not durable, and restarts at 0.
     pub(crate) round: u64,
-    /// Its progress towards a new leader.
+    /// This replica's progress towards a new leader.
     pub(crate) campaign: Campaign,
 }
 
@@ -39,7 +43,8 @@ pub(crate) enum Campaign {
     Discovering(Discovery),
     /// A quorum has accepted the epoch, and this replica leads as soon as its currentEpoch is durable.
     Elected,
-    /// It has accepted the epoch of `candidate`, or handed its own epoch to `candidate`. It expects a leader by `until`.
+    /// It has accepted the epoch of `candidate`, or has asked `candidate` to lead the epoch that it proposed itself, because that replica's
+    /// history is more recent. It expects a leader by `until`.
     Accepted { candidate: NodeId, until: Time },
 }
 
@@ -62,7 +67,8 @@ impl Core for Zab {
     }
 
     /// Whether this log is consistent with the leader's claim that its initial history ends at `start`. Where the log is known to match
-    /// the leader's, every entry after `start` must be of the leader's epoch. Believing a contradictory claim would break `PrimaryOrder`.
+    /// the leader's, every entry after `start` must be of the leader's epoch. Believing a contradictory claim would let an older leader's
+    /// entries pass for proposals of this epoch (`PrimaryOrder`).
     fn may_begin_after(&self, start: Slot) -> bool {
         // If the slot after `start` is compacted, check the first one whose epoch is still known.
         let next = start.next().max(self.log.base());
@@ -78,6 +84,7 @@ impl Core for Zab {
         Meta { accepted, current: self.current_epoch, hard_state: self.hard_state() }
     }
 
+    /// The meta record of a new disk, or of a survivor that an operator forces to continue after the loss of a quorum.
     fn alone(epoch: Epoch, hard_state: HardState) -> Meta {
         Meta { accepted: epoch.number, current: epoch.number, hard_state }
     }
@@ -110,6 +117,7 @@ impl Core for Zab {
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Zab>) {
+        // An incarnation identifies the sender's disk. A member with a new disk has forgotten its epochs and its log, and must not count.
         let is_replaced_disk = message.incarnation().is_some_and(|disk| self.is_other_disk(from, disk));
         if is_replaced_disk || !message.is_well_formed() {
             return;

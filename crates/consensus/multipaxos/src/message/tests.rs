@@ -39,9 +39,10 @@ fn impossible_messages_are_malformed() {
         Entry { kind: EntryKind::Membership, payload: consensus::Membership::default().to_bytes() };
     let empty_configuration = Record { epoch: ballot(2), entry: no_voters };
     for message in [
-        promise(ballot(3), 4, 6, vec![later]),
-        promise(ballot(3), 4, 6, vec![empty_configuration]),
-        promise(ballot(3), 7, 6, vec![]),
+        promise(ballot(3), 4, 6, vec![later]), // a value from a ballot later than the promised one
+        promise(ballot(3), 4, 6, vec![empty_configuration]), // a configuration without voters
+        promise(ballot(3), 7, 6, vec![]),      // `chosen` lies beyond `last`
+        // The remaining messages hold a number so large that adding to it would overflow.
         promise(ballot(3), 0, u64::MAX, vec![]),
         Message::Canvass { ballot: ballot(u64::MAX), incarnation: 7, first: Slot(5) },
         Message::Prepare { ballot: ballot(3), incarnation: 7, told: false, first: Slot(u64::MAX) },

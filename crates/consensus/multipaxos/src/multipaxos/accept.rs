@@ -1,7 +1,7 @@
 //! Phase 2 at the acceptor: accepting slots in any order.
 //!
-//! The log holds a gapless prefix of the slots. Accepted values beyond it wait in the *window*. Both are stored in one log on disk,
-//! where blank records fill the gaps.
+//! The log holds a gapless prefix of the slots. Accepted values beyond it wait in a buffer, the *window*. Both are stored in one log on
+//! disk, where *blank* records (placeholders without a value) fill the gaps.
 //!
 //! ```text
 //!   the log ends at 7    accept 10 ──▶ window; reply Accepted{10}, which the leader can count at once
@@ -14,6 +14,9 @@
 //!
 //! When the ballot changes, all values that are not known to be chosen move back to the window (`LogInCurrentBallot`). They stay on disk,
 //! and later promises report them.
+//!
+//! A *gate* is the disk write that must be durable before a message is sent or a step is taken. `gated!` and `plant!` let tests inject
+//! known bugs, and change nothing otherwise.
 
 use consensus::{EntryKind, Out, TransferId, WriteSeq};
 use leader_log::{Append, Record, gated, plant};
@@ -33,7 +36,7 @@ pub(crate) struct AcceptedValue {
 }
 
 /// An acceptor ignores a value that lies more slots than this beyond its last one, because it would have to write a blank record for
-/// every slot in between. A leader has fewer entries than this in flight.
+/// every slot in between. A leader has fewer entries than this in flight, so the limit does not affect normal operation.
 const GAP_MAX: u64 = 10_000;
 
 impl MultiPaxos {
@@ -124,8 +127,8 @@ impl MultiPaxos {
         self.window.insert(slot, AcceptedValue { record, written });
     }
 
-    /// Phase 2b beyond a gap: acknowledges the consecutive slots from `first`, up to at most `end`, that the window holds in the current
-    /// ballot. The message is held until they and the ballot are durable (`DurableBeforeReply`).
+    /// Phase 2b beyond a gap: acknowledges the slots `first..=end`, stopping at the first one that the window does not hold in the current
+    /// ballot. The message is held until those slots and the ballot are durable (`DurableBeforeReply`).
     fn send_accepted(&mut self, leader: NodeId, first: Slot, end: Slot, out: &mut Out<MultiPaxos>) {
         let (ballot, by) = (self.epoch, self.stamp);
         let slots = (first.0..=end.0).map(Slot);
@@ -175,7 +178,7 @@ impl MultiPaxos {
         self.following.verified = commit;
     }
 
-    /// Handles the end of a checkpoint installation, which succeeded if `installed`.
+    /// Handles the end of the installation of a checkpoint (a snapshot from the leader). `installed` says whether it succeeded.
     ///
     /// Installing resets the log on disk. The values accepted above the checkpoint are written again in the same write, because the
     /// leader may already have counted them (`AcceptedValueIsKept`).

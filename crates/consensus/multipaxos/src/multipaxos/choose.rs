@@ -19,8 +19,8 @@ use types::{NodeId, Now, Slot, Time};
 
 use super::MultiPaxos;
 
-/// For each uncommitted slot, the acceptors that acknowledged it beyond a gap. The stamp identifies the disk and the process start
-/// that sent the acknowledgement.
+/// For each uncommitted slot, the acceptors that acknowledged it beyond a gap. The stamp identifies the acceptor's disk, and changes when
+/// the acceptor restarts.
 pub(crate) type OutOfOrderAcks = BTreeMap<Slot, BTreeMap<NodeId, Stamp>>;
 
 impl MultiPaxos {
@@ -33,7 +33,7 @@ impl MultiPaxos {
         slots: RangeInclusive<Slot>,
         out: &mut Out<MultiPaxos>,
     ) {
-        // Ignore the message unless it comes from the acceptor's latest known process start.
+        // Ignore the message unless the acceptor sent it after its latest known restart.
         if !self.leads() || !self.note_stamp(now, from, by, Time(0), out) {
             return;
         }
@@ -47,8 +47,8 @@ impl MultiPaxos {
 
     /// Advances the commit index over consecutive chosen slots.
     ///
-    /// This runs at every flush, not only after `Accepted`. While a configuration waits for all earlier slots to be chosen, the leader
-    /// proposes nothing, so no further acknowledgement might ever arrive to trigger it.
+    /// This runs after every batch of inputs, not only after `Accepted`. While a configuration waits for all earlier slots to be chosen,
+    /// the leader proposes nothing, so there may be no further `Accepted` to advance the commit index.
     pub(super) fn commit_chosen(&mut self) {
         while self.commit < self.log.last() && self.is_chosen(self.commit.next()) {
             let slot = self.commit.next();

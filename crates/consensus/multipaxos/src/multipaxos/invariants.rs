@@ -1,4 +1,6 @@
 //! The invariants that Multi-Paxos adds to those of [`leader_log::Replica`].
+//!
+//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots.
 
 use consensus::Role;
 use leader_log::{Core, Invariants};
@@ -8,8 +10,9 @@ use super::MultiPaxos;
 use crate::record::is_blank;
 
 impl Invariants for MultiPaxos {
-    /// A proposer uses only its own ballots, the log above the commit index is of the current ballot, and a leader has
-    /// proposed its whole window again.
+    /// Checks that a proposer uses only its own ballots (`ElectionSafety`), that the log above the commit index was accepted in the current
+    /// ballot (`LogInCurrentBallot`), and that a leader's window is empty, because it has proposed all those slots again
+    /// (`HighestBallotWins`).
     fn check(&self) -> Result<(), BrokenInvariant> {
         let (ballot, commit) = (self.epoch, self.commit);
         if self.campaign() == Role::Candidate || self.leads() {
@@ -34,7 +37,8 @@ impl Invariants for MultiPaxos {
         Ok(())
     }
 
-    /// The window holds only real values, above the log, and of no ballot later than the promised one.
+    /// Checks that every value in the window lies beyond the end of the log, is not a blank (the placeholder for a gap), and has no ballot
+    /// later than the promised one.
     fn scan(&self) -> Result<(), BrokenInvariant> {
         let last = self.log.last();
         for (slot, accepted) in &self.window {

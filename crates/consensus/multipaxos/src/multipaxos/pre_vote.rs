@@ -7,6 +7,9 @@
 //! A pre-vote changes no ballot, so a replica that is cut off cannot depose a leader that still reaches a quorum. A leader that loses
 //! its quorum steps down, and then any replica that reaches a quorum can win, however the rest of the network is partitioned
 //! (Omni-Paxos §4). Unlike in Raft, its log need not be up to date: phase 1 brings it the values that it lacks.
+//!
+//! `Canvass` is the pre-vote request, and `Support` grants it. Both carry the sender's *incarnation*, a random number that identifies its
+//! disk.
 
 use consensus::{Out, WriteSeq};
 use leader_log::Core;
@@ -50,7 +53,7 @@ impl MultiPaxos {
         out: &mut Out<MultiPaxos>,
     ) {
         if ballot <= self.epoch {
-            // Send our ballot, or the proposer would retry with one that is too low for ever.
+            // Send our ballot, or the proposer would keep retrying with a ballot that is too low.
             return self.tell_epoch(from.node, out);
         }
         let is_dropped = buggify!(self.config.buggify, "multipaxos.support.withheld");
@@ -61,7 +64,8 @@ impl MultiPaxos {
         self.send_control(from.node, message, WriteSeq::NONE, out);
     }
 
-    /// Handles `Support`: counts it, unless it is for another ballot or comes from a member whose disk was replaced.
+    /// Handles `Support`: counts it, unless it is for another ballot or comes from a member whose disk was replaced. Such a member has
+    /// forgotten its promises.
     pub(super) fn on_support(&mut self, now: Now, from: Peer, ballot: Epoch, out: &mut Out<MultiPaxos>) {
         if self.is_other_disk(from.node, from.incarnation) || ballot != self.next_ballot() {
             return;

@@ -11,8 +11,14 @@
 //! An acceptor's values may not fit into one `Promise`. The proposer then sends another `Prepare`, starting at the first slot not yet
 //! reported. The acceptor counts towards the quorum only when it has reported everything.
 //!
-//! Configurations are values in the log too. The promises must form a quorum of the latest configuration that they report. See
-//! "Membership" in `docs/internals/protocols/multipaxos.md` for why that is safe.
+//! Configurations are values in the log too. The promises must form a quorum of the latest configuration that they report. That is safe
+//! because a configuration is proposed only when all earlier slots are chosen, and is accepted only by acceptors that hold all those slots.
+//! "Membership" in `docs/internals/protocols/multipaxos.md` gives the full argument.
+//!
+//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots. A *blank*
+//! is the placeholder for a slot without a value. An *incarnation* is a random number that identifies a replica's disk. A *gate* is the
+//! disk write that must be durable before a message is sent or a step is taken. `gated!` and `plant!` let tests inject known bugs, and
+//! change nothing otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -130,7 +136,7 @@ impl MultiPaxos {
         let next = first.plus(accepted.len() as u64);
         for (slot, mut record) in (first.0..).map(Slot).zip(accepted) {
             if slot <= chosen && !is_blank(&record) {
-                // A chosen value is final. With our own ballot it outranks every other report for this slot.
+                // A chosen value is final. Label it with our own ballot, so that it outranks every other report for this slot.
                 record.epoch = ballot;
             }
             if slot > commit {
@@ -140,7 +146,7 @@ impl MultiPaxos {
         if next <= last {
             // The report is incomplete. An empty part made no progress, so asking again would loop.
             if next > first {
-                // Restart the election timer, or a proposer that lags far would always time out before the last part.
+                // Restart the election timer, or a proposer that is far behind would always time out before the last part.
                 self.draw_deadline(now);
                 self.send_prepare(vec![from.node], next, out);
             }
@@ -174,8 +180,8 @@ impl MultiPaxos {
         }
     }
 
-    /// Whether a quorum of `membership` has promised. Once the group is bootstrapped, a member counts only with the disk that the
-    /// configuration records for it: another disk knows nothing of the values that the member accepted (`VoterDiskPinned`).
+    /// Whether a quorum of `membership` has promised. Once the group is bootstrapped (`founded`), a member counts only with the disk that
+    /// the configuration records for it: another disk knows nothing of the values that the member accepted (`VoterDiskPinned`).
     fn has_promise_quorum(&self, phase1: &Phase1, membership: &Membership) -> bool {
         let is_known_disk =
             |node, disk| !self.founded || membership.disk(node).is_none_or(|pinned| pinned == disk);
@@ -208,7 +214,7 @@ impl MultiPaxos {
         let last_reported = values.last_key_value().map_or(Slot::ZERO, |(slot, _)| *slot);
         let end = last_reported.max(chosen).max(commit);
         self.lead(now, end);
-        // `values` has superseded the window.
+        // `values` holds each value of the window, or one with a higher ballot, so the window is no longer needed.
         self.window.clear();
         self.propose_inherited(values, end);
         let last = self.log.last();

@@ -3,8 +3,13 @@
 //! A promise must report every value from the requested slot on, including those that are chosen and executed. Otherwise a lagging
 //! proposer would fill those slots with other values (`PromiseIsComplete`).
 //!
-//! An acceptor reports only from memory, so it ignores a proposer that needs older entries. Its own election timer then expires, and it
-//! becomes a proposer itself. The replica with the highest commit index is never ignored for this reason.
+//! An acceptor reports only from memory, so it ignores a proposer that needs older entries. The acceptor's own election timer then expires,
+//! and it becomes a proposer itself. The replica with the highest commit index needs no such entries, so at least one proposer can always
+//! get promises.
+//!
+//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots. A *blank*
+//! is the placeholder for a slot without a value. A *gate* is the disk write that must be durable before a message is sent or a step is
+//! taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
 
 use consensus::{Action, Dest, Lane, Out};
 use leader_log::{Core, Integrity, Record, gated, plant};
@@ -26,8 +31,8 @@ pub(super) struct PrepareRequest {
 }
 
 impl MultiPaxos {
-    /// Whether this acceptor has recently heard a leader other than `proposer`, or has granted one a lease that still runs. It then
-    /// ignores the proposer, so that a single replica cannot depose a working leader (`LeaderStickiness`).
+    /// Whether this acceptor has recently heard a leader other than `proposer`, or has granted such a leader a read lease that has not
+    /// expired. It then ignores the proposer, so that a single replica cannot depose a working leader (`LeaderStickiness`).
     pub(super) fn is_bound_to_other_leader(&self, now: Now, proposer: NodeId) -> bool {
         self.hears_other_leader(now, proposer) || self.is_promised_to_other(now, proposer)
     }
@@ -106,7 +111,7 @@ impl MultiPaxos {
             accepted.push(record);
             next = next.next();
         }
-        // The proposer does not ask again after an empty part.
+        // The proposer does not ask again after an empty reply, so we must report at least one slot if any remain.
         assert_invariant!(
             first > last || next > first,
             PromiseIsComplete,

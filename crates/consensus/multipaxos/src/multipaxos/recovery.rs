@@ -1,12 +1,14 @@
-//! Restart: the slots that were known to be chosen become the log again, and the values above them become the window.
+//! Restart: the slots that were known to be chosen become the log again, and the values above them become the *window*, the buffer for
+//! accepted values that are not in the log. On disk, a *blank* record marks a slot at which nothing was accepted.
 //!
 //! ```text
 //!   disk   ... 4@2 │ 5@2 6@3 │ 7@3  blank  9@4  damaged  11@3        7@3: slot 7, accepted in ballot 3
 //!          applied │ chosen  │ the window gets 7, 9 and 11; a value at 10 may have been lost
 //! ```
 //!
-//! Every write records how many slots were chosen at that time ([`Meta::chosen`](crate::Meta::chosen)). A restarted replica can apply
-//! those at once, and needs only the later slots from other acceptors if it runs phase 1.
+//! Every write records, in the *meta record* beside the log, how many slots were chosen at that time
+//! ([`Meta::chosen`](crate::Meta::chosen)). A restarted replica can apply those at once, and needs only the later slots from other
+//! acceptors if it runs phase 1.
 //!
 //! An acceptor that may have lost a value makes no promise until a leader has repaired its log (`DamagedReplicaAbstains`). "Damage" in
 //! `docs/internals/protocols/multipaxos.md` explains why that is enough.
@@ -42,24 +44,26 @@ impl MultiPaxos {
         let (applied, _) = disk.applied;
         let end = disk.first.prev().plus(disk.log.len() as u64);
         // If we crashed between installing a checkpoint and resetting the log, the applied slots of the log may hold blanks and values
-        // that were never chosen. A promise would report them as chosen, so discard them unless the meta record rules this out.
+        // that were never chosen. A promise would report them as chosen, so discard them. `Meta::chosen` is 0 during an installation, so
+        // any other value rules this case out.
         let is_prefix_chosen = matches!(&disk.meta, SlotState::Ok(meta) if meta.chosen > Slot::ZERO);
         if !is_prefix_chosen {
             let applied_count = applied.above(disk.first.prev()) as usize;
             disk.log.iter_mut().take(applied_count).for_each(|state| *state = SlotState::Missing);
         }
-        // The state machine stores no ballots. Take the applied slot's from the log, or the shared layer would see a mismatch between
-        // the two and discard the log.
+        // The state machine stores no ballots. Take the ballot of the last applied slot from the log, or the shared replication layer would
+        // see a mismatch between the state machine and the log, and discard the log.
         let at = applied.above(disk.first) as usize;
         if let Some(SlotState::Ok(record)) = disk.log.get(at).filter(|_| applied >= disk.first) {
             disk.applied.1 = record.epoch;
         }
+        // `salvage` describes the usable records up to the applied slot. `above` holds the records after it.
         let (mut salvage, above) = Salvage::of_applied(&mut disk);
         let Unapplied { window, damaged } = Unapplied::sort(applied, above);
         let damaged_tail = (disk.tail_damaged && end >= applied).then_some(end.next());
         // Clear `salvage.lost`: the shared layer would truncate the log, and with it the readable values after the damage.
         let is_lost = std::mem::take(&mut salvage.lost) || disk.tail_damaged || !damaged.is_empty();
-        // The shared layer distrusts a meta record whose ballot is lower than `salvage.seen`.
+        // The shared layer distrusts a meta record whose ballot is lower than `salvage.seen`, the highest ballot of any usable record.
         let latest = window.values().map(|accepted| accepted.record.epoch).max();
         salvage.seen = salvage.seen.max(salvage.log.last_epoch()).max(latest.unwrap_or_default());
         let (replica, meta) = Replica::rebuilt(config, seed, disk, salvage, now);
@@ -73,7 +77,8 @@ impl MultiPaxos {
         paxos
     }
 
-    /// Gives the shared layer the latest timestamp and the configurations in the window. It has seen only the applied slots.
+    /// Gives the shared layer the latest timestamp and the configurations in the window. That layer was rebuilt from the applied slots
+    /// only.
     fn restore_clock_and_configurations(&mut self) {
         for (slot, AcceptedValue { record, .. }) in &self.window {
             self.replica.wall = self.replica.wall.max(record.wall().unwrap_or_default());
@@ -102,7 +107,7 @@ impl MultiPaxos {
         self.following.verified = end;
     }
 
-    /// Marks the replica as damaged, blanks the `damaged` slots, and truncates from `damaged_tail` on. All three go into one atomic
+    /// Marks the replica as damaged, blanks the `damaged` slots, and truncates from `damaged_tail` on. All three changes go into one atomic
     /// write: otherwise a crash could leave a log that has lost values but looks intact.
     fn record_loss(&mut self, damaged: Vec<Slot>, damaged_tail: Option<Slot>) {
         plant!(self, DamageIsBlank returns);

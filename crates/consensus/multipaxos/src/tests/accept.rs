@@ -1,4 +1,8 @@
 //! Phase 2: slots are accepted in any order, chosen independently, and executed in order.
+//!
+//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots. A
+//! *checkpoint* is a snapshot of the state machine. `restart_with` takes a node, its promised ballot, and the value that it has accepted at
+//! each slot from 1 on.
 
 use std::time::Duration;
 
@@ -62,6 +66,7 @@ fn only_what_is_missing_is_sent_again() {
         sent += usize::from((first..first + 20).any(|slot| is_accept_for(&next, 2, slot)));
         cluster.deliver(next);
     }
+    // Each append carries one entry: 19 that were not lost, and one retransmission.
     assert!(sent <= 19 + 1, "{sent} appends");
     assert_eq!(cluster.applied(2).len(), 20);
 }
@@ -90,7 +95,7 @@ fn accepted_values_outlive_ballots_and_crashes() {
     cluster.assert_safe();
 }
 
-/// Blank records fill a gap on disk, and recovery does not mistake them for values.
+/// Blank records (placeholders without a value) fill a gap on disk, and recovery does not mistake them for values.
 #[test]
 fn gaps_on_disk_are_blank() {
     let mut cluster = new_cluster(3, |_| {});
@@ -111,7 +116,7 @@ fn gaps_on_disk_are_blank() {
     assert_eq!(cluster.applied(2).len(), 4);
 }
 
-/// Installing a checkpoint resets the log on disk, so these values must be written again.
+/// Installing a checkpoint resets the log on disk, so the values accepted above the checkpoint must be written again.
 #[test]
 fn a_checkpoint_keeps_the_values_accepted_above_it() {
     let mut cluster = new_cluster(3, |config| {
@@ -164,6 +169,7 @@ fn recovery_discards_unchosen_values_below_a_checkpoint() {
     elect(&mut cluster, 2);
     (0..12).for_each(|number| cluster.commit(&format!("{number}")));
 
+    // Queue node 3's state machine events in `backlog`, so that it can crash right after the one that installs the checkpoint.
     cluster.node(3).defers_events = true;
     cluster.heal();
     let is_install = |event: &Event| matches!(event, Event::InstallCheckpoint { .. });

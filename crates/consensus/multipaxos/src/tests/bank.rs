@@ -1,4 +1,9 @@
-//! The bug bank: for each planted bug, a scenario that correct replicas survive and that exposes the bug.
+//! Regression tests for the known bugs that the feature `planted` can inject.
+//!
+//! `regression_test!` runs a scenario with correct replicas, which must survive it, and then with each listed bug injected through `plant`,
+//! which must be detected. `Bug => Name` names the invariant that the bug must break. While a node's `auto_sync` is off, its disk writes
+//! are not durable, and a crash loses them. The cluster reports a violation if a node sends a message before the state that it reports is
+//! durable.
 
 use std::time::Duration;
 
@@ -61,7 +66,7 @@ regression_test! {
 
 regression_test! {
     /// Only node 1 reaches a quorum, and it lacks values that the others have executed.
-    a_lagging_proposer_gets_promises, [crate::Planted::IgnoresWhoLags], |plant| {
+    a_lagging_proposer_gets_promises, [crate::Planted::IgnoresLaggingProposer], |plant| {
         let mut cluster = new_cluster(5, plant);
         elect(&mut cluster, 5);
         cluster.isolate(1);
@@ -77,7 +82,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Node 1 wins the pre-vote, but only node 2 receives its `Prepare`. Node 2's promise arrives three times; two of five are no quorum.
+    /// Node 1 wins the pre-vote, but only node 2 receives its `Prepare`. Node 2's promise arrives three times; it must count once, because
+    /// two of five are not a quorum.
     a_promise_counts_once, [crate::Planted::CountsPromisesTwice], |plant| {
         let mut cluster = new_cluster(5, plant);
         elect(&mut cluster, 3);
@@ -123,9 +129,9 @@ regression_test! {
 }
 
 regression_test! {
-    /// Two leaders each change the configuration {1, 2, 3}. Node 1 is isolated, and its change follows two unchosen values. Node 3 completes
-    /// its change to {3, 4, 5}. Nodes 1 and 2 must then be unable to choose anything.
-    conflicting_configurations_are_never_merged, [crate::Planted::ConfiguresUnsettled], |plant| {
+    /// Two leaders each change the configuration {1, 2, 3}. Node 1 is isolated, and its change follows two unchosen values. Node 3
+    /// completes its change to {3, 4, 5}. Nodes 1 and 2 must then be unable to choose anything.
+    conflicting_configurations_are_never_merged, [crate::Planted::ReconfiguresEarly], |plant| {
         let mut cluster = with_two_learners(plant);
         cluster.propose(1, "x");
         cluster.propose(1, "y");
@@ -160,7 +166,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Nodes 4 and 5 are promoted while they lack an earlier chosen value. Then all old voters crash.
+    /// Nodes 4 and 5 are promoted while they lack an earlier chosen value. Then all old voters crash. Had the two accepted the
+    /// configuration beyond that gap, they would be a quorum that could choose another value for the missing slot.
     new_voters_hold_all_slots_before_their_configuration, [crate::Planted::AcceptsConfigurationsAhead], |plant| {
         let mut cluster = with_two_learners(plant);
         let slot = cluster.status(1).last.0 + 1;
@@ -206,7 +213,8 @@ fn with_two_learners(plant: &dyn Fn(&mut Config)) -> Cluster {
 }
 
 regression_test! {
-    /// Nodes 1 and 2 choose "a". Then node 1 crashes, node 2's copy is damaged, and node 3, which never received it, tries to lead.
+    /// Nodes 1 and 2 choose "a". Then node 1 crashes, node 2's copy is damaged, and node 3, which never received it, tries to lead. If node
+    /// 2 promised without reporting "a", node 3 would choose another value for its slot.
     an_acceptor_with_an_unreadable_value_does_not_promise, [crate::Planted::DamageIsBlank], |plant| {
         let mut cluster = new_cluster(3, plant);
         elect(&mut cluster, 1);
@@ -227,7 +235,7 @@ regression_test! {
 }
 
 regression_test! {
-    /// An acceptor with a slow disk could lose its promise in a crash.
+    /// An acceptor with a slow disk could lose its promise in a crash, so it must not send the promise before it is durable.
     a_promise_waits_for_the_disk, [crate::Planted::PromisesEarly], |plant| {
         let mut cluster = new_cluster(3, plant);
         cluster.node(2).auto_sync = false;
@@ -237,7 +245,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// A proposer with a slow disk could lose its ballot in a crash, and use it again.
+    /// A proposer with a slow disk could lose its ballot in a crash and use it again, so it must not send `Prepare` before the ballot is
+    /// durable.
     a_ballot_waits_for_the_disk, [crate::Planted::PreparesEarly], |plant| {
         let mut cluster = new_cluster(3, plant);
         cluster.node(1).auto_sync = false;

@@ -9,6 +9,8 @@
 //!           4   5      only node 1 reaches a quorum
 //! ```
 //!
+//! In the star on the left, node 1 is the *hub*.
+//!
 //! # Source
 //! Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (EuroSys'23) §2, for the three cases;
 //! Howard and Abraham, "Raft does not Guarantee Liveness in the face of Network Faults" (2020).
@@ -17,7 +19,7 @@ use std::time::Duration;
 
 use super::helpers::{Cluster, elect, new_cluster};
 
-/// A group must recover within this many election timeouts if any replica reaches a quorum.
+/// A group must recover within this many election timeouts, of 1 s each, if any replica reaches a quorum.
 const TIMEOUTS_MAX: u32 = 6;
 
 /// Leaves five nodes connected through node 1 only.
@@ -43,6 +45,7 @@ fn assert_hub_leads(cluster: &mut Cluster) {
 /// Quorum loss: the leader reaches only the hub. It must step down, or its heartbeats would keep the hub from campaigning.
 #[test]
 fn the_hub_replaces_a_leader_without_a_quorum() {
+    // Vary the moment of the failure over two election timeouts, in steps of 50 ms.
     for delay in 0..40 {
         let mut cluster = new_cluster(5, |_| {});
         elect(&mut cluster, 5);
@@ -58,6 +61,7 @@ fn the_hub_replaces_a_leader_without_a_quorum() {
 /// values. Raft's election rule would leave this group without a leader.
 #[test]
 fn the_hub_leads_although_it_lags() {
+    // Vary the moment of the failure over two election timeouts, in steps of 50 ms.
     for delay in 0..40 {
         let mut cluster = new_cluster(5, |_| {});
         elect(&mut cluster, 5);
@@ -67,11 +71,11 @@ fn the_hub_leads_although_it_lags() {
         star(&mut cluster);
         cluster.crash(5);
         assert_hub_leads(&mut cluster);
-        assert_eq!(cluster.applied(1).len(), 51);
+        assert_eq!(cluster.applied(1).len(), 51); // the 50 that it missed, and "after"
     }
 }
 
-/// Node 3 does not hear the leader, but node 2 does and refuses its pre-votes.
+/// Node 3 does not hear the leader, but node 2 does and refuses node 3's pre-votes.
 #[test]
 fn a_chain_keeps_its_leader() {
     let mut cluster = new_cluster(3, |_| {});

@@ -1,4 +1,4 @@
-//! Test helpers: electing a chosen leader, preparing disks, and checking that no message is sent before it is durable.
+//! Test helpers: electing a given node, preparing disks, and checking that no message is sent before the state that it reports is durable.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ pub fn check_durable(node: &Node<MultiPaxos>, to: NodeId, message: &Message) -> 
 
 /// Lets `id` win phase 1, if a quorum will promise. Its first messages as the leader stay in flight.
 pub fn win_phase1(cluster: &mut Cluster, id: u64) {
-    // The first attempts may only teach it a higher ballot.
+    // An attempt fails if the acceptors have promised a higher ballot. The node learns that ballot from it, so try several times.
     for _ in 0..4 {
         if cluster.role(id) == Role::Leader {
             return;
@@ -75,13 +75,15 @@ pub fn is_accept_for(envelope: &Envelope<MultiPaxos>, to: u64, slot: u64) -> boo
 
 /// The command `text` as a value accepted in `ballot`.
 pub fn value(text: &str, ballot: Epoch) -> Record {
+    // Derive the command's number from its text, so that equal texts make equal commands on all nodes.
     let number = text.bytes().fold(1_000, |number, byte| number * 256 + u64::from(byte));
     let commands = vec![consensus::conformance::command(number, text)];
     let payload = types::Wire::to_bytes(&types::Batch { wall: types::WallTime(0), commands });
     Record { epoch: ballot, entry: Entry { kind: EntryKind::Commands, payload } }
 }
 
-/// Restarts `id` on a disk that has promised `promised`. `accepted` gives the ballot and command of each slot from 1 on, or `None` for a gap.
+/// Restarts `id` on a disk that has promised `promised`. `accepted` gives the ballot and command of each slot from 1 on, or `None` for a
+/// gap.
 pub fn restart_with(cluster: &mut Cluster, id: u64, promised: Epoch, accepted: &[Option<(Epoch, &str)>]) {
     cluster.crash(id);
     let blank = crate::record::blank;

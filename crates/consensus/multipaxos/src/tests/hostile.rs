@@ -1,4 +1,7 @@
 //! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
+//!
+//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots. `ballot(5,
+//! 1)` is ballot 5 of node 1. `restart_with` takes a node, its promised ballot, and the value that it has accepted at each slot from 1 on.
 
 use bytes::Bytes;
 use consensus::conformance::{Envelope, n};
@@ -9,7 +12,8 @@ use types::{Epoch, Slot, SlotState, WallTime};
 use super::helpers::{ballot, new_cluster, restart_with, value};
 use crate::Message;
 
-/// This includes ballot 0, in which every replica starts and which has no proposer.
+/// An `Append` from any node but the ballot's proposer is ignored. So is every `Append` in ballot 0, in which all replicas start and which
+/// has no proposer. The entry lies beyond a gap, so it would enter the window if it were accepted.
 #[test]
 fn only_the_proposer_of_a_ballot_may_lead_in_it() {
     let mut cluster = new_cluster(3, |_| {});
@@ -24,7 +28,8 @@ fn only_the_proposer_of_a_ballot_may_lead_in_it() {
     cluster.assert_safe();
 }
 
-/// The meta record claims that both values are chosen, but ballots never decrease along a log. The second value stays in the window.
+/// The durable `chosen` index claims that both values are chosen, but ballots never decrease along a log. The second value stays in the
+/// window.
 #[test]
 fn recovery_does_not_commit_a_decreasing_ballot() {
     let mut cluster = new_cluster(3, |_| {});
@@ -38,7 +43,8 @@ fn recovery_does_not_commit_a_decreasing_ballot() {
     cluster.assert_safe();
 }
 
-/// The log holds a chosen value of an old ballot beyond the leader's `start`. In Paxos that is no contradiction.
+/// The leader says that the slots it inherited in phase 1 end at `start`, but node 3 holds a chosen value of an older ballot after that
+/// slot. In Paxos that is no contradiction, because ballots do not identify entries. Node 3 must acknowledge the checkpoint's first chunk.
 #[test]
 fn a_checkpoint_is_accepted_whatever_the_leader_inherited() {
     let mut cluster = new_cluster(3, |_| {});

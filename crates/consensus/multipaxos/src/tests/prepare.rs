@@ -1,4 +1,8 @@
 //! Phase 1: what a new leader learns, and what it proposes.
+//!
+//! `ballot(2, 1)` is ballot 2 of node 1. `restart_with` takes a node, its promised ballot, and the value that it has accepted at each slot
+//! from 1 on. `Canvass` is the pre-vote request. The election timeout is between 1 s and 2 s, so advancing the clock by 2 s or more makes
+//! it expire.
 
 use std::time::Duration;
 
@@ -51,7 +55,8 @@ fn the_value_of_the_highest_ballot_is_proposed_again() {
     cluster.assert_safe();
 }
 
-/// A promise also reports executed slots (`PromiseIsComplete`). Paxi's did not, so its leaders reused them.
+/// A promise also reports executed slots (`PromiseIsComplete`). Promises in the Paxi framework omitted them, so its leaders reused those
+/// slots.
 #[test]
 fn a_lagging_proposer_learns_chosen_values_in_phase_1() {
     let mut cluster = new_cluster(3, |_| {});
@@ -61,6 +66,7 @@ fn a_lagging_proposer_learns_chosen_values_in_phase_1() {
     cluster.assert_safe();
 }
 
+/// Node 3 lacks ten values, and no more than three fit into a message of 200 bytes.
 #[test]
 fn a_long_promise_is_sent_in_parts() {
     let mut cluster = new_cluster(3, |config| config.append_bytes_max = 200);
@@ -74,7 +80,8 @@ fn a_long_promise_is_sent_in_parts() {
     cluster.assert_safe();
 }
 
-/// The parts together take longer than an election timeout. A proposer that started again would never receive the last one.
+/// Each part of the promise holds one value, and each message takes a quarter of an election timeout, so the whole promise takes several
+/// timeouts. A proposer that started again would never receive the last part.
 #[test]
 fn each_part_of_a_promise_restarts_the_election_timer() {
     let mut cluster = new_cluster(3, |config| config.append_bytes_max = 1);
@@ -116,7 +123,7 @@ fn a_proposer_that_lags_too_far_gets_no_promise() {
     assert_eq!(cluster.applied(3).len(), 10);
 }
 
-/// This holds even if the proposer crashes before its ballot is durable (`ElectionSafety`).
+/// A proposer never sends the same ballot in two attempts, even if it crashes before its ballot is durable (`ElectionSafety`).
 #[test]
 fn no_ballot_is_used_twice() {
     let mut cluster = new_cluster(3, |_| {});
@@ -154,7 +161,7 @@ fn a_refusal_names_the_higher_ballot() {
     assert_eq!(cluster.status(1).epoch, ballot(10, 1));
 }
 
-/// Node 3 has lost the leader, but node 2 has not and refuses its pre-votes (`LeaderStickiness`).
+/// Node 3 has lost the leader, but node 2 has not and refuses node 3's pre-votes (`LeaderStickiness`).
 #[test]
 fn a_failed_pre_vote_raises_no_ballot() {
     let mut cluster = new_cluster(3, |_| {});
@@ -168,8 +175,8 @@ fn a_failed_pre_vote_raises_no_ballot() {
     cluster.commit("a");
 }
 
-/// In the paper's example, two proposers outbid each other for ever. Here an acceptor restarts its election timer when it promises, which
-/// gives the proposer time to finish.
+/// In "Paxos Made Simple" §2.4, two proposers outbid each other for ever. Here an acceptor restarts its election timer when it promises,
+/// which gives the proposer time to finish.
 #[test]
 fn proposers_do_not_duel_for_long() {
     let mut cluster = new_cluster(5, |_| {});
@@ -191,7 +198,8 @@ fn proposers_do_not_duel_for_long() {
     }
 }
 
-/// The acceptors promise the target's ballot although they still hear the old leader.
+/// An acceptor that still hears its leader normally ignores other proposers (leader stickiness). During a transfer, it promises the ballot
+/// of the transfer's target nevertheless.
 #[test]
 fn a_leadership_transfer_overrides_leader_stickiness() {
     let mut cluster = new_cluster(3, |_| {});
@@ -237,8 +245,8 @@ fn a_promise_for_an_older_ballot_is_ignored() {
     cluster.assert_safe();
 }
 
-/// Every write records the commit index. Without it, the restarted node 1 would need slots that the others no longer have in memory. It is
-/// the only node that may lead, so the group would wait for ever.
+/// Every write records the commit index. Without it, the restarted node 1 would need slots that the others no longer have in memory. The
+/// others have priority 0 and may not lead, so the group would wait for ever.
 #[test]
 fn a_restart_remembers_the_chosen_slots() {
     let mut cluster = new_cluster(3, |config| {
@@ -251,7 +259,7 @@ fn a_restart_remembers_the_chosen_slots() {
     cluster.await_agreement();
     cluster.crash(1);
     cluster.restart(1);
-    assert_eq!(cluster.applied(1).len(), 9, "no write has recorded that the last one is chosen");
+    assert_eq!(cluster.applied(1).len(), 9, "no write has recorded that the tenth command is chosen");
     cluster.commit("after");
     assert_eq!(cluster.leader(), Some(1));
     cluster.await_agreement();

@@ -1,5 +1,6 @@
-//! Random faults and membership changes together. Unlike in the conformance suite, every message is checked against its sender's disk.
-//! Messages are delivered in random order, so slots are often accepted beyond a gap.
+//! Random faults and membership changes together. Unlike in the conformance suite, every message is checked against its sender's disk,
+//! which must already hold the ballot and values that the message reports. Messages are delivered in random order, so slots are often
+//! accepted beyond a gap.
 
 use std::time::Duration;
 
@@ -20,10 +21,13 @@ fn replicas_agree_during_faults_and_membership_changes() {
     }
 }
 
+/// Runs random steps and checks safety after each. Then ends the faults, and checks that the group can commit again.
 fn run(seed: u64) -> Result<(), String> {
     let mut cluster = Cluster::with_spares(3, NODES - 3, |config| {
+        // Small messages split promises and appends into several parts.
         config.append_bytes_max = 150;
         if seed.is_multiple_of(3) {
+            // Compact the log early and keep little of it in memory, so that lagging replicas need snapshots.
             config.checkpoint_entries = 10;
             config.retained_entries = 3;
             config.cache_bytes_max = 300;
@@ -32,6 +36,7 @@ fn run(seed: u64) -> Result<(), String> {
     cluster.message_check = Some(check_durable);
     let mut rng = Rng::new(seed);
     for round in 0..ROUNDS {
+        // In 2% of the rounds, pause for up to 1.5 s, which can exceed the election timeout of 1 s.
         let pause = if rng.chance_ppm(20_000) { 1500 } else { 10 };
         cluster.now = cluster.now + Duration::from_millis(rng.below(pause));
         random_step(&mut cluster, &mut rng, round);

@@ -30,7 +30,8 @@ fn every_message_round_trips_and_no_prefix_decodes() {
     }
 }
 
-/// Replicas of different versions must understand each other.
+/// Replicas of different versions must understand each other, so the first byte of each message must not change. VSR's own tags start at
+/// `OWN_TAGS`, and 4 is the tag of `Common::Commit`.
 #[test]
 fn the_tags_are_stable() {
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
@@ -51,6 +52,7 @@ fn impossible_numbers_are_malformed() {
         Message::GetState { view, after: Slot(after), after_epoch: view, commit: Slot(commit) }
             .is_well_formed()
     };
+    // `commit` must not lie beyond `after`, and `after` must leave room to add to it.
     assert!(asks(3, 3) && !asks(3, 4) && !asks(u64::MAX, 4));
     let huge = Message::StartViewChange { view: Epoch::of(u64::MAX), incarnation: 1, agreed: false };
     assert!(!huge.is_well_formed());

@@ -1,4 +1,11 @@
-//! The bug bank: for each planted bug, a scenario that correct replicas survive and that exposes the bug.
+//! Regression tests for the known bugs that the feature `planted` can inject.
+//!
+//! `regression_test!` runs a scenario with correct replicas, which must survive it, and then with each listed bug injected through `plant`,
+//! which must be detected. `Bug => Name` names the invariant that the bug must break.
+//!
+//! `in_first_view` returns a cluster whose primary is node 1, and in which all have committed the command "before". A view's *initial log*
+//! is the log with which its primary starts it. `log_view` is the paper's "last normal view": the latest view whose whole initial log a
+//! replica has adopted. While a node's `auto_sync` is off, its disk writes are not durable, and a crash loses them.
 
 use std::time::Duration;
 
@@ -15,7 +22,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(20);
 /// Node 1 and `other` hold a committed entry, and only node 1 knows that it is committed. The third node is isolated.
 fn committed_by_two(plant: Plant<'_>, other: u64) -> Cluster<Vsr> {
     let mut cluster = in_first_view(3, plant);
-    cluster.isolate(5 - other);
+    cluster.isolate(5 - other); // `other` is 2 or 3
     commit_unannounced(&mut cluster);
     cluster
 }
@@ -33,9 +40,9 @@ fn commit_unannounced(cluster: &mut Cluster<Vsr>) {
 }
 
 regression_test! {
-    /// Vanlightly's `VSR.tla`: a new primary requests a state transfer, gets no reply, and joins the next view change. It must still hold
-    /// the entry that it had acknowledged.
-    a_state_transfer_truncates_nothing_in_advance, [crate::Planted::CutsBeforeAsking], |plant| {
+    /// The counterexample from Jack Vanlightly's TLA+ model, `VSR.tla`: a new primary requests a state transfer, gets no reply, and joins
+    /// the next view change. It must still hold the entry that it had acknowledged.
+    a_state_transfer_truncates_nothing_in_advance, [crate::Planted::TruncatesBeforeFetching], |plant| {
         let mut cluster = committed_by_two(plant, 2);
         append_unreplicated(&mut cluster, 1, "more");
         cluster.crash(1);
@@ -53,7 +60,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// An isolated primary has appended more entries than the replicas that continued without it. Then all replicas restart.
+    /// An isolated primary has appended more entries than the replicas that continued without it. Then all replicas restart. The shorter
+    /// log from the later view holds a committed entry, and must win the view change.
     the_later_view_wins_over_the_longer_log,
     [crate::Planted::ForgetsLogView, crate::Planted::ComparesLength => LeaderCompleteness],
     |plant| {
@@ -74,7 +82,7 @@ regression_test! {
 regression_test! {
     /// The next primary lacks a committed entry, and must fetch it before it leads.
     a_new_primary_fetches_the_best_log,
-    [crate::Planted::BeginsWithItsOwn => LeaderCompleteness, crate::Planted::ComparesView => LeaderCompleteness],
+    [crate::Planted::StartsViewWithOwnLog => LeaderCompleteness, crate::Planted::ComparesView => LeaderCompleteness],
     |plant| {
         let mut cluster = committed_by_two(plant, 3);
         cluster.crash(1);
@@ -89,7 +97,7 @@ regression_test! {
 regression_test! {
     /// Nodes 2 and 3 commit an entry while the isolated node 1 grows a longer log. Then their primary crashes. Only the backup's `log_view`
     /// makes its shorter log win the next view change.
-    a_backup_sets_log_view_before_it_acknowledges, [crate::Planted::TakesOverLate], |plant| {
+    a_backup_sets_log_view_before_it_acknowledges, [crate::Planted::AcksWithStaleLogView], |plant| {
         let mut cluster = in_first_view(3, plant);
         cluster.isolate(1);
         (0..5).for_each(|_| append_unreplicated(&mut cluster, 1, "uncommitted"));
@@ -106,15 +114,15 @@ regression_test! {
 
 regression_test! {
     /// A backup adopts an initial log that is shorter than its own, and misses the view's next entry. Its leftover entry must not be
-    /// mistaken for that one in the next view change.
-    a_backup_truncates_beyond_the_initial_log, [crate::Planted::KeepsRest => LogMatchesLogView], |plant| {
+    /// mistaken for the missed one in the next view change.
+    a_backup_truncates_beyond_the_initial_log, [crate::Planted::KeepsStaleSuffix => LogMatchesLogView], |plant| {
         let mut cluster = in_first_view(3, plant);
         append_unreplicated(&mut cluster, 1, "uncommitted");
         cluster.crash(1);
         cluster.run_for(SETTLE_TIME);
         cluster.transfer(2, Some(3));
         cluster.run_for(Duration::from_secs(1));
-        assert_eq!(cluster.leader(), Some(3), "so that node 1 is the next primary");
+        assert_eq!(cluster.leader(), Some(3), "node 3 must lead, so that node 1 is the next primary");
         cluster.restart(1);
         cluster.run_for(Duration::from_millis(500));
         cluster.isolate(1);
@@ -173,7 +181,7 @@ regression_test! {
         cluster.restart(2);
         cluster.heal();
         cluster.isolate(3);
-        // Node 1 has not noticed its isolation yet. The read sends a heartbeat, whose reply tells it that node 2 has restarted.
+        // Node 1 has not noticed its isolation yet. The read sends a heartbeat, whose reply tells node 1 that node 2 has restarted.
         cluster.read_with(1, ReadLevel::ReadIndex);
         commit_unannounced(&mut cluster);
         cluster.heal();
@@ -191,7 +199,7 @@ regression_test! {
 regression_test! {
     /// Node 2 agrees to a view change, but then hears the primary again and grants it a lease. The primary serves reads locally, so node 2
     /// must not join the new view until the lease expires.
-    a_lease_delays_do_view_change, [crate::Planted::BreaksPromise => LeaseExcludesElection], |plant| {
+    a_lease_delays_do_view_change, [crate::Planted::JoinsViewDuringLease => LeaseExcludesElection], |plant| {
         let mut cluster = in_first_view(3, |config| {
             config.lease_drift_ppm = Some(1_000);
             plant(config);
@@ -201,8 +209,8 @@ regression_test! {
         time_out(&mut cluster, 3);
         let is_agreed = |message: &Message| matches!(message, Message::StartViewChange { agreed: true, .. });
         let agreed = cluster.deliver_except(|it| is_agreed(&it.message));
-        assert_eq!(agreed.len(), 1, "node 2 has not heard node 1 for long enough");
-        cluster.read_with(1, ReadLevel::ReadIndex); // its heartbeat makes node 2 grant a lease
+        assert_eq!(agreed.len(), 1, "node 2 agrees, because it has not heard from node 1 recently");
+        cluster.read_with(1, ReadLevel::ReadIndex); // the read's heartbeat makes node 2 grant a lease
         cluster.deliver_all();
         cluster.isolate(1);
         agreed.into_iter().for_each(|it| cluster.deliver(it));
@@ -210,7 +218,7 @@ regression_test! {
         cluster.propose(2, "new");
         cluster.deliver_all();
         let token = cluster.read_with(1, ReadLevel::Lease);
-        assert!(cluster.answer(1, token).is_some(), "the lease lasts");
+        assert!(cluster.answer(1, token).is_some(), "node 1's lease is still valid");
         cluster.run_for(SETTLE_TIME);
         cluster
     }

@@ -33,6 +33,7 @@ fn assert_recovers(links: impl Fn(u64) -> Vec<(u64, u64)>, prepare: impl Fn(&mut
     for (hub, moment) in (2..=5).flat_map(|hub| (0..10).map(move |moment| (hub, moment))) {
         let mut cluster = in_first_view(5, |_| {});
         prepare(&mut cluster, hub);
+        // Steps of 73 ms let the failure fall at different points between two heartbeats.
         cluster.run_for(Duration::from_millis(moment * 73));
         cluster.keep_links(&links(hub));
         let outage = outage(&mut cluster, hub);

@@ -1,4 +1,7 @@
-//! The part that a replica with a damaged log may take in a view change (`DamagedReplicaAbstains`).
+//! The part that a replica with a damaged log may take in a view change. It counts towards the quorum only if the chosen log is at least as
+//! up to date as its own was before the damage (`DamagedReplicaAbstains`).
+//!
+//! `in_first_view` returns a cluster whose primary is node 1, and in which all have committed the command "before".
 
 use std::time::Duration;
 
@@ -27,7 +30,7 @@ fn the_only_other_copy_is_damaged(plant: Plant<'_>) -> Cluster<Vsr> {
     cluster
 }
 
-/// Node 3's log was better than node 2's, so no view starts until node 1 is back.
+/// Before the damage, node 3's log was longer than node 2's, so no view starts until node 1 is back.
 #[test]
 fn the_group_waits_for_the_only_intact_copy() {
     let mut cluster = the_only_other_copy_is_damaged(&|_| {});
@@ -38,6 +41,7 @@ fn the_group_waits_for_the_only_intact_copy() {
     assert!((1..=3).all(|id| cluster.has(id, "acknowledged") && cluster.role(id) != Role::Recovering));
 }
 
+/// With the injected bug `CountsDamaged`, nodes 2 and 3 try to start a view without the committed entry.
 #[cfg(feature = "planted")]
 #[test]
 fn counting_a_damaged_replica_trips_an_assertion() {
@@ -46,7 +50,7 @@ fn counting_a_damaged_replica_trips_an_assertion() {
     assert!(violation.contains("LeaderCompleteness"), "{violation}");
 }
 
-/// Node 2 has every entry that node 3 can have lost. So three replicas continue with one down and another damaged.
+/// Node 2 has every entry that node 3 may have lost, so the group of three continues although one replica is down and another is damaged.
 #[test]
 fn a_damaged_replica_counts_if_the_chosen_log_is_as_good() {
     let mut cluster = in_first_view(3, |_| {});
@@ -54,7 +58,7 @@ fn a_damaged_replica_counts_if_the_chosen_log_is_as_good() {
     cluster.await_agreement();
     cluster.crash(1);
     cluster.crash(3);
-    cluster.node(3).disk.damage(2);
+    cluster.node(3).disk.damage(2); // the entry at slot 2
     cluster.restart(3);
     cluster.commit("after");
     cluster.await_agreement();

@@ -1,4 +1,8 @@
 //! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
+//!
+//! `in_first_view` returns a cluster whose primary is node 1, and in which all have committed the command "before". A view's *initial log*
+//! is the log with which its primary starts it. Messages carry its last slot as `start`, and a backup truncates entries of older views
+//! beyond that slot.
 
 use consensus::conformance::{Cluster, n};
 use consensus::{CheckpointMeta, Entry, Input, Request, Role, TransferId};
@@ -33,10 +37,12 @@ fn an_old_entry_beyond_the_initial_log_is_refused() {
     cluster.assert_safe();
 }
 
-/// The same contradiction in a checkpoint: its contents are committed, wherever the initial log is said to end.
+/// A checkpoint (a snapshot) covers an entry of the old view that lies beyond the initial log. Its contents are committed, so the backup
+/// must keep them, wherever the initial log is said to end.
 #[test]
 fn a_checkpoint_beyond_the_initial_log_is_not_truncated() {
     let mut cluster = in_first_view(3, |_| {});
+    // Keep the cluster from storing and installing the checkpoint. The test reports both steps as done itself.
     cluster.node(3).defers_events = true;
     let (old, start) = (vsr(&cluster, 3).epoch, vsr(&cluster, 3).log.last().next());
     let (epoch, transfer, index) = (next_view(&cluster), TransferId(1), 0);
@@ -53,7 +59,8 @@ fn a_checkpoint_beyond_the_initial_log_is_not_truncated() {
     cluster.assert_safe();
 }
 
-/// No replica writes such a record, so its view cannot be trusted either.
+/// The meta record, the durable state besides the log, holds the view and the last normal view (`log_view`). No replica writes a `log_view`
+/// above its view, so such a record is corrupt, and its view cannot be trusted either.
 #[test]
 fn a_log_view_above_the_view_counts_as_a_lost_meta_record() {
     let mut cluster = in_first_view(3, |_| {});

@@ -1,4 +1,7 @@
 //! State transfer: how a new primary fetches the entries that it lacks (Liskov and Cowling 2012, §5.2).
+//!
+//! `in_first_view` returns a cluster whose primary is node 1, and in which all have committed the command "before". A *checkpoint* is a
+//! snapshot of the state machine. A view's *initial log* is the log with which its primary starts it.
 
 use std::time::Duration;
 
@@ -21,7 +24,8 @@ fn next_primary_lacks(count: u64, adjust: impl Fn(&mut Config)) -> Cluster<Vsr> 
     cluster
 }
 
-/// The transfer takes one message or many. The backup does not give up on the view meanwhile.
+/// Depending on the message size limit, the transfer takes one message or many, and the backup does not give up on the view meanwhile. Node
+/// 2 ends with 32 commands: "before", the 30 that it missed, and "after".
 #[test]
 fn a_primary_fetches_missing_entries_before_it_leads() {
     for append_bytes in [1 << 20, 1] {
@@ -39,7 +43,7 @@ fn entries_that_left_memory_are_read_from_disk() {
     assert_eq!((cluster.leader(), cluster.applied(2).len()), (Some(2), 32));
 }
 
-/// Node 2 needs a checkpoint, and only a primary sends one. So node 3 becomes the primary instead.
+/// Node 2 needs a checkpoint, and only a primary sends one. So node 3, which holds the most up-to-date log, becomes the primary instead.
 #[test]
 fn the_holder_leads_if_the_entries_are_compacted() {
     let mut cluster = next_primary_lacks(30, |config| {
@@ -68,7 +72,7 @@ fn get_state_is_ignored_in_a_started_view() {
 }
 
 /// A restarted backup is sent a checkpoint that it does not need. It acknowledges nothing until it knows where the view's initial log
-/// ends, so the chunk itself must say that. Otherwise the primary would send the checkpoint for ever.
+/// ends, so the checkpoint's chunks must carry that slot, as `start`. Otherwise the primary would keep resending the checkpoint.
 #[test]
 fn a_checkpoint_says_where_the_initial_log_ends() {
     let mut cluster = in_first_view(3, |config| config.checkpoint_entries = 1);

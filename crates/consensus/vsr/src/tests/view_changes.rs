@@ -1,4 +1,8 @@
 //! View changes (Liskov and Cowling 2012, §4.2).
+//!
+//! `in_first_view` returns a cluster whose primary is node 1, and in which all have committed the command "before". A view's *initial log*
+//! is the log with which its primary starts it. `log_view` is the paper's "last normal view": the latest view whose whole initial log a
+//! replica has adopted. While a node's `auto_sync` is off, its disk writes become durable only at `sync`.
 
 use std::time::Duration;
 
@@ -36,6 +40,7 @@ fn a_dead_next_primary_is_skipped_quickly() {
         "{}",
         cluster.describe()
     );
+    // View 2 belongs to the dead node 2. At most two more views may be needed.
     assert!(vsr(&cluster, 3).epoch.number <= 4);
 }
 
@@ -65,7 +70,8 @@ fn do_view_change_waits_for_the_disk() {
     assert_eq!((primary(&cluster, 2), cluster.leader()), (2, Some(2)));
 }
 
-/// It may have lost entries that it had sent, and would then assign others to the same slots.
+/// A restarted primary may have lost entries that it had already sent. If it led the same view again, it would assign other entries to the
+/// same slots.
 #[test]
 fn a_primary_that_restarts_does_not_lead_its_view_again() {
     let mut cluster = in_first_view(3, |_| {});
@@ -77,7 +83,7 @@ fn a_primary_that_restarts_does_not_lead_its_view_again() {
     cluster.commit("after");
 }
 
-/// It steps down after one election timeout, and does not wait for a second one before it sends StartViewChange.
+/// An isolated primary steps down after one election timeout, and does not wait for a second one before it sends StartViewChange.
 #[test]
 fn a_primary_without_a_quorum_requests_the_next_view() {
     let mut cluster = in_first_view(3, |_| {});
@@ -110,7 +116,7 @@ fn nothing_is_committed_before_a_quorum_has_adopted_the_initial_log() {
     assert!(cluster.has(2, "a"));
 }
 
-/// The target needs no agreement, and does not wait for the old primary's lease to expire.
+/// The target of the transfer needs no agreement from the others, and does not wait for the old primary's lease to expire.
 #[test]
 fn a_leadership_transfer_skips_start_view_change() {
     let mut cluster = in_first_view(3, |config| config.lease_drift_ppm = Some(1_000));
@@ -121,7 +127,7 @@ fn a_leadership_transfer_skips_start_view_change() {
     assert_eq!((cluster.leader(), vsr(&cluster, 1).epoch.number), (Some(3), 2));
 }
 
-/// Node 1 has promoted node 2, and restarts before node 2 learns of it. Node 1 now needs node 2 for a quorum.
+/// Node 1 has promoted node 2 from learner to voter, and restarts before node 2 learns of it. Node 1 now needs node 2 for a quorum.
 #[test]
 fn a_learner_takes_part_in_a_view_change() {
     let mut cluster = Cluster::<Vsr>::with_spares(1, 1, |_| {});

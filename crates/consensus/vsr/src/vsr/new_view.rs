@@ -1,5 +1,8 @@
 //! Starting a view: its primary chooses the best log of a quorum as the view's *initial log*, and the backups adopt it.
 //!
+//! `log_view` is the paper's "last normal view": the latest view whose whole initial log a replica has adopted. The *best* log is the one
+//! with the latest `log_view` and, among those, the longest.
+//!
 //! ```text
 //!   primary:  DoViewChange from a quorum ──▶ has the best log? ──yes──▶ log_view = view, durably ──▶ leads
 //!                                                ▲        └──no──▶ GetState ──▶ NewState ──┐
@@ -10,10 +13,13 @@
 //! **Why the best log holds every committed entry** (`LeaderCompleteness`). Suppose an entry was committed in view *c*. Then a quorum
 //! acknowledged it, each with `log_view` *c*. One of them, *M*, is also in the quorum of this view change. *M* still holds the entry,
 //! because a replica truncates only for a log that was chosen in this way. If the best log has a later `log_view` than *M*'s, that view
-//! started with the entry. If it has the same, both are prefixes of one log, and the best one is at least as long.
+//! started with the entry. If it has the same `log_view`, both logs are prefixes of one log, and the best one is at least as long.
 //!
-//! A damaged replica reports how good its log was before the damage. It counts only if the chosen log is at least that good, since the
-//! choice would then have been the same without the damage (`DamagedReplicaAbstains`).
+//! A replica whose log is damaged reports the `log_view` and the length that it had before the damage. It counts only if the chosen log is
+//! at least that good, since the choice would then have been the same without the damage (`DamagedReplicaAbstains`).
+//!
+//! A *gate* is the disk write that must be durable before a message is sent or a step is taken. `gated!` and `plant!` let tests inject
+//! known bugs, and change nothing otherwise.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §4.2. Making `log_view` durable before acting on it is TigerBeetle's fix (#2253).
@@ -69,7 +75,7 @@ impl Vsr {
         }
         let Some((holder, best)) = self.best_history() else { return };
         let has_best = self.contains(best);
-        plant!(self, BeginsWithItsOwn assumes has_best);
+        plant!(self, StartsViewWithOwnLog assumes has_best);
         if has_best {
             self.fix_initial_log(best);
             self.start_view_if_durable(now);
@@ -78,7 +84,7 @@ impl Vsr {
         }
     }
 
-    /// The best undamaged log and its holder, or `None` until a quorum has reported logs that are no better.
+    /// The best undamaged log and the replica that holds it, or `None` until a quorum has reported logs that are no better.
     ///
     /// Fetched entries may contain a new configuration, so every call counts the quorum again.
     fn best_history(&self) -> Option<(NodeId, History)> {
@@ -113,7 +119,8 @@ impl Vsr {
         self.save_meta();
     }
 
-    /// Starts the view once `log_view` is durable. A primary that led earlier could crash, forget that it did, and start the view again.
+    /// Starts the view once `log_view` is durable. A primary that led before then could crash, forget that it did, and start the view
+    /// again.
     pub(super) fn start_view_if_durable(&mut self, now: Now) {
         let is_durable = gated!(self, LeadsEarly, self.writes.gate_meta()) == WriteSeq::NONE;
         if self.new_view.is_starting && is_durable {
@@ -141,15 +148,17 @@ impl Vsr {
 impl Vsr {
     /// Sets `log_view` once this backup holds the view's whole initial log.
     ///
-    /// This runs before each flush's write, so the acknowledgement of that log waits for `log_view` too. With an outdated `log_view`, a
-    /// backup's committed entries could lose the next view change to a longer log from an older view.
+    /// This runs before the replica issues each disk write, so `log_view` is written with the entries, and the acknowledgement of the
+    /// initial log waits for both. With an outdated `log_view`, a backup's committed entries could lose the next view change to a longer
+    /// log from an older view.
     pub(super) fn adopt_initial_log(&mut self) {
-        // Until the primary has said where the initial log ends, we cannot tell whether an acknowledgement would cover it. Send none.
+        // Until the primary has said where the initial log ends, we cannot tell whether an acknowledgement would cover all of that log, so
+        // we send none.
         self.following.ack_due &= self.following.start.is_some();
         if !self.holds_history() || self.log_view == self.epoch {
             return;
         }
-        plant!(self, TakesOverLate returns);
+        plant!(self, AcksWithStaleLogView returns);
         self.truncate_stale_suffix();
         let (view, verified, last) = (self.epoch, self.following.verified, self.log.last());
         let is_prefix = last == verified || self.log.last_epoch() == view;
@@ -165,7 +174,7 @@ impl Vsr {
     /// Truncates entries of older views beyond the part that matches the primary's log. Under the new `log_view`, they would make this
     /// log look longer than logs that hold the view's committed entries (`LogMatchesLogView`).
     fn truncate_stale_suffix(&mut self) {
-        plant!(self, KeepsRest returns);
+        plant!(self, KeepsStaleSuffix returns);
         let first = self.following.verified.next();
         let is_stale = self.log.epoch_at(first).is_some_and(|view| view < self.epoch);
         if is_stale {

@@ -1,12 +1,14 @@
-//! State transfer: a new primary fetches the entries that it lacks from the replica with the best log (the *holder*).
+//! State transfer: a new primary fetches the entries that it lacks from the *holder*, the replica that reported the most up-to-date log in
+//! the view change.
 //!
 //! ```text
 //!   primary ── GetState{after} ──▶ holder ── NewState{entries} ──▶ primary appends, truncating on a conflict ──▶ repeat
 //!                                    └── the entries are compacted: the holder requests a view that it leads itself
 //! ```
 //!
-//! The primary truncates an entry only when it receives a conflicting one. The paper lets it truncate as soon as it asks. If the reply is
-//! then lost and another view change follows, entries that it had acknowledged are gone (Vanlightly's `VSR.tla`).
+//! The primary truncates an entry only when it receives a conflicting one. The paper lets it truncate as soon as it asks, which is unsafe.
+//! If the reply is then lost and another view change follows, entries that it had acknowledged are gone (shown by Jack Vanlightly's TLA+
+//! model, `VSR.tla`).
 //!
 //! The holder's log cannot change during the transfer: it has left the old view, and the new one has not started.
 //!
@@ -41,13 +43,14 @@ pub(super) struct StateReply {
 impl Vsr {
     /// Asks `holder` for the next entries of the log `best`.
     ///
-    /// This runs at every flush, but sends each request only once. If a message is lost, the view times out and another one follows.
+    /// This runs after every batch of inputs, but sends each request only once. If a message is lost, the view times out and another one
+    /// follows.
     pub(super) fn request_state(&mut self, holder: NodeId, best: History, out: &mut Out<Vsr>) {
         let view = self.epoch;
         assert_invariant!(
             self.is_primary_elect(),
             HandlerMatchesRole,
-            "fetches a log without being due to start {view:?}"
+            "fetches a log although it is not the primary-elect of {view:?}"
         );
         plant!(self.bug_truncate_before_state_transfer());
         // The logs may match up to `guess`. They certainly match up to the commit index.
@@ -144,8 +147,8 @@ impl Vsr {
         out.actions.push(Action::Send { to, message, after: WriteSeq::NONE, lane: Lane::Bulk });
     }
 
-    /// Tries to become the primary, because this replica cannot supply the requested entries. The other replica needs a checkpoint, and
-    /// only a primary sends checkpoints.
+    /// Tries to become the primary, because this replica cannot supply the requested entries. The requester then needs a checkpoint (a
+    /// snapshot of the state machine), and only a primary sends checkpoints.
     fn request_own_view_instead(&mut self, now: Now, out: &mut Out<Vsr>) {
         if self.may_campaign() {
             self.request_view(now, self.next_own_view(), out);

@@ -13,6 +13,11 @@
 //! StartViewChange works like a pre-vote: agreeing changes neither the view nor any durable state. A view is entered only when a quorum
 //! has stopped hearing from the primary, so an isolated replica cannot disturb the others.
 //!
+//! A *lease* is a backup's promise not to help elect another primary for some time, during which the primary serves reads locally.
+//! `log_view` is the paper's "last normal view": the latest view whose whole starting log a replica has adopted. An *incarnation* is a
+//! random number that identifies a replica's disk. A *gate* is the disk write that must be durable before a message is sent or a step is
+//! taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
+//!
 //! # Source
 //! Liskov and Cowling 2012, §4.2. Unlike in the paper, a view contains its primary's id, and is requested before it is entered. The
 //! paper assumes a fixed configuration, and timeouts that are never wrong for long.
@@ -32,13 +37,14 @@ use crate::{History, Message};
 pub(crate) struct ViewChange {
     /// The view that this replica has requested with StartViewChange, and the replicas that have agreed.
     requested: Option<(Epoch, BTreeSet<NodeId>)>,
-    /// Whether it still has to send DoViewChange for the current view.
+    /// Whether this replica still has to send DoViewChange for the current view.
     do_view_change_due: bool,
-    /// In a leadership transfer, the view whose primary started it; a lease granted to that primary is void. Otherwise view 0.
+    /// In a leadership transfer, the view of the primary that started the transfer. A lease granted to that primary is void. In any other
+    /// view change, this is view 0.
     transferred_from: Epoch,
-    /// Whether it was the primary of the current view, and has just lost its quorum or restarted.
+    /// Whether this replica was the primary of the current view, and has just lost its quorum or restarted.
     stepped_down: bool,
-    /// How many views it has requested since it last heard a primary.
+    /// How many views this replica has requested since it last heard a primary.
     attempts: u32,
 }
 
@@ -74,7 +80,7 @@ impl ViewChange {
         self.attempts = 0;
     }
 
-    /// Makes the next flush send DoViewChange again.
+    /// Makes the replica send DoViewChange again after the current batch of inputs.
     pub fn repeat_do_view_change(&mut self) {
         self.do_view_change_due = true;
     }
@@ -94,7 +100,7 @@ impl Vsr {
         Epoch { number: self.epoch.number + 1, proposer: self.config.id }
     }
 
-    /// Whether this replica may take part in view changes: it has not lost its record of the views that it entered, nor its disk.
+    /// Whether this replica may take part in view changes: it still knows which views it has entered, and its disk has not been replaced.
     ///
     /// This does not ask whether it is a voter. It may have been promoted by a configuration that it has not received yet, and then the
     /// others need it for their quorum.
@@ -148,7 +154,7 @@ impl Vsr {
     /// Handles a StartViewChange request: agrees to `view`, unless this replica still has a primary.
     pub(super) fn on_start_view_change(&mut self, now: Now, from: NodeId, view: Epoch, out: &mut Out<Vsr>) {
         if view <= self.epoch {
-            // Send our view, or the sender would request an outdated one for ever.
+            // Send our view, or the sender would keep requesting an outdated one.
             return self.tell_epoch(from, out);
         }
         // A single replica must not depose a primary that we still hear, or that holds our lease (`LeaderStickiness`).
@@ -161,7 +167,8 @@ impl Vsr {
         self.shorten_election_timer(now);
     }
 
-    /// Makes this replica request a view itself if none starts soon. It may reach a quorum although the current requester does not.
+    /// Makes this replica request a view itself if none starts soon. This replica may be connected to a quorum although the current
+    /// requester is not.
     fn shorten_election_timer(&mut self, now: Now) {
         let before = self.election_timer.deadline;
         self.election_timer.contact = None;
@@ -191,7 +198,8 @@ impl Vsr {
 
 /// DoViewChange: entering the new view.
 impl Vsr {
-    /// Leaves the current view for the later `view`. In a leadership transfer, `transferred_from` is the view whose primary started it.
+    /// Leaves the current view for the later `view`. In a leadership transfer, `transferred_from` is the view of the primary that started
+    /// the transfer.
     pub(super) fn enter_view(&mut self, now: Now, view: Epoch, transferred_from: Epoch, out: &mut Out<Vsr>) {
         let old = self.epoch;
         assert_invariant!(view > old, EpochNeverFalls, "enters {view:?} from {old:?}");
@@ -207,10 +215,10 @@ impl Vsr {
         if !self.change.do_view_change_due || !self.may_participate() || is_delayed {
             return;
         }
-        // We may have granted the old primary a lease after agreeing to this view. It serves reads locally until the lease expires, so
-        // helping to start the view now could make those reads stale (`LeaseExcludesElection`).
+        // We may have granted the old primary a lease after agreeing to this view. That primary serves reads locally until the lease
+        // expires, so helping to start the view now could make those reads stale (`LeaseExcludesElection`).
         let is_lease_void = self.is_transfer();
-        plant!(self, BreaksPromise assumes is_lease_void);
+        plant!(self, JoinsViewDuringLease assumes is_lease_void);
         match self.promised_until(now, self.epoch.proposer) {
             Some(until) if !is_lease_void => self.election_timer.deadline = until,
             _ => self.send_do_view_change(now, out),
@@ -223,7 +231,7 @@ impl Vsr {
     }
 
     /// Reports this replica's log to all voters. The message is held until the view and the log are durable: a replica that forgot the
-    /// view in a crash could acknowledge entries of the old primary, which the new one would never see (`DurableBeforeReply`).
+    /// view in a crash could acknowledge entries of the old primary, which the new primary would never see (`DurableBeforeReply`).
     fn send_do_view_change(&mut self, now: Now, out: &mut Out<Vsr>) {
         let (view, leader) = (self.epoch, self.leader);
         assert_invariant!(

@@ -32,11 +32,13 @@ fn every_message_round_trips_and_no_prefix_decodes() {
     }
 }
 
-/// Replicas of different versions must understand each other.
+/// Replicas of different versions must understand each other. The first byte is the message's tag: ZAB's own tags start at 64, and 8 is
+/// that of `Common::ReadAsk`.
 #[test]
 fn the_encoding_is_stable() {
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
     assert_eq!(tags, [64, 65, 66, 67, 8]);
+    // The fields of `AckEpoch`: the epoch, the incarnation, currentEpoch, and the last zxid's epoch and slot.
     let words = [5u64, 6, 3, 2, 7].into_iter().flat_map(u64::to_le_bytes);
     assert_eq!(one_of_each()[2].to_bytes().to_vec(), std::iter::once(66).chain(words).collect::<Vec<u8>>());
 }

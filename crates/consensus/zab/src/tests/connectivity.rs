@@ -34,15 +34,16 @@ fn the_hub_of_a_star_leads() {
 }
 
 regression_test! {
-    /// Otherwise the hub would vote for node 5 in every round, because of its higher id, although node 5 cannot win.
-    a_replica_that_hears_no_quorum_is_no_candidate, [crate::Planted::StandsUnheard], |plant| {
+    /// Node 1 is the hub. If a replica that hears no quorum could be a candidate, as with the injected bug, the hub would vote for node 5
+    /// in every round because of its higher id, although node 5 cannot win.
+    a_replica_that_hears_no_quorum_is_no_candidate, [crate::Planted::CampaignsWithoutQuorum], |plant| {
         let mut cluster = Cluster::with(5, plant);
         cluster.keep_links(&[(1, 2), (1, 3), (1, 4), (1, 5)]);
         check_progress(cluster)
     }
 }
 
-/// Quorum loss: the leader is alive, and the hub still hears it.
+/// Quorum loss: the leader is alive, but reaches only the hub. It must step down, or its heartbeats would keep the hub out of any election.
 #[test]
 fn the_hub_replaces_a_leader_without_a_quorum() {
     for seed in 0..5 {
@@ -55,7 +56,8 @@ fn the_hub_replaces_a_leader_without_a_quorum() {
     }
 }
 
-/// Constrained election: the leader is unreachable, and the hub lacks a committed entry.
+/// Constrained election: the leader is unreachable, and the hub lacks a committed entry. Another replica must first lead and send it that
+/// entry, so recovery may take more timeouts than in the other tests.
 #[test]
 fn a_hub_with_a_stale_history_eventually_leads() {
     let mut cluster = Cluster::new(5);

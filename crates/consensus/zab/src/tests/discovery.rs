@@ -1,4 +1,8 @@
-//! Phase 1: an epoch has one leader, and that leader holds every committed entry.
+//! Phase 1, discovery: an epoch has one leader, and that leader holds every committed entry.
+//!
+//! `regression_test!` runs a scenario with correct replicas, which must survive it, and then with each listed bug injected through `plant`,
+//! which must be detected. `Bug => Name` names the invariant that the bug must break. While a node's `auto_sync` is off, its disk writes
+//! are not durable, and a crash loses them.
 
 use std::time::Duration;
 
@@ -46,7 +50,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Node 2 restarts between the proposals. It remembers the epoch but not the candidate, so it acknowledges neither.
+    /// Node 2 restarts between the proposals. It remembers the epoch but not the candidate, so after the restart it acknowledges the epoch
+    /// to neither.
     an_accepted_epoch_survives_a_crash,
     [crate::Planted::ForgetsAccepted],
     |plant| two_candidates(plant, true, restart_voter)
@@ -60,8 +65,9 @@ regression_test! {
 }
 
 regression_test! {
-    /// DSN'11, phase 1. Only node 1 reaches a quorum, but it lacks a committed entry. Another replica must lead until node 1 has it.
-    the_most_recent_history_of_the_quorum_leads, [crate::Planted::LeadsWithLess => LeaderCompleteness], |plant| {
+    /// Phase 1 of the ZAB paper (DSN'11). Only node 1 reaches a quorum, but it lacks a committed entry. Another replica must lead until
+    /// node 1 has it.
+    the_most_recent_history_of_the_quorum_leads, [crate::Planted::LeadsWithStaleHistory => LeaderCompleteness], |plant| {
         let mut cluster = Cluster::with(5, plant);
         assert_eq!(cluster.await_leader(), 5);
         cluster.isolate(1);
@@ -73,8 +79,8 @@ regression_test! {
     }
 }
 
-/// Nodes 1 and 2 are a quorum of the old configuration, which node 1 has. Node 2's more recent history has five voters, so node 2 must
-/// refuse `Lead`.
+/// Nodes 1 and 2 are a quorum of the old configuration, which node 1 has. Node 2's history is more recent, so node 1 asks it to lead, with
+/// the message `Lead`. That history has five voters, of which two are not a quorum, so node 2 must refuse.
 #[test]
 fn a_quorum_of_an_old_configuration_makes_no_leader() {
     let mut cluster = Cluster::with_spares(3, 2, |_| {});

@@ -1,4 +1,7 @@
-//! Phase 0: an election ends quickly, chooses the best reachable candidate, and does not disturb a working leader.
+//! Phase 0, fast leader election: an election ends quickly, chooses the best reachable candidate, and does not disturb a working leader.
+//!
+//! `with_disks` takes one tuple per node: its acceptedEpoch, its currentEpoch, and the epoch of each log entry. A *learner* is a non-voting
+//! member, ZooKeeper's observer.
 
 use std::time::Duration;
 
@@ -37,6 +40,7 @@ fn a_unanimous_election_ends_at_once() {
         let mut cluster = Cluster::new(nodes);
         let before = cluster.now;
         cluster.deliver_all();
+        // All histories are equal, so the highest id wins. No time has passed.
         assert_eq!((cluster.leader(), cluster.now), (Some(nodes), before));
     }
 }
@@ -60,7 +64,8 @@ fn an_election_waits_briefly_for_a_missing_voter() {
     );
 }
 
-/// The leader answers its vote with a heartbeat. The other followers ignore the vote, so it never becomes a candidate.
+/// The leader answers the restarted follower's vote with a heartbeat. The other followers ignore the vote, so the restarted one never
+/// becomes a candidate.
 #[test]
 fn a_restarted_follower_rejoins_without_an_election() {
     let mut cluster = Cluster::new(5);
@@ -86,7 +91,7 @@ fn a_delayed_vote_of_the_leader_is_ignored() {
     let events = cluster.node(1).events.len();
     old.into_iter().filter(|it| it.from == n(leader)).for_each(|it| cluster.deliver(it));
     assert_eq!((cluster.role(1), cluster.status(1).leader), (Role::Follower, Some(n(leader))));
-    assert_eq!(cluster.node(1).events.len(), events, "nothing happened");
+    assert_eq!(cluster.node(1).events.len(), events, "the delayed vote caused no event at node 1");
 }
 
 /// A stale vote reaches a follower just after its connection to the leader broke. If that started a round, the new votes could start
@@ -156,7 +161,7 @@ fn a_learner_votes() {
 }
 
 /// Node 2 accepts an epoch that its candidate then loses in a crash, so the candidate's votes look stale. Node 2 believes that it is a
-/// learner, and never starts an election itself. It must still answer those votes eventually.
+/// learner, and never starts an election itself. It must therefore answer those votes eventually, or no election could end.
 #[test]
 fn a_replica_votes_again_if_its_candidate_lost_the_epoch() {
     let mut cluster = with_unannounced_promotion();

@@ -32,7 +32,8 @@ pub fn with_disks(given: &[DiskState], plant: &dyn Fn(&mut Config)) -> Cluster {
     cluster
 }
 
-/// The command that the leader of `epoch` proposed at the index `at`.
+/// The command that the leader of `epoch` proposed at the index `at`. Its number is derived from both, so that the same proposal is
+/// identical on all disks.
 fn proposal(epoch: u64, at: u64) -> Record {
     let commands = vec![conformance::command(1_000_000 + 100 * epoch + at, &format!("{at} of {epoch}"))];
     let payload = Batch { wall: WallTime(0), commands }.to_bytes();
@@ -79,7 +80,7 @@ pub fn is_append(envelope: &Envelope<Zab>) -> bool {
     matches!(envelope.message, Message::Common(Common::Append { .. }))
 }
 
-/// Sends `id` a leadership transfer from `from`, which thereby acts as the leader of its epoch.
+/// Makes `id` start a leadership transfer, by sending it `TimeoutNow` as if `from` were the leader of `id`'s current epoch.
 pub fn transfer_to(cluster: &mut Cluster, from: u64, id: u64) {
     let epoch = cluster.node(id).core.epoch;
     let message = Message::Common(Common::TimeoutNow { epoch });

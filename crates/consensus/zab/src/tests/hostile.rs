@@ -1,4 +1,7 @@
 //! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
+//!
+//! `with_disks` takes one tuple per node: its acceptedEpoch, its currentEpoch, and the epoch of each log entry. An epoch's *initial
+//! history* is the log with which its leader starts it. An `Append` carries its last slot as `start`.
 
 use consensus::conformance::{Envelope, n};
 use consensus::{Protocol, Role};
@@ -7,7 +10,8 @@ use types::{Epoch, Slot};
 
 use super::helpers::{check_progress, start, with_disks};
 
-/// No replica writes such a record, so its accepted epoch cannot be trusted either.
+/// Node 3's meta record, the durable state besides the log, has a currentEpoch above its acceptedEpoch. No replica writes such a record, so
+/// it is corrupt, and its acceptedEpoch cannot be trusted either.
 #[test]
 fn a_current_epoch_above_the_accepted_one_counts_as_a_lost_meta_record() {
     let mut cluster = with_disks(&[(1, 1, &[1]), (1, 1, &[1]), (1, 2, &[1])], &|_| {});
@@ -17,7 +21,8 @@ fn a_current_epoch_above_the_accepted_one_counts_as_a_lost_meta_record() {
     check_progress(cluster).assert_safe();
 }
 
-/// Node 1 has adopted three entries as epoch 2's initial history. Then an append claims that this history ends after the first.
+/// Node 1 has adopted three entries as epoch 2's initial history. Then an append claims that this history ends after the first entry. Node
+/// 1 must keep all three.
 #[test]
 fn an_adopted_history_does_not_shrink() {
     let mut cluster = with_disks(&[(2, 2, &[1, 1, 1]), (1, 1, &[1]), (1, 1, &[1])], &|_| {});
@@ -31,7 +36,7 @@ fn an_adopted_history_does_not_shrink() {
 }
 
 /// Node 1 has not adopted epoch 2's history, but holds an entry of epoch 2. An append that matches this entry claims that the initial
-/// history ends before an entry of epoch 1.
+/// history ends before an entry of epoch 1. That is impossible, so node 1 must keep its old currentEpoch.
 #[test]
 fn a_history_that_ends_before_an_older_entry_is_not_adopted() {
     let mut cluster = with_disks(&[(2, 1, &[1, 1, 2]), (1, 1, &[1]), (1, 1, &[1])], &|_| {});

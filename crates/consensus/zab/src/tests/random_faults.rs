@@ -1,5 +1,5 @@
-//! Random faults. The conformance suite injects more kinds of fault, but cannot read messages. Here every message is checked against its
-//! sender's disk.
+//! Random faults. The conformance suite injects more kinds of fault, but cannot decode ZAB's messages. Here every message is checked
+//! against its sender's disk, which must already hold the state that the message reports.
 
 use std::time::Duration;
 
@@ -49,6 +49,7 @@ fn run_with_faults(seed: u64, plant: &dyn Fn(&mut Config)) -> Cluster {
         cluster.now = cluster.now + Duration::from_millis(rng.below(20));
         match rng.below(100) {
             0..60 => drop(cluster.pick_message(&mut rng).map(|next| cluster.deliver(next))),
+            // Lose a message.
             60..70 => drop(cluster.pick_message(&mut rng)),
             70..80 => drop(cluster.propose(node, &format!("{round}"))),
             80..88 => cluster.sync(node),
@@ -74,6 +75,7 @@ fn no_message_is_sent_before_it_is_durable() {
     }
 }
 
+/// Tests the test: each of these injected bugs acts on a write before it is durable, and the random runs must detect it.
 #[cfg(feature = "planted")]
 #[test]
 fn replicas_that_do_not_wait_for_the_disk_are_caught() {

@@ -1,4 +1,11 @@
-//! Phase 2: a synchronised follower durably holds the leader's whole initial history, and nothing older beyond it.
+//! Phase 2, synchronisation: a synchronised follower durably holds the leader's whole initial history, and nothing older beyond it.
+//!
+//! An epoch's *initial history* is the log with which its leader starts it. `with_disks` takes one tuple per node: its acceptedEpoch, its
+//! currentEpoch, and the epoch of each log entry. While a node's `auto_sync` is off, its disk writes are not durable, and a crash loses
+//! them.
+//!
+//! `regression_test!` runs a scenario with correct replicas, which must survive it, and then with each listed bug injected through `plant`,
+//! which must be detected. `Bug => Name` names the invariant that the bug must break.
 
 use std::time::Duration;
 
@@ -14,7 +21,8 @@ use super::helpers::{
 use crate::{Message, Zab};
 
 regression_test! {
-    /// Node 3 receives an entry that only node 1 has. If it acknowledged the entry before it is durable, a crash would lose a committed entry.
+    /// Node 3 receives an entry that only node 1 has. If node 3 acknowledged the entry before it is durable, a crash would lose a committed
+    /// entry.
     a_history_is_durable_before_it_is_acknowledged, [crate::Planted::AcksNewLeaderEarly], |plant| {
         let mut cluster = with_disks(&[(1, 1, &[1, 1]), (1, 1, &[1]), (1, 1, &[1])], plant);
         start(&mut cluster, &[1, 3]);
@@ -55,13 +63,13 @@ regression_test! {
 }
 
 regression_test! {
-    /// The same holds if only the last proposal is missing.
+    /// Node 2 must not write the new currentEpoch even if it lacks only the last proposal of the initial history.
     a_history_is_not_adopted_in_part,
-    [crate::Planted::TakesOverInPart => FullHistoryAdopted],
+    [crate::Planted::AdoptsPartialHistory => FullHistoryAdopted],
     leader_crashes_during_synchronisation
 }
 
-/// It must do so without a new entry or an acknowledgement to trigger the commit.
+/// A sole voter receives no acknowledgements, and must commit its initial history without waiting for a new entry.
 #[test]
 fn a_sole_voter_commits_its_initial_history() {
     let mut cluster = with_disks(&[(1, 1, &[1, 1, 1])], &|_| {});
@@ -71,7 +79,7 @@ fn a_sole_voter_commits_its_initial_history() {
 }
 
 regression_test! {
-    /// TRUNC: an old leader's uncommitted proposal is removed when it follows the new one.
+    /// TRUNC: an old leader's uncommitted proposal is removed when the old leader starts to follow the new one.
     a_follower_truncates_beyond_the_initial_history, [crate::Planted::KeepsTail => PrimaryOrder], |plant| {
         let mut cluster = Cluster::with(3, plant);
         assert_eq!(cluster.await_leader(), 3);
@@ -86,8 +94,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// A rejoining follower receives COMMIT for a slot before the entry itself, and holds a different entry there. The paper assumes FIFO
-    /// channels, which rule this out.
+    /// A rejoining follower receives COMMIT for a slot before the entry itself, and holds a different entry there. It must not commit that
+    /// entry. The ZAB paper assumes FIFO channels, which rule this case out.
     a_commit_covers_only_matched_entries, [leader_log::Planted::TrustsCommitIndex], |plant| {
         let mut cluster = Cluster::with(3, plant);
         assert_eq!(cluster.await_leader(), 3);
@@ -119,8 +127,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// As above, but the leader's disk is slow. Its copy must not count until its currentEpoch is durable: after a crash, node 2's
-    /// currentEpoch 2 would outrank it.
+    /// Node 1 wins epoch 3 with an entry of epoch 1, but its disk is slow. Its copy of that entry must not count towards a commit until its
+    /// currentEpoch is durable: after a crash, node 2, which lacks the entry, would outrank it with currentEpoch 2.
     a_leader_leads_once_its_epoch_is_durable, [crate::Planted::LeadsEarly => DurableBeforeReply], |plant| {
         let mut cluster = with_disks(&[(2, 1, &[1, 1]), (2, 2, &[1]), (2, 1, &[1])], plant);
         start(&mut cluster, &[1, 3]);

@@ -6,9 +6,13 @@
 //!                    another replica's is more recent   ──Lead──▶ that replica leads the epoch
 //! ```
 //!
-//! In the paper, the candidate fetches the most recent history. Here it hands the epoch to the replica that has that history, which
-//! then sends it out by ordinary replication. If that leader cannot reach a quorum, it steps down, but by then the candidate has its
-//! history and wins the next election. So a replica that reaches a quorum eventually leads, even if it started with a stale log.
+//! A replica's *history* is its log, and histories are compared by currentEpoch, then by last zxid. In the ZAB paper, the candidate fetches
+//! the most recent history. Here it hands the epoch to the replica that has that history, which then sends it out by ordinary replication.
+//! If that leader cannot reach a quorum, it steps down, but by then the candidate has received that history and wins the next election. So
+//! a replica that reaches a quorum eventually leads, even if it started with a stale log.
+//!
+//! An *incarnation* is a random number that identifies a replica's disk. A *gate* is the disk write that must be durable before a message
+//! is sent or a step is taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
 
 use std::collections::BTreeMap;
 
@@ -51,14 +55,14 @@ impl Zab {
             "proposes epoch {epoch} with {integrity:?}"
         );
         self.follow(now, Epoch::of(epoch), None, out);
-        // `follow` has drawn a new election timeout. It ends discovery; until then the timer paces retransmissions.
+        // `follow` has drawn a new election timeout. Discovery fails when that timeout expires; until then the timer paces retransmissions.
         let until = self.election_timer.deadline;
         self.campaign = Campaign::Discovering(Discovery { is_transfer, histories: BTreeMap::new(), until });
         self.send_new_epoch(now, out);
     }
 
-    /// Sends NEWEPOCH to all voters, without waiting for the disk. The candidate leads or hands over the epoch only once it is durable,
-    /// so one that crashes earlier has not used the epoch, and may safely propose it again.
+    /// Sends NEWEPOCH to all voters, without waiting for the disk. The candidate leads or hands over the epoch only once the epoch is
+    /// durable, so a candidate that crashes earlier has not used the epoch, and may safely propose it again.
     fn send_new_epoch(&mut self, now: Now, out: &mut Out<Zab>) {
         let Campaign::Discovering(discovery) = &self.campaign else { return };
         let (epoch, incarnation, told) = (self.epoch.number, self.stamp.incarnation, discovery.is_transfer);
@@ -94,7 +98,7 @@ impl Zab {
         let own = self.history();
         let best = histories.iter().max_by_key(|(_, history)| **history);
         let is_most_recent = best.is_none_or(|(_, history)| *history <= own);
-        plant!(self, LeadsWithLess assumes is_most_recent);
+        plant!(self, LeadsWithStaleHistory assumes is_most_recent);
         match best {
             Some((holder, _)) if !is_most_recent => self.hand_over_epoch(now, holder.node, accepted_by, out),
             _ => {
@@ -108,7 +112,8 @@ impl Zab {
         }
     }
 
-    /// Whether `acceptors` are a quorum of the latest configuration in this replica's log. Members with a replaced disk do not count.
+    /// Whether `acceptors` are a quorum of the latest configuration in this replica's log. A member with a replaced disk does not count,
+    /// because it has forgotten its epochs and its history.
     fn is_acceptor_quorum(&self, acceptors: &[Acceptor]) -> bool {
         let counts = |it: &Acceptor| !self.is_other_disk(it.node, it.incarnation);
         self.is_quorum(|node| acceptors.iter().any(|it| it.node == node && counts(it)))
@@ -137,7 +142,8 @@ impl Zab {
         if epoch < self.epoch.number {
             return self.tell_epoch(from, out);
         }
-        // A candidate must not depose a leader that we have recently heard from, or that holds our lease (`LeaderStickiness`).
+        // A candidate must not depose a leader that we have recently heard from, or to which we have granted a read lease
+        // (`LeaderStickiness`).
         let has_leader = self.hears_other_leader(now, from) || self.is_promised_to_other(now, from);
         if has_leader && !is_transfer {
             return;

@@ -6,11 +6,12 @@
 //!                   └── no leader within [T, 2T): next round
 //! ```
 //!
-//! Every replica votes for the candidate with the greatest (currentEpoch, zxid, id) that it hears from. A follower that has recently
-//! heard from its leader ignores votes. The leader answers them with a heartbeat, so a latecomer joins it at once.
+//! Every replica votes for the candidate with the greatest (currentEpoch, zxid, id) that it hears from. A follower that has recently heard
+//! from its leader ignores votes. The leader answers them with a heartbeat, so a latecomer joins it at once.
 //!
-//! An election changes no durable state, and safety does not depend on its result: the winner still needs a quorum to accept its epoch,
-//! and yields to any more recent history. The rules only have to make the election end:
+//! An election changes no durable state, and safety does not depend on its result: the winner still needs a quorum to accept its epoch in
+//! the next phase, discovery, and yields to any replica there with a more recent history (log). A `Ballot` is one replica's vote, not a
+//! Paxos ballot. The rules only have to make the election end:
 //!
 //! - A replica is a candidate only if it hears a quorum, and gets votes only from replicas that hear it directly. So the best candidate
 //!   gets a quorum of votes, whichever other links are broken.
@@ -63,7 +64,7 @@ impl Zab {
         );
         self.follow(now, self.epoch, None, out);
         self.round = round;
-        // `follow` has drawn a new election timeout. It ends the round; until then the timer paces retransmissions.
+        // `follow` has drawn a new election timeout. The round ends when that timeout expires; until then the timer paces retransmissions.
         let until = self.election_timer.deadline;
         self.campaign = Campaign::Looking(Election { ballots: BTreeMap::new(), finalize_at: None, until });
         self.election_timer.deadline = until.min(now.mono + self.config.heartbeat_interval);
@@ -76,7 +77,8 @@ impl Zab {
             leading.heartbeat_due = true; // the heartbeat tells the sender who leads
             return;
         }
-        // A damaged replica does not vote. A learner does: a configuration that it has not received yet may have promoted it.
+        // A replica that has lost durable state does not vote. A learner (an observer) does: a configuration that it has not received yet
+        // may have promoted it.
         if !self.is_sound() || self.ignores_vote(now, from, &ballot) {
             return;
         }
@@ -109,7 +111,8 @@ impl Zab {
             Campaign::Accepted { candidate, .. } if candidate != from => {
                 now.mono < self.election_timer.deadline
             }
-            // Our candidate is overdue. It may have crashed before its epoch was durable, and then all its votes would look stale below.
+            // The candidate whose epoch we accepted has not become the leader in time. It may have crashed before that epoch was durable,
+            // and then the last arm below would ignore all its votes as stale.
             Campaign::Accepted { until, .. } if now.mono >= until => false,
             Campaign::None if self.leader != Some(from) => self.hears_other_leader(now, from),
             // The sender is our own leader or candidate. Its vote means that it gave up, unless the vote is older than this epoch.
@@ -130,7 +133,7 @@ impl Zab {
         let Campaign::Looking(election) = &self.campaign else { return false };
         let me = self.config.id;
         let hears_quorum = self.is_quorum(|node| node == me || election.ballots.contains_key(&node));
-        plant!(self, StandsUnheard assumes hears_quorum);
+        plant!(self, CampaignsWithoutQuorum assumes hears_quorum);
         let stands = hears_quorum && self.may_campaign();
         let own = Ballot { accepted: self.epoch.number, history: self.history(), stands, choice: None };
         let others = election.ballots.iter().filter(|(node, _)| **node != me);
@@ -154,7 +157,8 @@ impl Zab {
         let Campaign::Looking(election) = &self.campaign else { return };
         let me = self.config.id;
         let is_for_me = |node| election.ballots.get(&node).is_some_and(|ballot| ballot.choice == Some(me));
-        // We must not lead during a lease that we granted, nor while a checkpoint replaces our log, whatever the votes say.
+        // We must not lead during a read lease that we granted to another leader, nor while a snapshot replaces our log, whatever the votes
+        // say.
         let may_lead = !self.is_promised_to_other(now, me) && !self.is_installing();
         let is_winning = self.is_quorum(is_for_me) && may_lead;
         let skips_wait = buggify!(self.config.buggify, "zab.election.not_awaited");

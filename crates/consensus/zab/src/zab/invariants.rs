@@ -6,7 +6,8 @@ use types::{BrokenInvariant, ensure_invariant};
 use super::Zab;
 
 impl Invariants for Zab {
-    /// currentEpoch never exceeds the accepted epoch, and equals it at a leader.
+    /// Checks that currentEpoch never exceeds acceptedEpoch and equals it while this replica leads (`HistoryWithinEpoch`), and then checks
+    /// `PrimaryOrder`.
     fn check(&self) -> Result<(), BrokenInvariant> {
         let (accepted, current) = (self.epoch.number, self.current_epoch);
         ensure_invariant!(
@@ -20,7 +21,8 @@ impl Invariants for Zab {
 }
 
 impl Zab {
-    /// Once this replica has adopted the leader's history, the entry that follows that history must be the leader's own.
+    /// Checks `PrimaryOrder`. The leader started its epoch with a log that ends at the slot `start`. Once this replica has adopted that
+    /// log, its entry after `start`, if any, must be one that this leader proposed.
     fn check_primary_order(&self) -> Result<(), BrokenInvariant> {
         let start = self.leading.as_ref().map(|leading| leading.start).or(self.following.start);
         let Some(start) = start.filter(|_| self.current_epoch == self.epoch.number) else { return Ok(()) };

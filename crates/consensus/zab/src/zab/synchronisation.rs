@@ -5,10 +5,13 @@
 //!   follower:  has the whole initial history ──▶ truncates the rest, currentEpoch = epoch ──one write──▶ Appended (the ACK)
 //! ```
 //!
-//! Histories are compared by currentEpoch first. If it became durable before the history, a follower with missing entries could win the
-//! next election (`FullHistoryAdopted`). If the ACK were sent before it, committed entries could lose that election
-//! (`DurableBeforeReply`). Writes are atomic and ordered, so both are easy to avoid: currentEpoch goes into the same write as the last
-//! part of the history, and the ACK waits for that write.
+//! Histories are compared by currentEpoch first. If currentEpoch became durable before the history, a follower with missing entries could
+//! win the next election (`FullHistoryAdopted`). If the ACK were sent before currentEpoch is durable, a history without the committed
+//! entries could win that election (`DurableBeforeReply`). Writes are atomic and ordered, so both are easy to avoid: currentEpoch goes into
+//! the same write as the last part of the history, and the ACK waits for that write.
+//!
+//! A *gate* is the disk write that must be durable before a message is sent or a step is taken. `gated!` and `plant!` let tests inject
+//! known bugs, and change nothing otherwise.
 
 use consensus::WriteSeq;
 use leader_log::{gated, plant};
@@ -31,8 +34,9 @@ impl Zab {
         self.save_current_epoch();
     }
 
-    /// Starts to lead once currentEpoch is durable. Before that, the leader's own copy of an entry must not count towards a commit: after
-    /// a crash, it could lose to a history from an epoch in between.
+    /// Starts to lead once currentEpoch is durable. Before that, the leader's own copy of an entry must not count towards a commit: after a
+    /// crash, this replica would report its old currentEpoch, and could lose the election to a replica with a later one that lacks the
+    /// entry.
     pub(crate) fn lead_if_durable(&mut self, now: Now) {
         let is_durable = gated!(self, LeadsEarly, self.gate_meta()) == WriteSeq::NONE;
         if matches!(self.campaign, Campaign::Elected) && is_durable {
@@ -53,7 +57,7 @@ impl Zab {
         self.lead(now, start);
     }
 
-    /// Sets currentEpoch to the accepted epoch, in the write of this flush.
+    /// Sets currentEpoch to the accepted epoch, in the same disk write as the pending log changes.
     fn save_current_epoch(&mut self) {
         self.current_epoch = self.epoch.number;
         self.save_meta();
