@@ -1,7 +1,7 @@
 //! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
 //!
-//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots. `ballot(5,
-//! 1)` is ballot 5 of node 1. `restart_with` takes a node, its promised ballot, and the value that it has accepted at each slot from 1 on.
+//! An acceptor's log has no gaps. Its *window* holds the other accepted values: those beyond a gap, and those of older ballots.
+//! `ballot(5, 1)` is ballot 5 of node 1. `restart_with` takes a node, its promised ballot, and its accepted value at each slot from 1 on.
 
 use bytes::Bytes;
 use consensus::conformance::{Envelope, n};
