@@ -1,4 +1,5 @@
-//! The list of all protocols: their names, their numbers, and a macro that turns a name chosen at run time into a core's type.
+//! The list of all protocols: their names, their numbers, and a macro that turns a name chosen at run time into the type of that protocol's
+//! *core*, the pure state machine of one replica.
 //!
 //! ```text
 //!   --consensus raft ──FromStr──▶ ProtocolName::Raft ──dispatch!──▶ launch::<raft::Raft>(…)
@@ -26,7 +27,7 @@ macro_rules! protocols {
             /// Every protocol, in the order of this list.
             pub const ALL: &'static [ProtocolName] = &[$(ProtocolName::$name),+];
 
-            /// The number that identifies it on disk and between members.
+            /// The number that identifies the protocol on disk and in messages between members.
             pub const fn number(self) -> ProtocolNumber {
                 match self {
                     $(ProtocolName::$name => ProtocolNumber($number),)+
@@ -160,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_leads_back_to_its_protocol_and_may_be_unknown() {
+    fn a_number_maps_to_its_protocol_unless_it_is_unknown() {
         for protocol in ProtocolName::ALL {
             assert_eq!(protocol.number().name(), Some(*protocol));
             assert_eq!(protocol.number().to_string(), protocol.name());
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_leads_to_its_core() {
+    fn dispatch_selects_the_core_type_of_a_name() {
         assert_eq!(dispatch!(ProtocolName::Raft, P => std::any::type_name::<P>()), "raft::raft::Raft");
     }
 }

@@ -1,6 +1,9 @@
 //! Administrative requests: membership changes and leadership transfers.
 //!
-//! They are never retried, because a retry could apply one twice. A caller that gets no answer must read the membership first.
+//! They are never retried, because a retry could apply one twice. A caller that gets no answer must read the membership to learn the
+//! outcome.
+//!
+//! The driver (the server or a simulator) knows a request by its *ticket*. The consensus core knows it by its [`Token`].
 
 use std::collections::BTreeMap;
 
@@ -46,7 +49,7 @@ impl AdminRequests {
         self.due.push((ticket, admin, deadline));
     }
 
-    /// Returns the requests to send to the core now. `token` must return a new token on each call.
+    /// Returns the requests to send to the core now. The closure `token` must return a new token on each call.
     pub fn poll(&mut self, mut token: impl FnMut() -> Token) -> Vec<Request> {
         let mut requests = Vec::new();
         for (ticket, admin, deadline) in self.due.drain(..) {
@@ -104,11 +107,12 @@ mod tests {
     use crate::{ChangeRefusal, Refusal};
     use types::{Epoch, Slot};
 
+    /// Submits `admin` with ticket 7 and a deadline at time 100, and sends it under token 1.
     fn asked(admin: AdminRequest) -> AdminRequests {
         let mut admin_requests = AdminRequests::default();
         admin_requests.submit(7, admin, Time(100));
         assert_eq!(admin_requests.poll(|| Token(1)).len(), 1);
-        assert!(admin_requests.poll(|| Token(2)).is_empty(), "asked once");
+        assert!(admin_requests.poll(|| Token(2)).is_empty(), "a request is sent only once");
         admin_requests
     }
 
@@ -130,7 +134,7 @@ mod tests {
         admin_requests.expire(Time(99), &mut outcomes);
         assert!(outcomes.is_empty());
         admin_requests.expire(Time(100), &mut outcomes);
-        assert_eq!(outcomes, [Outcome::Unknown { ticket: 7 }], "it may still happen");
+        assert_eq!(outcomes, [Outcome::Unknown { ticket: 7 }], "the change may still take effect");
         assert!(admin_requests.is_empty());
     }
 

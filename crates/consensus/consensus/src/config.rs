@@ -22,17 +22,17 @@ pub struct Config {
     /// Commands that are proposed together are packed into entries of at most this many bytes. A larger command gets an entry of its
     /// own.
     pub entry_bytes_max: u64,
-    /// One `Append` carries at most this many bytes of entries (or a single entry).
+    /// One `Append`, the leader's replication message, carries at most this many bytes of entries (or a single entry).
     pub append_bytes_max: u64,
     /// The most unacknowledged `Append`s in flight to one peer.
     pub inflight_messages_max: u64,
     /// The most bytes of entries in unacknowledged `Append`s to one peer.
     pub inflight_bytes_max: u64,
-    /// Bytes of entries that a leader holds above its own applied slot before it answers `Busy`.
+    /// Bytes of entries that a leader holds above its own applied slot (log position) before it refuses proposals as `Busy`.
     pub unapplied_bytes_max: u64,
     /// Bytes of applied entries cached in memory for lagging peers. Older entries are read from disk.
     pub cache_bytes_max: u64,
-    /// A checkpoint is due after this many applied entries.
+    /// A checkpoint, which makes the state machine durable so that the log can be compacted, is due after this many applied entries.
     pub checkpoint_entries: u64,
     /// A checkpoint is due after this many bytes of applied entries.
     pub checkpoint_bytes: u64,
@@ -45,8 +45,8 @@ pub struct Config {
     /// Enables lease reads, and bounds the error in each replica's clock rate, in parts per million. It must be the same at every
     /// replica, because a lease relies on the followers withholding their votes while it lasts.
     pub lease_drift_ppm: Option<u64>,
-    /// Lets the leader answer followers' read requests from its lease. Those requests do not name a read level, so set this only if all
-    /// linearizable reads of the group are lease reads.
+    /// Lets the leader answer followers' read requests from its lease. Those requests do not say whether the client accepts a lease read,
+    /// so set this only if all linearizable reads of the group are lease reads.
     pub lease_serves_followers: bool,
     /// A group that has been idle this long stops its heartbeats and timers; `None` for never. It must be the same at every replica.
     pub quiesce_after: Option<Duration>,
@@ -59,11 +59,11 @@ pub struct Config {
     /// A learner can be promoted to voter only if it lags by at most this many entries.
     pub promotion_lag_max: u64,
     /// This replica's signing key and its peers' public keys, for Byzantine protocols. The default, [`Keys::simulated`], is insecure: a
-    /// driver with real peers must replace it.
+    /// server with real peers must replace it.
     pub keys: Keys,
     /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
     pub buggify: Buggify,
-    /// The bug that a test has planted in this replica.
+    /// A known bug that a test switches on in this replica, to show that the checks catch it.
     #[cfg(feature = "planted")]
     pub planted: Option<types::Bug>,
 }
@@ -72,9 +72,8 @@ const KIB: u64 = 1024;
 const MIB: u64 = 1024 * KIB;
 
 impl Config {
-    /// The defaults. Times, the window in messages, `checkpoint_entries` and `retained_entries` are etcd 3.6's
-    /// (`--heartbeat-interval`, `--election-timeout`, `MaxInflightMsgs`, `--snapshot-count`,
-    /// `--snapshot-catchup-entries`).
+    /// The defaults. The timeouts, `inflight_messages_max`, `checkpoint_entries` and `retained_entries` are etcd 3.6's
+    /// (`--heartbeat-interval`, `--election-timeout`, `MaxInflightMsgs`, `--snapshot-count`, `--snapshot-catchup-entries`).
     pub fn new(id: NodeId, voters: impl IntoIterator<Item = NodeId>) -> Config {
         Config {
             id,

@@ -1,7 +1,7 @@
 //! Signatures for Byzantine protocols: Ed25519 in the server, and a cheap insecure substitute in simulations.
 //!
-//! A replica holds its own secret key and every replica's public key. Signing is deterministic, so a core that signs is still a pure
-//! function of its inputs.
+//! A replica holds its own secret key and every replica's public key. Signing is deterministic, so a replica's protocol logic is still a
+//! pure function of its inputs.
 //!
 //! The same signature arrives many times, because peers relay it inside certificates and batches. Valid signatures are therefore
 //! cached. The cache saves time and never changes a result.
@@ -43,7 +43,7 @@ const VERIFIED_MAX: usize = 32_768;
 
 /// A public key that cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the public key of member {0} is no Ed25519 key, or a weak one")]
+#[error("the public key of member {0} is not a valid Ed25519 key, or is a weak key")]
 pub struct KeyError(pub NodeId);
 
 impl Keys {
@@ -189,6 +189,7 @@ mod tests {
 
     #[test]
     fn a_weak_key_is_refused() {
+        // The encoding of the curve's identity point.
         let mut neutral = [0; 32];
         neutral[0] = 1;
         let refused = Keys::ed25519([1; 32], [(NodeId(7), neutral)]);

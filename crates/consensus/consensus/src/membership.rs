@@ -21,7 +21,7 @@ use types::{NodeId, Reader, Wire, WireError, assert_invariant};
 
 use crate::FaultModel;
 
-/// The members of a group at one slot of its log.
+/// The members of a group at one position in its log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Membership {
     /// All members, by id.
@@ -38,7 +38,7 @@ pub struct Member {
     /// The random number that identifies its disk, or 0 while that is unknown. A replica with the same id and another incarnation has
     /// lost its disk, and with it its votes and acknowledgements, so it does not count as this member.
     pub incarnation: u64,
-    /// The driver's data about the member, such as its name and addresses. Opaque to the protocol.
+    /// The server's data about the member, such as its name and addresses. Opaque to the protocol.
     pub context: Bytes,
 }
 
@@ -77,7 +77,7 @@ pub enum Change {
         /// The learner.
         node: NodeId,
     },
-    /// Make a voter a learner. A learner stays one.
+    /// Make a voter a learner. Applied to a learner, it only cancels any automatic promotion.
     Demote {
         /// The voter.
         node: NodeId,
@@ -192,7 +192,7 @@ impl Membership {
         is_quorum(&mut self.voters()) && (!self.is_joint() || is_quorum(&mut self.outgoing.iter().copied()))
     }
 
-    /// The greatest value that a quorum has reached; `None` if there are no voters.
+    /// The greatest value, such as a replicated log position, that a quorum has reached; `None` if there are no voters.
     ///
     /// The order of the voters does not matter.
     ///
@@ -245,7 +245,7 @@ impl Membership {
         next
     }
 
-    /// Applies one change of a step that started from the membership `before`.
+    /// Applies one of several changes that take effect together. `before` is the membership before the first of them.
     fn change(&mut self, change: &Change, before: &Membership) -> Result<(), ChangeRefusal> {
         match change {
             Change::AddLearner { node, context } => self.add(*node, Standing::Learner, context),
@@ -263,7 +263,7 @@ impl Membership {
             }
             Change::Remove { node } => {
                 let member = self.member(*node)?;
-                // The joint configuration needs the old voters, even one that an earlier change of this step demoted.
+                // The joint configuration needs the old voters, even one that an earlier change in the same list demoted.
                 if before.votes(*node) || matches!(member.standing, Standing::Voter | Standing::Leaving) {
                     member.standing = Standing::Leaving;
                 } else {

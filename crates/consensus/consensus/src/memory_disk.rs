@@ -1,7 +1,8 @@
-//! A replica's log and meta record in memory, for the drivers of tests and simulations.
+//! An in-memory disk for tests and simulations. It holds a replica's log, by *slot* (log position), and its *meta record*: the durable
+//! state outside the log, such as its term and vote.
 //!
-//! It stores decoded values, and so tests a core without the `storage` crate. Pending writes become durable only when synced, and a
-//! test can damage what is durable.
+//! It stores decoded values, so that a protocol can be tested without the `storage` crate. Pending writes become durable only when synced,
+//! and a test can damage what is durable.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,12 +21,13 @@ pub struct MemoryDisk<P: Consensus> {
     pub log: BTreeMap<Slot, SlotState<P::Record>>,
     /// Whether slots above `log` may have been lost.
     pub tail_damaged: bool,
-    /// The unsynced writes, oldest first. A driver clears them to simulate a crash.
+    /// The unsynced writes, oldest first. A test clears them to simulate a crash.
     pub pending: VecDeque<(WriteSeq, Vec<StoreOp<P>>)>,
 }
 
 impl<P: Consensus> MemoryDisk<P> {
-    /// Returns a new disk with this incarnation. With 0, the disk has no meta record and the core draws its own incarnation.
+    /// Returns a new disk with this incarnation, the number that identifies a disk. With 0, the disk has no meta record and the replica
+    /// draws its own incarnation at random.
     pub fn new(incarnation: u64) -> MemoryDisk<P> {
         let meta =
             if incarnation == 0 { SlotState::Missing } else { SlotState::Ok(P::initial_meta(incarnation)) };
@@ -114,7 +116,7 @@ impl<P: Consensus> MemoryDisk<P> {
         range.take_while(fits).collect()
     }
 
-    /// What a restart finds on this disk, beside a state machine at `applied` that holds `membership`.
+    /// What a restart finds on this disk, given that the state machine has applied up to `applied` and holds `membership`.
     pub fn recovered(&self, applied: (Slot, Epoch), membership: Membership) -> Recovered<P> {
         let slots = (self.first.0..=self.last().0).map(Slot);
         Recovered {

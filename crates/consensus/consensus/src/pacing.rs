@@ -1,13 +1,13 @@
-//! Decides when a submitter sends its next proposal, so that commands are batched under load and not delayed otherwise.
+//! Decides when a node proposes its clients' next batch of commands, so that commands are batched under load and not delayed otherwise.
 //!
 //! ```text
 //!   fewer than `proposals_max` in flight ──▶ send at once
 //!   otherwise                            ──▶ collect commands until a proposal is executed, or `hold_max` has passed
 //! ```
 //!
-//! Every proposal wakes each thread of every replica once, however many commands it holds, so larger batches cost less per command.
-//! This is Nagle's algorithm (RFC 896) with a time limit. The limit covers lost proposals, and slow disks that need several writes in
-//! flight.
+//! Every proposal wakes each thread of every replica once, however many commands it holds, so larger batches cost less per command. This is
+//! Nagle's algorithm (RFC 896) with a time limit. Without the limit, a lost proposal would hold back later ones, and a slow disk could not
+//! get enough writes in flight.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -63,16 +63,16 @@ mod tests {
             assert!(pacing.may_send(Time(number), 1));
             pacing.sent(Time(number), number);
         }
-        assert!(!pacing.may_send(Time(5), 1), "number 1 has no outcome");
+        assert!(!pacing.may_send(Time(5), 1), "command 1 is still outstanding");
         assert_eq!(pacing.deadline(), Some(Time(11)));
-        assert!(pacing.clone().may_send(Time(11), 1), "it may be lost");
+        assert!(pacing.clone().may_send(Time(11), 1), "the first proposal has timed out");
         assert!(pacing.may_send(Time(5), 2));
         pacing.sent(Time(5), 5);
         assert!(!pacing.may_send(Time(5), 2));
     }
 
     #[test]
-    fn zero_never_holds_anything_up() {
+    fn a_hold_time_of_zero_disables_pacing() {
         let mut pacing = Pacing::new(1, Duration::ZERO);
         pacing.sent(Time(5), 1);
         assert!(pacing.may_send(Time(5), 1));

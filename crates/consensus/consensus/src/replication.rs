@@ -2,6 +2,9 @@
 //!
 //! The terms are protocol-neutral. A *slot* is a position in the log. An *epoch* is Raft's term, VSR's and PBFT's view, or Paxos'
 //! ballot. A *checkpoint* is a durable state of the state machine, which allows the log below it to be discarded.
+//!
+//! A *core* is the pure state machine of one replica. Its *driver*, the server or a simulator, does the I/O. The *meta record* is a core's
+//! durable state outside the log, such as its epoch and vote.
 
 use std::sync::Arc;
 
@@ -31,19 +34,19 @@ pub trait Consensus:
     /// not by the length of a queue.
     fn credit(&self) -> u64;
 
-    /// Returns the meta record of a new disk with this incarnation, which must not be 0.
+    /// Returns the meta record of a new disk with this [incarnation](Consensus::incarnation), which must not be 0.
     fn initial_meta(incarnation: u64) -> Self::Meta;
 
     /// The random number that identifies this replica's disk. See [`Member::incarnation`](crate::Member).
     fn incarnation(&self) -> u64;
 
-    /// Whether this replica has durably recorded that bootstrap is complete: a committed membership names every voter's incarnation.
-    /// Until then, a quorum takes all voters.
+    /// Whether this replica has durably recorded that bootstrap is complete: a committed membership names every voter's incarnation. Until
+    /// then, every voter is needed for a quorum.
     fn is_bootstrapped(&self) -> bool;
 
     /// If this replica leads and holds a lease at `now`, returns the time until which no other leader can be elected
-    /// ([`ReadLevel::Lease`]). A later step may end the lease, so a driver that serves reads by it must ask again before it sends that
-    /// step's output.
+    /// ([`ReadLevel::Lease`]). A later step may end the lease, so a driver that serves reads from the lease must call this again before it
+    /// sends that step's output.
     fn lease_until(&self, _now: types::Now) -> Option<types::Time> {
         None
     }
@@ -106,7 +109,8 @@ pub enum Request {
     /// Replicate commands. A follower forwards them to the leader it knows.
     ///
     /// Success has no event: the proposer sees its command applied. [`Event::Refused`] means that this attempt will never commit. It is
-    /// emitted by the same `step` that takes the request, and waits for no write. An attempt that is not refused may or may not commit.
+    /// emitted by the same `step` that takes the request, and does not wait for any write to become durable. An attempt that is not refused
+    /// may or may not commit.
     Propose {
         /// Names this attempt in a refusal.
         token: Token,
@@ -166,8 +170,8 @@ pub enum Request {
         /// Whether it is the last one.
         last: bool,
     },
-    /// Answers [`Event::ReadChunk`] when the transfer cannot go on, for instance because the driver restarted
-    /// its snapshot: the core begins a new transfer.
+    /// Answers [`Event::ReadChunk`] when the transfer cannot go on, for instance because the driver no longer has its snapshot. The core
+    /// then begins a new transfer.
     ChunkLost {
         /// The failed transfer.
         transfer: TransferId,
@@ -224,7 +228,7 @@ pub enum Event {
         /// The configuration.
         membership: Membership,
     },
-    /// A request was refused and has no effect. The submitter may try again.
+    /// A request was refused and has no effect. The caller may try again.
     Refused {
         /// The attempt.
         token: Token,
@@ -293,8 +297,8 @@ pub struct CommittedEntry {
 pub struct Entry {
     /// How to read the payload.
     pub kind: EntryKind,
-    /// For `Commands` an encoded [`types::Batch`], for `Membership` an encoded [`Membership`], else empty. Kept
-    /// encoded, so that it is encoded once.
+    /// For `Commands` an encoded [`types::Batch`], for `Membership` an encoded [`Membership`], else empty. It stays encoded, so that it
+    /// need not be encoded again for the disk or for a peer.
     pub payload: Bytes,
 }
 
@@ -305,7 +309,7 @@ pub enum EntryKind {
     Noop,
     /// A [`types::Batch`] for the state machine.
     Commands,
-    /// A [`Membership`], which the state machine keeps beside its slot.
+    /// A [`Membership`], which the state machine stores together with its slot.
     Membership,
 }
 

@@ -10,8 +10,11 @@
 //! served before the restart. Everything that it served was committed, and a read index obtained after the restart is at or above all
 //! of that. Once the replica has applied that index, clients cannot see its state go back.
 //!
-//! The rule trusts nothing on the local disk. The end of the local log would be the wrong target: its tail may never be
-//! committed, and it says nothing after damage or on an empty disk.
+//! The gate trusts nothing on the local disk. The end of the local log would be the wrong target: its tail may never be committed, and it
+//! says nothing after damage or on an empty disk.
+//!
+//! A *slot* is a log position. The *driver* is the server or a simulator. It requests the read index through its [`Submitter`], which
+//! retries requests and identifies each by a *ticket*.
 //!
 //! Invariants:
 //!
@@ -68,7 +71,7 @@ pub enum Waiting {
 }
 
 impl Waiting {
-    /// What a request that needs a quorum waits for.
+    /// Returns what a request that needs a quorum is waiting for: a leader, or else the quorum's answer.
     pub fn for_quorum(has_leader: bool) -> Waiting {
         if has_leader { Waiting::Quorum } else { Waiting::Leader }
     }
@@ -78,7 +81,7 @@ impl Waiting {
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 impl RestartGate {
-    /// Requests the read index if that is due. Call it in every batch, before [`Submitter::poll`].
+    /// Requests the read index if that is due. Call it for every batch of inputs, before [`Submitter::poll`].
     pub fn poll(&mut self, now: Time, has_leader: bool, submitter: &mut Submitter) {
         if self.deadline().is_some_and(|retry_at| retry_at <= now) {
             self.state = State::Idle;
@@ -169,7 +172,7 @@ mod tests {
         );
         driver.gate.handle_applied(Slot(500));
         assert!(driver.gate.is_open());
-        assert_eq!(driver.poll(Time(0), true), None, "it asks once");
+        assert_eq!(driver.poll(Time(0), true), None, "an open gate requests no read index");
     }
 
     #[test]

@@ -6,15 +6,17 @@
 //!                       └─ refused, new leader, no answer in time
 //! ```
 //!
-//! Each node runs one submitter for all of its clients, in the server and in the simulators. A *ticket* identifies a request to the
-//! driver. An *attempt* is one try at passing it through the core, and is identified by a [`Token`].
+//! Each node runs one submitter for all of its clients, in the server and in the simulators. That program, the *driver*, knows a request by
+//! its *ticket*. An *attempt* is one try at passing the request through the *core*, the replica's consensus logic, and is identified by a
+//! [`Token`]. A *read point* is the log position that must be applied before a read is served. Each `buggify!` marks rare but legal
+//! behaviour that the simulator can switch on.
 //!
 //! Invariants:
 //!
 //! - `AtMostOnce`: every attempt of a command carries the same session and number, and no other command does. The state machine uses
 //!   them to execute the command at most once.
 //! - `RefusedNeverExecutes`: a command ends as [`Outcome::Refused`] only if none of its attempts can still execute.
-//! - `FreshReadPoint`: a read's point is requested after the read was submitted, under a token that was never used before.
+//! - `FreshReadPoint`: a read point is requested after the read was submitted, under a token that was never used before.
 //! - `AckedBelowOutstanding`: a proposal never lets the state machine forget a command that is still being sent.
 //! - `AttemptsCounted`: a command is never refused more often than it was attempted.
 //!
@@ -146,8 +148,8 @@ impl Submitter {
         ticket
     }
 
-    /// Returns the requests to pass to the core now. Call it once per batch, before `flush`, and hand every [`Event`] of that batch to
-    /// [`event`](Submitter::event) before the next poll.
+    /// Returns the requests to pass to the core now. Call it once per batch of inputs, before the core's `flush`, and hand every [`Event`]
+    /// of that batch to [`event`](Submitter::event) before the next poll.
     pub fn poll(&mut self, now: Time) -> Vec<Request> {
         let mut requests = Vec::new();
         self.proposed.clear();
@@ -210,8 +212,8 @@ impl Submitter {
         self.expire(Time(u64::MAX), outcomes);
     }
 
-    /// Reports that the state machine rejected a command because its session is not open: it was never opened, or it expired. If that
-    /// is our session and we saw it open, all outstanding commands are resubmitted in a new session.
+    /// Reports that the state machine rejected a command because its session is not open: it was never opened, or it expired. If that is
+    /// the current session and its opening command was seen to execute, all outstanding commands are resubmitted in a new session.
     ///
     /// A session that was never seen open is kept. An attempt that opens it may still be in flight, and its commands would then execute
     /// twice: once in each session.
@@ -344,7 +346,7 @@ impl Submitter {
                 bytes = 0;
             }
             bytes += body.len() as u64;
-            // Proposals can overtake each other, so each one opens the session until we have seen it open.
+            // Proposals can overtake each other, so each one starts with the session's opening command until that is seen to execute.
             let opens =
                 !self.session_opened || buggify!(self.config.buggify, "submitter.session.opened_again");
             if commands.is_empty() && opens {
@@ -420,7 +422,8 @@ impl Submitter {
             write.sent_at = None;
             write.attempts_open -= 1;
             write.refusal = refusal;
-            // `NoLeader` is temporary, so the command is retried. So is a command with an earlier attempt that may still execute.
+            // `NoLeader` is temporary, so the command is retried. The same goes for a command with an earlier attempt that may still
+            // execute.
             let is_final = write.attempts_open == 0 && refusal != Refusal::NoLeader;
             if is_final || planted!(self, RefusesTooEarly) {
                 outcomes.extend(self.writes.remove(&number).map(Write::into_refused));

@@ -1,7 +1,7 @@
-//! Byzantine behaviours for tests and the nemesis.
+//! Byzantine behaviours for tests and fault injection.
 //!
-//! Each public function takes a message that a correct replica is about to send to replica `to`, and returns the messages to send
-//! instead. It can sign only with the sender's own key.
+//! Each behaviour is a function that takes a message that a correct replica is about to send to replica `to`, and returns the messages to
+//! send instead. It can sign only with the sender's own key.
 
 use types::{NodeId, Rng, Slot, WallTime};
 
@@ -89,7 +89,7 @@ fn forged(body: Body) -> Body {
     }
 }
 
-/// The slot that a message is about, or 0. False claims use slots near it, so that they fall inside the receiver's window.
+/// The slot that a message is about, or 0. False claims use slots near it, so that they fall between the receiver's water marks.
 fn near(body: &Body) -> u64 {
     match body {
         Body::PrePrepare { slot, .. } => slot.0,

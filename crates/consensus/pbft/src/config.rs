@@ -1,4 +1,6 @@
 //! A replica's configuration, and the quorum sizes and primaries that follow from it.
+//!
+//! A *slot* is a sequence number, and "the paper" is Castro and Liskov, "Practical Byzantine Fault Tolerance" (OSDI 1999).
 
 use consensus::{FaultModel, Membership};
 use types::NodeId;
@@ -24,10 +26,10 @@ pub struct Config {
 
 /// The largest window. It bounds memory, because the batches of all slots in the window are kept there.
 const WINDOW: u64 = 256;
-/// Each slot costs a replica two signature checks per peer, whatever the size of its batch. Without this limit, a busy group spends so
-/// much time on small batches that backups time out on a correct primary.
+/// The largest value of `inflight_slots_max`. Each slot costs a replica two signature checks per peer, whatever the size of its batch.
+/// Without this limit, a busy group spends so much time on small batches that backups time out on a correct primary.
 const INFLIGHT_SLOTS_MAX: u64 = 4;
-/// Well above the skew of synchronised clocks.
+/// The default for `wall_ahead_max_ms`, well above the skew of synchronised clocks.
 const WALL_AHEAD_MAX_MS: i64 = 10_000;
 
 impl Config {

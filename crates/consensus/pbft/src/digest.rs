@@ -10,7 +10,7 @@ use types::{Reader, Wire, WireError};
 pub struct Digest(pub [u8; 32]);
 
 impl Digest {
-    /// Stands for the null request: the no-op with which a view change fills slots in which nothing was prepared.
+    /// Stands for the null request: the no-op with which a view change fills the sequence numbers at which nothing was prepared.
     pub const NULL: Digest = Digest([0; 32]);
 
     /// The digest of bytes.
@@ -38,7 +38,7 @@ impl Wire for Digest {
 mod tests {
     use super::*;
 
-    /// FIPS 180-2, appendix B.1.
+    /// The test vector is from FIPS 180-2, appendix B.1.
     #[test]
     fn it_is_sha_256() {
         assert_eq!(Digest::of(b"abc").0[..4], [0xba, 0x78, 0x16, 0xbf]);

@@ -1,4 +1,5 @@
-//! Practical Byzantine Fault Tolerance: `3f + 1` replicas agree although `f` of them are Byzantine, with no I/O.
+//! Practical Byzantine Fault Tolerance: `3f + 1` replicas agree although `f` of them are Byzantine. This crate does no I/O: a *driver*, the
+//! server or a simulator, does that for it.
 //!
 //! ```text
 //!            ┌── PRE-PREPARE ─▶ PREPARE ══▶ COMMIT ══▶ executed, in order            ══▶ is all-to-all
@@ -6,16 +7,17 @@
 //!            └── the primary fails ─▶ VIEW-CHANGE ══▶ NEW-VIEW ══▶ view v + 1, with the next replica as primary
 //! ```
 //!
-//! Terms follow Castro and Liskov (OSDI 1999), except that the paper's sequence number is a *slot* here. A *correct* replica runs this
-//! code on a disk that keeps what it confirmed. A *quorum* is `2f + 1` replicas, and a *weak quorum* is `f + 1`.
+//! Terms follow Castro and Liskov (OSDI 1999), except that the paper's sequence number is a *slot* here. A *correct* replica runs this code
+//! on a disk that loses no synced write. A *quorum* is `2f + 1` replicas, and a *weak quorum* is `f + 1`.
 //!
 //! # Invariants
 //!
-//! Those that one replica can see are asserted by its handlers and in `pbft/invariants.rs`. The simulator checks the others.
+//! The invariants that one replica can check alone are asserted by its handlers and in `pbft/invariants.rs`. The simulator checks the
+//! others.
 //!
 //! - `OneProposalPerView`: a correct replica accepts at most one proposal for a slot in a view, even across restarts.
 //! - `OnlyPrimaryProposes`: it proposes only as the primary of its view.
-//! - `VotesInCurrentView`: it accepts proposals and votes only in its current view, and stops once it has sent VIEW-CHANGE.
+//! - `VotesInCurrentView`: it accepts proposals and casts votes only in its current view, and stops once it has sent VIEW-CHANGE.
 //! - `WithinWaterMarks`: it proposes and votes only in slots between its low and high water marks.
 //! - `PreparedBeforeCommit`: it sends COMMIT only with a prepared certificate in its log, so every later view keeps what was committed.
 //! - `DecidedOnce`: it never replaces a slot's commit certificate.

@@ -4,7 +4,8 @@
 //!   accepted ──a quorum of matching PREPAREs──▶ prepared ──a quorum of matching COMMITs──▶ decided
 //! ```
 //!
-//! *Accepted* is the paper's pre-prepared. *Decided* means that the replica holds a commit certificate for the slot.
+//! A *slot* is a sequence number. *Accepted* is what Castro and Liskov call pre-prepared. *Decided* means that the replica holds a commit
+//! certificate for the slot.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -27,7 +28,7 @@ pub(crate) struct Log {
 pub(crate) struct Instance {
     /// The part that is written to disk. Received votes are not: peers retransmit them after a restart.
     pub record: Record,
-    /// The size of the batch that was accepted last, for the primary's quota.
+    /// The size of the batch that was accepted last. It counts against the limit on a view's unexecuted batches.
     bytes: u64,
     prepares: BTreeMap<NodeId, (Vote, Signature)>,
     commits: BTreeMap<NodeId, (Vote, Signature)>,
@@ -122,7 +123,8 @@ impl Instance {
         proof(&self.prepares, slot, vote, threshold)
     }
 
-    /// Builds a commit certificate, if at least `threshold` replicas sent matching COMMITs. They may be from any one view.
+    /// Builds a commit certificate, if at least `threshold` replicas sent matching COMMITs. The COMMITs must share a view, which need not
+    /// be the current one.
     pub fn committed(&self, slot: Slot, threshold: usize) -> Option<Certificate> {
         self.commits.values().find_map(|(vote, _)| proof(&self.commits, slot, *vote, threshold))
     }

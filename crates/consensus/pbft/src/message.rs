@@ -1,6 +1,8 @@
 //! The messages between replicas, their wire form, and the verification of their signatures.
 //!
 //! Simulator traces show the `Debug` form of a message, so the names of its types and fields are part of the trace format.
+//!
+//! A *slot* is a sequence number, and "the paper" is Castro and Liskov, "Practical Byzantine Fault Tolerance" (OSDI 1999).
 
 use bytes::Bytes;
 use types::{NodeId, Reader, Slot, Wire, WireError};
@@ -108,7 +110,7 @@ impl Message {
 
     /// Returns the message, marked as verified, if all its signatures and certificates are valid.
     ///
-    /// This reads no replica state, so a driver may call it on any thread. A marked message is not verified again.
+    /// This reads no replica state, so the server may call it on any thread. A marked message is not verified again.
     pub(crate) fn checked(self, config: &Config, from: NodeId) -> Option<Message> {
         let is_verified = self.checked || self.body.is_authentic(config, from);
         planted!(is_verified = skips_signature_check(config));
@@ -119,7 +121,8 @@ impl Message {
 impl Body {
     /// Verifies signatures and certificates. `from` matters only for votes, whose signer must be the sender.
     ///
-    /// Unsigned messages pass. Of those only a chunk carries data, and the receiver checks it against a certified manifest.
+    /// Unsigned messages pass. Of those only a chunk carries data, and the receiver checks it against the chunk digests in a manifest that
+    /// `f + 1` replicas have signed.
     fn is_authentic(&self, config: &Config, from: NodeId) -> bool {
         match self {
             Body::Requests(requests) => requests.iter().all(|request| request.is_authentic(config)),

@@ -2,6 +2,9 @@
 //!
 //! `step` only changes memory and queues work. `flush` turns that work into one write, messages and events. Each child module implements
 //! one part of [`Pbft`], next to the state that only this part needs.
+//!
+//! The *driver* is the server or simulator that does the I/O. A *slot* is a sequence number. The *meta record* is the durable state that
+//! belongs to no slot. A view is *active* once its NEW-VIEW is accepted, and view 0 from the start.
 
 mod checkpoint;
 mod execute;
@@ -54,7 +57,7 @@ pub struct Pbft {
     // Progress: durable <= applied <= executed.
     /// Last slot handed to the state machine. All slots up to it are committed.
     pub(crate) executed: Slot,
-    /// The epoch of that slot.
+    /// The epoch of that slot's entry. An epoch is the driver's name for a view, counted from 1.
     pub(crate) epoch: Epoch,
     /// The latest timestamp of any batch that was executed, or found in the log at start.
     pub(crate) wall: WallTime,
@@ -200,7 +203,7 @@ impl Consensus for Pbft {
         self.meta.incarnation
     }
 
-    /// PBFT needs no bootstrap round: replicas are configured with each other's keys.
+    /// PBFT needs no bootstrap round to record its members' disks: replicas are configured with each other's keys.
     fn is_bootstrapped(&self) -> bool {
         true
     }

@@ -1,4 +1,5 @@
-//! Known historical bugs that a test can plant, to prove that its checker notices them.
+//! Known historical bugs that a test can *plant* (switch on), to prove that its checker notices them. `bank!` generates the enum `Planted`
+//! from the list below, in which the string before each bug is its category.
 //!
 //! A handler contains only one-line `planted!` hooks, and is correct when read without them. The faulty code is in `hooks`.
 

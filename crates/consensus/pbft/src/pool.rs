@@ -1,7 +1,8 @@
 //! The pool of pending requests. The primary fills batches from it, and backups use its timers to detect a primary that censors.
 //!
-//! Each origin replica has its own queue with its own quota, and batches take from the queues round-robin. A Byzantine replica that
-//! floods the group therefore fills only its own queue, and cannot starve the others (`PerReplicaQuota`).
+//! A request's *origin* is the replica that signed it for its clients, and a *slot* is a sequence number. Each origin has its own queue
+//! with its own quota, and batches take from the queues round-robin. A Byzantine replica that floods the group therefore fills only its own
+//! queue, and cannot starve the others (`PerReplicaQuota`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,15 +47,15 @@ struct Waiting {
     request: Request,
     /// When its timer started.
     since: Time,
-    /// It was overdue and has been relayed, in case the primary never received it.
+    /// Whether the request was overdue and has been relayed, in case the primary never received it.
     relayed: bool,
     /// Whether it counts towards the view-change timer. A request from before `known_from` does not: it may have been executed already,
     /// and a correct primary would then never propose it.
     timed: bool,
 }
 
-/// A request expires this many slots after its `at`, so executed ids need to be kept only that long. Commands that are still wanted are
-/// submitted again in a new request.
+/// A request expires this many slots after its `at`, the last slot that its origin had executed, so executed ids need to be kept only that
+/// long. Commands that are still wanted are submitted again in a new request.
 const VALID_SLOTS: u64 = 16_384;
 
 impl Pool {
@@ -100,7 +101,7 @@ impl Pool {
         Ok(())
     }
 
-    /// Adds a request, unless it was executed, has expired, is pending already, or exceeds its queue's quota. Returns whether it did.
+    /// Adds a request, unless it was executed, has expired, is pending already, or exceeds its queue's quota. Returns whether it was added.
     pub fn admit(&mut self, now: Time, executed: Slot, request: Request) -> bool {
         let key = (request.origin, request.number);
         let cost = request.cost_bytes();
@@ -177,8 +178,8 @@ impl Pool {
 
     /// Notes that it is unknown which requests were executed up to `slot`, after a restart or a state transfer.
     ///
-    /// Other replicas' requests from before `slot` are dropped, because their origins resend them if necessary. Those of `own` stay: the
-    /// session table keeps their commands from taking effect twice.
+    /// Other replicas' requests from before `slot` are dropped, because their origins resend them if necessary. The requests of `own`, this
+    /// replica, stay: the state machine's table of client sessions keeps their commands from taking effect twice.
     pub fn skip_to(&mut self, slot: Slot, own: NodeId) {
         self.known_from = slot;
         self.remove_all(|request| request.at < slot && request.origin != own);
@@ -247,7 +248,8 @@ impl Pool {
 
     /// Returns the requests that have waited for `timeout` and were not relayed yet, and marks them as relayed.
     ///
-    /// The timers of `own`'s requests restart, because the other backups only now learn of them and start theirs.
+    /// The timers of this replica's (`own`) requests restart, because the other backups only now learn of those requests and start their
+    /// own timers.
     pub fn take_overdue(&mut self, now: Time, timeout: Duration, own: NodeId) -> Vec<Request> {
         let mut due = Vec::new();
         for it in self.queues.values_mut().flat_map(|queue| queue.waiting.values_mut()) {
@@ -276,7 +278,7 @@ impl Pool {
     }
 
     /// For the first timed request of each queue: when its timer started, and whether it was relayed. Timing the heads suffices, because
-    /// every pending request becomes one eventually.
+    /// every pending request eventually reaches the head of its queue.
     pub fn heads(&self) -> impl Iterator<Item = (Time, bool)> + '_ {
         let heads = self.queues.values().filter_map(|queue| queue.waiting.values().find(|it| it.timed));
         heads.map(|it| (it.since, it.relayed))
@@ -297,6 +299,7 @@ mod tests {
         Request { origin: NodeId(origin), number, at: Slot(at), commands: Vec::new(), signature }
     }
 
+    /// A pool with these requests, given as origin and number. Each costs 128 bytes, so the quota of 1000 holds seven.
     fn filled(numbers: &[(u64, u64)]) -> Pool {
         let mut pool = Pool::new(1000, 0, Slot(0));
         for (origin, number) in numbers {
@@ -335,7 +338,7 @@ mod tests {
         assert!(!pool.admit(Time(0), Slot(5), request(1, 1, 0)));
         let later = Slot(6 + VALID_SLOTS);
         pool.prune(later);
-        assert!(!pool.admit(Time(0), later, request(1, 1, 0)), "forgotten, and too old");
+        assert!(!pool.admit(Time(0), later, request(1, 1, 0)), "its id is forgotten, but it has expired");
         assert!(pool.admit(Time(0), later, request(1, 2, later.0)));
     }
 
@@ -357,10 +360,10 @@ mod tests {
         let since = |pool: &Pool| pool.heads().next().map(|(since, _)| since.0);
         [1, 3].into_iter().for_each(|number| pool.note_executed(Slot(number), &request(1, number, 0)));
         pool.restart_timers(Time(5));
-        assert_eq!(since(&pool), Some(0), "2 is left");
+        assert_eq!(since(&pool), Some(0), "request 2 was skipped");
         pool.note_executed(Slot(4), &request(1, 2, 0));
         pool.restart_timers(Time(7));
-        assert_eq!(since(&pool), Some(7), "4 is next");
+        assert_eq!(since(&pool), Some(7), "request 4 now heads the queue");
     }
 
     #[test]
@@ -374,7 +377,8 @@ mod tests {
         assert!(!pool.has_unserved_queue());
     }
 
-    /// After a state transfer a replica does not know which requests were executed. It must not suspect a primary that does.
+    /// After a state transfer a replica does not know which requests were executed. It must not suspect a primary for leaving out one that
+    /// was.
     #[test]
     fn a_request_that_may_have_been_executed_is_not_timed() {
         let mut pool = Pool::new(1000, 0, Slot(0));

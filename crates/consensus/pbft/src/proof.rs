@@ -1,6 +1,8 @@
 //! The VIEW-CHANGE and NEW-VIEW messages, their validation, and the computation of what a new view inherits.
 //!
 //! Both messages carry all the signatures that they depend on, so any replica can verify them, whichever peer relays them.
+//!
+//! A *slot* is a sequence number, and "the paper" is Castro and Liskov, "Practical Byzantine Fault Tolerance" (OSDI 1999).
 
 use std::collections::BTreeMap;
 
@@ -61,8 +63,8 @@ impl ViewChange {
         Statement::ViewChange { view: self.view, digest: Digest::of(&bytes) }
     }
 
-    /// Verifies the signature and all certificates. Each must be from an earlier view and within the sender's water marks, which bounds
-    /// the size of the message and the number of slots that a new view inherits.
+    /// Verifies the signature and all certificates. Each prepared certificate must be from an earlier view and within the sender's water
+    /// marks, which bounds the size of the message and the number of slots that a new view inherits.
     pub(crate) fn is_valid(&self, config: &Config) -> bool {
         let low = self.low_water_mark();
         let is_in_window = |it: &Certificate| it.slot > low && it.slot.above(low) <= config.window;

@@ -1,4 +1,4 @@
-//! What a replica stores on disk: the meta record, and one record per slot.
+//! What a replica stores on disk: the meta record, and one record per slot (sequence number).
 
 use consensus::Membership;
 use types::{Reader, Slot, Wire, WireError};
@@ -12,9 +12,9 @@ pub struct Meta {
     pub view: u64,
     /// True in normal operation. False from sending VIEW-CHANGE for `view` until accepting a NEW-VIEW.
     pub active: bool,
-    /// The latest stable checkpoint that it knows.
+    /// The latest stable checkpoint that the replica knows.
     pub stable: Option<Stable>,
-    /// Whether it has lost records of what it signed.
+    /// Whether the replica has lost records of what it signed.
     pub integrity: Integrity,
     /// This disk's identity, drawn at random when it was new. A stored one is never 0.
     pub incarnation: u64,
@@ -35,13 +35,13 @@ pub enum Integrity {
 /// The durable state of one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Record {
-    /// The view of the latest proposal that it accepted, and the digest. It accepts no other in that view.
+    /// The view and digest of the latest PRE-PREPARE that the replica accepted. It accepts no other for this slot in that view.
     pub accepted: Option<Vote>,
     /// The prepared certificate with the highest view. A VIEW-CHANGE reports it.
     pub prepared: Option<Certificate>,
     /// The commit certificate, once there is one.
     pub committed: Option<Certificate>,
-    /// The batches that were accepted or fetched for this slot. Once the slot is decided, only the committed one.
+    /// The batches that were accepted or fetched for this slot. Once there is a commit certificate, only its batch is kept.
     pub batches: Vec<Named>,
     /// The membership. Only the first slot has it, so that this slot's entry can be rebuilt from the log alone.
     pub membership: Option<Membership>,

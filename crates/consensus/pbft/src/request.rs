@@ -4,7 +4,8 @@
 //!   commands ──a replica signs──▶ Request ──the primary collects──▶ Batch ──digest──▶ votes
 //! ```
 //!
-//! Clients hold no keys. The replica that a client talks to signs for it, and plays the paper's client.
+//! Clients hold no keys. The replica that a client talks to signs for it, and plays the client of Castro and Liskov's protocol. A *slot* is
+//! a position in the agreed order.
 
 use bytes::Bytes;
 use consensus::{Entry, EntryKind, Membership};
@@ -12,7 +13,7 @@ use types::{Command, NodeId, Slot, WallTime, Wire};
 
 use crate::{Config, Digest, Signature, Statement};
 
-/// Commands that one replica wants ordered. A request without commands obtains a read point for linearizable reads.
+/// Commands that one replica wants ordered. A request without commands serves linearizable reads: they are answered once it is executed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
     /// The replica that created and signed the request.
@@ -21,7 +22,7 @@ pub struct Request {
     pub number: u64,
     /// The last slot that the origin had executed. A request expires a fixed number of slots later, which limits replays.
     pub at: Slot,
-    /// The commands, in execution order. All belong to sessions of the origin.
+    /// The commands, in execution order. All belong to client sessions that the origin owns.
     pub commands: Vec<Command>,
     /// The origin's signature on [`Statement::Request`].
     pub signature: Signature,

@@ -1,4 +1,4 @@
-//! The statements that replicas sign, and the certificates: sets of signatures that any replica can verify.
+//! The statements that replicas sign, and the certificates: sets of signatures that any replica can verify. A *slot* is a sequence number.
 
 use consensus::CheckpointMeta;
 use types::{NodeId, Reader, Slot, Wire, WireError};
@@ -8,7 +8,8 @@ use crate::{Config, Digest, Keys, Signature};
 /// Everything that a replica ever signs. Each kind is encoded with its own tag, so a signature on one cannot pass for another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Statement {
-    /// The signer accepted this batch for `slot` in `view`, and will accept no other. A PRE-PREPARE carries the primary's.
+    /// The signer accepted this batch for `slot` in `view`, and will accept no other. A PRE-PREPARE carries the primary's signature on this
+    /// statement.
     Prepare {
         /// The view of the proposal.
         view: u64,
@@ -131,7 +132,7 @@ pub struct Stable {
 /// The description of a snapshot. Its digest covers every chunk, so each chunk can be verified as it arrives.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Manifest {
-    /// The snapshot's slot, epoch and membership.
+    /// The snapshot's last slot, that slot's epoch (view, counted from 1), and the membership.
     pub meta: CheckpointMeta,
     /// The digest of each chunk, in order.
     pub chunks: Vec<Digest>,

@@ -1,4 +1,4 @@
-//! Claims about corrupted, stale and malicious messages.
+//! Conformance tests with corrupted, stale and malicious messages.
 
 use std::time::Duration;
 
@@ -57,6 +57,7 @@ fn corrupted<P: Protocol>(message: &P::Message, rng: &mut Rng) -> Option<P::Mess
     let mut bytes = message.to_bytes().to_vec();
     for _ in 0..rng.between(1, 3) {
         let at = rng.below(bytes.len() as u64) as usize;
+        // Small values are likely to decode as tags and lengths. The other two are boundary values.
         let extremes = [0, 1, 2, 3, 0x7f, 0xff];
         *bytes.get_mut(at)? = *rng.pick(&extremes)?;
     }
@@ -136,7 +137,7 @@ pub fn a_byzantine_replica_is_tolerated<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// Restores the correct replicas, and asserts that they commit a new command.
+/// Restarts the correct replicas that are down, and asserts that they commit a new command.
 #[track_caller]
 fn settle<P: Consensus>(cluster: &mut Cluster<P>) {
     for id in cluster.nodes.keys().map(|id| id.0).collect::<Vec<_>>() {

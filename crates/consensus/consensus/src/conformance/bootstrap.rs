@@ -1,5 +1,5 @@
-//! Claims about bootstrap. A new group records the incarnation of each initial member's disk. A replica that later returns with another
-//! disk has lost its votes and acknowledgements, and no longer counts as that member.
+//! Conformance tests of bootstrap, in which a new group records each initial member's *incarnation*: the random number that identifies its
+//! disk. A replica that later returns with another disk has lost its votes and acknowledgements, and no longer counts as that member.
 
 use std::time::Duration;
 
@@ -21,8 +21,9 @@ pub fn bootstrap_needs_every_initial_member<P: Consensus>(harness: &Harness<P>) 
     assert!(!cluster.up().any(|id| cluster.nodes[&n(id)].core.is_bootstrapped()));
     cluster.heal();
     cluster.commit("bootstrapped");
-    cluster
-        .until("all know it", |cluster| cluster.up().all(|id| cluster.nodes[&n(id)].core.is_bootstrapped()));
+    cluster.until("every replica knows that bootstrap is complete", |cluster| {
+        cluster.up().all(|id| cluster.nodes[&n(id)].core.is_bootstrapped())
+    });
     cluster.crash(last);
     cluster.commit("without the last");
     let disks = |id| cluster.nodes[&n(id)].core.incarnation();
@@ -85,8 +86,8 @@ pub fn a_failed_bootstrap_can_be_retried<P: Consensus>(harness: &Harness<P>) {
     assert!(cluster.up().all(|id| cluster.role(id) != Role::Recovering));
 }
 
-/// A replica whose meta record is unreadable does not know how it voted. It receives the log, but counts in no quorum until it is
-/// replaced.
+/// A replica keeps its epoch and vote in a meta record. If that is unreadable, the replica does not know how it voted. It receives the log,
+/// but counts in no quorum until it is replaced.
 pub fn a_replica_with_a_damaged_meta_record_does_not_count<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let id = cluster.follower();

@@ -1,13 +1,16 @@
 //! Checks the invariants that every protocol shares, throughout every test. It keeps the first violation.
 //!
+//! A *slot* is a log position, and an *epoch* is a term, view or ballot. A *read point* is the slot that a replica must apply before it
+//! serves a read. An *attempt* is one proposal of a command, which may be retried. A *core* is one replica's protocol state machine.
+//!
 //! - `StateMachineSafety`: all replicas commit the same entry at a slot.
 //! - `ElectionSafety`: an epoch has at most one leader.
 //! - `LinearizableReads`: a read point is at or above every slot that was committed when the read was requested.
 //! - `RefusedNeverExecutes`: a command is not committed if all of its attempts were refused.
-//! - `CheckpointMovesForward`: an installed checkpoint is above the applied slot. The cluster checks this one.
-//! - `Validity`: a command in a correct replica's session is committed only if it was proposed. This one is optional.
+//! - `CheckpointMovesForward`: an installed checkpoint is above the applied slot. `Cluster` checks this one.
+//! - `Validity`: a command in a correct replica's session is committed only if it was proposed. See `checks_validity`.
 //!
-//! It also runs each core's own `check_all_invariants` after every step.
+//! The checker also runs each core's own `check_all_invariants` after every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 

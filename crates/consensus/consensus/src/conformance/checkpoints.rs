@@ -1,5 +1,8 @@
-//! Claims about checkpoints: logs are compacted, and a replica that needs compacted entries gets a checkpoint, even if the transfer is
-//! disrupted.
+//! Conformance tests of checkpoints (snapshots of the state machine): logs are compacted, and a replica that needs compacted entries gets a
+//! checkpoint, even if the transfer is disrupted.
+//!
+//! A checkpoint travels in chunks. The receiver *stages* (stores) them, and installs the checkpoint once it has them all.
+//! `Harness::running_with` commits one command, which the counts below include.
 
 use bytes::Bytes;
 
@@ -12,7 +15,7 @@ pub(super) fn small(config: &mut Config) {
     config.retained_entries = 4;
 }
 
-/// Returns a group that compacted its log while one replica was isolated, and that replica's id.
+/// Returns a group that committed 41 more commands and compacted its log while one replica was isolated, and that replica's id.
 #[track_caller]
 fn lagging<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     let mut cluster = harness.running_with(0, small);
@@ -28,11 +31,11 @@ fn lagging<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
 fn half_way<P: Consensus>(harness: &Harness<P>) -> (Cluster<P>, u64) {
     let (mut cluster, lagging) = lagging(harness);
     cluster.heal();
-    cluster.advance_until("some chunks are there", |cluster| cluster.nodes[&n(lagging)].staged.len() >= 6);
+    cluster.advance_until("six chunks are staged", |cluster| cluster.nodes[&n(lagging)].staged.len() >= 6);
     (cluster, lagging)
 }
 
-/// Asserts that the lagging replica catches up and applies a new command.
+/// Asserts that the lagging replica applies the 42 commands of [`lagging`] and one new command.
 #[track_caller]
 fn assert_catches_up<P: Consensus>(mut cluster: Cluster<P>, lagging: u64) {
     cluster.await_agreement();
@@ -92,7 +95,7 @@ fn sender<P: Consensus>(cluster: &Cluster<P>) -> u64 {
     nodes.find(|(_, it)| it.events.iter().any(reads)).expect("a sender").0.0
 }
 
-/// If the sender's driver loses its snapshot, a new transfer starts.
+/// If the sender can no longer read the snapshot that it is sending, a new transfer starts.
 pub fn a_lost_snapshot_is_replaced_by_another<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, lagging) = half_way(harness);
     let sender = sender(&cluster);

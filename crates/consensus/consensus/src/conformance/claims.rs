@@ -1,4 +1,5 @@
-//! The list of all claims by topic, and the macros that turn it into tests and into a table for the docs.
+//! The list of all *claims* by topic, and the macros that turn it into tests and into a table for the docs. A claim is one test of the
+//! conformance suite, written as a function that is generic over the protocol.
 
 use super::refusals::what_is_not_declared_is_refused;
 use super::{Check, Harness};
@@ -177,7 +178,7 @@ pub struct Claim {
     pub name: &'static str,
 }
 
-/// What claims are about.
+/// The feature or kind of fault that a claim tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Topic {
     /// Features that a protocol does not declare are refused.
@@ -227,7 +228,7 @@ pub fn check<P: Consensus>(harness: &Harness<P>, topic: Topic, claim: Check<P>) 
 }
 
 impl Topic {
-    /// Whether a protocol with these capabilities offers it.
+    /// Whether a protocol with these capabilities offers this topic's feature.
     pub fn is_offered(self, capabilities: &Capabilities) -> bool {
         match self {
             Topic::FreshReads => capabilities.reads.iter().any(|level| *level != ReadLevel::Local),

@@ -22,7 +22,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// How often a wait checks its condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Requests. Those that return a token do not wait: pass the token to [`answer`](Cluster::answer).
+/// Methods that send a request and do not wait. To get the result, pass the returned token to [`answer`](Cluster::answer).
 impl<P: Consensus> Cluster<P> {
     /// Passes a request to a replica.
     pub fn request(&mut self, id: u64, request: Request) {
@@ -49,7 +49,7 @@ impl<P: Consensus> Cluster<P> {
         token
     }
 
-    /// Asks for a read point.
+    /// Asks for a read point: the slot (log position) that the replica must apply before it serves the read.
     pub fn read_with(&mut self, id: u64, level: ReadLevel) -> Token {
         let token = self.next_token();
         self.checker.on_read(token, level != ReadLevel::Local);
@@ -128,7 +128,7 @@ impl<P: Consensus> Cluster<P> {
     /// Commits a command as a client would: proposes it at the leader, and then retries at each running replica in turn. Returns
     /// whether a proposer applied it within `limit`.
     pub fn try_commit(&mut self, text: &str, limit: Duration) -> bool {
-        // Each replica proposes in its own session. All attempts share one number, so that `applied` can drop duplicates.
+        // Each replica proposes in its own client session. All attempts share one number, so that `applied` can drop duplicates.
         let number = self.next_token().0;
         let end = self.now + limit;
         for attempt in 0.. {
@@ -211,7 +211,7 @@ impl<P: Consensus> Cluster<P> {
         self.up().filter(move |id| membership.members.contains_key(&n(*id)))
     }
 
-    /// The leader of the latest epoch among those that run.
+    /// The running leader with the highest epoch (term, view or ballot).
     pub fn leader(&self) -> Option<u64> {
         let leaders = self.up().filter(|id| self.role(*id) == Role::Leader);
         leaders.max_by_key(|id| self.status(*id).epoch)
@@ -232,7 +232,7 @@ impl<P: Consensus> Cluster<P> {
     pub fn applied(&self, id: u64) -> Vec<String> {
         let mut seen = BTreeSet::new();
         let commands = self.nodes[&n(id)].state.iter().flat_map(|it| batch(&it.entry).commands);
-        // Another replica may have proposed it again, under the same number.
+        // Another replica may have proposed a command again, under the same number.
         let once = commands.filter(|it| seen.insert((it.number, it.body.clone())));
         once.map(|it| String::from_utf8_lossy(&it.body).into_owned()).collect()
     }

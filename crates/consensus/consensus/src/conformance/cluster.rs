@@ -8,6 +8,9 @@
 //!
 //! Messages in flight are in a public queue, where a test can drop, duplicate, reorder or delay them. Nodes are numbered from 1. The
 //! [`Checker`] runs after every step.
+//!
+//! A *core* is one replica's protocol state machine, which does no I/O. It is *stepped* with inputs and then *flushed* to produce its
+//! actions. A *gate* holds back a message or event until the write that it depends on is durable.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
@@ -64,7 +67,7 @@ pub type MessageFilter<P> = Box<
     dyn FnMut(&Node<P>, NodeId, <P as Protocol>::Message) -> Result<Vec<<P as Protocol>::Message>, String>,
 >;
 
-/// The twin of node `id` has the number `id + TWIN`. See [`Cluster::add_twin`].
+/// The twin of node `id`, a second node with the same identity, has the number `id + TWIN`. See [`Cluster::add_twin`].
 pub const TWIN: u64 = 100;
 
 /// A clock that read `shown` at the true time `at`, and has run at `rate_ppm` since.
@@ -121,7 +124,7 @@ impl<P: Consensus> Cluster<P> {
         Cluster::with_spares(nodes, 0, adjust)
     }
 
-    /// As [`with`](Cluster::with), plus `spares` nodes that are not members yet.
+    /// As [`with`](Cluster::with), plus `spares` extra nodes that are not members yet.
     pub fn with_spares(nodes: u64, spares: u64, adjust: impl Fn(&mut Config)) -> Cluster<P> {
         let mut cluster = Cluster::default();
         cluster.add_nodes(nodes, spares, adjust);
@@ -133,7 +136,7 @@ impl<P: Consensus> Cluster<P> {
         for number in 1..=nodes + spares {
             let voters = if number <= nodes { nodes } else { 0 };
             let mut config = Config::new(n(number), []);
-            // The incarnations are known from the start, so the group needs no bootstrap.
+            // Each disk's incarnation (its identity) is its node's id and is known from the start, so the group needs no bootstrap.
             config.membership = Membership::of_disks((1..=voters).map(|node| (n(node), node)));
             adjust(&mut config);
             self.add_node(number, config);
@@ -206,8 +209,8 @@ impl<P: Consensus> Cluster<P> {
         }
     }
 
-    /// A node with a planted bug stops, as it would in the server, and the checker records why. Without a planted bug the test
-    /// fails at once, so that a test which never consults the checker cannot miss the failure.
+    /// A node with a planted (deliberately injected) bug stops, as it would in the server, and the checker records why. Without a planted
+    /// bug the test fails at once, so that a test which never consults the checker cannot miss the failure.
     fn on_failed_assertion(&mut self, id: u64, broken: &BrokenInvariant) {
         #[cfg(feature = "planted")]
         if self.node(id).config.planted.is_some() {
@@ -222,7 +225,7 @@ impl<P: Consensus> Cluster<P> {
         self.step(id, Input::Timer);
     }
 
-    /// Handles the oldest deferred event of a node. Returns whether there was one.
+    /// Handles the oldest event that a node has queued to simulate a slow state machine. Returns whether there was one.
     pub fn handle_deferred(&mut self, id: u64) -> bool {
         let Some(event) = self.node(id).backlog.pop_front() else { return false };
         if let Some(answer) = self.handle_event(n(id), event) {
@@ -233,7 +236,7 @@ impl<P: Consensus> Cluster<P> {
 
     // ---- time
 
-    /// Sets the rate of the monotonic clock of `id` from now on. A million is the true rate.
+    /// Sets the rate of the monotonic clock of `id` from now on. A `rate_ppm` of one million is the true rate.
     pub fn set_rate(&mut self, id: u64, rate_ppm: u64) {
         let drift = Drift { at: self.now, shown: self.clock(id).mono, rate_ppm };
         self.drifts.insert(id, drift);
@@ -476,7 +479,7 @@ impl<P: Consensus> Cluster<P> {
         answer
     }
 
-    // ---- views
+    // ---- accessors
 
     /// The node with this number.
     pub fn node(&mut self, id: u64) -> &mut Node<P> {

@@ -1,11 +1,11 @@
-//! Claims about elections: a failed leader is replaced, and a replica that returns does not disturb the group.
+//! Conformance tests of elections: a failed leader is replaced, and a replica that returns does not disturb the group.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness};
 use crate::Consensus;
 
-/// In groups of every size, one replica leads and all others know it.
+/// In groups of every size up to the one that tolerates two faults, one replica leads and all others know it.
 pub fn a_leader_is_elected<P: Consensus>(harness: &Harness<P>) {
     for nodes in 1..=harness.replicas(2) {
         let mut cluster = harness.cluster(nodes, 0, |_| {});
@@ -34,7 +34,7 @@ pub fn a_leader_that_is_cut_off_is_replaced<P: Consensus>(harness: &Harness<P>) 
     cluster.isolate(old);
     cluster.propose(old, "in vain");
     cluster.run_for(Duration::from_millis(10));
-    assert!(!cluster.has(old, "in vain"), "it has no quorum");
+    assert!(!cluster.has(old, "in vain"), "the isolated leader has no quorum");
     cluster.commit("meanwhile");
     assert!(!cluster.has(old, "meanwhile"));
     cluster.heal();
@@ -93,8 +93,8 @@ pub fn repeated_leader_crashes_lose_nothing<P: Consensus>(harness: &Harness<P>) 
     assert_eq!(cluster.applied(1)[1..], rounds);
 }
 
-/// Replicas with slow disks time out together and crash at random. None may forget a vote that it has sent, or an epoch could have two
-/// leaders.
+/// Replicas with slow disks time out together and crash at random. None may forget a vote that it has sent, or an epoch (term, view or
+/// ballot) could have two leaders.
 pub fn votes_survive_crashes<P: Consensus>(harness: &Harness<P>) {
     for seed in 0..200 {
         let mut cluster = harness.group(1);

@@ -42,7 +42,7 @@ impl<P: Consensus> Cluster<P> {
             self.restore(id.0);
         }
         let result = check(self);
-        // A violation stops the cluster, so it is the cause of whatever `check` then found.
+        // A broken invariant stops the cluster, which makes `check` fail too. Report the invariant, because it is the cause.
         let result = self.checker.violation.clone().map_or(result, Err);
         result.map_err(|error| format!("after the faults: {error}\n{}", self.describe()))
     }
@@ -58,7 +58,8 @@ impl<P: Consensus> Cluster<P> {
         }
     }
 
-    /// Ends a node's faults: completes its pending writes and deferred events, and restarts it if it is down.
+    /// Ends a node's faults: completes its pending writes, handles the events that its slow state machine has queued, and restarts it if it
+    /// is down.
     pub fn restore(&mut self, id: u64) {
         self.node(id).auto_sync = true;
         self.sync(id);

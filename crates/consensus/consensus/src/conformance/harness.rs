@@ -1,4 +1,4 @@
-//! Builds the clusters that claims run on, in the size that the protocol's fault model needs.
+//! Builds the clusters that *claims*, the tests of the conformance suite, run on. The protocol's fault model determines their size.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -30,13 +30,13 @@ impl<P: Consensus> Harness<P> {
         Harness { adjust: Box::new(adjust), protocol: PhantomData }
     }
 
-    /// Returns a harness that plants `bug` in every replica.
+    /// Returns a harness that plants `bug` in every replica: it switches on that known bug, to see whether a claim catches it.
     #[cfg(feature = "planted")]
     pub fn planted(bug: types::Bug) -> Harness<P> {
         Harness::with(move |config| config.planted = Some(bug))
     }
 
-    /// How many replicas survive this many faults.
+    /// How many replicas a group needs to tolerate this many faults.
     pub fn replicas(&self, faults: u64) -> u64 {
         P::CAPABILITIES.fault.replicas(faults)
     }

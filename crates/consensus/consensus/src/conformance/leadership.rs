@@ -1,4 +1,4 @@
-//! Claims about leadership transfer and priorities.
+//! Conformance tests of leadership transfer and priorities.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub fn only_a_leader_can_hand_over<P: Consensus>(harness: &Harness<P>) {
     let token = cluster.transfer(follower, Some(leader));
     assert_eq!(cluster.refusal(follower, token), Some(Refusal::NotLeader));
     let token = cluster.transfer(leader, Some(harness.replicas(1) + 1));
-    assert!(cluster.refusal(leader, token).is_some(), "it is no member");
+    assert!(cluster.refusal(leader, token).is_some(), "the target is not a member");
     cluster.run_for(Duration::from_secs(2));
     assert_eq!(cluster.leader(), Some(leader));
 }
@@ -68,7 +68,7 @@ pub fn leadership_goes_to_the_highest_priority<P: Consensus>(harness: &Harness<P
     cluster.crash(2);
     cluster.until("another leads", |cluster| cluster.leader().is_some());
     cluster.commit("meanwhile");
-    assert_ne!(cluster.leader(), Some(1), "it never leads");
+    assert_ne!(cluster.leader(), Some(1), "node 1 has priority 0");
     cluster.restart(2);
     cluster.until("2 leads again", |cluster| cluster.leader() == Some(2));
     cluster.transfer(2, Some(1));

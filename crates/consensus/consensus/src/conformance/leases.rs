@@ -1,4 +1,6 @@
-//! Claims about leases: a leader with a lease serves reads without messages, and stops before another leader can be elected.
+//! Conformance tests of leases: a leader with a lease serves reads without messages, and stops before another leader can be elected.
+//!
+//! The cluster's checker reports any stale read, so the tests only have to request reads and call `assert_safe`.
 
 use std::time::Duration;
 
@@ -6,7 +8,7 @@ use super::reads::enable_leases;
 use super::{Cluster, Harness, elections::others};
 use crate::{Consensus, Event, ReadLevel, Refusal};
 
-/// A running group that has had time to compare its clock rates.
+/// A running group with leases enabled for a clock drift of up to 1%. Its replicas have had time to compare their clock rates.
 #[track_caller]
 fn leased<P: Consensus>(harness: &Harness<P>) -> Cluster<P> {
     leased_with(harness, [1_000_000; 2])
@@ -48,8 +50,8 @@ pub fn without_a_bound_on_clocks_there_are_no_leases<P: Consensus>(harness: &Har
     assert_eq!(cluster.refusal(leader, token), Some(Refusal::Unsupported));
 }
 
-/// An isolated leader's lease ends in time, whichever clock is slow. If the drift exceeds the bound, as in the last pair of rates, the
-/// leader must detect that and hold no lease.
+/// An isolated leader's lease ends before its successor commits, whichever clock is slow. If the drift exceeds the bound, as in the last
+/// pair of rates, the leader must detect that and hold no lease.
 pub fn a_lease_is_over_before_another_leads<P: Consensus>(harness: &Harness<P>) {
     for rates in [[1_000_000; 2], [991_000, 1_009_000], [1_009_000, 991_000], [400_000, 1_200_000]] {
         let mut cluster = leased_with(harness, rates);
@@ -95,7 +97,7 @@ pub fn a_restart_does_not_end_a_lease_early<P: Consensus>(harness: &Harness<P>) 
     }
 }
 
-/// The target of a transfer does not wait for the old lease to expire, so the old leader must give it up.
+/// The target of a transfer does not wait for the old lease to expire, so the old leader must give up its lease.
 pub fn a_lease_ends_when_leadership_is_handed_over<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = leased(harness);
     let old = cluster.await_leader();

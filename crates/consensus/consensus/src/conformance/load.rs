@@ -1,11 +1,12 @@
-//! Claims about flow control, the splitting of large batches, and timestamps.
+//! Conformance tests of flow control, the splitting of large batches, and timestamps.
 
 use std::time::Duration;
 
 use super::{Harness, batch, command_of};
 use crate::{Consensus, Refusal};
 
-/// An isolated leader answers `Busy` once its credit is used up. The credit returns when the entries are applied.
+/// A leader's *credit* is how many more bytes of commands it accepts. An isolated leader answers `Busy` once that is used up. The credit
+/// returns when the entries are applied.
 pub fn a_leader_takes_no_more_than_its_credit<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(0, |config| config.unapplied_bytes_max = 1_000);
     let leader = cluster.await_leader();
@@ -15,7 +16,7 @@ pub fn a_leader_takes_no_more_than_its_credit<P: Consensus>(harness: &Harness<P>
     let text = "x".repeat(300);
     let tokens: Vec<_> = (0..8).map(|_| cluster.propose(leader, &text)).collect();
     let refused = tokens.iter().filter(|token| cluster.refusal(leader, **token) == Some(Refusal::Busy));
-    assert!((4..8).contains(&refused.count()), "it holds a thousand bytes");
+    assert!((4..8).contains(&refused.count()), "only a few 300-byte commands fit in 1000 bytes");
     assert!(cluster.node(leader).core.credit() < 300);
     cluster.heal();
     cluster.commit("after");

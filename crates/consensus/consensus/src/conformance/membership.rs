@@ -1,6 +1,6 @@
-//! Claims about membership changes in a running group.
+//! Conformance tests of membership changes in a running group.
 //!
-//! Most claims use one voter more than the fault model needs, so that one can be removed, and spare nodes that are not members yet.
+//! Most tests use one voter more than the fault model needs, so that one can be removed, and spare nodes that are not members yet.
 
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ pub fn a_voter_that_is_added_votes_once_it_has_caught_up<P: Consensus>(harness: 
     cluster.isolate(new);
     cluster.change(&[add_voter(new)]);
     let leader = cluster.leader().expect("a leader");
-    assert_eq!(cluster.voters(leader), (1..=voters).collect::<Vec<_>>(), "it has nothing yet");
+    assert_eq!(cluster.voters(leader), (1..=voters).collect::<Vec<_>>(), "the new member is no voter yet");
     assert_eq!(cluster.status(leader).membership.standing(n(new)), Some(Standing::Joining));
     cluster.heal();
     cluster.await_voters(&(1..=new).collect::<Vec<_>>());
@@ -184,7 +184,7 @@ pub fn a_leader_can_give_its_vote_to_a_learner<P: Consensus>(harness: &Harness<P
     cluster.await_voters(&(1..=learner).filter(|id| *id != old).collect::<Vec<_>>());
     cluster.until("another leads", |cluster| cluster.leader().is_some_and(|leader| leader != old));
     cluster.commit("after");
-    cluster.until("the learner has it", |cluster| cluster.has(old, "after"));
+    cluster.until("the former leader has the command", |cluster| cluster.has(old, "after"));
     cluster.change(&[promote(old)]);
     cluster.await_voters(&(1..=learner).collect::<Vec<_>>());
 }
@@ -203,7 +203,7 @@ pub fn the_last_voter_stays_and_one_change_goes_at_a_time<P: Consensus>(harness:
     assert_eq!(refusal(&cluster, leader, token), Some(ChangeRefusal::Pending));
 }
 
-/// With one voter down, removing a healthy voter is refused. Removing the failed one succeeds.
+/// With one voter down, removing a healthy voter is refused, because the rest could not form a quorum. Removing the failed one succeeds.
 pub fn a_change_that_would_cost_the_quorum_is_refused<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running();
     let leader = cluster.await_leader();
@@ -281,8 +281,8 @@ pub fn an_uncommitted_change_is_rolled_back<P: Consensus>(harness: &Harness<P>) 
     assert_eq!(current.standing(n(voters + 1)), None);
 }
 
-/// A member joins by checkpoint, and the membership entries are compacted away. Each replica recovers the membership from its state
-/// machine.
+/// A member joins by installing a checkpoint (a snapshot), and the membership entries are compacted away. Each replica recovers the
+/// membership from its state machine.
 pub fn membership_survives_compaction_and_restarts<P: Consensus>(harness: &Harness<P>) {
     let (mut cluster, voters) = with_extra_voter(harness);
     (0..40).for_each(|number| cluster.commit(&format!("{number}")));
@@ -330,7 +330,7 @@ pub fn a_group_can_move_to_other_disks<P: Consensus>(harness: &Harness<P>) {
     assert!((size + 1..=2 * size).all(|id| cluster.has(id, "before")));
 }
 
-/// A wiped member is removed, and a node with a new id takes its place in quorums.
+/// A member whose disk was wiped is removed, and a node with a new id takes its place in quorums.
 pub fn a_wiped_member_is_replaced<P: Consensus>(harness: &Harness<P>) {
     let mut cluster = harness.running_with(1, small);
     let size = harness.replicas(1);

@@ -1,5 +1,5 @@
-//! A randomised claim: membership changes and leadership transfers, mixed with message loss, partitions and crashes. Once the faults
-//! end, the remaining members must agree and make progress.
+//! A randomised conformance test: membership changes and leadership transfers, mixed with message loss, partitions and crashes. Once the
+//! faults end, the remaining members must agree and make progress.
 
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ fn check_progress<P: Consensus>(cluster: &mut Cluster<P>) -> Result<(), String> 
     let leader = cluster.leader().ok_or("no leader at the end")?;
     let membership = cluster.status(leader).membership;
     if membership.is_joint() || !membership.votes(n(leader)) {
-        return Err(format!("unsettled: {membership:?}, led by {leader}"));
+        return Err(format!("the change is unfinished: {membership:?}, led by {leader}"));
     }
     let end = cluster.committed_last().ok_or("nothing is committed")?;
     for node in membership.members.keys() {

@@ -6,12 +6,12 @@
 //!                                                       Checker: the shared invariants, after every step
 //! ```
 //!
-//! A *claim* is one test, written as a function of a [`Harness`]. The suite checks that each feature that a protocol declares works,
-//! and that all others are refused. Claims use only the [`Consensus`](crate::Consensus) trait: they cannot read messages or choose the
-//! leader. A test can also run a claim with a planted bug, to show that the claim catches it.
+//! A *claim* is one test, written as a function of a [`Harness`]. The suite checks that each feature that a protocol declares works, and
+//! that all others are refused. Claims use only the [`Consensus`](crate::Consensus) trait: they cannot read messages or choose the leader.
+//! A test can also run a claim with a *planted* bug, a known bug that is switched on deliberately, to show that the claim catches it.
 //!
 //! To use the suite, enable this crate's feature `conformance` in the dev-dependencies and call `conformance_suite!`. No shipped build
-//! contains it.
+//! contains the suite.
 
 mod checker;
 mod claims;

@@ -1,4 +1,5 @@
-//! One node of the test cluster: a core with its disk, its gates and a state machine.
+//! One node of the test cluster: a *core* (the protocol's logic, which does no I/O), its disk, its *gates* (which hold back outputs until a
+//! write is durable) and a state machine.
 //!
 //! The state machine is the list of all applied entries, so a test can inspect the whole history. It becomes durable at a checkpoint,
 //! or when a test raises `state_durable`.
@@ -18,7 +19,7 @@ use crate::{
 pub enum Held<P: Consensus> {
     /// A message and its recipients.
     Send(Dest, P::Message),
-    /// An event for the driver.
+    /// An event for this node to carry out, such as applying committed entries.
     Event(Event),
 }
 
@@ -51,7 +52,7 @@ pub struct Node<P: Consensus> {
     pub backlog: VecDeque<Event>,
     /// How far its wall clock is behind the true one.
     pub wall_lag_ms: i64,
-    /// Chunks of a checkpoint that came from a peer.
+    /// The chunks of a peer's checkpoint (snapshot) that have arrived and are not installed yet.
     pub staged: Vec<Bytes>,
     /// The state that each outgoing transfer reads from.
     snapshots: BTreeMap<TransferId, Vec<CommittedEntry>>,
@@ -62,7 +63,7 @@ pub struct Node<P: Consensus> {
 const CHUNK_ENTRIES: usize = 2;
 
 impl<P: Consensus> Node<P> {
-    /// Starts a node on a new disk, whose incarnation is the node's id.
+    /// Starts a node on a new disk, whose incarnation (the number that identifies the disk) is the node's id.
     pub(super) fn new(
         config: Config,
         core_config: fn(Config) -> P::Config,
@@ -153,7 +154,7 @@ impl<P: Consensus> Node<P> {
         Request::Applied { upto: self.applied().0 }
     }
 
-    /// Replaces the state machine with the staged checkpoint, if that is complete and intact. Returns whether it was.
+    /// Replaces the state machine with the staged checkpoint, if that is complete and intact. Returns whether it was installed.
     fn install(&mut self, meta: &CheckpointMeta) -> bool {
         let chunks: Option<Vec<_>> = self.staged.drain(..).map(|chunk| decode(&chunk)).collect();
         let Some(state) =

@@ -1,4 +1,4 @@
-//! Claims about quiescence: an idle group sends no messages and sets no timers, and wakes when it gets a request.
+//! Conformance tests of quiescence: an idle group sends no messages and sets no timers, and wakes when it gets a request.
 
 use std::time::Duration;
 
@@ -54,12 +54,12 @@ pub fn a_replica_that_restarts_in_a_quiescent_group_catches_up<P: Consensus>(har
         let mut cluster = quiescent(harness);
         cluster.crash(id);
         cluster.restart(id);
-        cluster.until("it has everything again", |cluster| cluster.has(id, "before"));
+        cluster.until("the restarted replica has applied its log", |cluster| cluster.has(id, "before"));
     }
 }
 
-/// The leader can send to all followers but receives from only one. It must not keep waking and quiescing again before its quorum
-/// check, or it would never step down (ZAB, simulator seed 511004786).
+/// The leader can send to all followers but receives from only one. If it woke for each request and quiesced again before it checked for a
+/// quorum, it would never step down. The simulator found this bug in ZAB (seed 511004786).
 pub fn quiescence_does_not_hide_a_lost_quorum<P: Consensus>(harness: &Harness<P>) {
     let quiesce = |config: &mut crate::Config| config.quiesce_after = Some(config.heartbeat_interval * 3);
     let mut cluster = harness.cluster(5, 0, quiesce);

@@ -1,5 +1,5 @@
-//! A randomised claim: lost, duplicated and reordered messages, partitions, slow disks, crashes and disk damage. Safety must hold
-//! throughout, and every replica must make progress once the faults end.
+//! A randomised conformance test: lost, duplicated and reordered messages, partitions, slow disks, crashes and disk damage. Safety must
+//! hold throughout, and every replica must make progress once the faults end.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use crate::{Consensus, Input, Membership, ReadLevel, Role};
 const ROUNDS: u64 = 600;
 const SEEDS: u64 = 300;
 
-/// Safety holds under random faults, and the group recovers afterwards. Group sizes range from one replica to two tolerated faults.
+/// Safety holds under random faults, and the group recovers afterwards. Group sizes range from one replica to the size that tolerates two
+/// faults.
 pub fn replicas_agree_under_random_faults<P: Consensus>(harness: &Harness<P>) {
     for seed in 0..SEEDS {
         assert_eq!(run(harness, seed), Ok(()));
@@ -38,7 +39,7 @@ pub fn run<P: Consensus>(harness: &Harness<P>, seed: u64) -> Result<(), String> 
     cluster.check_recovery(|cluster| check_progress(harness, cluster))
 }
 
-/// Performs one random action or fault.
+/// Performs one random action or fault. A node without `auto_sync` has a slow disk, and one that defers events has a slow state machine.
 fn random_step<P: Consensus>(harness: &Harness<P>, cluster: &mut Cluster<P>, rng: &mut Rng, round: u64) {
     let nodes = cluster.nodes.len() as u64;
     let node = rng.between(1, nodes);
@@ -64,7 +65,8 @@ fn crash_or_restart<P: Consensus>(harness: &Harness<P>, cluster: &mut Cluster<P>
         return cluster.restart(node);
     }
     cluster.crash(node);
-    // Damage a disk only if the group can survive it: bootstrap is complete, and no replica is damaged already.
+    // Damage a disk only if the group can survive it: bootstrap is complete (the group has recorded its members' disks), and no replica is
+    // damaged already.
     let nodes = cluster.nodes.len() as u64;
     let is_intact =
         |other| cluster.nodes[&NodeId(other)].core.is_bootstrapped() && !is_damaged(cluster, other);

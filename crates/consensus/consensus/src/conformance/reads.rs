@@ -1,5 +1,5 @@
-//! Claims about reads: a linearizable read sees everything that was committed before it was requested. The checker verifies each read
-//! point.
+//! Conformance tests of reads: a linearizable read sees everything that was committed before it was requested. The cluster's checker
+//! verifies this for every answer. `fresh_levels` are the linearizable kinds of read that a protocol offers.
 
 use std::time::Duration;
 
@@ -36,7 +36,10 @@ pub fn a_replaced_leader_serves_no_old_reads<P: Consensus>(harness: &Harness<P>)
             cluster.assert_safe();
         }
         assert!(!matches!(answered, Some(Event::ReadReady { .. })), "{level:?}: there is another leader");
-        assert!(cluster.committed_last().is_some_and(|last| last.0 > 50), "the others went on");
+        assert!(
+            cluster.committed_last().is_some_and(|last| last.0 > 50),
+            "the other replicas kept committing"
+        );
     }
 }
 
@@ -121,7 +124,7 @@ pub fn local_reads_need_no_peer<P: Consensus>(harness: &Harness<P>) {
     }
 }
 
-/// Enables lease reads in the protocols that have them.
+/// Enables lease reads, for a clock drift of up to 1%, in the protocols that have them.
 pub(super) fn enable_leases(config: &mut Config) {
     config.lease_drift_ppm = Some(10_000);
 }

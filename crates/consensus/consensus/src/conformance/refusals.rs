@@ -1,4 +1,5 @@
-//! Claims about features that a protocol does not declare: every replica refuses them, and the group keeps working.
+//! Conformance tests of the features that a protocol does not declare in its [`Capabilities`]: every replica refuses them, and the group
+//! keeps working.
 
 use std::time::Duration;
 

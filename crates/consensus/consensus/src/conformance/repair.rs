@@ -1,11 +1,12 @@
-//! Claims about damaged logs: a replica repairs its log from its peers, and counts in no quorum until then.
+//! Conformance tests with damaged logs: a replica repairs its log from its peers, and counts in no quorum until then.
 
 use std::time::Duration;
 
 use super::{Cluster, Harness, elections::others};
 use crate::{Consensus, Role};
 
-/// The damage is to an early record, to several records, or to the last one (written as slot 0).
+/// A follower with a damaged log is repaired. The damage is to an early record, to several records, or to the last one, for which the list
+/// of slots has a 0.
 pub fn a_damaged_replica_is_repaired<P: Consensus>(harness: &Harness<P>) {
     for damaged in [&[2_u64][..], &[5, 9], &[0]] {
         let mut cluster = harness.running_with(0, |config| config.checkpoint_entries = 20);

@@ -1,4 +1,4 @@
-//! Claims about replication: commands are applied in one order, only once durable on a quorum, and despite lost messages.
+//! Conformance tests of replication: commands are applied in one order, only once durable on a quorum, and despite lost messages.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ pub fn commands_from_everywhere_are_applied_in_one_order<P: Consensus>(harness: 
             cluster.propose(id, &format!("{id}: {round}"));
         }
     }
+    // `running` has already committed one command.
     let count = 1 + 10 * harness.replicas(1) as usize;
     cluster.until("all commands are applied", |cluster| {
         cluster.up().all(|id| cluster.applied(id).len() == count)
@@ -31,12 +32,12 @@ pub fn nothing_is_applied_before_a_quorum_holds_it_durably<P: Consensus>(harness
     let replicas: Vec<u64> = cluster.up().collect();
     replicas.iter().for_each(|id| cluster.node(*id).auto_sync = false);
     cluster.propose(leader, "a");
-    // Sync one disk at a time. In the smallest group, a quorum is all replicas but one.
+    // Sync one disk at a time. In the smallest group that tolerates a fault, a quorum is all replicas but one.
     for id in &replicas[..replicas.len() - 1] {
         cluster.run_for(Duration::from_millis(50));
         assert!(!replicas.iter().any(|id| cluster.has(*id, "a")), "too few disks hold it");
         cluster.sync(*id);
-        // A sync may cause further writes at the same replica, such as PBFT's second round. Sync those too.
+        // A sync may cause further writes at the same replica, such as PBFT's prepared certificate. Sync those too.
         (0..5).for_each(|_| {
             cluster.run_for(Duration::from_millis(1));
             cluster.sync(*id);
@@ -56,6 +57,7 @@ pub fn a_lagging_replica_catches_up_from_the_log<P: Consensus>(harness: &Harness
         let lagging = cluster.follower();
         cluster.isolate(lagging);
         (0..50).for_each(|number| cluster.commit(&format!("{number}")));
+        // The lagging replica has only the command that `running_with` committed.
         assert_eq!(cluster.applied(lagging).len(), 1);
         cluster.heal();
         cluster.await_agreement();

@@ -1,4 +1,4 @@
-//! Claims about restarts: a crash loses only what was not yet durable.
+//! Conformance tests of restarts: a crash loses only what was not yet durable.
 
 use std::time::Duration;
 
@@ -62,6 +62,6 @@ pub fn nothing_acknowledged_is_lost_with_slow_disks<P: Consensus>(harness: &Harn
     }
     cluster.commit("after");
     cluster.await_agreement();
-    assert!(acknowledged.len() > 10, "the disks caught up often enough");
+    assert!(acknowledged.len() > 10, "too few commands were applied before their crash");
     assert!(acknowledged.iter().all(|text| cluster.has(1, text)), "{acknowledged:?}");
 }

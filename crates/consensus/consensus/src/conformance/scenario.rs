@@ -1,4 +1,5 @@
-//! Tools for a protocol's own scripted tests: losing chosen messages, partial connectivity, and regression tests for planted bugs.
+//! Tools for a protocol's own scripted tests: losing chosen messages, partial connectivity, and regression tests for *planted* bugs, the
+//! known bugs that a test can switch on.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
@@ -28,7 +29,7 @@ impl<P: Consensus> Cluster<P> {
     }
 }
 
-/// Runs a scenario in which `bug` is planted, and asserts that it ends in a violation: of `invariant`, if one is named.
+/// Runs a scenario in which `bug` is planted, and asserts that an invariant is broken. If `invariant` names one, it must be that one.
 ///
 /// # Panics
 /// If the bug goes unnoticed, or another invariant catches it.
@@ -54,7 +55,7 @@ pub fn assert_caught<P: Consensus>(
     }
 }
 
-/// Defines a test from a scenario, which is a function from a configuration hook to the cluster at its end.
+/// Defines a test from a scenario, a function that takes a hook to adjust each replica's configuration, runs a cluster and returns it.
 ///
 /// Correct replicas must survive the scenario. If the calling crate's feature `planted` is on, the scenario also runs once with each
 /// listed bug, and must catch it. `Bug => Name` says which invariant the replica itself must report as broken.

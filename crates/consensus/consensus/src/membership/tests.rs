@@ -18,12 +18,13 @@ fn is_quorum(membership: &Membership, nodes: &[u64]) -> bool {
     membership.is_quorum(|node| nodes.contains(&node.0))
 }
 
+/// Returns the joint configuration in which `node` has been added and promoted to voter.
 fn promoted(membership: &Membership, node: u64) -> Membership {
     let added = membership.changed(&[Change::AddVoter { node: n(node), context: Bytes::new() }]);
     added.and_then(|added| added.changed(&[Change::Promote { node: n(node) }])).expect("a change")
 }
 
-/// openraft #1802: a majority is counted over all voters, in whatever order they answered.
+/// A majority is counted over all voters, in whatever order they answered (compare openraft issue #1802).
 #[test]
 fn a_majority_has_the_middle_value_whatever_the_order() {
     let values = [3, 9, 1, 7, 5];
@@ -56,6 +57,7 @@ fn quorum_sizes_follow_the_fault_model() {
 fn a_majority_is_the_quorum_of_protocols_that_survive_crashes() {
     let joint = promoted(&group(&[1, 2, 3]), 4);
     for membership in [Membership::default(), group(&[1]), group(&[1, 2, 3, 4]), joint] {
+        // Every subset of nodes 1 to 4, as a bit mask.
         for chosen in 0..16u64 {
             let has = |node: NodeId| chosen >> (node.0 - 1) & 1 == 1;
             assert_eq!(membership.is_quorum_of(FaultModel::Crash, has), membership.is_quorum(has));
@@ -70,10 +72,10 @@ fn a_change_of_voters_is_joint_and_needs_both_majorities() {
     let joint = group(&[1, 2, 3]).changed(&[Change::Remove { node: n(3) }]).expect("a change");
     assert!(joint.is_joint() && joint.votes(n(3)));
     assert!(is_quorum(&joint, &[1, 2]));
-    assert!(!is_quorum(&joint, &[1, 3]), "a majority of the old one alone");
+    assert!(!is_quorum(&joint, &[1, 3]), "a majority of the old voters only");
     let joint = promoted(&group(&[1, 2, 3]), 4);
     assert!(is_quorum(&joint, &[1, 2, 3]) && is_quorum(&joint, &[1, 2, 4]));
-    assert!(!is_quorum(&joint, &[1, 2]), "no majority of the new one");
+    assert!(!is_quorum(&joint, &[1, 2]), "no majority of the new voters");
     assert!(!is_quorum(&joint, &[1, 4]), "a majority of neither");
     assert!(!is_quorum(&promoted(&group(&[1]), 2), &[2]), "a majority of neither");
 }
@@ -125,7 +127,7 @@ fn invalid_changes_are_refused_and_change_nothing() {
 }
 
 #[test]
-fn a_description_changes_nothing_else() {
+fn replacing_a_members_context_changes_nothing_else() {
     let named = Change::Describe { node: n(2), context: Bytes::from_static(b"two") };
     let group = group(&[1, 2, 3]).changed(&[named]).expect("a change");
     assert!(!group.is_joint());
@@ -133,7 +135,7 @@ fn a_description_changes_nothing_else() {
 }
 
 #[test]
-fn members_that_are_doubled_or_out_of_order_are_refused() {
+fn duplicate_or_unsorted_members_do_not_decode() {
     let bytes = |ids: &[u64]| {
         let mut out = Vec::new();
         (ids.len() as u32).encode(&mut out);

@@ -1,4 +1,5 @@
-//! The configuration, requests and outcomes of a [`Submitter`](crate::Submitter).
+//! The configuration, requests and outcomes of a [`Submitter`](crate::Submitter), which batches and retries the requests of one node's
+//! clients.
 
 use std::time::Duration;
 
@@ -11,11 +12,11 @@ use crate::{ReadLevel, Refusal};
 /// Timeouts and batch sizes of a [`Submitter`](crate::Submitter).
 #[derive(Clone, Debug)]
 pub struct SubmitterConfig {
-    /// An attempt without an answer is repeated after this long.
+    /// A request without an answer is sent again after this long.
     pub retry_after: Duration,
-    /// While this many proposals are in flight, new commands are held back and batched. With a limit of one, eight clients wait for
-    /// each other, and each put costs the servers a third more CPU. Without a limit, throughput with thousands of clients falls by a
-    /// sixth (`althing bench put --clients 8` and `2000`, three members on two cores).
+    /// While this many proposals are in flight, new commands are held back and batched. The default is a compromise. With a limit of one
+    /// and eight clients, the clients wait for each other, and each put costs the servers a third more CPU. With no limit and thousands of
+    /// clients, throughput falls by a sixth (`althing bench put --clients 8` and `2000`, three members on two cores).
     pub proposals_max: usize,
     /// The longest time for which a proposal in flight holds back new commands.
     pub hold_max: Duration,
@@ -23,7 +24,7 @@ pub struct SubmitterConfig {
     pub batch_bytes_max: u64,
     /// The buggify points that are enabled: rare but legal behaviour that the simulator provokes.
     pub buggify: Buggify,
-    /// The bug that a test has planted in the submitter.
+    /// A known bug that a test switches on in the submitter, to show that the checks catch it.
     #[cfg(feature = "planted")]
     pub planted: Option<crate::Planted>,
 }
@@ -47,7 +48,7 @@ impl Default for SubmitterConfig {
 pub enum SubmitRequest {
     /// Execute a command, encoded for the state machine.
     Write(Bytes),
-    /// Obtain a read point: the slot that must be applied before the read may be served.
+    /// Obtain a read point: the slot (log position) that must be applied before the read may be served.
     Read(ReadLevel),
     /// Change the membership or the leader. This is never retried.
     Admin(AdminRequest),
@@ -77,7 +78,7 @@ pub enum Outcome {
         /// Why the last attempt was refused.
         refusal: Refusal,
     },
-    /// The request may or may not take effect: its deadline has passed, or an installed checkpoint skipped its entry.
+    /// The request may or may not take effect: its deadline has passed, or the replica installed a snapshot that may include it.
     Unknown {
         /// The request.
         ticket: u64,

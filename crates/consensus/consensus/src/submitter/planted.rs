@@ -1,4 +1,5 @@
-//! Historical bugs that a test can plant in a [`Submitter`], to prove that its checks catch them.
+//! Historical bugs that a test can *plant* (switch on) in a [`Submitter`], to prove that the checks catch them. `bank!` generates the enum
+//! `Planted` from the list below, in which the string before each bug is its category.
 
 use super::Submitter;
 

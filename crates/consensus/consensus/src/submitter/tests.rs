@@ -1,10 +1,13 @@
-//! Tests of a submitter whose attempts are answered late, lost or refused.
+//! Tests of a [`Submitter`], which numbers and retries client requests, when its attempts are answered late, lost or refused.
+//!
+//! Command 0 opens a client session, and clients' commands are numbered from 1. A session that replaces an expired one has the next id.
 
 use super::*;
 use crate::Role;
 use types::{Buggify, Epoch, NodeId, Slot};
 
 const SESSION: SessionId = SessionId(100);
+/// A deadline that no test reaches.
 const FAR: Time = Time(60_000_000_000);
 
 fn submitter() -> Submitter {
@@ -15,6 +18,7 @@ fn write(body: &'static [u8]) -> SubmitRequest {
     SubmitRequest::Write(Bytes::from_static(body))
 }
 
+/// Returns the token of the only proposal, and each command's number and `acked_below` (the lowest number still outstanding).
 fn proposal(requests: &[Request]) -> (Token, Vec<(u64, u64)>) {
     match requests {
         [Request::Propose { token, commands }] => {
@@ -45,7 +49,7 @@ fn the_first_attempt_opens_the_session_and_retries_keep_their_numbers() {
 }
 
 #[test]
-fn commands_gather_while_enough_proposals_are_under_way() {
+fn commands_are_batched_while_the_proposal_window_is_full() {
     let SubmitterConfig { proposals_max, hold_max, .. } = SubmitterConfig::default();
     let mut submitter = submitter();
     for _ in 0..proposals_max {
@@ -207,9 +211,9 @@ fn a_refusal_from_the_previous_session_is_ignored() {
     assert_eq!(submitter.executed(SessionId(101), 1), Some(ticket));
 }
 
-/// Retrying at every timeout check would fill the log of a slow group with copies of one command (seed 300407099).
+/// Retrying at every timeout check would fill the log of a slow group with copies of one command (simulator seed 300407099).
 #[test]
-fn an_attempt_is_not_repeated_before_an_eighth_of_its_time() {
+fn a_command_is_retried_no_sooner_than_an_eighth_of_the_retry_delay() {
     let retry_after = Duration::from_secs(4);
     let mut most = 0;
     for seed in 0..100 {
@@ -227,8 +231,10 @@ fn an_attempt_is_not_repeated_before_an_eighth_of_its_time() {
             attempts += u32::from(submitter.poll(now).iter().any(carries_it)); // duplicates in one poll count once
         }
         most = most.max(attempts);
-        assert!((1..=16).contains(&attempts), "seed {seed}: {attempts} attempts in twice the time");
+        // The run lasts twice `retry_after`. Buggify may shorten the retry delay to an eighth, which allows 16 attempts.
+        assert!((1..=16).contains(&attempts), "seed {seed}: {attempts} attempts in 8 s");
     }
+    // More than two attempts occur exactly if buggify is compiled in.
     let has_sites = !Buggify::draw(0, 1).coverage().is_empty();
-    assert_eq!(most > 2, has_sites, "the most attempts in twice the time: {most}");
+    assert_eq!(most > 2, has_sites, "the most attempts in 8 s: {most}");
 }

@@ -5,9 +5,9 @@
 //!   every `snapshot_interval` slots:    State digest ══▶ f + 1 equal: the snapshot is certified  (`snapshot`)
 //! ```
 //!
-//! The paper's CHECKPOINT message (§4.3) carries both the slot and the digest. Here they are separate, so that the window never waits
-//! for a large state to be digested. It also could not wait safely: after a power failure of all replicas, each can report its progress
-//! again, but none can digest a state that it has already moved past.
+//! The CHECKPOINT message of Castro and Liskov (OSDI 1999, §4.3) carries both the slot (sequence number) and the state's digest. Here they
+//! are separate, so that the window never waits for a large state to be digested. Waiting could also block the window for ever: after a
+//! power failure of all replicas, each can report its progress again, but none can digest a state that it has already moved past.
 
 use std::collections::BTreeMap;
 
@@ -60,8 +60,8 @@ impl Pbft {
         slots.into_iter().for_each(|slot| self.advance(slot));
     }
 
-    /// Lets a replica that lost records vote again, once it has applied all slots that they could cover and a stable checkpoint is past
-    /// them. It never votes on those slots again, so it cannot contradict itself.
+    /// Lets a replica that lost log records to disk damage vote again, once it has applied every slot that it could have voted on and a
+    /// stable checkpoint covers those slots. It never votes on those slots again, so it cannot contradict itself.
     pub(crate) fn restore_integrity(&mut self) {
         if let Integrity::LostUpTo(slot) = self.meta.integrity
             && self.low_water_mark() >= slot
@@ -74,7 +74,7 @@ impl Pbft {
     }
 
     /// Discards the slots that are covered by all of: the oldest snapshot that peers can fetch, the stable checkpoint, and the state
-    /// machine's durable state. Lagging peers, view changes and a restart need the log after each, respectively.
+    /// machine's durable state. Lagging peers need the log after the first, view changes after the second, and a restart after the third.
     pub(crate) fn compact(&mut self, out: &mut Out<Pbft>) {
         let Some(oldest) = self.close_old_snapshots(out) else { return };
         self.compact_to(oldest.min(self.low_water_mark()).min(self.durable));

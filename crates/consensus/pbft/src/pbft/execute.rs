@@ -1,4 +1,6 @@
 //! Hands committed slots to the state machine: in order, without gaps, and each once (`ApplyInOrder`).
+//!
+//! A *slot* is a sequence number. It is *decided* once this replica holds its commit certificate.
 
 use consensus::{CommittedEntry, Entry, Event, Out};
 use types::{Epoch, Slot, assert_invariant};
@@ -8,7 +10,7 @@ use super::normal_case::MEMBERSHIP_SLOT;
 use crate::request::{membership_entry, null_entry};
 use crate::{Batch, Digest, Request};
 
-/// The epoch that drivers see for a view. Epochs start at 1, and views at 0.
+/// Converts a view to an *epoch*, the protocol-neutral number that the server sees. Epochs start at 1, and views at 0.
 pub(crate) fn epoch_of(view: u64) -> Epoch {
     Epoch::of(view.saturating_add(1))
 }
@@ -65,7 +67,8 @@ impl Pbft {
         }
     }
 
-    /// Execution pauses while the state is being replaced, and while a snapshot is being opened.
+    /// Execution pauses while a state transfer replaces the state, and while a snapshot is being opened, so that the snapshot is of exactly
+    /// the agreed slot.
     fn is_execution_paused(&self) -> bool {
         self.is_installing() || self.snapshots.is_opening()
     }

@@ -1,4 +1,5 @@
-//! The invariants that one replica can check on its own state. The crate's documentation says what each name means.
+//! The invariants that one replica can check on its own state. The crate's documentation lists them by name. A *slot* is a sequence number.
+//! It is *executed* once it is handed to the state machine, and *applied* once that has processed it.
 //!
 //! These checks and the handlers' assertions run in production, where a failure stops the replica. They therefore compare only values
 //! that this replica's own code keeps consistent. They assume nothing about what peers sign or relay, not even about messages with
@@ -63,7 +64,7 @@ impl Pbft {
         Ok(())
     }
 
-    /// The precondition of signing anything about slots, states or views.
+    /// Asserts that this replica has lost no durable state, without which it could contradict what it signed before.
     pub(super) fn assert_may_sign(&self) {
         assert_invariant!(
             self.may_sign(),
@@ -86,15 +87,16 @@ mod tests {
 
     const ID: NodeId = NodeId(2);
 
-    /// The replica must collect PREPAREs again: trusting such a certificate would send a COMMIT that trips `PreparedBeforeCommit`.
+    /// The certificate on disk has too few signatures, or is from a future view. The replica must collect PREPAREs again, because a COMMIT
+    /// based on that certificate would break `PreparedBeforeCommit`.
     #[test]
-    fn an_impossible_certificate_on_disk_causes_no_commit_and_trips_nothing() {
+    fn an_invalid_certificate_on_disk_causes_no_commit_and_breaks_no_invariant() {
         for (view, signers) in [(0, 1), (7, 3)] {
             let pbft = restarted_with_certificate(view, signers);
             assert!(!has_committed(&pbft), "{signers} signatures of view {view}");
             assert_eq!(pbft.check_all_invariants(), Ok(()));
         }
-        assert!(has_committed(&restarted_with_certificate(0, 3)), "a possible certificate is used");
+        assert!(has_committed(&restarted_with_certificate(0, 3)), "three signatures of view 0 are enough");
     }
 
     #[test]
@@ -107,7 +109,7 @@ mod tests {
         assert_eq!(pbft.check_invariants().unwrap_err().name, "ApplyInOrder");
     }
 
-    /// A backup of four replicas in view 0 that has accepted slot 1, and finds a prepared certificate for it on its disk.
+    /// A backup in view 0 of a group of four, which has accepted slot 1, and finds a prepared certificate for it on its disk.
     fn restarted_with_certificate(view: u64, signers: u64) -> Pbft {
         let votes =
             (1..=signers).map(|by| Signed { by: NodeId(by), signature: Signature([0; 64]) }).collect();

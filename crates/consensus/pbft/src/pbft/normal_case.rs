@@ -1,4 +1,5 @@
-//! Normal-case operation: the primary proposes a batch for a slot, and two rounds of votes commit it.
+//! Normal-case operation: the primary proposes a batch for a slot (a sequence number), and two rounds of votes commit it. A slot is
+//! *decided* once this replica holds its commit certificate. The *window* is the range between the water marks.
 //!
 //! ```text
 //!   primary ── PRE-PREPARE ──▶ PREPARE ══▶ COMMIT ══▶ decided      ══▶ is all-to-all, and needs a quorum
@@ -15,8 +16,8 @@ use crate::message::Body;
 use crate::record::Vote;
 use crate::{Batch, Named, Signature, Statement};
 
-/// The first slot gives the state machine the membership. Each replica takes that from its own configuration, so a Byzantine primary
-/// cannot falsify it. The batch that is agreed for this slot must be empty.
+/// The first slot gives the state machine the membership. Each replica takes the membership from its own configuration, so a Byzantine
+/// primary cannot falsify it. The batch that is agreed for this slot must be empty.
 pub(crate) const MEMBERSHIP_SLOT: Slot = Slot(1);
 
 impl Pbft {
@@ -68,7 +69,8 @@ impl Pbft {
         now.wall.max(self.wall).max(open.unwrap_or(self.wall))
     }
 
-    /// Whether a proposal's timestamp is not too far ahead of the local clock. One that the log has already reached is always allowed.
+    /// Whether a proposal's timestamp is not too far ahead of the local clock. A timestamp that the log has already reached is always
+    /// allowed.
     fn is_timely(&self, now: Now, wall: WallTime) -> bool {
         wall <= self.wall || wall.0.saturating_sub(now.wall.0) <= self.config.wall_ahead_max_ms
     }
@@ -163,7 +165,7 @@ impl Pbft {
         }
     }
 
-    /// Updates a slot's instance and advances it, unless the slot is compacted or too far ahead.
+    /// Updates the agreement state of a slot and then calls `advance`, unless the slot is compacted or too far ahead.
     pub(crate) fn with_instance(&mut self, slot: Slot, update: impl FnOnce(&mut Instance)) {
         if self.is_within_lookahead(slot)
             && let Some(instance) = self.log.at(slot)
@@ -179,7 +181,8 @@ impl Pbft {
         slot.above(self.executed) <= 2 * self.config.window
     }
 
-    /// Sends whichever votes are now due for a slot, and decides it if possible. A replica that may not vote still learns decisions.
+    /// Sends whichever votes are now due for a slot, and decides it if possible. A replica that may not vote, for example after disk
+    /// damage, still learns decisions.
     pub(crate) fn advance(&mut self, slot: Slot) {
         if self.meta.active && self.may_sign() && self.is_in_window(slot) {
             self.send_prepare(slot);
@@ -188,8 +191,8 @@ impl Pbft {
         self.decide(slot);
     }
 
-    /// Sends PREPARE for the accepted proposal, once. It waits for the batch itself, so that a prepared batch can always be fetched from
-    /// a correct replica.
+    /// Sends PREPARE for the accepted proposal, once. The replica waits until it has the batch and not only its digest, so that a prepared
+    /// batch can always be fetched from a correct replica.
     fn send_prepare(&mut self, slot: Slot) {
         self.assert_may_vote(slot);
         let (id, view) = (self.config.common.id, self.meta.view);

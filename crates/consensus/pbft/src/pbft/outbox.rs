@@ -1,7 +1,7 @@
-//! Collects outgoing messages until the next flush, and decides which write each must wait for.
+//! Collects outgoing messages until the next flush, which ends a batch of inputs, and decides which disk write each must wait for.
 //!
-//! A signed message about slots or views may depend on anything written so far, so all of them wait for the latest write
-//! (`DurableBeforeSend`). Otherwise a replica could crash, forget a vote that it had sent, and then send a conflicting one.
+//! A signed message about slots (sequence numbers) or views may depend on anything written so far, so every such message waits for the
+//! latest write (`DurableBeforeSend`). Otherwise a replica could crash, forget a vote that it had sent, and then send a conflicting one.
 
 use consensus::{Action, Dest, Lane, Out, WriteSeq};
 use types::{NodeId, assert_invariant};
@@ -35,7 +35,7 @@ impl Pbft {
         self.outbox.messages.push((self.config.others(), body));
     }
 
-    /// Hands all queued messages to the driver, each with the write that it waits for.
+    /// Hands all queued messages to the driver (the server or a simulator), each with the write that it waits for.
     pub(crate) fn send_all(&mut self, out: &mut Out<Pbft>) {
         assert_invariant!(
             self.writes.is_clean(),
@@ -61,7 +61,7 @@ impl Pbft {
     }
 }
 
-/// Returns whether a message must wait for the latest write, and its lane.
+/// Returns whether a message must wait for the latest write, and its lane: the class of traffic, control or bulk, that it travels in.
 ///
 /// Certificates wait too: one may contain this replica's own vote, which must not leak before its write is durable.
 fn send_policy(body: &Body) -> (bool, Lane) {

@@ -6,8 +6,11 @@
 //!        └─▶ meta record lost ──▶ abstains for ever
 //! ```
 //!
-//! A replica that abstains still executes committed slots and serves its clients. `docs/internals/protocols/pbft.md` explains why these
-//! rules are safe.
+//! A replica that abstains signs no votes, but still executes committed slots and serves its clients. `docs/internals/protocols/pbft.md`
+//! explains why these rules are safe.
+//!
+//! The disk holds one record for each *slot* (sequence number), and a *meta record* with the view, the stable checkpoint and the
+//! *incarnation*, a random number that identifies the disk. Each `planted!` is a hook for a test's injected bug, and can be ignored.
 
 use consensus::Recovered;
 use types::{Now, Rng, Slot, SlotState};
@@ -52,7 +55,7 @@ impl Pbft {
         let is_lost = damaged.last().is_some_and(|slot| *slot > low) || disk.tail_damaged;
         planted!(is_lost = damage_is_forgotten(&config));
         if is_lost && meta.integrity != Integrity::Lost {
-            // It cannot have voted above the high water mark of its durable stable checkpoint.
+            // The replica cannot have voted above the high water mark of its durable stable checkpoint.
             meta.integrity = Integrity::LostUpTo(Slot(low.0.saturating_add(config.window)));
         }
         let mut pbft = Pbft::new(config, seed, meta, log, disk.applied, now);
@@ -92,7 +95,7 @@ impl Pbft {
         }
     }
 
-    /// Tells the pool which requests were executed, as far back as the log has their batches.
+    /// Tells the pool of pending requests which requests were executed, as far back as the log has their batches.
     fn restore_executed_requests(&mut self) {
         let mut slot = self.applied;
         while let Some(instance) = self.log.get(slot)

@@ -1,12 +1,13 @@
-//! Takes snapshots of the state machine at agreed slots, digests them, and serves their chunks to lagging peers.
+//! Takes snapshots of the state machine at agreed slots (sequence numbers), digests them, and serves their chunks to lagging peers.
 //!
 //! ```text
 //!   execution pauses ─▶ Applied ─▶ ReadChunk 0 opens the snapshot ─▶ execution resumes ─▶ all chunks ─▶ Manifest ─▶ signed digest
 //! ```
 //!
-//! A snapshot is a read-only view that the driver keeps open under a `TransferId`. Execution pauses until it is open, so that all
-//! replicas digest the state of the same slot. Drivers must also split equal states into equal chunks. A snapshot is *certified* once
-//! `f + 1` replicas have signed its digest.
+//! A snapshot is a read-only view that the driver (the server or a simulator) keeps open under a `TransferId`. Its *manifest* lists the
+//! digests of its chunks, and the manifest's digest stands for the whole snapshot. Execution pauses until the snapshot is open, so that all
+//! replicas digest the state of the same slot. Drivers must also split equal states into equal chunks. A snapshot is *certified* once `f +
+//! 1` replicas have signed its digest.
 //!
 //! Snapshots do not survive a restart. If a peer needs one and none is certified, each replica that is idle takes one at its current
 //! slot. Idle replicas are at the same slot, so their digests match.
@@ -36,7 +37,7 @@ pub(crate) struct Snapshots {
 #[derive(Clone, Debug, Hash)]
 struct Snapshot {
     transfer: TransferId,
-    /// Grows chunk by chunk.
+    /// The manifest, which grows as the chunks are read.
     manifest: Option<Manifest>,
     /// The manifest's digest, once all chunks are read.
     digest: Option<Digest>,
@@ -118,8 +119,8 @@ impl Snapshots {
 }
 
 impl Pbft {
-    /// Takes an unscheduled snapshot for a peer that needs one, if nothing was executed since the last status. A busy group reaches its
-    /// next scheduled snapshot anyway.
+    /// Takes an unscheduled snapshot for a peer that needs one, if nothing was executed since this replica's last periodic status message.
+    /// A busy group reaches its next scheduled snapshot anyway.
     pub(crate) fn snapshot_on_demand(&mut self) {
         let is_idle = self.peers.executed_at_last_status == Some(self.executed) && !self.is_installing();
         if is_idle && self.executed > Slot::ZERO && !self.snapshots.open.contains_key(&self.executed) {
@@ -201,7 +202,7 @@ impl Pbft {
         }
     }
 
-    /// Records a replica's signed digest. Only its first one for a slot counts, and only its latest few slots are kept.
+    /// Records a replica's signed digest. Only that replica's first digest for a slot counts, and only its latest few slots are kept.
     pub(crate) fn on_state_vote(&mut self, by: NodeId, slot: Slot, digest: Digest, signature: Signature) {
         let digests = self.snapshots.digests.entry(by).or_default();
         digests.entry(slot).or_insert((digest, signature));

@@ -6,6 +6,9 @@
 //!
 //! At least one signer of the manifest is correct, and each chunk is checked against the manifest before the driver sees it. Chunks can
 //! therefore come from any peer (`CertifiedStateTransfer`).
+//!
+//! A *slot* is a sequence number. The *manifest* lists the digests of a snapshot's chunks. The *driver* is the server or simulator that
+//! does the I/O. It *stages* (stores) chunks until all have arrived, and then installs them.
 
 use bytes::Bytes;
 use consensus::{Event, Out, TransferId, WriteSeq};
@@ -55,7 +58,7 @@ impl StateTransfer {
 }
 
 impl Pbft {
-    /// Handles the offer of a certified snapshot: starts to fetch it if it is ahead of this replica's execution.
+    /// Handles the offer of a snapshot that `f + 1` replicas have signed: starts to fetch it if it is ahead of this replica's execution.
     pub(crate) fn on_state(&mut self, now: Now, from: NodeId, manifest: Manifest) {
         // A stalled transfer gives way to a later snapshot, because all peers may have closed the old one.
         let is_stuck = |current: &StateTransfer| {
@@ -148,7 +151,7 @@ impl Pbft {
         }
         current.installing = true;
         let meta = current.manifest.meta.clone();
-        // Committed entries may still be waiting for a write. The same gate keeps them from being applied after the installation.
+        // Committed entries may still be waiting for a write. This event waits for the latest write too, so that it cannot overtake them.
         self.emit(Event::InstallCheckpoint { transfer, meta }, self.writes.gate(), out);
     }
 
@@ -178,7 +181,8 @@ impl Pbft {
         (self.executed, self.applied, self.durable) = (at, at, at);
         self.snapshots.cancel_opening();
         self.pool.skip_to(at, self.config.common.id);
-        // The requests that these reads waited for may be inside the snapshot, so submit new ones.
+        // A linearizable read waits for an empty request to execute. Those requests may be inside the snapshot, where this replica will
+        // never see them execute. Submit new ones.
         self.reads_queued.extend(std::mem::take(&mut self.reads).into_values().flatten());
         self.next = self.next.max(at.next());
         // Records above the stable checkpoint stay: a VIEW-CHANGE must still report their prepared certificates.

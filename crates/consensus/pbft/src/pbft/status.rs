@@ -1,11 +1,12 @@
-//! Retransmission: each replica periodically broadcasts its progress, and peers answer with whatever it lacks.
+//! Retransmission: each replica periodically broadcasts its *status* (its view, stable checkpoint and last executed slot, or sequence
+//! number), and peers answer with whatever it lacks.
 //!
 //! ```text
 //!   Status ══▶ each peer: NewView or ViewChange; Stable; Committed or State; its own votes and proposals
 //!   a digest without its batch ─▶ Fetch ─▶ Fetched
 //! ```
 //!
-//! Consensus messages are not acknowledged, so this is how any lost one is made up for. A replica sends its status every heartbeat
+//! Consensus messages are not acknowledged, so this exchange is what replaces a lost one. A replica sends its status every heartbeat
 //! interval while it has work pending or lags, and every election timeout otherwise.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,7 +32,7 @@ pub(crate) struct Peers {
     round: u64,
     /// A slot beyond ours that a peer claims to have executed. It only makes statuses more frequent, so a false claim is harmless.
     ahead: Option<Slot>,
-    /// The view of each peer that reports an active one.
+    /// The view of each peer that reports being *active*: in normal operation, not in a view change.
     active: BTreeMap<NodeId, u64>,
     /// What this replica had executed at its last status.
     pub executed_at_last_status: Option<Slot>,
@@ -113,7 +114,7 @@ impl Pbft {
         self.advance(slot);
     }
 
-    /// Decides slots from verified commit certificates, without having seen the votes.
+    /// Marks slots as committed from verified commit certificates, without having seen the votes.
     pub(crate) fn on_committed(&mut self, proofs: Vec<Certificate>) {
         for proof in proofs.into_iter().filter(|proof| proof.slot > self.executed) {
             let slot = proof.slot;
@@ -130,14 +131,14 @@ impl Pbft {
 // ---- Answering peers
 
 impl Pbft {
-    /// The highest view that `f + 1` peers report to be active in or beyond. Byzantine peers alone cannot raise it.
+    /// The highest view such that `f + 1` peers report being active in it or in a later one. Byzantine peers alone cannot raise it.
     pub(crate) fn view_of_others(&self) -> Option<u64> {
         let mut views: Vec<u64> = self.peers.active.values().copied().collect();
         views.sort_unstable_by(|a, b| b.cmp(a));
         views.get(self.config.faulty_max()).copied()
     }
 
-    /// Answers a peer's status with what it lacks. Answers are rate-limited for each peer, because a small status can cause large ones.
+    /// Answers a peer's status with what it lacks. Answers are rate-limited for each peer, because a small status can cause a large answer.
     pub(crate) fn on_status(&mut self, now: Now, from: NodeId, status: Status) {
         match status.active {
             true => self.peers.active.insert(from, status.view),
@@ -216,7 +217,7 @@ impl Pbft {
         {
             let Some(vote) = instance.record.accepted.filter(|it| it.view == view) else { continue };
             let prepare = Statement::Prepare { view, slot, digest: vote.digest };
-            // A decided slot needs no PRE-PREPARE: the peer gets its commit certificate, and fetches the batch.
+            // A committed slot needs no PRE-PREPARE: the peer gets its commit certificate, and fetches the batch.
             let is_open = |it: &&Named| {
                 it.digest == vote.digest && it.batch.view == view && instance.decided().is_none()
             };

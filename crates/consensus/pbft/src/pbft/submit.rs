@@ -5,7 +5,8 @@
 //!                          └─ overdue ──▶ all replicas ──▶ each forwards it to the primary ──▶ executed, or a view change
 //! ```
 //!
-//! This is the client's part of the paper (§4.1), played by the replica that the client talks to.
+//! The replica that a client talks to plays the client of Castro and Liskov (OSDI 1999, §4.1), and is the request's *origin*. Pending
+//! requests wait in the *pool*, which has one queue for each origin. A *slot* is a sequence number.
 
 use consensus::{Event, Out, ReadLevel, Refusal, Token, WriteSeq};
 use types::{Command, Now, Slot, Time};
@@ -20,7 +21,8 @@ const INFLIGHT_READS_MAX: usize = 4;
 impl Pbft {
     /// Submits local commands as one request, or refuses them if this replica's queue is full.
     ///
-    /// Commands of another replica's session are refused too, because peers would reject the request.
+    /// Each client session belongs to one replica. Commands of another replica's session are refused too, because peers would reject the
+    /// request.
     pub(crate) fn on_propose(&mut self, now: Now, token: Token, commands: Vec<Command>, out: &mut Out<Pbft>) {
         let id = self.config.common.id;
         let is_own = |command: &Command| command.session.owner() == id;
@@ -46,7 +48,7 @@ impl Pbft {
             let request = self.pending_commands.get(&(it.session, it.number));
             request.is_some_and(|number| self.pool.is_waiting(self.config.common.id, *number))
         };
-        // Command 0 opens a session. It stays with any command that is left, but is not submitted alone.
+        // Command 0 opens a session. It is kept if any other command is left, and is never submitted alone.
         commands.retain(|it| it.number == 0 || !is_pending(it));
         if commands.iter().all(|it| it.number == 0) { Vec::new() } else { commands }
     }
@@ -119,8 +121,8 @@ impl Pbft {
 
     /// Relays the requests that have waited for half the view timeout.
     ///
-    /// This replica's own go to all replicas, so that they start timers too. Those of others go to the primary: a Byzantine origin could
-    /// otherwise send a request to the backups alone, and make them depose a correct primary.
+    /// This replica's own requests go to all replicas, so that they start view-change timers too. Other origins' requests go to the
+    /// primary: a Byzantine origin could otherwise send a request to the backups alone, and make them depose a correct primary.
     pub(crate) fn relay_overdue_requests(&mut self, now: Now) {
         let id = self.config.common.id;
         let timeout = self.view_timeout() / 2;

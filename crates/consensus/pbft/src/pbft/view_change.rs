@@ -5,6 +5,10 @@
 //!   f + 1 ask for later views ──────┘                └─ no NEW-VIEW within the doubled timeout ─▶ the view after that
 //! ```
 //!
+//! A *slot* is a sequence number. A replica is *active* in normal operation, and inactive from its VIEW-CHANGE until the NEW-VIEW. The
+//! *pool* holds one queue of pending requests for each replica. A view has *served* a queue once it has executed the request that headed
+//! the queue when the view began.
+//!
 //! # Source
 //! Castro and Liskov (OSDI 1999), §4.4 and §4.5.2.
 
@@ -36,7 +40,8 @@ pub(crate) struct Views {
     superseded_since: Option<Time>,
 }
 
-/// Election timeouts to wait for the NEW-VIEW of a view that has already begun. Each gives time to ask all peers for it at least once.
+/// How many election timeouts to wait for the NEW-VIEW of a view that has already begun. In each of them, the replica's periodic status
+/// message asks all peers for it at least once.
 const NEW_VIEW_WAIT_TIMEOUTS: u32 = 3;
 
 /// How often the view timeout doubles at most.
@@ -100,7 +105,7 @@ impl Pbft {
             // Overall progress is not enough: a primary could execute some requests and censor the others.
             true => self.pool.heads().map(|(since, _)| since).chain(self.views.waiting_since).min(),
         };
-        planted!(since = ignores_unfairness(self));
+        planted!(since = ignores_censorship(self));
         since.map(|since| since + self.view_timeout())
     }
 
@@ -111,10 +116,12 @@ impl Pbft {
         }
     }
 
-    /// Leaves a view that the others have left, if none of them supplies the NEW-VIEW of theirs: a restart loses it.
+    /// Leaves the current view if the others are in a later one and none of them supplies its NEW-VIEW. That happens after they have all
+    /// restarted, because a NEW-VIEW is not stored on disk.
     ///
-    /// The view timer does not cover this, because the new primary still orders this replica's requests once they are broadcast. The
-    /// replica would send each request to the old primary first, and name it as the leader, for ever. It votes again in the next view.
+    /// The view timer does not cover this, because the new primary still orders this replica's requests once they are broadcast. Without
+    /// this rule, the replica would for ever send each request to the old primary first, and name that one as the leader. With it, the
+    /// replica votes again after the next view change.
     pub(crate) fn leave_superseded_view(&mut self, now: Now) {
         let Some(view) = self.view_of_others().filter(|view| self.meta.active && *view > self.meta.view)
         else {
@@ -129,7 +136,7 @@ impl Pbft {
         if self.may_sign() { self.start_view_change(now, view) } else { self.leave_view_for(view) }
     }
 
-    /// Stops voting in views before `view`, and sends VIEW-CHANGE. A replica that lost records stays where it is, because its
+    /// Stops voting in views before `view`, and sends VIEW-CHANGE. A replica that lost log records stays in its view, because its
     /// VIEW-CHANGE could omit a prepared certificate.
     pub(crate) fn start_view_change(&mut self, now: Now, view: u64) {
         assert_invariant!(
@@ -262,8 +269,8 @@ impl Pbft {
         self.resubmit();
     }
 
-    /// Accepts the proposals that the view inherited. This is repeated with each status, because a lagging replica can accept the later
-    /// slots only as it catches up.
+    /// Accepts the proposals that the view inherited. This is repeated with each periodic status message, because a lagging replica can
+    /// accept the later slots only as it catches up.
     pub(crate) fn accept_inherited(&mut self) {
         let Some(new_view) = &self.views.new_view else { return };
         let view = new_view.view;

@@ -1,6 +1,7 @@
 //! Tracks which records have changed, turns them into one write per flush, and tracks which writes are durable.
 //!
-//! The driver completes writes in order, so waiting for one write also waits for all earlier ones.
+//! The disk holds one record for each *slot* (sequence number), and a meta record for all other state. A *flush* ends a batch of inputs.
+//! The driver (the server or a simulator) completes writes in order, so waiting for one write also waits for all earlier ones.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -20,6 +21,7 @@ pub(crate) struct Writes {
     /// Records that differ from what was last written.
     dirty: BTreeSet<Slot>,
     meta_dirty: bool,
+    /// The slot up to which the next write compacts the log.
     compact: Option<Slot>,
     /// Whether the next write truncates a damaged tail.
     cut_tail: bool,

@@ -1,4 +1,5 @@
-//! The faulty code of each planted bug. A hook changes nothing unless the configuration names its bug.
+//! The faulty code of each *planted* bug: a known bug that a test can switch on. A hook changes nothing unless the configuration names its
+//! bug.
 
 use consensus::{Event, Out, ReadLevel, Token, WriteSeq};
 use types::{Now, Slot, Time};
@@ -10,7 +11,7 @@ fn has(config: &Config, bug: Planted) -> bool {
     config.common.planted == Some(bug.id())
 }
 
-/// Replaces every inherited proposal with the null request.
+/// Replaces every proposal that a new view inherits with the null request.
 pub(crate) fn drops_prepared(config: &Config, mut inherited: Vec<(Slot, Digest)>) -> Vec<(Slot, Digest)> {
     if has(config, Planted::DropsPrepared) {
         inherited.iter_mut().for_each(|(_, digest)| *digest = Digest::NULL);
@@ -37,8 +38,8 @@ pub(crate) fn reads_unordered(pbft: &Pbft, token: Token, level: ReadLevel, out: 
     answers
 }
 
-/// Leaves the timers of single requests out of the view-change timer.
-pub(crate) fn ignores_unfairness(pbft: &Pbft, since: Option<Time>) -> Option<Time> {
+/// Makes the view-change timer watch only overall progress and not individual requests, so that censorship goes unnoticed.
+pub(crate) fn ignores_censorship(pbft: &Pbft, since: Option<Time>) -> Option<Time> {
     if has(&pbft.config, Planted::IgnoresUnfairness) && pbft.meta.active {
         pbft.views.waiting_since
     } else {
@@ -72,7 +73,7 @@ pub(crate) fn sends_early(config: &Config, body: &Body, after: WriteSeq) -> Writ
     if has(config, bug) { WriteSeq::NONE } else { after }
 }
 
-/// Hides the loss of records.
+/// Hides the loss of log records at a restart, so that the replica keeps voting.
 pub(crate) fn damage_is_forgotten(config: &Config, is_lost: bool) -> bool {
     is_lost && !has(config, Planted::DamageIsForgotten)
 }

@@ -42,6 +42,7 @@ fn kind(body: &Body) -> u8 {
 fn every_message_round_trips_and_a_truncated_one_is_an_error() {
     let sent = sample_messages();
     let mut rng = Rng::new(1);
+    // These are the tags of all kinds of message.
     for wanted in 1..=13 {
         let sample: Vec<_> = sent.iter().filter(|it| kind(&it.message.body) == wanted).take(10).collect();
         assert!(!sample.is_empty(), "no message of kind {wanted}");
@@ -78,7 +79,8 @@ fn no_bytes_make_a_replica_panic_or_agree_to_anything_wrong() {
     cluster.assert_safe();
 }
 
-/// Verification depends only on the message and the keys, so a driver may do it on any thread. Otherwise the replica does it.
+/// Verification depends only on the message and the keys, so the server may do it ahead of time, on any thread. If it has not, the replica
+/// verifies the message itself.
 #[test]
 fn a_message_counts_the_same_whether_the_driver_checked_it_or_not() {
     let cluster = Cluster::new(4);
@@ -88,7 +90,7 @@ fn a_message_counts_the_same_whether_the_driver_checked_it_or_not() {
     let vote = |signature| Message::new(Body::Votes(vec![(statement, signature)]));
     let check = |message| Pbft::verify(&config, NodeId(2), message);
     let good = check(vote(by(2))).expect("node 2 signed it");
-    assert_ne!(good, vote(by(2)), "it remembers that it was checked");
+    assert_ne!(good, vote(by(2)), "the message is marked as verified");
     assert_eq!(good.to_bytes(), vote(by(2)).to_bytes(), "that mark is not encoded");
     assert_eq!(check(vote(by(3))), None);
     assert_eq!(check(vote(Signature([0; 64]))), None);
@@ -109,7 +111,7 @@ fn votes_far_outside_the_window_are_dropped() {
             cluster.step(1, Input::Recv { from: NodeId(4), message });
         }
     }
-    assert!(cluster.pbft(1).log.above(Slot(1)).count() <= 32, "two windows of 16");
+    assert!(cluster.pbft(1).log.above(Slot(1)).count() <= 32, "only two windows of 16 slots are kept");
 }
 
 /// A Byzantine primary fills node 4's memory with proposals that no other replica gets. The next primary can still make progress.

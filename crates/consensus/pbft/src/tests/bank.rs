@@ -1,4 +1,8 @@
-//! One regression test for each planted bug: correct replicas pass it, and replicas with the bug break an invariant.
+//! One regression test for each *planted* bug, a known bug that a test can switch on. `regression_test!` runs a scenario twice: correct
+//! replicas must pass it, and replicas with the bug, which `plant` puts in their configuration, must fail it.
+//!
+//! Node 1 is the first primary. Slot (sequence number) 1 holds the membership, so the first request gets slot 2. A *twin* is a second node
+//! with the same identity and keys, numbered `id + TWIN`. Tests use it to make the primary equivocate.
 
 use std::time::Duration;
 
@@ -167,7 +171,7 @@ fn slow_disks(plant: &dyn Fn(&mut Config)) -> conformance::Cluster<Pbft> {
 /// A replica's own vote is also part of the commit certificate that it sends to lagging peers, so that certificate must wait for the
 /// disk too (`althing sim --protocol pbft --seed 34`).
 #[test]
-fn no_vote_leaves_early_as_part_of_a_proof() {
+fn a_commit_certificate_waits_until_its_own_vote_is_durable() {
     let mut cluster = Cluster::new(4);
     cluster.node(4).auto_sync = false;
     cluster.propose(1, "a");

@@ -1,4 +1,6 @@
 //! Stable checkpoints, state transfer to lagging replicas, and recovery from a damaged log.
+//!
+//! The test cluster has a window of 16 slots (sequence numbers), a checkpoint every 4 slots and a snapshot every 8.
 
 use std::time::Duration;
 
@@ -21,11 +23,11 @@ fn run_commands(cluster: &mut Cluster, id: u64, commands: u64) {
 
 /// A quorum must have executed a slot before any replica discards it.
 #[test]
-fn a_checkpoint_is_stable_once_a_quorum_is_there() {
+fn a_checkpoint_is_stable_once_a_quorum_has_executed_it() {
     let mut cluster = Cluster::new(4);
     (3..=4).for_each(|id| cluster.isolate(id));
     run_commands(&mut cluster, 2, 8);
-    assert_eq!(cluster.pbft(1).low_water_mark(), Slot(0), "nothing is even ordered");
+    assert_eq!(cluster.pbft(1).low_water_mark(), Slot(0), "two replicas cannot commit anything");
     cluster.heal();
     cluster.isolate(4);
     cluster.run_for(Duration::from_secs(10));
@@ -37,7 +39,7 @@ fn a_checkpoint_is_stable_once_a_quorum_is_there() {
 }
 
 #[test]
-fn a_lagging_replica_gets_a_state_and_then_the_log() {
+fn a_lagging_replica_gets_a_snapshot_and_then_the_log() {
     let mut cluster = Cluster::new(4);
     cluster.isolate(4);
     run_commands(&mut cluster, 2, 60);
@@ -51,7 +53,7 @@ fn a_lagging_replica_gets_a_state_and_then_the_log() {
     assert_eq!(cluster.executed(4).len(), 63);
 }
 
-/// Node 1 serves forged chunks. None of them reaches the driver, and the state is fetched from another peer.
+/// Node 1 serves forged chunks. Node 4 stores none of them, and the state is fetched from another peer.
 #[test]
 fn no_chunk_is_staged_that_does_not_fit_the_certified_digest() {
     let mut cluster = Cluster::new(4);
@@ -72,7 +74,7 @@ fn no_chunk_is_staged_that_does_not_fit_the_certified_digest() {
     assert!(!cluster.nodes[&n(4)].events.iter().any(wrong));
 }
 
-/// A restart drops a replica's snapshots, and no request commits that would trigger a new one. Node 4 must still get a state.
+/// A restart drops a replica's snapshots, and without node 4 no request can commit and trigger a new one. Node 4 must still get a snapshot.
 #[test]
 fn state_transfer_works_after_the_senders_restart() {
     let mut cluster = Cluster::new(4);

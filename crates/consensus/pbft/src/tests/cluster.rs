@@ -32,7 +32,7 @@ impl DerefMut for Cluster {
 }
 
 impl Cluster {
-    /// `nodes` correct replicas that have executed slot 1, which holds the membership.
+    /// `nodes` correct replicas that have executed slot (sequence number) 1, which holds the membership.
     pub fn new(nodes: u64) -> Cluster {
         Cluster::with(nodes, |_| {})
     }
@@ -50,7 +50,7 @@ impl Cluster {
         cluster
     }
 
-    /// Stops checking a replica, and passes the messages that it and its twin send through `behaviour`.
+    /// Stops checking a replica, and passes the messages that it and its [twin](Cluster::add_twin), if any, send through `behaviour`.
     pub fn make_byzantine(&mut self, id: u64, behaviour: Behaviour) {
         self.checker.byzantine.insert(n(id));
         for number in [id, id + TWIN] {
@@ -120,7 +120,7 @@ pub fn is_commit(body: &Body) -> bool {
     matches!(body, Body::Votes(votes) if votes.iter().any(is_commit))
 }
 
-/// Small enough that a short test reaches checkpoints and state transfers.
+/// Makes the distance between the water marks, and the intervals, small enough that a short test reaches checkpoints and state transfers.
 fn small_windows(common: consensus::Config) -> Config {
     let mut config = Config::from(common);
     (config.window, config.checkpoint_interval, config.snapshot_interval) = (16, 4, 8);

@@ -1,4 +1,7 @@
 //! The normal case, in which no replica fails.
+//!
+//! Node 1 is the primary. Slot (sequence number) 1 holds the membership, so the first request gets slot 2. The window between the water
+//! marks is 16 slots.
 
 use std::time::Duration;
 
@@ -67,7 +70,7 @@ fn slots_are_agreed_on_out_of_order_and_executed_in_order() {
 
 /// A request's body is sent once to the primary and once to each backup. All other messages carry digests.
 #[test]
-fn a_body_travels_once_to_each() {
+fn a_request_body_is_sent_once_to_each_replica() {
     let mut cluster = Cluster::new(4);
     let text = "x".repeat(10_000);
     cluster.propose(2, &text);
@@ -108,7 +111,7 @@ fn the_window_is_never_left() {
     assert!(cluster.slots_applied(1) <= 16, "{} slots in a window of 16", cluster.slots_applied(1));
     cluster.run_for(Duration::from_secs(10));
     cluster.assert_safe();
-    assert_eq!(cluster.executed(3).len(), 40, "once checkpoints arrive, it goes on");
+    assert_eq!(cluster.executed(3).len(), 40, "the group resumes once checkpoints arrive");
 }
 
 #[test]
@@ -138,6 +141,7 @@ fn an_idle_group_sends_few_messages() {
     cluster.run_for(Duration::from_secs(10));
     let before = cluster.sent;
     cluster.run_for(Duration::from_secs(10));
+    // In each of the 10 seconds, each of the 4 replicas sends one status message to its 3 peers.
     assert!(cluster.sent - before <= 10 * 4 * 3, "{} messages in 10 s", cluster.sent - before);
 }
 
@@ -155,7 +159,7 @@ fn groups_of_any_size_work() {
     }
 }
 
-/// Requests that arrive while the limit of slots is in flight are batched into the next slots.
+/// Requests that arrive while `inflight_slots_max` slots are in flight are batched into the next slots.
 #[test]
 fn a_busy_group_has_larger_batches_and_not_more_of_them() {
     let mut cluster = Cluster::new(4);

@@ -1,4 +1,7 @@
 //! Restarts, and what a replica may still do after it has lost durable state.
+//!
+//! The *meta record* holds a replica's view and stable checkpoint. `Integrity` records what the replica has lost: `LostUpTo` some log
+//! records, or `Lost` the meta record. In both cases it must not vote, because it could contradict a vote that it has forgotten.
 
 use std::time::Duration;
 
@@ -88,7 +91,7 @@ fn a_replica_without_its_meta_record_never_votes_again_but_serves_clients() {
 }
 
 #[test]
-fn a_damaged_tail_is_damage_too() {
+fn a_damaged_log_tail_is_recorded_as_lost_records() {
     let mut cluster = Cluster::new(4);
     cluster.propose(1, "a");
     cluster.deliver_all();

@@ -1,4 +1,7 @@
 //! Clients' requests: forwarding, retries, reads, flow control and unsupported features.
+//!
+//! Node 1 is the primary. A *slot* is a sequence number. With `entry_bytes_max = 1`, each request takes a slot of its own. Command 0 opens
+//! a client session.
 
 use std::time::Duration;
 
@@ -10,7 +13,7 @@ use super::cluster::{Cluster, Envelope};
 use crate::Body;
 
 #[test]
-fn reads_of_a_flush_share_one_request() {
+fn concurrent_reads_see_an_earlier_write() {
     let mut cluster = Cluster::new(4);
     cluster.propose(1, "a");
     cluster.deliver_all();
@@ -133,7 +136,7 @@ fn what_is_not_offered_is_refused() {
 }
 
 #[test]
-fn a_replica_takes_no_more_than_its_credit() {
+fn requests_beyond_the_queue_quota_are_refused_as_busy() {
     let mut cluster = Cluster::with(4, |config| config.inflight_bytes_max = 1_000);
     cluster.isolate(2);
     let tokens: Vec<_> = (0..10).map(|_| cluster.propose(2, &"x".repeat(100))).collect();
@@ -141,5 +144,5 @@ fn a_replica_takes_no_more_than_its_credit() {
         let busy = Event::Refused { token: **token, refusal: Refusal::Busy };
         cluster.answer(2, **token) == Some(&busy)
     };
-    assert_eq!(tokens.iter().filter(refused).count(), 7, "each costs 264 bytes");
+    assert_eq!(tokens.iter().filter(refused).count(), 7, "each request costs 264 bytes, so three fit");
 }

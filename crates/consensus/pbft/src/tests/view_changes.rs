@@ -1,4 +1,7 @@
 //! View changes: replacing a faulty primary, and what the next view inherits.
+//!
+//! Node 1 is the primary of view 0, node 2 of view 1, and so on. Slot (sequence number) 1 holds the membership, so the first request gets
+//! slot 2.
 
 use std::time::Duration;
 
@@ -20,7 +23,7 @@ fn a_replica_that_missed_a_view_change_follows_the_new_primary_after_all_others_
         cluster.node(1).disk.tail_damaged = has_lost_records;
         cluster.propose(3, "during");
         cluster.run_for(Duration::from_secs(5));
-        // No replica keeps the NEW-VIEW of view 1.
+        // A NEW-VIEW is not stored on disk, so after these restarts no replica can send node 1 the one for view 1.
         (2..=4).for_each(|id| cluster.crash(id));
         (1..=4).for_each(|id| cluster.restart(id));
         cluster.run_for(Duration::from_secs(8));
@@ -59,7 +62,7 @@ fn a_primary_that_is_gone_is_replaced_and_nothing_is_lost() {
     assert_eq!(
         (cluster.view(1), cluster.executed(1).len()),
         (1, 2),
-        "it hears of the view, and of what it missed"
+        "node 1 learns the new view and catches up"
     );
 }
 
@@ -95,7 +98,7 @@ fn the_view_timeout_is_not_reset_while_a_replica_is_censored() {
     cluster.assert_safe();
     assert!(!unfair_view.is_empty() && unfair_view.iter().all(|it| *it == one_view * 2), "{unfair_view:?}");
     assert!(cluster.executed(4).contains(&"left out".to_owned()));
-    assert_eq!(cluster.pbft(4).view_timeout(), one_view, "view 2 is fair");
+    assert_eq!(cluster.pbft(4).view_timeout(), one_view, "view 2 censors nothing");
 }
 
 /// Slot 3 was prepared and slot 2 was not: slot 2 gets the null request, and slot 3 keeps what it had.
@@ -119,7 +122,7 @@ fn gaps_are_filled_with_the_null_request() {
 
 /// A single VIEW-CHANGE may come from a Byzantine replica. Among f + 1, at least one comes from a correct replica, so the others join.
 #[test]
-fn replicas_join_a_view_change_of_two_but_not_of_one() {
+fn replicas_join_a_view_change_that_two_ask_for_but_not_one() {
     let mut cluster = Cluster::new(4);
     cluster.propose(1, "a");
     cluster.deliver_all();
@@ -138,7 +141,7 @@ fn replicas_join_a_view_change_of_two_but_not_of_one() {
     assert_eq!([1, 2, 3, 4].map(|id| cluster.view(id)), [1; 4]);
 }
 
-/// A replica that alone started a view change still learns what the others commit, and its requests are still ordered.
+/// A replica that is the only one to have started a view change still learns what the others commit, and its requests are still ordered.
 #[test]
 fn a_replica_alone_in_a_view_change_is_still_served() {
     let mut cluster = Cluster::new(4);
@@ -190,7 +193,7 @@ fn a_new_view_cannot_hide_what_was_prepared() {
     assert!(!offer(&mut cluster, without_proof), "each VIEW-CHANGE's signature covers its certificates");
     assert!(!offer(&mut cluster, new_view.changes[..2].to_vec()), "two VIEW-CHANGEs are no quorum");
     let twice = vec![new_view.changes[0].clone(); 3];
-    assert!(!offer(&mut cluster, twice), "each counts once");
+    assert!(!offer(&mut cluster, twice), "a repeated VIEW-CHANGE counts once");
     assert!(offer(&mut cluster, new_view.changes.clone()));
 }
 
@@ -230,7 +233,7 @@ fn the_view_timeout_doubles_until_something_is_executed() {
     cluster.run_for(Duration::from_secs(2));
     assert_eq!(cluster.pbft(4).view_timeout(), timeout * 2);
     cluster.run_for(Duration::from_secs(60));
-    assert_eq!(cluster.view(4), 1, "alone it goes no further");
+    assert_eq!(cluster.view(4), 1, "without a quorum, node 4 tries no later view");
     (2..=3).for_each(|id| cluster.restart(id));
     cluster.run_for(Duration::from_secs(20));
     cluster.assert_safe();
