@@ -329,7 +329,7 @@ impl Submitter {
         let mut numbers = Vec::with_capacity(due.len());
         let mut bytes = 0;
         for number in due {
-            let number = if planted!(self, RetriesAreNew) { self.renumber(number) } else { number };
+            let number = if planted!(self, RenumbersRetries) { self.renumber(number) } else { number };
             let Some(write) = self.writes.get_mut(&number) else { continue };
             assert_invariant!(
                 acked_below <= number,

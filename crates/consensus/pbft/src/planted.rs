@@ -35,7 +35,7 @@ types::bank! {
     "reads" ReadsUnordered,
     /// Backups time only overall progress, so a primary can censor some requests as long as it orders others
     /// (Aardvark, NSDI'09).
-    "Byzantine" IgnoresUnfairness,
+    "Byzantine" IgnoresCensorship,
     /// An accepted proposal is not durable, so a restarted replica accepts another in the same view
     /// (asonnino/hotstuff, `core.rs`).
     "restart" ForgetsAccepted,

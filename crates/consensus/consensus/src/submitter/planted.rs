@@ -17,7 +17,7 @@ macro_rules! planted {
 #[cfg(feature = "planted")]
 types::bank! {
     /// Each retry of a command gets a new number (Jepsen on Redis-Raft: retries applied again).
-    "sessions" RetriesAreNew,
+    "sessions" RenumbersRetries,
     /// A command is reported as refused while an earlier attempt is in flight (Jepsen on Redis-Raft: aborted reads).
     "sessions" RefusesTooEarly,
     /// Every read request has the same token, so a late answer serves a later read (etcd #20418).
@@ -25,7 +25,7 @@ types::bank! {
 }
 
 impl Submitter {
-    /// The body of `RetriesAreNew`: moves an outstanding command to a new number, and returns that number.
+    /// The body of `RenumbersRetries`: moves an outstanding command to a new number, and returns that number.
     pub(super) fn renumber(&mut self, number: u64) -> u64 {
         let Some(write) = self.writes.remove(&number) else { return number };
         self.writes.insert(self.number_next, write);

@@ -40,7 +40,7 @@ pub(crate) fn reads_unordered(pbft: &Pbft, token: Token, level: ReadLevel, out: 
 
 /// Makes the view-change timer watch only overall progress and not individual requests, so that censorship goes unnoticed.
 pub(crate) fn ignores_censorship(pbft: &Pbft, since: Option<Time>) -> Option<Time> {
-    if has(&pbft.config, Planted::IgnoresUnfairness) && pbft.meta.active {
+    if has(&pbft.config, Planted::IgnoresCensorship) && pbft.meta.active {
         pbft.views.waiting_since
     } else {
         since

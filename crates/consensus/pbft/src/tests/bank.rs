@@ -75,7 +75,7 @@ regression_test! {
 
 regression_test! {
     /// The primary orders every request except those of node 3.
-    censored_requests_are_executed, [Planted::IgnoresUnfairness], |plant| {
+    censored_requests_are_executed, [Planted::IgnoresCensorship], |plant| {
         let mut cluster = Cluster::with(4, plant);
         cluster.make_byzantine(1, byzantine::censoring_node_3);
         cluster.propose(3, "left out");

@@ -99,7 +99,7 @@ const REGRESSION_TESTS: &[(&str, &[&str])] = &[
         &["MultiPaxos(TakesFirstValue)", "MultiPaxos(IgnoresAccepted)"],
     ),
     ("pbft::tests::bank::a_lagging_replica_joins_a_later_view", &["Pbft(RefusesLaterCheckpoint)"]),
-    ("pbft::tests::bank::censored_requests_are_executed", &["Pbft(IgnoresUnfairness)"]),
+    ("pbft::tests::bank::censored_requests_are_executed", &["Pbft(IgnoresCensorship)"]),
     ("pbft::tests::bank::a_proposal_waits_for_the_disk", &["Pbft(ProposesEarly)"]),
     ("pbft::tests::bank::leaving_a_view_waits_for_the_disk", &["Pbft(LeavesViewEarly)"]),
     ("pbft::tests::bank::damage_is_not_a_shorter_log", &["Pbft(DamageIsForgotten)"]),
