@@ -1,5 +1,7 @@
 //! Tracks the configuration in force, which is the latest one in the log, committed or not.
 //!
+//! A *slot* is a log index, an *epoch* is a term, ballot or view, and a *checkpoint* is a snapshot of the state machine.
+//!
 //! ```text
 //!   slot:   0 ....... 40 ........ 57 ........... last
 //!                  C_old      C_old,new
@@ -25,7 +27,7 @@ pub struct Configurations {
 }
 
 impl Configurations {
-    /// Starts with a committed `membership` from `slot` or earlier. `Slot::ZERO` means that it comes from the settings and is in no
+    /// Starts with a committed `membership` from `slot` or earlier. `Slot::ZERO` means that it comes from the node's settings and is in no
     /// log yet.
     pub fn new(slot: Slot, membership: Membership) -> Configurations {
         Configurations { known: [(slot, Arc::new(membership))].into(), version: 1 }
@@ -57,7 +59,7 @@ impl Configurations {
         self.latest().0
     }
 
-    /// Whether the latest committed configuration pins the disk of every voter.
+    /// Whether the latest committed configuration records the disk id of every voter, which completes the group's bootstrap.
     pub fn is_pinned(&self) -> bool {
         self.known.front().is_some_and(|(_, membership)| membership.is_pinned())
     }
@@ -65,7 +67,7 @@ impl Configurations {
     /// Whether `node` votes in the latest committed configuration or in a later one.
     ///
     /// Such a node must be able to campaign. A leader that appended its own removal may be the only one to hold that entry, and then
-    /// no other node can win against its longer log (Ongaro's dissertation §4.2.2).
+    /// no other node can win against its longer log (Ongaro's Raft dissertation §4.2.2).
     pub fn may_matter(&self, node: NodeId) -> bool {
         self.known.iter().any(|(_, membership)| membership.votes(node))
     }
@@ -122,7 +124,7 @@ mod tests {
         configurations.append(Slot(9), of(3));
         assert_eq!((&**configurations.current(), configurations.slot()), (&of(3), Slot(9)));
         configurations.truncate_from(Slot(10));
-        assert_eq!(configurations.slot(), Slot(9), "below the cut");
+        assert_eq!(configurations.slot(), Slot(9), "slot 9 is below the truncation point");
         configurations.truncate_from(Slot(5));
         assert_eq!((&**configurations.current(), configurations.slot()), (&of(2), Slot(4)));
         configurations.truncate_from(Slot(1));

@@ -1,5 +1,10 @@
 //! The [`Core`] trait: the hooks that a protocol implements, and the order in which every protocol handles inputs and ends a batch.
 //!
+//! The *driver* is the I/O layer that runs the replica. It delivers inputs in batches. A *slot* is a log index, and an *epoch* is a term,
+//! ballot or view. The *meta record* is the durable state besides the log, such as the epoch and the vote. A *gate* is the disk write
+//! that must be durable before a message or event is released. A *checkpoint* is a durable snapshot of the state machine. `buggify!`
+//! marks rare but legal behaviour that only a simulator switches on.
+//!
 //! ```text
 //!   take_input ──▶ shared message ──▶ validate, compare epochs ──▶ its handler in `Replica`
 //!              ├─▶ the protocol's own message ──▶ receive
@@ -49,7 +54,8 @@ pub trait Core:
         true
     }
 
-    /// Whether the leader's [`start`](crate::Leading::start) agrees with this replica's log. If not, its message is dropped.
+    /// Whether the leader's [`start`](crate::Leading::start), the slot that bounds its entries from earlier epochs, agrees with this
+    /// replica's log. If not, the leader's message is dropped.
     fn may_begin_after(&self, _start: Slot) -> bool {
         true
     }
@@ -57,8 +63,8 @@ pub trait Core:
     /// The meta record for the current state.
     fn meta(&self) -> Self::Meta;
 
-    /// The meta record of a replica in `epoch` that has cast no vote and whose log counts as up to date. A new disk starts with one,
-    /// and so does a survivor that an operator forces to continue after the loss of a quorum.
+    /// The meta record of a replica in `epoch` that has cast no vote and whose log counts as up to date. A new disk starts with such a
+    /// record, and so does a survivor that an operator forces to continue after the loss of a quorum.
     fn alone(epoch: Epoch, hard_state: HardState) -> Self::Meta;
 
     /// The state of this replica's own election attempt: `PreCandidate`, `Candidate`, or `Follower` if there is none. A leader has none.
@@ -71,7 +77,7 @@ pub trait Core:
     /// Called when the election timer fires and this replica may campaign.
     fn miss_leader(&mut self, now: Now, out: &mut Out<Self>);
 
-    /// Called when the leader transfers leadership to this replica, and it may campaign.
+    /// Called when the leader transfers leadership to this replica, provided that this replica may campaign.
     fn take_over(&mut self, now: Now, out: &mut Out<Self>);
 
     /// Handles one of the protocol's own messages. It has not been validated.
@@ -92,7 +98,7 @@ pub trait Core:
         CommittedEntry { epoch: record.epoch, entry: record.entry }
     }
 
-    /// Whether this leader may append a configuration now. While one is due but may not be appended, new commands wait too.
+    /// Whether this leader may append a configuration now. While a configuration is waiting for this permission, new commands wait too.
     fn may_reconfigure(&self) -> bool {
         true
     }
@@ -100,7 +106,7 @@ pub trait Core:
     /// Called when a write has become durable.
     fn on_written(&mut self, _now: Now, _out: &mut Out<Self>) {}
 
-    /// Called with the result of a `ReadLog` if this replica does not lead.
+    /// Called with the records that the driver has read from the log on disk (`Action::ReadLog`), if this replica does not lead.
     fn on_read_back(&mut self, _now: Now, _first: Slot, _records: Vec<Record>, _out: &mut Out<Self>) {}
 
     /// Called when the driver has installed a checkpoint, or has failed to.
@@ -226,7 +232,8 @@ pub trait Core:
     /// Validates a shared message and routes it to its handler. An invalid or stale message is dropped here, before it can trip an
     /// assertion.
     fn receive_common(&mut self, now: Now, from: NodeId, message: Common, out: &mut Out<Self>) {
-        // The sender need not be a known member: a joining replica knows none, and its configuration may be out of date.
+        // The sender need not be a known member: a joining replica knows no members, and this replica's configuration may be out of date.
+        // But a leader is ignored if the configuration records another disk for it, because it has then lost its state.
         let is_other_disk = message.leader_disk().is_some_and(|disk| self.is_other_disk(from, disk));
         let may_lead = message.epoch().is_none_or(|epoch| Self::may_lead_in(epoch, from));
         let is_impostor = is_other_disk || (message.is_from_leader() && !may_lead);
@@ -280,8 +287,8 @@ pub trait Core:
         true
     }
 
-    /// Handles a timer, which may fire early. A leader checks its quorum and sends heartbeats. A follower starts an election, unless
-    /// it has granted a lease that is still running.
+    /// Handles a timer, which may fire early. Does nothing while the group is quiescent, that is, idle with its timers stopped. A leader
+    /// checks its quorum and sends heartbeats. A follower starts an election, unless it has granted a lease that is still running.
     fn on_timer(&mut self, now: Now, out: &mut Out<Self>) {
         if self.quiescent {
             return;

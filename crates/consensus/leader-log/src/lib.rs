@@ -1,5 +1,8 @@
 //! The replication layer that Raft, Multi-Paxos, VSR and ZAB share: the log, reads, leases, membership, checkpoints and repair.
 //!
+//! It does no I/O. A *driver*, which is the server or a simulator, feeds it inputs in batches, ends each batch with a *flush*, and
+//! performs the writes and sends that result.
+//!
 //! ```text
 //!   driver ──▶ Core: routes inputs, ends a batch ──▶ Replica: shared state and handlers
 //!                └──▶ the protocol's own handlers: elections, and which log a new leader starts with
@@ -26,7 +29,8 @@
 //! - `VerifiedNeverTruncated`: within an epoch, a follower keeps every entry that it has matched with the leader's log.
 //! - `EpochNeverFalls`, `CommitNeverFalls`: a running replica's epoch and commit index only grow.
 //! - `DurableBeforeReply`: the epoch, the vote and the entries are durable before any reply that depends on them is sent.
-//! - `CommitByQuorum`: a leader commits a slot only when a quorum durably holds it, and also holds all that the leader inherited.
+//! - `CommitByQuorum`: a leader commits a slot only when a quorum durably holds that slot and every entry that the leader inherited from
+//!   earlier epochs.
 //! - `CommitWithinLog`: the commit index never exceeds the end of the log.
 //! - `CommitWithinVerified`: a follower commits only entries that it has matched with the leader's log.
 //! - `ApplyInOrder`: the state machine gets each slot once, in order, and only after it is committed.
@@ -37,7 +41,7 @@
 //! - `LogContiguous`: there is no gap within the log, or between the state machine and the log.
 //! - `LogEpochsOrdered`: epochs never decrease along a log, and none exceeds the replica's current epoch.
 //! - `ProgressWithinLog`: a leader sends, and counts as acknowledged, only slots that its log holds.
-//! - `InflightWithinWindow`: the appends in flight to a peer are counted correctly, and fit the window.
+//! - `InflightWithinWindow`: the appends in flight to a peer are counted correctly, and stay within the pipelining limit.
 //! - `HandlerMatchesRole`: a leader's handlers run only on a leader, and a follower's only on a follower of the sender.
 //! - `DamagedReplicaAbstains`: a replica that lost durable state joins no quorum that depends on that state.
 //! - `CheckQuorum`: a leader that has not heard from a quorum for an election timeout steps down.
@@ -47,8 +51,8 @@
 //! - `LeaseExcludesElection`: a lease read is answered only while no other leader can have been elected.
 //! - `VoterDiskPinned`: a voter counts only with the disk that it had at bootstrap or at its promotion.
 //!
-//! Those that one replica can observe are asserted in every build. The others are checked by the simulator and the conformance suite.
-//! Input from a peer or a disk never trips an assertion: it is validated first, and dropped if it is invalid.
+//! The invariants that one replica can observe are asserted in every build. The others are checked by the simulator and the conformance
+//! suite. Input from a peer or a disk never trips an assertion: it is validated first, and dropped if it is invalid.
 //!
 //! # Files
 //!

@@ -1,14 +1,16 @@
 //! The in-memory view of a replica's log.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view.
+//!
 //! ```text
 //!      base      cache_first          last
 //!   ────┼────────────┼─────────────────┼
 //!    compacted  on disk only    also in memory          epochs of everything above base: `runs`
 //! ```
 //!
-//! Epochs are run-length encoded, so the epoch of every slot is known without a disk read. Only the newest records are cached; older
-//! ones must be read from the disk. A *position* is the total size of the records up to a slot, from which the size of any range
-//! follows.
+//! Epochs are run-length encoded, so the epoch of every slot is known without a disk read. Only the newest records are cached; older ones
+//! must be read from the disk. A *position* is the total size of the records up to a slot, so the size of a range is the difference of
+//! two positions.
 
 use std::collections::VecDeque;
 
@@ -48,7 +50,7 @@ struct Cached {
     end: u64,
 }
 
-/// The precision of sizes, and so of compaction by size, below the cache.
+/// The distance between marks. For records that are no longer cached, sizes, and so compaction by size, are only this precise.
 const MARK_BYTES: u64 = 64 * 1024;
 
 impl Log {
@@ -199,7 +201,7 @@ impl Log {
         self.end_position() - self.position(slot)
     }
 
-    /// The lowest slot to compact to so that the remaining slots up to `upto` take at most `bytes_max`.
+    /// The lowest new `base` for which the slots from there up to `upto` take at most `bytes_max`.
     pub fn lowest_within(&self, upto: Slot, bytes_max: u64) -> Slot {
         let floor = self.position(upto).saturating_sub(bytes_max);
         if floor <= self.base_end {
@@ -265,7 +267,7 @@ impl Log {
         self.cache.back().map_or(self.cache_start, |cached| cached.end)
     }
 
-    /// Position of the end of `slot`, rounded down to a mark below the cache.
+    /// Position of the end of `slot`, rounded down to the nearest of `marks` if the slot is no longer cached.
     fn position(&self, slot: Slot) -> u64 {
         if slot >= self.last {
             return self.end_position();

@@ -1,5 +1,9 @@
 //! The messages that all protocols share once there is a leader, with their validation and wire format.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. A *checkpoint* is a durable snapshot of the state machine. An
+//! *incarnation* is a random number that identifies a disk. A *read round* is a numbered heartbeat exchange by which the leader confirms
+//! that it still leads before it serves reads (ReadIndex).
+//!
 //! ```text
 //!   leader     ── Append ──▶ follower        ── Appended | Rejected ──▶
 //!              ── Commit ──▶                    (no answer)
@@ -34,7 +38,7 @@ pub enum Common {
         prev: Slot,
         /// The epoch of the leader's entry at `prev`.
         prev_epoch: Epoch,
-        /// The leader's [`Leading::start`](crate::Leading::start).
+        /// The leader's [`Leading::start`](crate::Leading::start): all its entries from earlier epochs are at or below this slot.
         start: Slot,
         /// The leader's commit index.
         commit: Slot,
@@ -54,7 +58,7 @@ pub enum Common {
     Rejected {
         /// The follower's epoch.
         epoch: Epoch,
-        /// As in `Appended`.
+        /// The follower's disk and process run.
         by: Stamp,
         /// The `prev` that did not match.
         prev: Slot,
@@ -82,14 +86,14 @@ pub enum Common {
         round: u64,
         /// The leader's clock when it sent this.
         sent: Time,
-        /// The group is going quiescent: no heartbeat follows until it wakes.
+        /// Whether the group is idle and stops its timers (quiescence). No heartbeat follows until there is work again.
         rest: bool,
     },
-    /// Answers a heartbeat. It is also how a sender from an older epoch is configurations the current one.
+    /// Answers a heartbeat. It is also the reply that tells a sender from an older epoch about the current one.
     HeartbeatAck {
         /// The follower's epoch.
         epoch: Epoch,
-        /// As in `Appended`.
+        /// The follower's disk and process run.
         by: Stamp,
         /// The round of the heartbeat.
         round: u64,
@@ -140,7 +144,7 @@ pub enum Common {
         /// Whether it is the last one.
         last: bool,
     },
-    /// The follower has staged the chunks below `next`.
+    /// The follower has stored the chunks below `next` on its disk.
     ChunkAck {
         /// The follower's epoch.
         epoch: Epoch,
@@ -181,7 +185,7 @@ pub enum Common {
     Repair {
         /// The follower's epoch.
         epoch: Epoch,
-        /// As in `Appended`. The leader discards acknowledgements that carried another stamp.
+        /// The follower's disk and process run. The leader discards acknowledgements from any other disk or run.
         by: Stamp,
         /// The `sent` of the heartbeat that it answers.
         sent: Time,
@@ -192,7 +196,7 @@ pub enum Common {
     RepairGoal {
         /// The leader's epoch.
         epoch: Epoch,
-        /// The [`Stamp::session`] that it answers.
+        /// The follower's process run ([`Stamp::session`]) that sent the `Repair`.
         session: u64,
         /// The leader's last slot at that moment.
         upto: Slot,
@@ -249,8 +253,8 @@ impl Common {
         }
     }
 
-    /// Whether a correct replica could have sent this. Numbers must be in range, the entries' epochs in order, and the entries above
-    /// `start` of the leader's own epoch.
+    /// Whether a correct replica could have sent this. Numbers must be in range, and the entries' epochs must not decrease. Entries above
+    /// `start` must belong to the leader's own epoch.
     pub(crate) fn is_sensible(&self) -> bool {
         let slot_max = match self {
             Common::Append { prev, start, commit, .. } => prev.0.max(start.0).max(commit.0),

@@ -1,4 +1,9 @@
-//! The bug bank of the replication layer, and the macros that plant its bugs. A test switches one on to prove that a check catches it.
+//! Known bugs of the replication layer (its *bug bank*), and the macros that inject them. A test switches a bug on (*plants* it) to prove
+//! that a check catches it.
+//!
+//! An *epoch* is a term, ballot or view. A *checkpoint* is a durable snapshot of the state machine. A *gate* is the disk write that must
+//! be durable before a message or event is released. A *read round* is the heartbeat exchange that confirms leadership for a ReadIndex
+//! read.
 //!
 //! The macros do nothing without the calling crate's feature `planted`. Faulty code that needs more than a macro is in
 //! `replica/planted.rs`.
@@ -17,7 +22,8 @@ macro_rules! planted {
     }};
 }
 
-/// Evaluates to `$gate`. If the bug is planted, it evaluates to the open gate instead, so the output leaves too early.
+/// Evaluates to `$gate`. If the bug is planted, it evaluates to `WriteSeq::NONE` instead, so the output waits for no write and leaves too
+/// early.
 #[macro_export]
 macro_rules! gated {
     ($replica:expr, $bug:ident, $gate:expr) => {
@@ -71,7 +77,7 @@ types::bank! {
     /// Voters change in one step, and before an entry of the leader's own epoch is committed (Ongaro on raft-dev,
     /// 2015; etcd's TLA+ specification lacked the same guard until 2026).
     "membership" SkipsJoint,
-    /// While a configuration is joint, the new majority decides alone (what the two majorities of Raft §6 are for).
+    /// While a configuration is joint, the new majority decides alone (Raft §6 requires both majorities).
     "membership" CountsNewAlone,
     /// While a configuration is joint, the old majority decides alone.
     "membership" CountsOldAlone,
@@ -90,44 +96,44 @@ types::bank! {
     /// The leader counts and applies its own copy before it is durable (etcd #14370).
     "durability" CountsUnsynced,
     /// A member with a new disk votes and acknowledges as if it had the old one (Vanlightly's `raft-tlaplus`, TiKV #9579).
-    "membership" CountsAnyDisk,
+    "membership" CountsWipedDisk,
     /// A majority can bootstrap a group, so a wiped member and a lagging one can bootstrap it a second time.
-    "membership" FoundsByMajority,
+    "membership" BootstrapsByMajority,
     /// An append after a gap is taken into an empty log and acknowledged (oxia #1239).
     "log matching" AcksGap,
     /// Votes and acknowledgements do not wait for the epoch and vote to be durable (openraft `io_ordering.md`).
     "durability" AnswersBeforeMeta,
     /// A restarted replica forgets the lease that it granted the leader, and votes at once (etcd's lease-based reads have this
     /// gap).
-    "reads" ForgetsPromise,
+    "reads" ForgetsGrantedLease,
     /// A leader goes on serving lease reads after it has sent `TimeoutNow` (TiKV #8034 is similar).
     "reads" KeepsLeaseOnTransfer,
     /// A follower's reply extends the lease, however fast that follower's clock runs.
     "reads" TrustsClocks,
-    /// A leader gives followers a read index without a round after its lease has ended.
+    /// A leader gives followers a read index from a lease that has expired, without a read round.
     "reads" AnswersFollowersWithoutLease,
     /// The configuration in force is the latest committed one instead of the latest in the log (etcd #7280 and
     /// #11284, where it is the latest applied one).
-    "membership" ChangesLate,
+    "membership" ReconfiguresOnCommit,
     /// With five voters or more, the commit index is the middle of an unsorted list of match indexes (openraft #1802).
     "commit rule" CountsUnsorted,
     /// Entries go to the state machine while a checkpoint is being installed (openraft eed681d5).
     "checkpoints" AppliesDuringInstall,
-    /// A checkpoint is installed although the commit index passed it while it was being staged (openraft eed681d5).
-    "checkpoints" InstallsOvertaken,
+    /// A checkpoint is installed although the commit index passed it while it was being received (openraft eed681d5).
+    "checkpoints" InstallsStaleCheckpoint,
     /// A sole voter with entries to replay starts no election after a restart (openraft #1246, braft #64).
-    "restart" LoneNeverStands,
+    "restart" SoleVoterNeverCampaigns,
     /// After a restart, the whole log counts as applied and is not replayed (openraft #1246).
     "restart" NeverReplays,
     /// A leader that receives no messages does not step down, and its heartbeats prevent an election (Howard and Abraham 2020;
     /// Cloudflare 2020).
-    "liveness" LeadsUnheard,
+    "liveness" SkipsCheckQuorum,
     /// The read index is the leader's applied index instead of its commit index (TiKV #9208 is similar).
     "reads" ReadsAtApplied,
     /// A follower trusts the leader's commit index for entries that it has not matched (etcd's "tocommit is out of range", #10817,
     /// #13509 and #15699).
     "commit rule" TrustsCommitIndex,
-    /// After damage, the log silently falls back to the last checkpoint (NuRaft #185).
+    /// A replica with a damaged log silently discards it and restarts from its last checkpoint (NuRaft #185).
     "corruption" DamageFallsBack,
     /// Acknowledgements do not wait for the entries to be durable (the gate is released early).
     "early release" AcksBeforeDurable,

@@ -1,5 +1,8 @@
 //! Implements the driver's traits, `Protocol` and `Consensus`, once for every [`Core`](crate::Core).
 //!
+//! The *driver* is the I/O layer that runs the replica. The *meta record* is the durable state besides the log, such as the term and the
+//! vote.
+//!
 //! This is a macro because of Rust's orphan rule: only the crate that defines a trait may implement it for all types that implement
 //! `Core`.
 

@@ -1,4 +1,7 @@
 //! The durable state that all protocols share: the record of a log slot, and the shared part of the meta record.
+//!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. The *meta record* is the durable state besides the log, such as the
+//! epoch and the vote.
 
 use consensus::{Entry, EntryKind};
 use types::{Epoch, Reader, WallTime, Wire, WireError};
@@ -21,7 +24,8 @@ pub struct HardState {
     pub integrity: Integrity,
     /// Identifies this disk. It is drawn at random when the disk is new, and is never 0 once written.
     pub incarnation: u64,
-    /// Whether bootstrap is complete: a committed configuration pins the disk of every voter. Until then, a quorum is all voters.
+    /// Whether bootstrap is complete: a committed configuration records the `incarnation` of every voter. Until then, a quorum is all
+    /// voters.
     pub founded: bool,
 }
 
@@ -31,7 +35,7 @@ pub enum Integrity {
     /// None.
     #[default]
     Intact,
-    /// Log records are lost. It may have acknowledged them, so it does not vote until it has them back.
+    /// Log records are lost. The replica may have acknowledged them, so it does not vote until it has them back.
     LogLost,
     /// The meta record is lost. The replica may have voted in any epoch, so it never counts towards a quorum again.
     MetaLost,
@@ -47,11 +51,11 @@ pub struct Stamp {
     pub session: u64,
 }
 
-/// The size that is charged for a record besides its payload.
+/// The fixed overhead that is added to a record's payload size.
 const RECORD_OVERHEAD_BYTES: u64 = 64;
 
 impl Record {
-    /// The size of this record for windows, limits and caches.
+    /// The size of this record as counted by flow control, the cache and the other size limits.
     pub fn cost_bytes(&self) -> u64 {
         self.entry.payload.len() as u64 + RECORD_OVERHEAD_BYTES
     }

@@ -1,5 +1,10 @@
 //! The state that a replica has under every protocol, and the routing of shared messages and requests to their handlers.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. The *driver* is the I/O layer that runs the replica. A *flush* ends
+//! each batch of inputs. The *meta record* is the durable state besides the log, such as the epoch and the vote. A configuration *pins* a
+//! voter's disk by recording the disk's random id, its *incarnation*, so that a wiped voter does not count. `plant!` injects a known bug,
+//! only in tests.
+//!
 //! Each child module implements one part of [`Replica`], next to the state that only this part needs.
 
 pub(crate) mod append;
@@ -70,11 +75,11 @@ pub struct Replica {
     pub emitted: Slot,
     /// Last slot that the state machine has applied.
     pub applied: Slot,
-    /// Last slot that the state machine holds durably.
+    /// Last slot that the state machine holds durably, in a snapshot called a *checkpoint*.
     pub checkpoint: Slot,
     /// The slot of the checkpoint that the driver is taking, if any.
     pub(crate) checkpoint_asked: Option<Slot>,
-    /// The gate of the latest `Committed` event. An installation of a checkpoint must not overtake that event.
+    /// The write that the latest `Committed` event waits for. The installation of a checkpoint must not overtake that event.
     pub(crate) emitted_gate: WriteSeq,
     /// The latest timestamp of any entry so far.
     pub wall: WallTime,
@@ -172,7 +177,8 @@ impl Replica {
             Common::ReadAsk { ask } => self.on_read_ask(from, ask),
             Common::ReadAnswer { ask, at } => self.on_read_answer(from, ask, at, out),
             Common::Chunk { start, transfer, meta, wall, index, chunk, last, .. } => {
-                // Multi-Paxos accepts old slots again, so the epochs in its log cannot contradict `start`.
+                // Drop the chunk if this log contradicts `start`, the slot above which the leader holds only entries of its own epoch.
+                // Multi-Paxos skips the check: it accepts old slots again in new ballots, so its log's epochs prove nothing.
                 if !C::IS_LOG_ORDERED || self.learn_start(start, self.following.verified) {
                     self.on_chunk(
                         from,
@@ -251,7 +257,7 @@ impl Replica {
 
     fn in_force(&self) -> &Arc<Membership> {
         let latest = self.configurations.current();
-        plant!(latest = self.bug_changes_late(latest));
+        plant!(latest = self.bug_reconfigures_on_commit(latest));
         latest
     }
 
@@ -267,7 +273,7 @@ impl Replica {
         value: impl Fn(NodeId) -> T,
     ) -> Option<T> {
         let is_bootstrapped = self.founded;
-        plant!(self, FoundsByMajority assumes is_bootstrapped);
+        plant!(self, BootstrapsByMajority assumes is_bootstrapped);
         if !is_bootstrapped {
             return membership.voters().map(value).min();
         }
@@ -289,7 +295,7 @@ impl Replica {
         dest(voters.into_iter().filter(|node| *node != me).collect())
     }
 
-    /// Sends a message on the control lane, once write `after` is durable.
+    /// Sends a message on the control lane, apart from bulk data such as entries, once write `after` is durable.
     pub fn send_control<C: Core>(
         &self,
         to: NodeId,

@@ -1,12 +1,16 @@
 //! Collects a batch's changes into one disk write, and tracks which write each slot and the meta record wait for.
 //!
+//! A *slot* is a log index. The *meta record* is the durable state besides the log, such as the epoch (term, ballot or view) and the
+//! vote. The *driver* is the I/O layer that runs the replica. A *gate* is the disk write that must be durable before a message or event
+//! is released.
+//!
 //! ```text
 //!   step: put, truncate, save_meta ──▶ ops ──flush──▶ Persist{seq} ──▶ disk ──▶ Durable{upto}
 //!                │                                                               │
 //!         gate_slot, gate_meta: the seq to wait for            durable_slot ◀────┘
 //! ```
 //!
-//! Writes become durable in order (`SingleWriteQueue`), so one sequence number is enough to gate a message.
+//! Writes become durable in order (`SingleWriteQueue`), so one sequence number names all the writes that a message waits for.
 
 use std::collections::VecDeque;
 use std::hash::{Hash, Hasher};
@@ -69,8 +73,8 @@ impl Writes {
         self.reach(slot, self.issued.next());
     }
 
-    /// Writes `record` beyond a gap in the log (Multi-Paxos). Returns its write, to be passed to [`reach`](Writes::reach) once the gap
-    /// is filled.
+    /// Writes `record` beyond a gap in the log (Multi-Paxos). Returns the sequence number of its write, to be passed to
+    /// [`reach`](Writes::reach) once the gap is filled.
     pub fn put_ahead(&mut self, slot: Slot, record: Record) -> WriteSeq {
         self.ops.push(LogOp::Put(slot, record));
         self.issued.next()
@@ -120,7 +124,8 @@ impl Writes {
         self.meta = self.issued.next();
     }
 
-    /// Adds the meta record to the next write only if there is one anyway, and gates nothing on it. For state that is only a hint.
+    /// Adds the meta record to the next write only if the log is being written anyway, and makes no message wait for it. This suits state
+    /// that a crash may safely lose.
     pub fn carry_meta(&mut self) {
         self.meta_due |= !self.ops.is_empty();
     }
@@ -227,7 +232,7 @@ mod tests {
         assert_eq!(writes.take(Time(0)).map(|(seq, ops)| (seq, ops.len())), Some((WriteSeq(1), 3)));
         put(&mut writes, 6..=6);
         let gates = |writes: &Writes| [2, 3, 5, 6].map(|slot| writes.gate_slot(Slot(slot)).0);
-        assert_eq!(gates(&writes), [0, 1, 1, 2], "also before the second write is issued");
+        assert_eq!(gates(&writes), [0, 1, 1, 2], "slot 6 waits for write 2, which is not issued yet");
         writes.take(Time(0));
         writes.durable(Time(0), WriteSeq(1));
         assert_eq!((writes.durable_slot(), gates(&writes)), (Slot(5), [0, 0, 0, 2]));
@@ -250,7 +255,7 @@ mod tests {
         writes.durable(Time(0), WriteSeq(2));
         assert_eq!(writes.durable_slot(), Slot(6));
         writes.truncate_from(Slot(3));
-        assert_eq!(writes.durable_slot(), Slot(2), "at once, not when the cut is durable");
+        assert_eq!(writes.durable_slot(), Slot(2), "the durable slot falls before the truncation is durable");
     }
 
     #[test]
@@ -287,14 +292,14 @@ mod tests {
     fn a_disk_stalls_while_it_finishes_nothing() {
         let mut writes = Writes::new(Slot(0));
         let stalled = |writes: &Writes, now| writes.stalled_for(Time(now)).as_nanos();
-        assert_eq!(stalled(&writes, 9), 0, "nothing to do");
+        assert_eq!(stalled(&writes, 9), 0, "an idle disk is not stalled");
         put(&mut writes, 1..=1);
         writes.take(Time(10));
         put(&mut writes, 2..=2);
         writes.take(Time(20));
         assert_eq!(stalled(&writes, 25), 15);
         writes.durable(Time(30), WriteSeq(1));
-        assert_eq!(stalled(&writes, 35), 5, "it is slow, but it goes on");
+        assert_eq!(stalled(&writes, 35), 5, "each completed write restarts the stall timer");
         writes.durable(Time(40), WriteSeq(2));
         assert_eq!(stalled(&writes, 99), 0);
     }

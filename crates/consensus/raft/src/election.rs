@@ -1,13 +1,18 @@
 //! Raft's elections: pre-votes and votes, for both the candidate and the voter.
 //!
+//! `T` is the election timeout. The shared replication layer calls a term an *epoch* and a log index a *slot*. An *incarnation* is a
+//! random number that identifies a disk. `gate_meta()` is the write that makes the current term and vote durable; a message that is sent
+//! after it waits for that write. `buggify!` (rare but legal behaviour), `plant!` and `gated!` (known bugs) act only in tests and
+//! simulations.
+//!
 //! ```text
 //!   no leader for [T, 2T) ──▶ pre-vote: no term changes
 //!                               └─ majority ──▶ term + 1, own vote durable ──▶ RequestVote
 //!                                                  └─ majority ──▶ leader: appends a no-op in its own term
 //! ```
 //!
-//! The pre-vote keeps a replica that cannot win from raising the term and so deposing a working leader. Granting one changes
-//! nothing at the voter. If it restarted the voter's timer, two candidates with stale logs could keep a third from ever campaigning.
+//! The pre-vote keeps a replica that cannot win from raising the term and so deposing a working leader. Granting a pre-vote changes
+//! nothing at the voter. If a grant restarted the voter's timer, two candidates with stale logs could keep a third from ever campaigning.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +45,7 @@ pub(crate) struct Votes {
 pub(crate) enum Cause {
     /// The election timer fired.
     Timeout,
-    /// The leader sent `TimeoutNow`.
+    /// The leader sent `TimeoutNow` to transfer leadership to this replica.
     Transfer,
 }
 
@@ -85,7 +90,8 @@ impl Raft {
         match message {
             // A pre-vote only proposes its term. No replica has entered it yet.
             Message::RequestVote { pre: true, .. } | Message::Vote { pre: true, granted: true, .. } => true,
-            // Entering the candidate's term would depose a leader that works (`LeaderStickiness`).
+            // Entering the candidate's term would depose a leader that works (`LeaderStickiness`). `told` marks the target of a
+            // leadership transfer, which is exempt.
             Message::RequestVote { told: false, .. } if !self.is_free_to_vote(now, from) => false,
             _ => {
                 self.follow(now, Epoch::of(term), None, out);
@@ -94,8 +100,8 @@ impl Raft {
         }
     }
 
-    /// Refuses a candidate of an earlier term, which tells it the current one. Without that, a replica with the best log but an
-    /// old term would lose every pre-vote, and could block elections for ever.
+    /// Refuses a candidate of an earlier term. The refusal tells the candidate the current term. Without it, a replica with the best log
+    /// but an old term would lose every pre-vote, and could block elections for ever.
     fn refuse_old_term(&mut self, from: NodeId, message: &Message, out: &mut Out<Raft>) {
         let Message::RequestVote { pre, .. } = *message else { return };
         plant!(return if self.bug_hides_term(self.term(), pre));
@@ -104,10 +110,11 @@ impl Raft {
         self.send_control(from, reply, self.gate_meta(), out);
     }
 
-    /// Whether this replica has neither recently heard from a leader other than `candidate`, nor granted one a lease.
+    /// Whether this replica has neither recently heard from a leader other than `candidate`, nor granted such a leader a lease that is
+    /// still running.
     fn is_free_to_vote(&self, now: Now, candidate: NodeId) -> bool {
         let has_no_leader = !self.hears_other_leader(now, candidate);
-        plant!(self, FollowsWhoeverStands assumes has_no_leader);
+        plant!(self, SkipsPreVoteAndStickiness assumes has_no_leader);
         has_no_leader && !self.is_promised_to_other(now, candidate)
     }
 
@@ -121,7 +128,8 @@ impl Raft {
         out: &mut Out<Raft>,
     ) {
         let VoteRequest { term, pre, is_transfer, .. } = request;
-        // A log with a later last term, or with the same and at least as long, lacks no committed entry (Raft §5.4.1).
+        // The candidate's log must end in a later term, or end in the same term and be at least as long. It then holds every committed
+        // entry that this log holds (Raft §5.4.1).
         let is_up_to_date =
             (request.last_term, request.last) >= (self.log.last_epoch().number, self.log.last());
         plant!(is_up_to_date = self.bug_compares_logs_wrongly(request, is_up_to_date));
@@ -195,20 +203,21 @@ impl Raft {
         plant!(self.bug_counts_own_vote_early(now, out));
     }
 
-    /// Sends the requests of the current campaign. They wait until the term and the own vote are durable. Otherwise the candidate
-    /// could restart and vote for another one in the same term.
+    /// Sends the requests of the current campaign. They wait until the term and the candidate's own vote are durable. Otherwise the
+    /// candidate could restart and vote for another one in the same term.
     fn request_votes(&mut self, cause: Cause, out: &mut Out<Raft>) {
         let pre = matches!(self.campaign, Campaign::PreCandidate(_));
         let term = if pre { self.term() + 1 } else { self.term() };
         let (last, last_term) = (self.log.last(), self.log.last_epoch().number);
         let (incarnation, told) = (self.stamp.incarnation, cause == Cause::Transfer);
         let message = Message::RequestVote { term, pre, told, incarnation, last, last_term };
-        let after = gated!(self, StandsEarly, self.writes.gate_meta());
+        let after = gated!(self, RequestsVotesEarly, self.writes.gate_meta());
         self.assert_meta_gated(after);
         self.ask_voters(message, after, out);
     }
 
-    /// Counts a reply, if it belongs to the current campaign. A vote from a disk that is not the pinned one counts as a refusal.
+    /// Counts a reply, if it belongs to the current campaign. A vote counts as a refusal if the configuration records another disk for
+    /// the voter, because a wiped voter may have voted before.
     pub(crate) fn on_vote(&mut self, now: Now, from: NodeId, reply: VoteReply, out: &mut Out<Raft>) {
         plant!(reply = self.bug_counts_pre_votes(reply));
         let campaign_term = match self.campaign {

@@ -1,4 +1,6 @@
 //! The invariants that Raft adds to those of [`leader_log::Replica`].
+//!
+//! The shared replication layer calls a term an *epoch* and a log index a *slot*.
 
 use consensus::Role;
 use leader_log::{Core, Invariants};
@@ -7,7 +9,7 @@ use types::{BrokenInvariant, ensure_invariant};
 use crate::Raft;
 
 impl Invariants for Raft {
-    /// A candidate or leader has voted for itself, and a leader's first entry is of its own term.
+    /// A candidate or leader has voted for itself, and the first entry that a leader appended, at slot `start`, still has its term.
     fn check(&self) -> Result<(), BrokenInvariant> {
         let (term, vote) = (self.term(), self.vote);
         if self.campaign() == Role::Candidate || self.leads() {

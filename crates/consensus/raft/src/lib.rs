@@ -7,8 +7,9 @@
 //!      └── repaired ── Recovering          (and a leader that hears from no quorum)
 //! ```
 //!
-//! This crate implements the election. [`leader_log`] does all that follows from having a leader, and calls a term an *epoch* and a
-//! log index a *slot*. Raft keeps its invariants as follows:
+//! This crate implements the election. [`leader_log`] does all that follows from having a leader, and calls a term an *epoch* and a log
+//! index a *slot*. A replica is *Recovering* while it has lost durable state, and does not vote until the leader has repaired it. Raft
+//! keeps its invariants as follows:
 //!
 //! - `ElectionSafety`: a replica casts one vote per term, and makes it durable before sending it (Raft §5.2).
 //! - `LeaderCompleteness`: a vote goes only to a candidate whose log is at least as up to date as the voter's, so the winner holds
@@ -16,7 +17,7 @@
 //! - `DurableBeforeReply`: the term, the vote and the entries are durable before any reply that depends on them (Figure 2).
 //! - `CommitByQuorum`: a leader starts its term with an entry of its own. Committing that entry commits all before it (§5.4.2).
 //! - `LeaderStickiness`: a pre-vote precedes each election, and voters that have recently heard from a leader refuse it
-//!   (dissertation §9.6, §4.2.3).
+//!   (Ongaro's dissertation §9.6, §4.2.3).
 //!
 //! | file | subject |
 //! |---|---|

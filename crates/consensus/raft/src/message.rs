@@ -1,5 +1,7 @@
 //! Raft's election messages, with their validation and wire format.
 //!
+//! A *slot* is a log index. An *incarnation* is a random number that identifies a disk, so that a wiped member can be recognised.
+//!
 //! ```text
 //!   candidate  ── RequestVote ──▶ voter      ── Vote ──▶
 //! ```
@@ -13,7 +15,7 @@ use types::Slot;
 /// that the sender would campaign in.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// Asks for a vote, or for a pre-vote (Raft §5.2, dissertation §9.6).
+    /// Asks for a vote, or for a pre-vote (Raft §5.2, Ongaro's dissertation §9.6).
     RequestVote {
         /// The term of the election.
         term: u64,
@@ -45,7 +47,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// The candidate's disk, for a request that must be dropped if another disk is pinned for the sender.
+    /// The incarnation in a vote request. The caller drops the request if the configuration records another one for the sender.
     pub(crate) fn claimed_by(&self) -> Option<u64> {
         match self {
             Message::RequestVote { incarnation, .. } => Some(*incarnation),

@@ -1,6 +1,8 @@
-//! Raft's bug bank, and the faulty code behind the `plant!` hooks of its handlers. It is compiled only with the feature `planted`.
+//! Raft's known bugs (its *bug bank*), and the faulty code that its handlers call through `plant!` hooks. This module is compiled only
+//! with the feature `planted`.
 //!
-//! A test switches a bug on to prove that a check catches it. The string before each name is its family in `reliability/bug-bank.md`.
+//! A test switches a bug on (*plants* it) to prove that a check catches it. The string before each name is its family in
+//! `reliability/bug-bank.md`.
 
 use consensus::Out;
 use leader_log::planted;
@@ -10,7 +12,7 @@ use crate::Raft;
 use crate::election::{Campaign, Cause, VoteReply, VoteRequest};
 
 types::bank! {
-    /// The vote is not in the durable meta record, so a restarted replica votes again (hotstuff #15; two leaders in one term, as in
+    /// The vote is not written to disk, so a restarted replica votes again (hotstuff #15; two leaders in one term, as in
     /// etcd #7280).
     "leader change" ForgetsVote,
     /// A pre-candidate in an old term is not told the current one, and never catches up (hashicorp/raft #609, canonical/raft #279).
@@ -21,19 +23,19 @@ types::bank! {
     "leader change" ComparesTerm,
     /// An isolated replica starts an election at once, and the others adopt its term: no pre-vote and no leader stickiness
     /// (Howard and Abraham 2020; Cloudflare 2020).
-    "liveness" FollowsWhoeverStands,
+    "liveness" SkipsPreVoteAndStickiness,
     /// Voters do not compare logs, so an empty log can win (Jepsen on Redis-Raft: total loss on failover).
-    "leader change" ElectsAnybody,
+    "leader change" SkipsLogComparison,
     /// A vote that arrives twice counts twice (Jepsen on Redis-Raft: split brain).
     "leader change" CountsVotesTwice,
     /// A pre-vote that arrives after the election has started counts as a vote (Jepsen on Redis-Raft: split brain).
     "leader change" CountsPreVotes,
-    /// A vote leaves before it is durable.
+    /// A vote is sent before it is durable.
     "early release" VotesEarly,
     /// A candidate counts its own vote before it is durable.
     "early release" CountsOwnVoteEarly,
-    /// A candidate asks for votes before its epoch and its own vote are durable.
-    "early release" StandsEarly,
+    /// A candidate asks for votes before its term and its own vote are durable.
+    "early release" RequestsVotesEarly,
 }
 
 /// Each hook does nothing, or returns the correct value that it was given, unless its bug is planted.
@@ -44,7 +46,7 @@ impl Raft {
 
     /// Returns whether the bug has started an election, in place of the pre-vote.
     pub(crate) fn bug_skips_pre_vote(&mut self, now: Now, out: &mut Out<Raft>) -> bool {
-        let is_planted = planted!(self, FollowsWhoeverStands);
+        let is_planted = planted!(self, SkipsPreVoteAndStickiness);
         if is_planted {
             self.start_election(now, Cause::Timeout, out);
         }
@@ -59,7 +61,7 @@ impl Raft {
     pub(crate) fn bug_compares_logs_wrongly(&self, request: VoteRequest, is_up_to_date: bool) -> bool {
         let is_as_long = planted!(self, ComparesLength) && request.last >= self.log.last();
         let is_as_late = planted!(self, ComparesTerm) && request.last_term >= self.log.last_epoch().number;
-        is_up_to_date || is_as_long || is_as_late || planted!(self, ElectsAnybody)
+        is_up_to_date || is_as_long || is_as_late || planted!(self, SkipsLogComparison)
     }
 
     pub(crate) fn bug_counts_own_vote_early(&mut self, now: Now, out: &mut Out<Raft>) {

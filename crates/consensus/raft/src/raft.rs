@@ -1,4 +1,7 @@
 //! The Raft replica: the state that it adds to [`Replica`], and its hooks for the replication layer.
+//!
+//! [`Core`] documents the hooks. That layer calls a term an *epoch*. The *meta record* is the durable state besides the log, chiefly the
+//! term and the vote. `plant!` injects a known bug, only in tests.
 
 use consensus::{Config, Out, Recovered, Role};
 use leader_log::{Core, HardState, Replica, plant};
@@ -64,6 +67,7 @@ impl Core for Raft {
     }
 
     fn receive(&mut self, now: Now, from: NodeId, message: Message, out: &mut Out<Raft>) {
+        // Ignore a candidate for which the configuration records another disk: it was wiped, and has forgotten its votes and entries.
         let is_impostor = message.claimed_by().is_some_and(|disk| self.is_other_disk(from, disk));
         if is_impostor || !message.is_sensible() || !self.enter_term(now, from, &message, out) {
             return;

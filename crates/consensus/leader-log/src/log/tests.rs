@@ -1,4 +1,6 @@
 //! Tests of the in-memory log, mostly against a plain vector of records.
+//!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. The log's *base* is the last slot that was compacted away.
 
 use super::*;
 use bytes::Bytes;
@@ -115,7 +117,7 @@ fn reads_are_cut_by_size_but_never_empty() {
     assert_eq!(log.read(Slot(4), Slot(4), u64::MAX), None);
 }
 
-/// The two rules of Raft §5.3's optimisation, on the paper's Figure 7 leader.
+/// After a rejected append, the search for a matching slot skips whole terms (Raft §5.3). The log is that of the leader in Figure 7.
 #[test]
 fn conflicts_are_skipped_a_term_at_a_time() {
     let log = log(&[1, 1, 1, 4, 4, 5, 5, 6, 6, 6]);
@@ -126,6 +128,8 @@ fn conflicts_are_skipped_a_term_at_a_time() {
     assert_eq!(log.highest_at_most(Slot(5), Epoch::of(0)), (Slot(0), Epoch::of(0)));
 }
 
+/// Sizes are exact for cached records. For evicted ones, the log remembers an offset only every `MARK_BYTES`, so a size may be too large
+/// by that much plus one record.
 #[test]
 fn sizes_of_evicted_records_are_approximate() {
     let mut log = Log::new(Slot(0), Epoch::of(0));

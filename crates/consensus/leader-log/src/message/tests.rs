@@ -1,4 +1,6 @@
 //! Tests of the shared messages' wire format and validation.
+//!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view.
 
 use super::*;
 use consensus::{Entry, EntryKind, Membership};
@@ -90,6 +92,7 @@ fn every_truncation_is_an_error() {
 fn the_wire_form_is_fixed() {
     let message =
         Common::Appended { epoch: Epoch::of(1), by: Stamp { incarnation: 2, session: 3 }, matched: Slot(4) };
+    // After the tag 2 come the epoch (two words), the incarnation, the session and the matched slot, all little-endian.
     let words = [1u64, 0, 2, 3, 4].into_iter().flat_map(u64::to_le_bytes);
     assert_eq!(message.to_bytes().to_vec(), std::iter::once(2).chain(words).collect::<Vec<u8>>());
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
@@ -98,6 +101,7 @@ fn the_wire_form_is_fixed() {
 
 #[test]
 fn messages_that_no_correct_replica_sends_are_invalid() {
+    // `epochs` are those of the entries from slot 4 on. Above `start`, which is slot 5, an entry must be of the leader's own epoch.
     let append = |epoch, prev_epoch, epochs: &[u64]| Common::Append {
         epoch: Epoch::of(epoch),
         incarnation: 1,

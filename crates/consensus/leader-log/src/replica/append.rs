@@ -1,5 +1,9 @@
 //! The follower's side of replication: appends, heartbeats and acknowledgements.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. A follower's log is *verified* as far as it is known to match the
+//! leader's. A *flush* ends each batch of inputs. A *gate* is the disk write that must be durable before a message or event is released.
+//! `buggify!` (rare but legal behaviour), `plant!` and `gated!` (known bugs) act only in tests and simulations.
+//!
 //! ```text
 //!   Append{prev} ── logs match at prev? ──no──▶ Rejected{hint}: the highest slot at which they still can
 //!                        │yes
@@ -26,7 +30,7 @@ pub struct Append {
     pub prev: Slot,
     /// The epoch of the leader's entry at `prev`.
     pub prev_epoch: Epoch,
-    /// The leader's [`Leading::start`](crate::Leading::start).
+    /// The leader's [`Leading::start`](crate::Leading::start): all its entries from earlier epochs are at or below this slot.
     pub start: Slot,
     /// The leader's commit index.
     pub commit: Slot,
@@ -82,7 +86,7 @@ impl Following {
         self.forwards.clear();
         self.read_requests.forget();
         self.reconfiguring.clear();
-        // An installation cannot be cancelled. A checkpoint that is still being staged can.
+        // Drop a checkpoint (a snapshot from the leader) that is still being received. One that is being installed cannot be cancelled.
         self.incoming.take_if(|incoming| !incoming.is_installing());
     }
 }
@@ -220,8 +224,9 @@ impl Replica {
         );
     }
 
-    /// Handles a heartbeat: adopts its commit index, renews the leader's lease and replies. The reply also confirms the
-    /// heartbeat's read round, so a replica that may not count in quorums sends only its repair request.
+    /// Handles a heartbeat: adopts its commit index, renews the leader's lease and replies. The leader counts the reply as a confirmation
+    /// of its leadership for reads. A replica that has lost its epoch and vote must not give that confirmation, so it sends only a
+    /// request for repair.
     pub(crate) fn on_heartbeat(
         &mut self,
         now: Now,
@@ -291,14 +296,14 @@ impl Replica {
         self.send_reply(leader, message, after, out);
     }
 
-    /// Sends a reply that tells its receiver that this replica is in the current epoch. A crash must not undo that.
+    /// Sends a reply that carries the current epoch. `after` must cover the write of that epoch, so that a crash cannot undo it.
     pub(crate) fn send_reply(&self, to: NodeId, message: Common, after: WriteSeq, out: &mut Out<impl Core>) {
         self.assert_meta_gated(after);
         self.send_control(to, message, after, out);
     }
 
-    /// The slot to acknowledge, and the write that must be durable first. The leader commits on the strength of this reply, so it must
-    /// survive a crash.
+    /// The slot to acknowledge, and the write that must be durable first. The leader commits on the strength of this reply, so the
+    /// acknowledged entries must survive a crash.
     fn acknowledgement(&self) -> (Slot, WriteSeq) {
         let in_part = buggify!(self.config.buggify, "replica.ack.in_part");
         let matched = if in_part { self.following.verified.prev() } else { self.following.verified };

@@ -1,5 +1,8 @@
 //! Advances the commit index, hands committed entries to the state machine, and compacts the log.
 //!
+//! A *slot* is a log index. A *checkpoint* is a durable snapshot of the state machine. The *driver* is the I/O layer that runs the
+//! replica. `buggify!` (rare but legal behaviour) and `plant!` (a known bug) act only in tests and simulations.
+//!
 //! ```text
 //!   durable copies ──quorum──▶ commit ──locally durable──▶ Committed ──▶ Applied ──enough of them──▶ TakeCheckpoint
 //!                                                                                                        │
@@ -29,10 +32,11 @@ impl Replica {
         let quorum_slot = self.quorum_value(held);
         plant!(quorum_slot = self.bug_counts_unsorted(held, quorum_slot));
         let Some(slot) = quorum_slot else { return };
-        // Until a quorum holds `start`, a later leader can still overwrite an inherited entry that is on a quorum (Raft, Figure 8).
+        // The entries that this leader inherited from earlier leaders lie at or below `start`. Until a quorum holds `start`, a later
+        // leader can still overwrite such an entry, even if it is on a quorum (Raft, Figure 8).
         let has_reached_start = slot >= leading.start;
         plant!(self, CommitsOldTerms assumes has_reached_start);
-        // Delay only while more acknowledgements are expected, because only those call this again.
+        // A simulator may delay the commit, but only while more acknowledgements are expected, because the next one retries it.
         let waits = slot < self.log.last() && buggify!(self.config.buggify, "replica.commit.later");
         if has_reached_start && !waits && slot > self.commit {
             self.assert_may_commit(leading, slot);
@@ -75,8 +79,8 @@ impl Replica {
         }
     }
 
-    /// Hands newly committed entries to the state machine, gated on the write that makes them durable here. Without that gate,
-    /// a crash could leave the state machine ahead of the log.
+    /// Hands newly committed entries to the state machine, once the write that makes them durable here (the *gate*) has completed.
+    /// Otherwise a crash could leave the state machine ahead of the log.
     pub(crate) fn emit_committed<C: Core>(&mut self, out: &mut Out<C>) {
         plant!(self.bug_commits_before_sync());
         if buggify!(self.config.buggify, "replica.committed.later") {
@@ -149,7 +153,7 @@ impl Replica {
         self.compact();
     }
 
-    /// Deletes the log up to the checkpoint, except for a tail that saves a slightly lagging peer a checkpoint transfer.
+    /// Deletes the log up to the checkpoint, but keeps a tail, so that a slightly lagging peer can catch up without a checkpoint.
     fn compact(&mut self) {
         if buggify!(self.config.buggify, "replica.compact.later") {
             return;
@@ -173,7 +177,7 @@ impl Replica {
             );
             self.log.compact_to(upto);
             self.writes.compact_to(upto);
-            // The meta record keeps the latest timestamp, which the deleted entries can no longer supply.
+            // Save the latest entry timestamp with the other durable state, because a restart cannot read it from deleted entries.
             self.save_meta();
         }
     }

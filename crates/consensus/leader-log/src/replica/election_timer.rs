@@ -1,5 +1,8 @@
 //! The election timer, the conditions for campaigning, and the transition to follower.
 //!
+//! An *epoch* is a term, ballot or view. A *checkpoint* is a durable snapshot of the state machine. `buggify!` marks rare but legal
+//! behaviour that only a simulator switches on.
+//!
 //! Each message from the leader restarts the timer, with a wait drawn from `[T, 2T)`, where `T` is the election timeout. When it
 //! fires, the protocol starts an election. If the connection to the leader breaks, the wait shrinks to a few heartbeat intervals.
 
@@ -17,7 +20,7 @@ use crate::{Core, Integrity};
 pub struct ElectionTimer {
     /// When the timer fires.
     pub deadline: Time,
-    /// The wait that was drawn for this round, from `[T, 2T)`.
+    /// The current randomised timeout, from `[T, 2T)`.
     pub wait: Duration,
     /// When the leader of this epoch was last heard.
     pub contact: Option<Time>,
@@ -36,7 +39,8 @@ impl Replica {
         self.configurations.may_matter(self.config.id) && is_able && !self.is_installing()
     }
 
-    /// Whether this replica may vote: it has lost no durable state, and no other disk is pinned for its id.
+    /// Whether this replica may vote: it has lost no durable state, and the configuration records no other disk for its id, as it would
+    /// after a wipe.
     pub fn is_sound(&self) -> bool {
         self.integrity == Integrity::Intact && !self.has_other_disk()
     }
@@ -58,7 +62,7 @@ impl Replica {
         self.election_timer.deadline = now.mono + self.election_timer.wait;
     }
 
-    /// Enters a later epoch. Nothing has been verified against its leader's log yet.
+    /// Enters a later epoch. No entry is known yet to match the log of that epoch's leader.
     pub(crate) fn enter_epoch(&mut self, epoch: Epoch) {
         assert_invariant!(epoch > self.epoch, EpochNeverFalls, "entering {epoch:?} from {:?}", self.epoch);
         self.epoch = epoch;
@@ -83,7 +87,8 @@ impl Replica {
         self.draw_deadline(now);
     }
 
-    /// Sets the timer once to a random wait from `[least, 2 * least)`. A message from a leader restores the usual wait.
+    /// Sets the next deadline, and only that one, to a random wait from `[least, 2 * least)`. A message from a leader restores the usual
+    /// wait.
     pub fn wait_at_least(&mut self, now: Now, least: Duration) {
         self.election_timer.deadline = now.mono + self.draw(least);
     }

@@ -5,13 +5,15 @@
 //!                                 └── still leading after an election timeout: resume
 //! ```
 //!
-//! The target marks its vote requests, so that voters grant them although they have recently heard from the old leader. `TimeoutNow`
-//! may be delayed for any time, so a leader that has sent one serves no lease reads for the rest of its epoch.
+//! The target marks its vote requests as part of a transfer, so that voters grant them although they have recently heard from the old
+//! leader. `TimeoutNow` may be delayed for any time, so a leader that has sent one serves no lease reads for the rest of its epoch (its
+//! term, ballot or view).
 //!
-//! A leader also starts a transfer by itself when its disk stalls, or when a voter with a higher priority is up to date.
+//! A leader also starts a transfer by itself when its disk stalls, or when a voter with a higher configured priority is up to date.
+//! `buggify!` marks rare but legal behaviour that only a simulator switches on.
 //!
 //! # Source
-//! Ongaro's dissertation §3.10.
+//! Ongaro's Raft dissertation §3.10.
 
 use consensus::{Dest, Lane, Out, Refusal, Token};
 use types::{NodeId, Now, Slot, Time, buggify};
@@ -97,7 +99,8 @@ impl Replica {
         }
     }
 
-    /// Whether `node` is a voter that counts in quorums, has replied recently, and does not have priority 0.
+    /// Whether `node` is a voter that counts in quorums, has replied recently, and does not have priority 0, which means that it never
+    /// leads.
     fn is_eligible_successor(&self, now: Now, node: NodeId) -> bool {
         let Some(leading) = &self.leading else { return false };
         let is_recent = |it: &Progress| now.mono.since(it.contact) < self.config.election_timeout;

@@ -1,5 +1,8 @@
 //! Disk identity and bootstrap: keeps a member that lost its disk from counting as if it still had it.
 //!
+//! An *incarnation* is a random number that identifies a disk. A configuration *pins* a voter's disk by recording that number. A reply's
+//! *stamp* holds the sender's incarnation and a random id of its process run. `plant!` injects a known bug, only in tests.
+//!
 //! ```text
 //!   new disk    draws a random incarnation, which its votes and acknowledgements carry
 //!   bootstrap   the leader hears from every initial member ──▶ appends a configuration that pins their disks ──all hold it──▶ done
@@ -11,8 +14,8 @@
 //!
 //! An initial member with an empty disk cannot tell whether the group is new or the disk was wiped. With majority quorums, it could
 //! bootstrap the group a second time together with a member that missed the first. So until a replica knows that a committed
-//! configuration pins all disks, its quorum for votes, commits and reads is *all voters*. That includes every surviving disk of any
-//! earlier quorum. Once it knows, it records that durably in `founded`, and a majority is enough.
+//! configuration pins all disks, its quorum for votes, commits and reads is *all voters*. Such a quorum includes every surviving disk of
+//! any earlier quorum. Once the replica knows of that configuration, it records this durably in `founded`, and a majority is enough.
 //!
 //! # Source
 //! Vanlightly's `raft-tlaplus` models a server that loses its disk and rejoins under its old id, and TiKV #9579 is an instance. VSR
@@ -30,7 +33,7 @@ impl Replica {
     /// can still change.
     pub fn is_other_disk(&self, node: NodeId, incarnation: u64) -> bool {
         let accepts_any_disk = !self.founded;
-        plant!(self, CountsAnyDisk assumes accepts_any_disk);
+        plant!(self, CountsWipedDisk assumes accepts_any_disk);
         !accepts_any_disk && self.membership().disk(node).is_some_and(|pinned| pinned != incarnation)
     }
 
@@ -39,7 +42,7 @@ impl Replica {
         self.is_other_disk(self.config.id, self.stamp.incarnation)
     }
 
-    /// Whether a peer's replies count in quorums: it has its meta record, and no other disk is pinned for it.
+    /// Whether a peer's replies count in quorums: it has not lost its durable term and vote, and no other disk is pinned for it.
     pub fn counts(&self, peer: NodeId, progress: &Progress) -> bool {
         let is_other = progress.stamp.is_some_and(|stamp| self.is_other_disk(peer, stamp.incarnation));
         progress.remembers && !is_other
@@ -78,7 +81,7 @@ impl Replica {
         needs_initial_entry.then(|| Entry { kind: EntryKind::Membership, payload: payload() })
     }
 
-    /// The configuration in force, with the disk pinned of every voter that has replied to this leader.
+    /// The configuration in force, changed to pin the disks of this leader and of every voter that has replied to it.
     pub(crate) fn with_known_disks(&self) -> Membership {
         let mut next = Membership::clone(self.configurations.current());
         let Some(leading) = &self.leading else { return next };

@@ -1,13 +1,18 @@
 //! Receives a checkpoint from the leader: stages its chunks on disk in order, then has the driver install it as the state machine.
 //!
+//! A *checkpoint* is a durable snapshot of the state machine. To *stage* a chunk is to store it until all have arrived. The *driver* is
+//! the I/O layer that runs the replica. A *slot* is a log index, and an *epoch* is a term, ballot or view. A follower's log is *verified*
+//! as far as it is known to match the leader's. `buggify!` (rare but legal behaviour), `plant!` and `gated!` (known bugs) act only in
+//! tests and simulations.
+//!
 //! ```text
 //!   Chunk{i} ──in order──▶ StageChunk ──▶ ChunkStaged ──▶ ChunkAck{i + 1} … last: InstallCheckpoint
 //!                                              CheckpointInstalled ──▶ log restarts after it ──▶ Appended{at}
 //! ```
 //!
-//! If the commit index passes the checkpoint while it is being staged, it is dropped (`CheckpointMovesForward`). The installation
-//! waits for the entries that the state machine was handed earlier, and no further ones are handed over until it ends
-//! (`ApplyInOrder`).
+//! If the commit index passes the checkpoint while it is being staged, the checkpoint is dropped, because it would take the state machine
+//! back (`CheckpointMovesForward`). The installation waits for the entries that the state machine was handed earlier, and no further
+//! entries are handed over until the installation ends (`ApplyInOrder`).
 
 use consensus::{CheckpointMeta, Event, Out, TransferId, WriteSeq};
 use types::{NodeId, WallTime, assert_invariant, buggify};
@@ -46,8 +51,8 @@ impl Replica {
         self.following.incoming.as_ref().is_some_and(Incoming::is_installing)
     }
 
-    /// Handles a chunk. Chunk 0 starts a transfer, and the next one in order is staged. For any other, the reply tells the leader
-    /// which is missing.
+    /// Handles a chunk. Chunk 0 starts a transfer. A chunk is staged only if it is the next in order; otherwise the reply tells the
+    /// leader how many chunks are staged.
     pub(crate) fn on_chunk(
         &mut self,
         from: NodeId,
@@ -94,7 +99,7 @@ impl Replica {
         }
         incoming.staged += 1;
         let is_ahead = incoming.meta.at > self.commit;
-        plant!(self, InstallsOvertaken assumes is_ahead);
+        plant!(self, InstallsStaleCheckpoint assumes is_ahead);
         if !is_ahead {
             // Delayed appends have arrived in the meantime, and the commit index has passed the checkpoint.
             self.following.incoming = None;
@@ -105,7 +110,9 @@ impl Replica {
         let (from, staged, meta) = (incoming.from, incoming.staged, incoming.meta.clone());
         if incoming.installing {
             if !C::IS_LOG_ORDERED {
-                self.save_meta(); // tells recovery that the log may be stale, which its epochs cannot show
+                // Multi-Paxos notes the installation in its durable state. After a crash, that note tells recovery that the log may be
+                // older than the checkpoint, which the epochs in such a log cannot show.
+                self.save_meta();
             }
             let after = gated!(self, InstallsEarly, self.emitted_gate.max(self.writes.gate_meta()));
             let (at, emitted) = (meta.at, self.emitted);
@@ -136,7 +143,7 @@ impl Replica {
         }
     }
 
-    /// Moves all positions up to a checkpoint that is now installed and durable.
+    /// Moves the commit index, the applied index and the other log positions up to a checkpoint that is now installed and durable.
     fn adopt_checkpoint(&mut self, meta: CheckpointMeta, wall: WallTime) {
         let at = meta.at;
         assert_invariant!(!self.leads(), LeaderAppendOnly, "the leader of {:?} installed {at:?}", self.epoch);
@@ -149,7 +156,8 @@ impl Replica {
         self.commit = self.commit.max(at);
         self.configurations.commit(self.commit);
         self.following.verified = self.following.verified.max(at);
-        // The checkpoint covers all up to `at`, so VSR and ZAB must not look for stale entries at or below it.
+        // VSR and ZAB look for an earlier leader's stale entries above `start`, the end of the log that the leader inherited. The
+        // checkpoint covers every slot up to `at`, so they must not look at or below `at`.
         self.following.start = self.following.start.map(|start| start.max(at));
         self.emitted = at;
         self.applied = at;

@@ -1,4 +1,8 @@
-//! The checks that span several handlers. The crate's documentation lists the invariants by name.
+//! The checks that span several handlers. Each assertion names its invariant, such as `ElectionSafety`.
+//!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. A *step* handles one input, and a *flush* ends a batch of them.
+//! `emitted` is the last slot handed to the state machine, and `verified` the last one known to match the leader's log. A leader's
+//! `start` is the slot at or below which lie all the entries that it inherited from earlier epochs.
 //!
 //! Three kinds are here: checks of the state between batches, the postcondition of every step, and helpers for the assertions in the
 //! handlers. A helper derives its answer by another route than the code that it guards, so that one mistake cannot fool both.
@@ -85,7 +89,7 @@ impl Replica {
         );
     }
 
-    /// Asserts that a message behind `gate` cannot leave before the current epoch and vote are durable.
+    /// Asserts that a message that waits for write `gate` cannot leave before the current epoch and vote are durable.
     #[track_caller]
     pub fn assert_meta_gated(&self, gate: WriteSeq) {
         let needed = self.writes.gate_meta();
@@ -97,8 +101,9 @@ impl Replica {
         );
     }
 
-    /// Whether the nodes for which `has` is true are a quorum of the latest configuration in the log. This counts them, whereas
-    /// [`quorum_value`](Replica::quorum_value), which it guards, sorts their values.
+    /// Whether the nodes for which `has` is true are a quorum of the latest configuration in the log. It cross-checks
+    /// [`quorum_value`](Replica::quorum_value), which sorts the nodes' values, by counting the nodes instead. Until bootstrap is complete
+    /// (`founded`), a quorum is all voters.
     pub(crate) fn recount_quorum(&self, has: impl Fn(NodeId) -> bool) -> bool {
         let membership = self.configurations.current();
         if self.founded {
@@ -169,7 +174,8 @@ impl Replica {
 
     /// Checks that the role agrees with the epoch, the known leader and the state of the disk.
     ///
-    /// `VoterDiskPinned` is not checked here: a candidate may learn only during its campaign that another disk is pinned for its id.
+    /// It does not check that a voter has the disk that the configuration records for it (`VoterDiskPinned`), because a candidate may
+    /// learn of a mismatch only during its campaign.
     fn check_role(&self, campaign: Role) -> Result<(), BrokenInvariant> {
         let Replica { epoch, leader, integrity, .. } = *self;
         let (leads, campaigns, last_epoch) =

@@ -1,5 +1,7 @@
 //! Lease reads: the leader answers reads alone while a quorum has promised to elect no other leader.
 //!
+//! `buggify!` (rare but legal behaviour) and `plant!` (a known bug) act only in tests and simulations.
+//!
 //! ```text
 //!   leader's clock:   sent ─────────────────────── lease ──────────────▶ until = sent + T / (1 + 4ε)
 //!   follower's clock:      heard ── promise: votes for no other node ────────▶ heard + T
@@ -11,14 +13,15 @@
 //! - The lease starts when the heartbeat is sent, and the promise later, when it arrives.
 //! - The lease is shorter than the promise by more than the clocks can drift apart.
 //! - The bound is verified. A reply counts only if the follower's clock ran at most `1 + 4ε` times as fast as the leader's since an
-//!   earlier reply. Two clocks within the bound differ by about `1 + 2ε`; the rest allows for message delays. A clock that starts to
-//!   run fast is detected within two measuring windows, and until then the bound is an assumption.
+//!   earlier reply. Two clocks within the bound differ by about `1 + 2ε`; the remaining `2ε` allows for message delays. A clock that
+//!   starts to run fast is detected within two measuring windows (`WINDOW_TIMEOUTS`), and until then the bound is an assumption.
 //! - A restart forgets the promise, so a replica neither votes nor campaigns for `T` after each start.
-//! - A leader that has sent `TimeoutNow` has no lease for the rest of its epoch.
-//! - The driver's monotonic clock keeps running while the machine is suspended.
+//! - A leader that has sent `TimeoutNow` to transfer leadership has no lease for the rest of its term, because voters ignore their
+//!   promises for the target of a transfer.
+//! - The caller's monotonic clock must keep running while the machine is suspended, or a lease would outlast its promises.
 //!
 //! # Source
-//! Gray and Cheriton, "Leases", SOSP'89; Ongaro's dissertation §6.4.1. Measuring the rates is our own.
+//! Gray and Cheriton, "Leases", SOSP'89; Ongaro's Raft dissertation §6.4.1. Measuring the rates is our own.
 
 use std::time::Duration;
 
@@ -109,7 +112,8 @@ impl Replica {
         progress.clock.answered(Sample { sent, heard: now.mono, peer }, drift_ppm, window);
     }
 
-    /// When this leader's lease expires. `None` if it holds none, or has not yet committed all that it inherited.
+    /// When this leader's lease expires. `None` if it holds none, or has not yet committed all the entries that it inherited from earlier
+    /// leaders.
     pub fn lease_until(&self, now: Now) -> Option<Time> {
         let (drift_ppm, leading) = (self.config.lease_drift_ppm?, self.leading.as_ref()?);
         let promises_bind = !leading.has_sent_timeout_now;
@@ -139,7 +143,7 @@ impl Replica {
 
     /// Assumes that a lease was granted just before the restart, since promises are not durable.
     pub(crate) fn assume_lease_granted(&mut self, now: Now) {
-        plant!(self, ForgetsPromise returns);
+        plant!(self, ForgetsGrantedLease returns);
         if self.config.lease_drift_ppm.is_some() {
             let until = now.mono + self.config.election_timeout;
             self.election_timer.promise = Some(Promise { leader: None, until });
@@ -165,7 +169,8 @@ mod tests {
     const WINDOW: Duration = Duration::from_secs(10);
     const DRIFT_PPM: u64 = 1_000;
 
-    /// Feeds a reply every 100 ms, with half a millisecond of delay each way, from a clock that runs at `rate_ppm`.
+    /// Feeds a reply every 100 ms, with half a millisecond of delay each way, from a clock that runs at `rate_ppm` (1,000,000 is the
+    /// leader's rate).
     fn answers(clock: &mut PeerClock, rate_ppm: u64, from_ms: u64, count: u64) {
         for number in 0..count {
             let sent = (from_ms + 100 * number) * 1_000_000;
@@ -186,6 +191,7 @@ mod tests {
 
     #[test]
     fn a_clock_within_the_bound_counts_and_one_far_beyond_never_does() {
+        // The drift bound is 0.1 %. The first two clocks are off by 0.09 %, and the others are 1 % and 10 % fast.
         for (rate_ppm, counts) in [(1_000_900, true), (999_100, true), (1_010_000, false), (1_100_000, false)]
         {
             let mut clock = PeerClock::default();
@@ -207,6 +213,7 @@ mod tests {
             let sample = Sample { sent: Time(sent), heard: Time(sent + 1_000_000), peer: Time(peer) };
             clock.answered(sample, DRIFT_PPM, WINDOW);
         }
+        // No reply may extend the lease later than two windows of 10 s after that.
         assert!(clock.promised < Time(71_000_000_000), "{:?}", clock.promised);
     }
 
@@ -218,7 +225,10 @@ mod tests {
         let sample =
             |sent: u64, peer: u64| Sample { sent: Time(sent), heard: Time(sent + 1), peer: Time(peer) };
         clock.answered(sample(20_000_000_000, 5), DRIFT_PPM, WINDOW);
-        assert_eq!(clock.promised, before, "its clock began at 0 again");
+        assert_eq!(
+            clock.promised, before,
+            "the restart reset the peer's clock, so this reply only starts a new measurement"
+        );
         clock.answered(sample(21_000_000_000, 1_000_000_005), DRIFT_PPM, WINDOW);
         assert_eq!(clock.promised, Time(21_000_000_000));
     }

@@ -1,4 +1,5 @@
-//! The faulty code behind the `plant!` hooks of the handlers. It is compiled only with the feature `planted`.
+//! Deliberately faulty code, which the handlers call through `plant!` hooks. A test switches a bug on (*plants* it) to prove that a check
+//! catches it. This module is compiled only with the feature `planted`.
 //!
 //! Each hook does nothing, or returns the correct value that it was given, unless its bug is planted. [`Planted`] describes the bugs.
 
@@ -57,8 +58,11 @@ impl Replica {
         if planted!(self, CountsUnsynced, EmitsEarly) { WriteSeq::NONE } else { gate }
     }
 
-    pub(super) fn bug_changes_late<'a>(&'a self, latest: &'a Arc<Membership>) -> &'a Arc<Membership> {
-        if planted!(self, ChangesLate) { self.configurations.settled() } else { latest }
+    pub(super) fn bug_reconfigures_on_commit<'a>(
+        &'a self,
+        latest: &'a Arc<Membership>,
+    ) -> &'a Arc<Membership> {
+        if planted!(self, ReconfiguresOnCommit) { self.configurations.settled() } else { latest }
     }
 
     pub(super) fn bug_one_majority_decides<T: Ord + Copy>(
@@ -80,8 +84,8 @@ impl Replica {
         if planted!(self, SkipsJoint) { next.settled() } else { next }
     }
 
-    pub(super) fn bug_leads_unheard(&self, now: Time, contact: Time) -> Time {
-        if planted!(self, LeadsUnheard) { now } else { contact }
+    pub(super) fn bug_skips_check_quorum(&self, now: Time, contact: Time) -> Time {
+        if planted!(self, SkipsCheckQuorum) { now } else { contact }
     }
 
     pub(super) fn bug_reads_at_applied(&self, commit: Slot) -> Slot {
@@ -111,7 +115,7 @@ impl Replica {
 
     pub(super) fn bug_skips_replay(&mut self) {
         let is_sole_voter = self.is_quorum(|node| node == self.config.id);
-        if planted!(self, LoneNeverStands) && is_sole_voter && self.log.last() > self.applied {
+        if planted!(self, SoleVoterNeverCampaigns) && is_sole_voter && self.log.last() > self.applied {
             self.election_timer.deadline = Time(u64::MAX);
         }
         if planted!(self, NeverReplays) {

@@ -1,5 +1,8 @@
 //! A leader's record of one peer: how far its log matches, and how much may be in flight to it.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. A *checkpoint* is a durable snapshot of the state machine. The
+//! *window* limits the number and the total size of the appends in flight.
+//!
 //! ```text
 //!            matched               next
 //!   ────────────┼────── in flight ───┼────▶
@@ -32,13 +35,13 @@ pub struct Progress {
     pub commit_sent: Slot,
     /// When the peer last answered in this epoch.
     pub contact: Time,
-    /// The latest read round that it confirmed.
+    /// The number of the latest heartbeat round in which the peer confirmed this leader for ReadIndex reads.
     pub round: u64,
     /// The peer's clock rate and latest lease grant.
     pub(crate) clock: PeerClock,
     /// The peer's current disk and process run. `None` until it has replied.
     pub stamp: Option<Stamp>,
-    /// When the heartbeat was sent whose reply set `stamp`. `Time(0)` if a reply to an append set it.
+    /// The send time of the heartbeat whose reply set `stamp`. `Time(0)` if a reply to an append set it.
     pub stamped: Time,
     /// False if the peer has lost its epoch and vote. It then counts in no quorum.
     pub remembers: bool,

@@ -1,12 +1,14 @@
 //! Batches commands into log entries on the leader, and forwards them on a follower.
 //!
+//! A *flush* ends each batch of inputs. `buggify!` marks rare but legal behaviour that only a simulator switches on.
+//!
 //! ```text
 //!   leader:   propose* ──flush──▶ one entry for the batch, encoded once ──▶ log record, messages, Committed
 //!   follower: propose* ──flush──▶ Forward ──▶ leader
 //! ```
 //!
 //! An accepted proposal gets no reply, and a forwarded one may be dropped silently. The proposer waits to see its command applied, and
-//! otherwise retries (`UnansweredMayCommit`).
+//! otherwise retries. It must assume that the unanswered proposal may still commit (`UnansweredMayCommit`).
 
 use bytes::Bytes;
 use consensus::{Dest, Entry, EntryKind, Lane, Out, Refusal, Token};

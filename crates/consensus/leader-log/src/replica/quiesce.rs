@@ -6,7 +6,7 @@
 //!   a restarted member that may not campaign ──ReadAsk to all members──▶ wakes the leader
 //! ```
 //!
-//! Safety never depends on a timeout, so this only delays failure detection. If the leader dies without its connections breaking, it
+//! Safety never depends on a timeout, so quiescence only delays failure detection. If the leader dies without its connections breaking, it
 //! is replaced an election timeout after the next request.
 //!
 //! # Source
@@ -20,7 +20,7 @@ use super::{Replica, dest};
 use crate::{Common, Core};
 
 impl Replica {
-    /// If an input `is_activity`, restarts the leader's idle time and ends quiescence.
+    /// Restarts the leader's idle time and ends quiescence, unless the input is routine traffic (`is_activity` is false).
     pub(crate) fn wake(&mut self, now: Now, is_activity: bool) {
         if self.config.quiesce_after.is_none() || !is_activity {
             return;
@@ -56,14 +56,16 @@ impl Replica {
         let is_settled = self.commit == last && !self.membership().is_joint() && self.founded;
         let is_idle = leading.rounds.is_idle() && leading.handover.is_none() && self.proposals.is_empty();
         let is_idle_for_long = now.mono.since(leading.active) >= after;
-        // A quiescent leader sends no heartbeats, so it cannot detect that it has lost its quorum. Check that first.
+        // A quiescent leader sends no heartbeats, so it cannot detect that it has lost its quorum. So require that a quorum has replied
+        // since the last activity.
         let me = self.config.id;
         let answers = |node| leading.progress.get(&node).is_some_and(|it| it.contact > leading.active);
         let is_heard = self.is_quorum(|node| node == me || answers(node));
         is_idle_for_long && is_heard && is_settled && is_idle && leading.progress.values().all(is_up_to_date)
     }
 
-    /// Whether this replica must wake a quiescent leader to learn of it. It knows no leader, and may not campaign, which would wake one.
+    /// Whether this replica must ask who leads. A member that knows no leader normally campaigns, which wakes a quiescent leader. A
+    /// member that may not campaign has to wake the leader with a request instead.
     pub(crate) fn must_ask_for_leader(&self) -> bool {
         let is_member = self.membership().members.contains_key(&self.config.id);
         self.config.quiesce_after.is_some() && self.leader.is_none() && is_member && !self.may_campaign()

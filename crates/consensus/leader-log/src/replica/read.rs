@@ -1,5 +1,9 @@
 //! Linearizable reads without a log write (ReadIndex).
 //!
+//! A *round* is a numbered heartbeat exchange by which the leader confirms that it still leads. A *flush* ends each batch of inputs. The
+//! entries that a leader inherited from earlier leaders lie at or below its log index `start`. `buggify!` (rare but legal behaviour) and
+//! `plant!` (a known bug) act only in tests and simulations.
+//!
 //! ```text
 //!   reads ──▶ waiting ──flush──▶ round r: at = commit ──Heartbeat{r}──▶ a quorum confirms r ──▶ ReadReady{at}
 //!                 ▲                 │ one round at a time; later reads wait for the next
@@ -14,7 +18,7 @@
 //!   delayed reply cannot confirm a later round.
 //!
 //! # Source
-//! Ongaro's dissertation §6.4.
+//! Ongaro's Raft dissertation §6.4.
 
 use std::collections::VecDeque;
 
@@ -62,7 +66,7 @@ pub(crate) struct ReadRequests {
     asked: VecDeque<(u64, Vec<Token>)>,
 }
 
-/// Replies may be lost, so the oldest request is dropped beyond this many.
+/// The most requests that a follower keeps in flight. Replies may be lost, so it drops the oldest request to make room.
 const REQUESTS_MAX: usize = 1024;
 
 impl Rounds {
@@ -90,7 +94,7 @@ impl ReadRequests {
         ReadRequests { next: first, waiting: Vec::new(), asked: VecDeque::new() }
     }
 
-    /// Drops all reads after a change of leader. Their submitters retry.
+    /// Drops all reads after a change of leader. Their callers retry.
     pub fn forget(&mut self) {
         self.waiting.clear();
         self.asked.clear();
@@ -98,7 +102,7 @@ impl ReadRequests {
 }
 
 impl Replica {
-    /// Handles a local read. Answers it at once if it may be stale, and otherwise queues it for the next flush.
+    /// Handles a local read. Answers it at once if its level allows a stale result, and otherwise queues it for the next flush.
     pub(crate) fn on_read(&mut self, token: Token, level: ReadLevel, out: &mut Out<impl Core>) {
         let leader = self.leader;
         match (level, &mut self.leading) {
@@ -243,7 +247,7 @@ impl Replica {
         }
     }
 
-    /// Handles the leader's read index. It also serves all earlier requests, because it was taken after they were made.
+    /// Handles the leader's read index. It also serves all earlier requests, because the leader chose the index after they were made.
     pub(crate) fn on_read_answer(&mut self, from: NodeId, ask: u64, at: Slot, out: &mut Out<impl Core>) {
         if self.leader != Some(from) {
             return;

@@ -1,5 +1,9 @@
 //! Membership changes, by joint consensus.
 //!
+//! A *slot* is a log index. The entries that a leader *inherited* from earlier leaders lie at or below its slot `start`. A configuration
+//! *pins* a voter's disk by recording the disk's random id, its *incarnation*, so that a wiped voter does not count. A *flush* ends each
+//! batch of inputs. `buggify!` (rare but legal behaviour) and `plant!` (a known bug) act only in tests and simulations.
+//!
 //! ```text
 //!   Reconfigure ──▶ C_old,new appended, in force ──both majorities──▶ committed ──▶ C_new appended ──▶ committed: reply
 //!        │                                                                          └─ a removed leader hands over
@@ -10,10 +14,11 @@
 //! Single-step changes are unsafe without the second condition (Ongaro on raft-dev, 2015). Joint consensus does not need it, and keeps
 //! it as a second line of defence.
 //!
-//! A new member is a learner until it has caught up, so adding one never blocks a quorum.
+//! A new member is a learner until it has caught up, so adding one never blocks a quorum. A *joining* member is a learner that the leader
+//! then promotes without a further request.
 //!
 //! # Source
-//! Raft §6; Ongaro's dissertation §4.2 (catching up, removing the leader, disruptive servers).
+//! Raft §6; Ongaro's Raft dissertation §4.2 (catching up, removing the leader, disruptive servers).
 
 use consensus::{
     Change, ChangeRefusal, Dest, Entry, EntryKind, Event, Lane, Membership, Out, Refusal, Standing,
@@ -32,11 +37,11 @@ pub(crate) enum Requester {
     Peer(NodeId, u64),
 }
 
-/// Replies may be lost, so a follower drops its oldest forwarded change beyond this many.
+/// The most forwarded changes that a follower tracks. Replies may be lost, so it drops the oldest one to make room.
 const ASKED_MAX: usize = 64;
 
 impl Replica {
-    /// Handles a local request for a change. A follower forwards it to the leader, once.
+    /// Handles a local request for a change. A follower forwards it to the leader and does not retry.
     pub(crate) fn on_reconfigure(
         &mut self,
         now: Now,
@@ -273,7 +278,8 @@ impl Replica {
     pub(crate) fn drop_removed(&mut self, now: Now, out: &mut Out<impl Core>) {
         let Some(leading) = &self.leading else { return };
         let membership = self.configurations.current();
-        // Every member but the leader has a record, so a removed peer exists only if there are at least as many records as members.
+        // `progress` has an entry for every member but the leader, so it can hold a removed peer only if it has at least as many entries
+        // as there are members.
         let waits = self.commit < self.configurations.slot()
             || buggify!(self.config.buggify, "replica.member.dropped_later");
         if waits || leading.progress.len() < membership.members.len() {

@@ -1,5 +1,9 @@
 //! Rebuilds a replica from its disk after a restart, and repairs it from the leader if records were lost.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. The *meta record* is the durable state besides the log, such as the
+//! epoch and the vote. A *checkpoint* is a durable snapshot of the state machine. `buggify!` (rare but legal behaviour) and `plant!` (a
+//! known bug) act only in tests and simulations.
+//!
 //! ```text
 //!   disk ──▶ intact ──▶ Follower
 //!        ├─▶ log records lost ──▶ Recovering ──Repair──▶ the leader discards its earlier acknowledgements
@@ -9,7 +13,8 @@
 //! ```
 //!
 //! A replica that lost log records may have acknowledged them. If it voted with its shorter log, it could elect a leader that lacks a
-//! committed entry (`DamagedReplicaAbstains`). `docs/internals/protocols/raft.md` explains why it may vote again after the repair.
+//! committed entry (`DamagedReplicaAbstains`). `docs/internals/protocols/raft.md` explains why it may vote again once it has restored the
+//! leader's log up to the *goal*, which is the leader's last slot when the loss is reported.
 //!
 //! # Source
 //! Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST'18.
@@ -159,10 +164,11 @@ impl Replica {
         (replica, meta)
     }
 
-    /// Schedules `fix`, and sets the first election timeout. A sole voter campaigns at once.
+    /// Schedules the write that `fix` names, and sets the first election timeout. A sole voter campaigns at once.
     fn finish_restore(&mut self, fix: Fix, now: Now) {
         match fix {
-            // After a loss, keep the disk as evidence until the repair starts to write. See `cut_lost_tail`.
+            // After a loss, leave the disk as it is until the repair starts to write, so that another restart detects the loss again. See
+            // `cut_lost_tail`.
             _ if self.repair.cut_due => {}
             Fix::None => {}
             Fix::Compact => self.writes.compact_to(self.log.base()),
@@ -208,7 +214,7 @@ impl Replica {
         self.send_reply(leader, message, self.gate_meta(), out);
     }
 
-    /// Handles a peer's report of a loss, and sets the end of this log as its goal. `note_stamp` has already discarded the
+    /// Handles a peer's report of a loss, and gives the peer this log's last slot as its goal. `note_stamp` has already discarded the
     /// acknowledgements from before the peer's restart.
     pub(crate) fn on_repair(
         &mut self,
@@ -224,7 +230,7 @@ impl Replica {
         self.send_control(from, Common::RepairGoal { epoch, session, upto }, consensus::WriteSeq::NONE, out);
     }
 
-    /// Adopts the leader's goal. One that was meant for an earlier run of this process may be too low, and is ignored.
+    /// Adopts the leader's goal. A goal that was meant for an earlier run of this process may be too low, and is ignored.
     pub(crate) fn on_repair_goal(&mut self, session: u64, upto: Slot) {
         if session == self.stamp.session && self.repair.goal.is_none() {
             self.repair.goal = Some(upto);
@@ -313,7 +319,7 @@ impl Salvage {
     }
 }
 
-/// Rebuilds the log up to the applied slot, or returns `empty`, which starts after that slot, if any of the records is unusable. They
+/// Rebuilds the log up to the applied slot. If any record is unusable, returns `empty`, a log that starts after that slot. The records
 /// are all applied, so dropping them only means that a lagging peer needs a checkpoint.
 fn keep_below(base: Slot, records: Vec<SlotState<Record>>, empty: Log) -> (Log, Fix) {
     let count = records.len();

@@ -1,5 +1,10 @@
 //! The leader's side of replication: sending entries and heartbeats, and handling the replies.
 //!
+//! A *slot* is a log index, and an *epoch* is a term, ballot or view. A *flush* ends each batch of inputs. A peer's *window* limits the
+//! appends in flight to it. To *probe* is to send one append at a time until the logs match. The *driver* is the I/O layer that runs the
+//! replica. A *checkpoint* is a durable snapshot of the state machine. `buggify!` (rare but legal behaviour) and `plant!` (a known bug)
+//! act only in tests and simulations.
+//!
 //! ```text
 //!   flush ──▶ Append to each peer whose window is open; peers with the same `next` share one message
 //!         └─▶ Commit, if there is a new commit index but no entry to carry it
@@ -41,7 +46,7 @@ pub struct Leading {
     pub start: Slot,
     /// The commit index at the time of the election.
     pub commit_inherited: Slot,
-    /// Read rounds.
+    /// The heartbeat rounds that confirm leadership for ReadIndex reads.
     pub(crate) rounds: Rounds,
     /// When the next heartbeat is due.
     pub heartbeat_at: Time,
@@ -49,7 +54,7 @@ pub struct Leading {
     pub heartbeat_due: bool,
     /// When to check next that a quorum still replies.
     pub check_at: Time,
-    /// When the group last had work. Quiescence is timed from here.
+    /// When the group last had work. A group that stays idle for long enough stops its heartbeats (quiescence).
     pub active: Time,
     /// The earliest time to transfer leadership to a voter with a higher priority.
     pub yield_at: Time,
@@ -137,7 +142,7 @@ impl Replica {
             _ => Time(0),
         };
         let quorum_contact = self.quorum_value(contact).unwrap_or(now.mono);
-        plant!(quorum_contact = self.bug_leads_unheard(now.mono, quorum_contact));
+        plant!(quorum_contact = self.bug_skips_check_quorum(now.mono, quorum_contact));
         let check_at = quorum_contact + timeout;
         let is_heard = now.mono < check_at;
         if let Some(leading) = self.leading.as_deref_mut()
@@ -176,9 +181,9 @@ impl Replica {
         self.append_record(Record { epoch: self.epoch, entry });
     }
 
-    /// During bootstrap, sends an empty append before any entries to each peer that has not replied yet. The replies identify the
-    /// peers' disks. The configuration that pins them is then committed together with the first entries, so a group that serves
-    /// clients can already survive the loss of a member.
+    /// During bootstrap, sends an empty append before any entries to each peer that has not replied yet. The replies identify the peers'
+    /// disks. The configuration that records those disks, and so completes bootstrap, is then committed together with the first entries,
+    /// so a group that serves clients can already survive the loss of a member.
     pub fn ask_before_sending(&mut self) {
         let next = self.log.last().next();
         let Some(leading) = self.leading.as_deref_mut() else { return };
@@ -186,8 +191,8 @@ impl Replica {
         unheard.for_each(|progress| progress.probe(next));
     }
 
-    /// Sends entries until every peer is up to date or its window is full. Evicted entries are read from the disk first, and a
-    /// checkpoint replaces compacted ones.
+    /// Sends entries until every peer is up to date or its window is full. Entries that are no longer cached are read from the disk
+    /// first. A peer that needs compacted entries gets a checkpoint instead.
     pub(crate) fn send_appends(&mut self, now: Now, out: &mut Out<impl Core>) {
         while let Some((next, peers)) = self.next_append() {
             let prev = next.prev();
@@ -374,7 +379,8 @@ impl Replica {
         if is_stale {
             return;
         }
-        // `candidate` never falls below the log's base. A lower hint must win, so that the peer gets a checkpoint.
+        // `candidate` is never below the point up to which this log is compacted. If the hint is, probe from the hint, so that the peer
+        // gets a checkpoint.
         progress.probe(candidate.min(hint).next().min(prev));
     }
 
@@ -394,7 +400,7 @@ impl Replica {
     }
 
     /// Called when a peer replies to a heartbeat. Sends it an empty append if its appends have stalled, or if a restart has made it
-    /// forget how far its log is verified.
+    /// forget how far its log matches the leader's.
     pub(crate) fn detect_lost_appends(&mut self, from: NodeId, verified: Slot, out: &mut Out<impl Core>) {
         let Some(progress) = self.progress(from) else { return };
         let has_restarted = verified < progress.matched;

@@ -1,7 +1,8 @@
-//! Sends a checkpoint to a peer whose next entries the leader has compacted.
+//! Sends a checkpoint, which is a snapshot of the state machine, to a peer whose next entries the leader has compacted.
 //!
-//! The driver (the I/O layer) opens a snapshot of the state machine and reads it in chunks. The peer *stages* each chunk, that is,
-//! stores it on disk, and installs the checkpoint once it has them all.
+//! The driver (the I/O layer) opens a snapshot of the state machine and reads it in chunks. The peer *stages* each chunk, that is, stores
+//! it on disk, and installs the checkpoint once it has them all. The *window* limits the unacknowledged chunks. A *slot* is a log index,
+//! and an *epoch* is a term, ballot or view. `buggify!` marks rare but legal behaviour that only a simulator switches on.
 //!
 //! ```text
 //!   ReadChunk{i} ──driver──▶ ChunkRead{i} ──Chunk{i}──▶ peer ──ChunkAck{next}──▶ ReadChunk{i + window} ...

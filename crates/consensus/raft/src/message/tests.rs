@@ -30,6 +30,7 @@ fn every_message_round_trips_and_every_truncation_is_an_error() {
 #[test]
 fn the_wire_form_is_fixed() {
     let tags: Vec<u8> = one_of_each().iter().map(|message| message.to_bytes()[0]).collect();
+    // Raft's own tags start at `OWN_TAGS`. The shared `Commit` message keeps its tag, 4.
     assert_eq!(tags, [OWN_TAGS, OWN_TAGS + 1, 4]);
 }
 

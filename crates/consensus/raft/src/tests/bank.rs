@@ -1,4 +1,10 @@
-//! Regression tests for planted bugs. Correct replicas survive each scenario, and the same scenario exposes the bug once it is planted.
+//! Regression tests for known bugs. Correct replicas survive each scenario, and the same scenario exposes the bug once that is switched
+//! on (*planted*).
+//!
+//! Each test gives its name, its bug and its scenario, which receives `plant` to apply to every node's settings. A *slot* is a log index.
+//! `give_logs` takes each node's log as the terms of its entries, and then the current term. `elect_silently` stops delivering messages
+//! once the node has won, and `take` removes messages from the network. With `auto_sync` off, a node's writes become durable only at
+//! `sync`.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -6,8 +12,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{Change, Role};
 
-use super::stage::Cluster;
-use super::stage::n;
+use super::fixture::Cluster;
+use super::fixture::n;
 use crate::{Config, Message};
 
 /// Runs a scenario on correct replicas and, with the feature `planted`, again with the bug. `Bug trips Name` also requires that the
@@ -78,7 +84,7 @@ regression_test! {
 }
 
 regression_test! {
-    /// The same scenario, with a bug that affects only votes.
+    /// The voter again crashes before its vote is durable. This bug releases only votes early, not the other replies.
     only_a_vote_waits_for_the_disk, VotesEarly trips DurableBeforeReply, |plant| voter_crashes_before_its_sync(plant)
 }
 
@@ -95,11 +101,12 @@ fn voter_crashes_before_its_sync(plant: &dyn Fn(&mut Config)) -> Cluster {
 }
 
 /// Makes nodes 1 and 3 candidates in term 1, and delivers the request of node 1 to node 2. Returns the undelivered request of node 3.
-fn two_candidates(cluster: &mut Cluster) -> Vec<super::stage::Envelope> {
+fn two_candidates(cluster: &mut Cluster) -> Vec<super::fixture::Envelope> {
     cluster.cut(1, 3);
     cluster.time_out(1);
     cluster.time_out(3);
-    let is_vote = |it: &super::stage::Envelope| matches!(it.message, Message::RequestVote { pre: false, .. });
+    let is_vote =
+        |it: &super::fixture::Envelope| matches!(it.message, Message::RequestVote { pre: false, .. });
     while let Some(next) = cluster.take_first(|it| !is_vote(it)) {
         cluster.deliver(next);
     }
@@ -134,7 +141,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Node 1 has the longer log but an old term, and node 2 cannot win. No leader is elected unless node 1 is told the current term.
+    /// Node 1 has the longer log but an old term. Node 2 cannot win with its shorter log, and node 3 is down. No leader is elected unless
+    /// node 1 is told the current term.
     a_pre_candidate_of_an_old_term_catches_up, PreVoteHidesTerm, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.give_logs(&[&[1, 1], &[1], &[1]], 1);
@@ -149,7 +157,7 @@ regression_test! {
 }
 
 regression_test! {
-    /// A new leader does not know yet what its predecessor committed.
+    /// A new leader does not know yet what its predecessor committed, so it must serve no read before it commits an entry of its own term.
     a_new_leader_reads_after_its_first_commit, ReadsBeforeOwnCommit trips ReadIndexCoversCommit, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
@@ -177,7 +185,7 @@ regression_test! {
 }
 
 regression_test! {
-    /// A delayed reply to an earlier round must not confirm a deposed leader's read.
+    /// A delayed reply to the heartbeat of an earlier read must not confirm a deposed leader's read.
     a_late_answer_confirms_no_later_read, ReusesReadRounds, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
@@ -195,7 +203,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// A leader is suspended until its lease has expired. A follower that was cut off with it then asks for a read index.
+    /// A leader is suspended until its lease has expired. A follower that was cut off with it then asks for a read index, and must not
+    /// get one.
     an_expired_lease_serves_no_follower, AnswersFollowersWithoutLease, |plant| {
         let mut cluster = Cluster::with(5, |config| {
             (config.lease_drift_ppm, config.lease_serves_followers) = (Some(10_000), true);
@@ -289,7 +298,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Node 2 holds another entry in slot 2 than the one that was committed, and a heartbeat reaches it before any append.
+    /// Node 2 holds another entry in slot 2 than the one that was committed, and a heartbeat reaches it before any append. It must not
+    /// apply the heartbeat's commit index to that entry.
     a_follower_commits_only_verified_entries, TrustsCommitIndex trips CommitWithinVerified, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.give_logs(&[&[1, 2], &[1, 1], &[1, 2]], 2);
@@ -303,7 +313,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Only the leader and node 3, the middle one of five, hold the entry.
+    /// Only the leader and node 3 hold the entry, so it must not commit. The bug takes the middle of the unsorted match indexes, which is
+    /// node 3's.
     two_copies_of_five_commit_nothing, CountsUnsorted trips CommitByQuorum, |plant| {
         let mut cluster = Cluster::with(5, plant);
         cluster.elect(1);
@@ -315,7 +326,7 @@ regression_test! {
 }
 
 regression_test! {
-    /// The followers commit an entry that is not on the leader's disk yet.
+    /// The followers commit an entry that is not on the leader's disk yet. The leader must not apply it.
     an_entry_is_applied_only_once_it_is_locally_durable, EmitsEarly trips DurableBeforeApply, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
@@ -327,8 +338,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// Node 1 lacks an entry that the others hold.
-    a_candidate_with_a_shorter_log_gets_no_vote, ElectsAnybody trips LeaderCompleteness, |plant| {
+    /// Node 1 lacks an entry that the others hold, so they must refuse it their votes.
+    a_candidate_with_a_shorter_log_gets_no_vote, SkipsLogComparison trips LeaderCompleteness, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.give_logs(&[&[1], &[1, 1], &[1, 1]], 1);
         cluster.elect(1);
@@ -336,6 +347,8 @@ regression_test! {
     }
 }
 
+/// Nodes 1 and 2 commit an entry. Node 1 then crashes, and the copy on node 2 is damaged. Nodes 2 and 3 must not elect a leader, because
+/// it would lack the entry.
 fn damaged_voter(plant: &dyn Fn(&mut Config)) -> Cluster {
     let mut cluster = Cluster::with(3, plant);
     cluster.elect(1);
@@ -438,7 +451,7 @@ regression_test! {
 
 regression_test! {
     /// A candidate that crashed before its own vote was durable could vote for another node in the same term.
-    a_candidate_waits_for_its_disk, StandsEarly trips DurableBeforeReply, |plant| {
+    a_candidate_waits_for_its_disk, RequestsVotesEarly trips DurableBeforeReply, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.node(1).auto_sync = false;
         cluster.time_out(1);
@@ -492,7 +505,7 @@ fn follower_with_a_slow_disk(plant: &dyn Fn(&mut Config)) -> Cluster {
 
 regression_test! {
     /// Node 3 can send but not receive. It must not depose a leader that the others hear.
-    a_node_that_cannot_receive_deposes_no_leader, FollowsWhoeverStands, |plant| {
+    a_node_that_cannot_receive_deposes_no_leader, SkipsPreVoteAndStickiness, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.cut_one_way(1, 3);
@@ -508,7 +521,7 @@ regression_test! {
 
 regression_test! {
     /// Leader 1 can send but not receive. It must step down, so that the others can elect a leader.
-    a_leader_that_cannot_receive_steps_down, LeadsUnheard, |plant| {
+    a_leader_that_cannot_receive_steps_down, SkipsCheckQuorum, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);
         cluster.cut_one_way(2, 1);
@@ -527,11 +540,11 @@ regression_test! {
 }
 
 regression_test! {
-    /// Node 1 has two votes of five, including its own, and the other one is delivered twice.
+    /// Node 1 has its own vote and that of node 2, which is delivered twice. Two votes of five must not elect it.
     a_vote_counts_once, CountsVotesTwice, |plant| {
         let mut cluster = Cluster::with(5, plant);
         cluster.time_out(1);
-        let asks = |it: &super::stage::Envelope| matches!(it.message, Message::RequestVote { pre: false, .. });
+        let asks = |it: &super::fixture::Envelope| matches!(it.message, Message::RequestVote { pre: false, .. });
         while let Some(next) = cluster.take_first(|it| !asks(it)) {
             cluster.deliver(next);
         }
@@ -549,7 +562,8 @@ regression_test! {
 }
 
 regression_test! {
-    /// The damaged replica has received its repair goal but none of the entries, so it must not vote yet.
+    /// The damaged replica has learned up to which slot it must restore its log (its *goal*), but has none of the entries, so it must not
+    /// vote yet.
     a_repair_ends_only_at_its_goal, RepairEndsEarly trips DamagedReplicaAbstains, |plant| {
         let mut cluster = Cluster::with(3, plant);
         cluster.elect(1);

@@ -1,4 +1,8 @@
 //! Tests of log compaction, and of sending a checkpoint to a follower that needs compacted entries.
+//!
+//! A *checkpoint* is a durable snapshot of the state machine. A follower stores (*stages*) the chunks of a checkpoint, and then installs
+//! it. A *slot* is a log index. With `defers_events`, a node's state machine work, such as reading, staging and installing chunks, waits
+//! for `handle_deferred`.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -7,11 +11,11 @@ use types::Epoch;
 use consensus::{Consensus, Event, Input, Protocol, StoreOp};
 use types::Slot;
 
-use super::stage::Cluster;
-use super::stage::n;
+use super::fixture::Cluster;
+use super::fixture::n;
 use crate::Message;
 
-/// Three nodes with small checkpoints; node 3 is cut off while the others commit `count` commands and compact.
+/// Three nodes that take a checkpoint every 10 entries. Node 3 is cut off while the others commit `count` commands and compact.
 fn lagging(count: u64) -> Cluster {
     let mut cluster = Cluster::with(3, |config| {
         config.checkpoint_entries = 10;
@@ -34,7 +38,7 @@ fn propose_many(cluster: &mut Cluster, count: u64) {
 fn checkpoints_are_requested_and_the_log_is_compacted() {
     let cluster = lagging(25);
     let status = cluster.raft(1).status();
-    // Slot 1 is the no-op: checkpoints at 10 and 20, of which 4 entries below stay.
+    // Slot 1 is the leader's first entry, so the log ends at 26. Checkpoints are taken at 10 and 20, and slots 17 to 20 are retained.
     assert_eq!((status.checkpoint, status.first, status.last), (Slot(20), Slot(17), Slot(26)));
     let disk = &cluster.nodes[&n(1)].disk;
     assert_eq!((disk.first, disk.log.len()), (Slot(17), 10));
@@ -53,6 +57,7 @@ fn compaction_by_size_keeps_fewer_entries() {
         cluster.propose(1, &text);
     }
     let status = cluster.raft(1).status();
+    // Entries take a little over 1,000 bytes, so a checkpoint is due after about ten, and at most three are retained.
     assert!(status.checkpoint >= Slot(9), "{status:?}");
     assert!(status.checkpoint.above(status.first) <= 3, "{status:?}");
 }
@@ -70,7 +75,7 @@ fn chunks_in_flight_respect_the_window() {
         .iter()
         .filter(|it| matches!(it.message, Message::Common(Common::Chunk { .. })))
         .count();
-    assert_eq!(chunks, 4);
+    assert_eq!(chunks, 4, "the default of `chunks_inflight_max`");
     cluster.deliver_all();
     cluster.run_for(Duration::from_millis(500));
     assert_eq!(cluster.applied(3), cluster.applied(1));
@@ -87,7 +92,7 @@ fn lost_chunks_are_sent_again() {
             cluster.timer(node);
         }
         while let Some(next) = cluster.in_flight.pop_front() {
-            // Drop every second one of the first chunks and chunk acknowledgements.
+            // Of the first 12 chunks and chunk acknowledgements, drop every second one.
             let is_part = matches!(
                 next.message,
                 Message::Common(Common::Chunk { .. }) | Message::Common(Common::ChunkAck { .. })
@@ -127,7 +132,8 @@ fn installations(cluster: &Cluster) -> usize {
     events.filter(|event| matches!(event, Event::InstallCheckpoint { .. })).count()
 }
 
-/// Node 3 has installed and acknowledged a checkpoint. It is cut off before it gets the 40 entries that were written in the meantime.
+/// Node 3 has installed and acknowledged a checkpoint. It is cut off before it gets the 40 entries that were written in the meantime, its
+/// *backlog*.
 fn with_a_backlog() -> Cluster {
     let mut cluster = half_way();
     cluster.node(3).defers_events = true;
@@ -140,7 +146,7 @@ fn with_a_backlog() -> Cluster {
     cluster
 }
 
-/// Otherwise a large state would be sent again and again, for as long as clients write.
+/// If the leader compacted the backlog, it would send a large state again and again, for as long as clients write.
 #[test]
 fn the_backlog_of_a_transfer_is_kept_until_the_peer_has_it() {
     let mut cluster = with_a_backlog();
@@ -200,7 +206,7 @@ fn installing() -> Cluster {
     cluster
 }
 
-/// An open snapshot would pin the old version of everything that the leader overwrites.
+/// The leader closes the snapshot that it read the chunks from, because an open one retains the old version of all that is overwritten.
 #[test]
 fn the_snapshot_is_closed_while_the_peer_installs_and_the_log_is_kept() {
     let mut cluster = installing();
@@ -226,7 +232,7 @@ fn a_peer_that_crashes_while_it_installs_gets_a_new_snapshot() {
     cluster.assert_safe();
 }
 
-/// Old chunks may arrive at any time.
+/// Delayed chunks that arrive after the follower has caught up must change nothing.
 #[test]
 fn an_old_checkpoint_is_not_installed() {
     let mut cluster = half_way();
@@ -283,7 +289,7 @@ fn forget_commit(message: &mut Message) {
 fn install(cluster: &mut Cluster, at: Slot) {
     let state = cluster.nodes[&n(1)].state[..at.0 as usize].to_vec();
     let epoch = state[state.len() - 1].epoch;
-    let chunk = super::stage::encode(&state);
+    let chunk = super::fixture::encode(&state);
     let membership = (*cluster.raft(1).status().membership).clone();
     let message = Message::Common(Common::Chunk {
         epoch: Epoch::of(1),
@@ -299,7 +305,7 @@ fn install(cluster: &mut Cluster, at: Slot) {
     cluster.step(3, Input::Recv { from: n(1), message });
 }
 
-/// Installing it would take the state machine back.
+/// Installing a checkpoint that the commit index has passed would take the state machine back.
 #[test]
 fn a_checkpoint_that_entries_overtake_while_it_is_staged_is_dropped() {
     let cluster = overtaken(lagging(8));
@@ -309,11 +315,12 @@ fn a_checkpoint_that_entries_overtake_while_it_is_staged_is_dropped() {
     cluster.assert_safe();
 }
 
+/// Switches on the known bug that installs a checkpoint below the commit index. An invariant check must catch it.
 #[cfg(feature = "planted")]
 #[test]
 fn a_checkpoint_that_is_installed_although_it_is_overtaken_is_seen() {
     let mut cluster = lagging(8);
-    let (node, bug) = (cluster.node(3), Some(leader_log::Planted::InstallsOvertaken.id()));
+    let (node, bug) = (cluster.node(3), Some(leader_log::Planted::InstallsStaleCheckpoint.id()));
     (node.config.planted, node.core.config.planted) = (bug, bug);
     let violation = overtaken(cluster).checker.violation.clone();
     assert!(violation.as_ref().is_some_and(|it| it.contains("CheckpointMovesForward")), "{violation:?}");
@@ -350,7 +357,7 @@ fn entries_wait_for_an_installation_to_end() {
     cluster.assert_safe();
 }
 
-/// If it won the election, the checkpoint would replace a leader's log.
+/// If the replica won the election, the checkpoint would replace a leader's log.
 #[test]
 fn a_replica_does_not_campaign_while_installing() {
     let mut cluster = lagging(8);

@@ -1,4 +1,4 @@
-//! Runs the conformance suite on Raft, and checks that the suite itself can fail.
+//! Runs the conformance suite, the tests that every consensus protocol here must pass, on Raft. Also checks that the suite itself can fail.
 
 use consensus::Consensus;
 
@@ -28,19 +28,19 @@ fn claims_fail_where_bugs_are_planted() {
     use crate::Planted::*;
     use crate::Raft;
     let proofs: &[(types::Bug, Check<Raft>)] = &[
-        (LeadsUnheard.id(), a_leader_that_cannot_receive_is_replaced),
-        (FollowsWhoeverStands.id(), a_follower_that_was_cut_off_does_not_disturb),
+        (SkipsCheckQuorum.id(), a_leader_that_cannot_receive_is_replaced),
+        (SkipsPreVoteAndStickiness.id(), a_follower_that_was_cut_off_does_not_disturb),
         (VotesEarly.id(), votes_survive_crashes),
         (CountsUnsynced.id(), nothing_is_applied_before_a_quorum_holds_it_durably),
-        (LoneNeverStands.id(), a_single_replica_commits_alone),
+        (SoleVoterNeverCampaigns.id(), a_single_replica_commits_alone),
         (ReadsWithoutRound.id(), a_leader_that_was_suspended_serves_no_old_reads),
         (TrustsClocks.id(), a_lease_is_over_before_another_leads),
-        (ForgetsPromise.id(), a_restart_does_not_end_a_lease_early),
+        (ForgetsGrantedLease.id(), a_restart_does_not_end_a_lease_early),
         (KeepsLeaseOnTransfer.id(), a_lease_ends_when_leadership_is_handed_over),
         (AcksBeforeDurable.id(), nothing_acknowledged_is_lost_with_slow_disks),
         (DamageIsTruncation.id(), a_damaged_replica_does_not_count),
-        (CountsAnyDisk.id(), a_wiped_replica_does_not_count),
-        (FoundsByMajority.id(), bootstrap_needs_every_initial_member),
+        (CountsWipedDisk.id(), a_wiped_replica_does_not_count),
+        (BootstrapsByMajority.id(), bootstrap_needs_every_initial_member),
         (CountsNewAlone.id(), several_members_are_replaced_in_one_step),
         (CountsOldAlone.id(), old_members_do_not_decide_for_new_ones),
         (KeepsTruncatedMembership.id(), an_uncommitted_change_is_rolled_back),

@@ -1,4 +1,7 @@
 //! Tests of elections: who may win, when a leader steps down, and when a working leader must stay.
+//!
+//! The election timeout is 1 s, and the heartbeat interval 100 ms. `give_logs` takes each node's log as the terms of its entries, and
+//! then the current term. With `auto_sync` off, a node's writes become durable only at `sync`.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -6,8 +9,8 @@ use std::time::Duration;
 use consensus::{Consensus, Input, Protocol, Role};
 use types::{Epoch, Slot, Time};
 
-use super::stage::Cluster;
-use super::stage::n;
+use super::fixture::Cluster;
+use super::fixture::n;
 use crate::Message;
 
 fn term(cluster: &Cluster, id: u64) -> u64 {
@@ -15,7 +18,7 @@ fn term(cluster: &Cluster, id: u64) -> u64 {
 }
 
 #[test]
-fn one_node_leads_itself_at_once_and_then_sleeps() {
+fn a_single_node_elects_itself_at_once_and_needs_no_timer() {
     let mut cluster = Cluster::new(1);
     assert_eq!(cluster.raft(1).deadline(), Some(cluster.now));
     cluster.timer(1);
@@ -24,7 +27,8 @@ fn one_node_leads_itself_at_once_and_then_sleeps() {
     assert!(cluster.in_flight.is_empty());
 }
 
-/// Ongaro's dissertation §4.2.3: even a real candidate is ignored while a leader lives.
+/// Ongaro's Raft dissertation §4.2.3: a node that hears a leader ignores vote requests, even those with a later term and a better log.
+/// (`told` would mark the target of a leadership transfer, which is exempt.)
 #[test]
 fn a_follower_that_hears_its_leader_ignores_candidates() {
     let mut cluster = Cluster::new(3);
@@ -38,7 +42,7 @@ fn a_follower_that_hears_its_leader_ignores_candidates() {
     cluster.isolate(2);
     cluster.now = cluster.now + Duration::from_secs(1);
     cluster.step(2, Input::Recv { from: n(3), message: vote });
-    assert_eq!(term(&cluster, 2), 9, "an election timeout later it listens");
+    assert_eq!(term(&cluster, 2), 9, "it adopts the term after an election timeout without a leader");
 }
 
 /// Ongaro's dissertation §6.2: clients of a leader that is cut off must not wait for ever.
@@ -56,7 +60,8 @@ fn a_leader_without_a_quorum_steps_down_within_an_election_timeout() {
     cluster.assert_safe();
 }
 
-/// hashicorp/raft #605: the followers still remember the leader that has just restarted.
+/// hashicorp/raft #605: the followers have recently heard from the restarted node as their leader. That must not make them refuse its own
+/// candidacy.
 #[test]
 fn a_leader_that_restarts_may_be_elected_again_at_once() {
     let mut cluster = Cluster::new(3);
@@ -64,7 +69,7 @@ fn a_leader_that_restarts_may_be_elected_again_at_once() {
     cluster.crash(1);
     cluster.restart(1);
     // Its election timer fires while its followers still regard it as their leader.
-    let deadline = cluster.raft(1).deadline().expect("it waits");
+    let deadline = cluster.raft(1).deadline().expect("an election deadline");
     let step = |cluster: &mut Cluster, node| cluster.step(node, Input::Timer);
     for node in [2, 3] {
         cluster.now = cluster.now + Duration::from_millis(1);
@@ -126,7 +131,7 @@ fn waits_are_drawn_from_the_seed_between_one_and_two_timeouts() {
     assert!(waits(&first).windows(2).all(|pair| pair[0] != pair[1]));
 }
 
-/// A process that ends closes its connections; there is no need to wait for an election timeout then.
+/// A process that ends closes its connections; its followers then need not wait for an election timeout.
 #[test]
 fn a_leader_whose_connections_all_break_is_replaced_early() {
     let mut cluster = Cluster::new(3);

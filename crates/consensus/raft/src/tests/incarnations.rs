@@ -1,4 +1,7 @@
 //! Tests of disk identity: bootstrap, a wiped disk, a new member's disk, and a disk that loses synced writes.
+//!
+//! A configuration *pins* a voter's disk by recording the disk's random id, its *incarnation*, so that a wiped voter does not count.
+//! *Bootstrap* ends when a committed configuration pins the disks of all initial members.
 
 use crate::Message;
 use leader_log::Common;
@@ -8,8 +11,8 @@ use bytes::Bytes;
 use consensus::{Change, Consensus, Membership, Role};
 use types::Slot;
 
-use super::stage::Cluster;
-use super::stage::n;
+use super::fixture::Cluster;
+use super::fixture::n;
 use crate::Config;
 
 /// Three initial members whose disks are not pinned yet.
@@ -41,7 +44,7 @@ fn a_disk_that_is_replaced_during_bootstrap_is_pinned_again() {
     let mut cluster = before_bootstrap(|_| {});
     cluster.elect_silently(1);
     cluster.deliver_until(|it| it.from == n(1) && it.to == n(3) && pins_all_disks(&it.message));
-    assert!(cluster.raft(1).membership().is_pinned(), "it has heard all of them");
+    assert!(cluster.raft(1).membership().is_pinned(), "the leader has learned the disk of every member");
     cluster.in_flight.retain(|it| it.to != n(3) && it.from != n(3));
     let before = own_disk(&cluster, 3);
     cluster.wipe(3);
@@ -59,7 +62,7 @@ fn pins_all_disks(message: &crate::Message) -> bool {
     entries.iter().any(|record| record.entry.membership().is_some_and(|it| it.is_pinned()))
 }
 
-/// After a wipe, its acknowledgements do not count, and it reports that it is recovering.
+/// After a voter's disk is wiped, its acknowledgements do not count, and it reports that it is recovering.
 #[test]
 fn a_new_voter_counts_only_with_the_disk_it_was_promoted_with() {
     let mut cluster = Cluster::with_spares(3, 1, |_| {});

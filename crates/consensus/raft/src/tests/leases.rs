@@ -7,7 +7,7 @@ use std::time::Duration;
 use consensus::{Event, ReadLevel, Role};
 use types::Time;
 
-use super::stage::Cluster;
+use super::fixture::Cluster;
 use crate::Config;
 
 /// A cluster with leases enabled, led by node 1. With peers, it holds no lease yet: it must first measure their clock rates over
@@ -26,7 +26,7 @@ fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
 
-/// Whether a lease read at `id` is answered without any message.
+/// Whether a lease read at node `id` is answered without any message.
 fn reads_alone(cluster: &mut Cluster, id: u64) -> bool {
     let token = cluster.read_with(id, ReadLevel::Lease);
     matches!(cluster.answer(id, token), Some(Event::ReadReady { .. }))
@@ -62,6 +62,8 @@ fn a_follower_read_uses_the_leaders_lease_only_if_configured() {
     }
 }
 
+/// `TimeoutNow` tells the target of a leadership transfer to campaign at once. It may be delayed for any time, so the leader must serve
+/// no more lease reads, even after the transfer has timed out (after 1 s).
 #[test]
 fn a_lease_ends_once_timeout_now_is_sent() {
     let mut cluster = leased(3, |_| {});

@@ -1,4 +1,6 @@
 //! Tests of membership changes and leadership transfer.
+//!
+//! The election timeout is 1 s, and the heartbeat interval 100 ms. A *slot* is a log index.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -7,8 +9,8 @@ use bytes::Bytes;
 use consensus::{Change, Event, Input, Refusal, Token};
 use types::Slot;
 
-use super::stage::Cluster;
-use super::stage::n;
+use super::fixture::Cluster;
+use super::fixture::n;
 use crate::Message;
 
 fn add_learner(node: u64) -> Change {
@@ -51,11 +53,11 @@ fn the_first_leader_appends_the_initial_configuration() {
     assert_eq!(first.voters().map(|node| node.0).collect::<Vec<_>>(), [1, 2, 3]);
     cluster.elect(3);
     cluster.deliver_all();
-    assert_eq!(cluster.node(1).state[1].entry.membership(), None, "once is enough");
+    assert_eq!(cluster.node(1).state[1].entry.membership(), None, "a later leader does not append it again");
     cluster.assert_safe();
 }
 
-/// Ongaro's dissertation §4.2.2: the leader steps down once its removal is committed. This implementation also tells the most
+/// Ongaro's Raft dissertation §4.2.2: the leader steps down once its removal is committed. This implementation also tells the most
 /// up-to-date voter to campaign at once.
 #[test]
 fn a_removed_leader_hands_over() {
@@ -154,7 +156,7 @@ fn a_change_continues_after_a_restart() {
     assert!(cluster.raft(1).membership().is_joint());
     cluster.crash(1);
     cluster.restart(1);
-    assert!(cluster.raft(1).membership().is_joint(), "the log says so");
+    assert!(cluster.raft(1).membership().is_joint(), "the joint configuration is recovered from the log");
     cluster.heal();
     cluster.elect(1);
     cluster.run_for(5 * second());
@@ -172,12 +174,15 @@ fn a_transfer_that_fails_leaves_everything_as_it_was() {
     cluster.transfer(1, Some(3));
     cluster.propose(1, "kept back");
     cluster.deliver_all();
-    assert!(!cluster.applied(1).contains(&"kept back".to_owned()), "the target must be able to catch up");
+    assert!(!cluster.applied(1).contains(&"kept back".to_owned()), "proposals wait during the transfer");
     let token = cluster.transfer(1, Some(2));
     assert!(matches!(cluster.answer(1, token), Some(Event::Refused { refusal: Refusal::Transferring, .. })));
     cluster.run_for(2 * second());
     assert_eq!(cluster.leader(), Some(1));
-    assert!(cluster.applied(2).contains(&"kept back".to_owned()), "and then it goes on");
+    assert!(
+        cluster.applied(2).contains(&"kept back".to_owned()),
+        "the proposal commits after the transfer times out"
+    );
     cluster.assert_safe();
 }
 
@@ -189,7 +194,7 @@ fn a_leader_whose_disk_stalls_hands_over() {
     cluster.node(1).auto_sync = false;
     cluster.propose(1, "never durable here");
     cluster.run_for(Duration::from_millis(900));
-    assert_eq!(cluster.leader(), Some(1), "slow is not stalled");
+    assert_eq!(cluster.leader(), Some(1), "the disk has stalled for less than an election timeout");
     cluster.run_for(Duration::from_millis(600));
     let leader = cluster.leader().expect("another leader");
     assert_ne!(leader, 1);

@@ -1,9 +1,11 @@
-//! Scripted scenarios on a small deterministic cluster. Random faults are left to the conformance suite and the simulator.
+//! Scripted scenarios on a small deterministic cluster. Random faults are left to the conformance suite, which all protocols share, and
+//! the simulator.
 
 mod bank;
 mod checkpoints;
 mod conformance;
 mod election;
+mod fixture;
 mod incarnations;
 mod leases;
 mod membership;
@@ -11,4 +13,3 @@ mod quiesce;
 mod recovery;
 mod replication;
 mod requests;
-mod stage;

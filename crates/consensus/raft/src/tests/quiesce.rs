@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use consensus::{Protocol, Role};
 
-use super::stage::Cluster;
+use super::fixture::Cluster;
 
 fn quiescent() -> Cluster {
     let mut cluster = Cluster::with(3, |config| config.quiesce_after = Some(Duration::from_secs(2)));
@@ -25,7 +25,7 @@ fn a_restarted_member_learns_the_leader() {
     assert!((1..=3).all(|node| cluster.raft(node).deadline().is_none()), "quiescent again");
 }
 
-/// A damaged member does not campaign, so it must wake the leader in another way.
+/// A restarted member normally wakes the leader by campaigning. One with a damaged log may not campaign, so it must send a request instead.
 #[test]
 fn a_restarted_member_that_may_not_campaign_learns_the_leader() {
     let mut cluster = quiescent();

@@ -1,4 +1,8 @@
 //! Tests of restart, and of the repair of a damaged disk.
+//!
+//! A *slot* is a log index, and the *meta record* holds the term and the vote. A replica that has lost log entries is `Recovering`: it
+//! does not vote until it has restored its log up to the slot that the leader names in `RepairGoal`. `state_durable` is the number of
+//! applied entries that survive a crash, and a *checkpoint* is a snapshot of the state machine.
 
 use leader_log::{Common, Integrity};
 use std::time::Duration;
@@ -6,11 +10,12 @@ use std::time::Duration;
 use consensus::{Consensus, Event, Input, Role};
 use types::{Slot, SlotState};
 
-use super::stage::Cluster;
-use super::stage::n;
+use super::fixture::Cluster;
+use super::fixture::n;
 use crate::Message;
 
-/// Three nodes that have all applied ten commands; slot 1 is the no-op. Nothing of the state machine is durable.
+/// Three nodes that have all applied ten commands; with the leader's first entry, the logs end at slot 11. The state machines are not
+/// durable, so a restart replays the log.
 fn after_ten_commands() -> Cluster {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
@@ -35,7 +40,11 @@ fn a_long_replay_comes_in_pieces() {
     cluster.timer(1);
     assert_eq!(cluster.applied(1).len(), 6);
     let is_committed = |event: &&Event| matches!(event, Event::Committed { .. });
-    assert_eq!(cluster.node(1).events.iter().filter(is_committed).count(), 2, "of 4 MiB at most");
+    assert_eq!(
+        cluster.node(1).events.iter().filter(is_committed).count(),
+        2,
+        "6 MiB are replayed in events of at most 4 MiB"
+    );
 }
 
 #[test]
@@ -73,7 +82,7 @@ fn an_interrupted_repair_continues_after_the_restart() {
     cluster.assert_safe();
 }
 
-/// The leader counts acknowledgements from one run of a peer at a time, and must switch to the new run.
+/// The leader counts acknowledgements from only one process run of a peer at a time, so after each restart it must switch to the new run.
 #[test]
 fn a_repaired_replica_that_restarts_in_the_same_term_still_counts() {
     let mut cluster = after_ten_commands();
@@ -89,7 +98,11 @@ fn a_repaired_replica_that_restarts_in_the_same_term_still_counts() {
     cluster.propose(1, "more");
     cluster.run_for(Duration::from_secs(1));
     assert_eq!((cluster.leader(), cluster.raft(3).status().epoch), (Some(1), term));
-    assert_eq!((cluster.applied(1).len(), cluster.applied(3).len()), (11, 11), "without node 2");
+    assert_eq!(
+        (cluster.applied(1).len(), cluster.applied(3).len()),
+        (11, 11),
+        "nodes 1 and 3 commit without node 2"
+    );
     cluster.assert_safe();
 }
 
@@ -127,7 +140,7 @@ fn a_log_without_a_meta_record_means_that_the_vote_is_lost() {
     assert_eq!(cluster.raft(3).integrity, Integrity::MetaLost);
 }
 
-/// No peer can repair it, so it must neither lead nor delete anything.
+/// No peer can repair a sole voter, so it must neither lead nor delete anything.
 #[test]
 fn a_damaged_group_of_one_stays_as_it_is() {
     let mut cluster = Cluster::new(1);
@@ -142,7 +155,7 @@ fn a_damaged_group_of_one_stays_as_it_is() {
     assert_eq!(cluster.nodes[&n(1)].disk.log.len(), 2, "slot 2 is still there to be saved");
 }
 
-/// The state machine already covers those entries, so no repair is needed.
+/// The state machine already holds the effects of the damaged entries, so no repair is needed.
 #[test]
 fn damage_below_the_applied_slot_is_harmless() {
     for (damaged, last) in [(3, 11), (11, 11)] {
@@ -163,7 +176,8 @@ fn damage_below_the_applied_slot_is_harmless() {
     }
 }
 
-/// A crash between the installation of a checkpoint and the write that resets the log.
+/// Models a crash between the installation of a checkpoint and the write that resets the log. The log must restart after the last applied
+/// slot.
 #[test]
 fn a_log_behind_the_state_machine_restarts_there() {
     let mut cluster = after_ten_commands();

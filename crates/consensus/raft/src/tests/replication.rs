@@ -1,4 +1,8 @@
 //! Tests of log replication: conflicts, commits, batching, flow control and invalid messages.
+//!
+//! The shared replication layer calls a term an *epoch* and a log index a *slot*. `give_logs` takes each node's log as the terms of its
+//! entries, and then the current term. A *flush* ends each batch of inputs. With `auto_sync` off, a node's writes become durable only at
+//! `sync`.
 
 use leader_log::{Common, Stamp};
 use std::time::Duration;
@@ -7,11 +11,11 @@ use types::Epoch;
 use consensus::{Action, Consensus, Dest, Input, Lane, Out, Protocol, Request, StoreOp, Token, WriteSeq};
 use types::{Now, Rng, Slot, Time, WallTime};
 
-use super::stage::n;
-use super::stage::{Cluster, command, record};
+use super::fixture::n;
+use super::fixture::{Cluster, command, record};
 use crate::{Message, Raft};
 
-/// Figure 7 of the Raft paper: the followers (a) to (f) that a leader of term 8 may meet.
+/// Figure 7 of the Raft paper: each of the follower logs (a) to (f) must converge to the log of the leader of term 8.
 #[test]
 fn figure_7() {
     let leader: &[u64] = &[1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
@@ -40,7 +44,7 @@ fn figure_7() {
 
 /// Epochs must not decrease along the log, even if a peer sends such entries (`LogEpochsOrdered`).
 #[test]
-fn entries_that_no_leader_has_are_not_appended() {
+fn entries_with_decreasing_terms_are_not_appended() {
     let mut cluster = Cluster::new(3);
     cluster.elect(1);
     cluster.run_for(Duration::from_millis(300));
@@ -86,7 +90,8 @@ fn a_leader_that_contradicts_itself_is_not_followed() {
     assert_eq!(cluster.raft(2).check_all_invariants(), Ok(()));
 }
 
-/// Above `start`, a leader holds only entries of its own term. This append claims to match a log in which slot 2 is older.
+/// An append's `start` says that the leader holds only entries of its own term above that slot. Slot 2 is of term 1, so the follower must
+/// drop an append of term 2 with `start` 1, and accept one with `start` 3.
 #[test]
 fn an_append_whose_start_contradicts_the_matching_log_is_dropped() {
     for (start, committed) in [(1, 0), (3, 3)] {
@@ -147,7 +152,7 @@ fn a_majority_of_durable_copies_commits_and_nothing_less() {
     cluster.assert_safe();
 }
 
-/// The leader's own disk may be the slow one.
+/// A majority of followers commits an entry even if the leader's own write is still pending.
 #[test]
 fn followers_can_commit_without_the_leaders_disk() {
     let mut cluster = Cluster::new(3);
@@ -161,7 +166,7 @@ fn followers_can_commit_without_the_leaders_disk() {
     assert_eq!(cluster.applied(1), ["a"]);
 }
 
-/// Followers apply as soon as the leader does; no clock has to move.
+/// Followers apply as soon as the leader does; they do not wait for the next heartbeat.
 #[test]
 fn a_commit_is_passed_on_at_once() {
     let mut cluster = Cluster::new(5);
@@ -196,7 +201,7 @@ fn one_flush_is_one_entry_one_write_and_one_message() {
         panic!("{actions:#?}")
     };
     let [StoreOp::Put(Slot(2), written)] = &ops[..] else { panic!("{ops:?}") };
-    assert_eq!(super::stage::commands(&written.entry).len(), 50);
+    assert_eq!(super::fixture::commands(&written.entry).len(), 50);
     assert_eq!(written.wall(), Some(WallTime(77)));
     assert_eq!((to, *after, *lane), (&Dest::Nodes(vec![n(2), n(3)]), WriteSeq::NONE, Lane::Bulk));
     let Message::Common(Common::Append { entries, .. }) = message else { panic!("{message:?}") };
@@ -220,6 +225,7 @@ fn time_on_entries_never_decreases() {
 
 #[test]
 fn the_window_bounds_messages_and_bytes_in_flight() {
+    // First the limit of 3 messages binds. Then the limit of 2,000 bytes does, which two appends of over 1,000 bytes reach.
     for (messages, bytes, expected) in [(3, u64::MAX, 3), (100, 2_000, 2)] {
         let mut cluster = Cluster::with(2, |config| {
             config.inflight_messages_max = messages;

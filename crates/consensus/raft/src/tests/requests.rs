@@ -1,4 +1,7 @@
 //! Tests of client requests: proposals, forwarding and reads.
+//!
+//! A *round* is the heartbeat exchange by which the leader confirms that it still leads before it serves reads (ReadIndex). A leader's
+//! *credit* is how many more bytes of unapplied commands it accepts. A *slot* is a log index, and slot 1 holds the leader's first entry.
 
 use leader_log::Common;
 use std::time::Duration;
@@ -6,8 +9,8 @@ use std::time::Duration;
 use consensus::{Consensus, Event, Input, Refusal, Request, Role, Token};
 use types::Slot;
 
-use super::stage::n;
-use super::stage::{Cluster, command};
+use super::fixture::n;
+use super::fixture::{Cluster, command};
 use crate::Message;
 
 #[test]
@@ -29,7 +32,8 @@ fn a_follower_forwards_a_batch_in_one_message() {
     assert!(matches!(&sent.message, Message::Common(Common::Forward { commands }) if commands.len() == 10));
 }
 
-/// A refusal could be wrong, because an earlier copy of the message may have been accepted.
+/// A node that does not lead drops forwarded commands silently. A refusal could be wrong, because an earlier copy of the message may have
+/// been accepted.
 #[test]
 fn a_forward_that_finds_no_leader_is_dropped() {
     let mut cluster = Cluster::new(3);
@@ -54,6 +58,7 @@ fn a_leader_takes_no_more_than_its_credit() {
     let refused = |cluster: &Cluster, token| {
         matches!(cluster.answer(1, token), Some(Event::Refused { refusal: Refusal::Busy, .. }))
     };
+    // With their overhead, only two of the five commands fit in the 1,000 bytes.
     assert_eq!(tokens.iter().filter(|token| refused(&cluster, **token)).count(), 3);
     let credit = cluster.raft(1).credit();
     assert!(credit < 300, "{credit}");
@@ -86,7 +91,11 @@ fn a_big_batch_becomes_a_few_entries_in_order() {
     let applied = cluster.applied(2);
     assert!((0..10).all(|number| applied[number].starts_with(&format!("{number} "))));
     assert_eq!((applied.len(), applied[10].len()), (11, 500));
-    assert_eq!(cluster.raft(1).log.last(), Slot(1 + 10 + 1), "60 bytes a command: one to an entry");
+    assert_eq!(
+        cluster.raft(1).log.last(),
+        Slot(1 + 10 + 1),
+        "no two commands fit in 100 bytes, so each gets an entry"
+    );
 }
 
 #[test]

@@ -487,7 +487,7 @@ mod planted {
     #[test]
     fn a_cluster_that_a_bug_stops_says_why() {
         use crate::bugbank::{Bug, run};
-        let bug = Bug::named("Replica(LoneNeverStands)").expect("a bug of the bank");
+        let bug = Bug::named("Replica(SoleVoterNeverCampaigns)").expect("a bug of the bank");
         let caught = run(bug, 0, 60).expect("the bank catches it");
         let detail = &caught.broken.detail;
         assert_eq!(caught.broken.check, "liveness");

@@ -1,4 +1,7 @@
-//! Raft's test cluster: the conformance cluster, with helpers to choose the leader, intercept messages and write logs to the disks.
+//! Raft's test cluster: the deterministic in-memory cluster of the shared conformance suite, with helpers to choose the leader, intercept
+//! messages and write logs to the disks.
+//!
+//! The shared replication layer calls a term an *epoch* and a log index a *slot*.
 
 use std::ops::{Deref, DerefMut};
 use std::time::Duration;
@@ -32,7 +35,7 @@ impl DerefMut for Cluster {
 }
 
 impl Cluster {
-    /// `nodes` replicas with default times, ids from 1.
+    /// A cluster of `nodes` voters with the default settings, numbered from 1.
     pub fn new(nodes: u64) -> Cluster {
         Cluster::with(nodes, |_| {})
     }
@@ -64,7 +67,7 @@ impl Cluster {
         self.timer(id);
     }
 
-    /// Runs an election for `id` and, if it wins, commits its no-op.
+    /// Runs an election for `id` and, if it wins, commits the first entry of its term.
     pub fn elect(&mut self, id: u64) {
         self.elect_silently(id);
         self.deliver_all();
@@ -72,9 +75,9 @@ impl Cluster {
 
     /// Runs an election for `id`, and stops delivering messages as soon as it has won.
     pub fn elect_silently(&mut self, id: u64) {
-        // It may have to learn of a later term first.
+        // The first attempt may only teach the node a later term, so try a few times.
         for _ in 0..3 {
-            // Long enough for leader stickiness to expire on every node.
+            // Nodes refuse candidates for one election timeout after they heard a leader, so let that time pass.
             self.now = self.now + Duration::from_secs(1);
             self.time_out(id);
             while self.role(id) != Role::Leader
@@ -105,7 +108,7 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// Delivers until a message that matches is next.
+    /// Delivers messages in order, and stops before the first one that matches.
     pub fn deliver_until(&mut self, matches: impl Fn(&Envelope) -> bool) {
         while self.in_flight.front().is_some_and(|next| !matches(next))
             && let Some(envelope) = self.in_flight.pop_front()
@@ -157,7 +160,7 @@ fn sends_only_durable_state(node: &Node<Raft>, to: NodeId, message: &Message) ->
         Message::Common(Common::Appended { matched, .. }) => *matched <= node.disk.last(),
         _ => true,
     };
-    if is_kept { Ok(()) } else { Err(format!("{:?} says {message:?} too early", node.config.id)) }
+    if is_kept { Ok(()) } else { Err(format!("{:?} sends {message:?} before it is durable", node.config.id)) }
 }
 
 /// The term and vote on the node's disk. `None` if they are unreadable.
@@ -177,7 +180,7 @@ fn term_of(message: &Message) -> Option<u64> {
     }
 }
 
-/// A command of term `term`.
+/// A log record of term `term` that holds one command.
 pub fn record(term: u64) -> Record {
     let batch = Batch { wall: WallTime(0), commands: vec![command(term, &format!("of term {term}"))] };
     Record { epoch: Epoch::of(term), entry: Entry { kind: EntryKind::Commands, payload: batch.to_bytes() } }
