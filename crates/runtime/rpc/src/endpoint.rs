@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -93,18 +94,13 @@ impl Rpc {
         timeout: Duration,
     ) -> Result<R, CallError> {
         let call = self.prepare(member, method.name, (method.request.encode)(request), timeout)?;
-        let response = match self.is_enabled() {
-            true => self.shared.client.call(&call).await?,
-            false => self.call_legacy(&call).await?,
-        };
+        let response = self.send_call(call).await?;
         (method.response.decode)(response).ok_or(CallError::Unknown(Cause::Malformed))
     }
 
     /// Runs this member's own handler of `method`. `None` if there is none, or it declines.
     pub async fn call_self<Q, R>(&self, method: &Method<Q, R>, request: &Q) -> Option<R> {
-        let route = self.shared.server.registry.find(self.scope, |name| name == method.name)?;
-        let Handler::Call(handler) = &route.handler else { return None };
-        let response = route.finish(handler((method.request.encode)(request))).await.ok()?;
+        let response = self.run_own_handler(method.name, (method.request.encode)(request)).await?;
         (method.response.decode)(response)
     }
 
@@ -120,10 +116,7 @@ impl Rpc {
         timeout: Duration,
     ) -> Result<Stream, CallError> {
         let call = self.prepare(member, method.name, (method.request.encode)(request), timeout)?;
-        match self.is_enabled() {
-            true => self.shared.client.open(&call, self.shared.server.sending.subscribe()).await,
-            false => self.open_legacy(call).await,
-        }
+        self.open_stream(call).await
     }
 
     /// Serves `method`, each call in a task of its own. A handler returns `None` to decline a request that it has not acted on.
@@ -158,9 +151,38 @@ impl Rpc {
     }
 
     /// Returns when the output of every stream has ended. A member that stops should wait for that.
-    pub async fn drained(&self) {
-        self.shared.server.sending.closed().await;
-        self.shared.legacy.drained().await;
+    pub fn drained(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.shared.server.sending.closed().await;
+            self.shared.legacy.drained().await;
+        })
+    }
+
+    /// Boxed and not generic, like the next two, so that HTTP/2 is compiled here and not again in every caller's crate.
+    fn send_call(&self, call: Call) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            match self.is_enabled() {
+                true => self.shared.client.call(&call).await,
+                false => self.call_legacy(&call).await,
+            }
+        })
+    }
+
+    fn open_stream(&self, call: Call) -> BoxFuture<'_, Result<Stream, CallError>> {
+        Box::pin(async move {
+            match self.is_enabled() {
+                true => self.shared.client.open(&call, self.shared.server.sending.subscribe()).await,
+                false => self.open_legacy(call).await,
+            }
+        })
+    }
+
+    fn run_own_handler(&self, name: &'static str, request: Bytes) -> BoxFuture<'_, Option<Bytes>> {
+        Box::pin(async move {
+            let route = self.shared.server.registry.find(self.scope, |registered| registered == name)?;
+            let Handler::Call(handler) = &route.handler else { return None };
+            route.finish(handler(request)).await.ok()
+        })
     }
 
     fn prepare(
@@ -182,10 +204,12 @@ impl Rpc {
 
 impl Listener {
     /// Takes no more calls, and waits briefly until the responses and the streams' last bytes have been sent.
-    pub async fn stop(mut self) {
-        self.tasks.shutdown().await;
-        self.stop.send_replace(());
-        self.stop.closed().await;
+    pub fn stop(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            self.tasks.shutdown().await;
+            self.stop.send_replace(());
+            self.stop.closed().await;
+        })
     }
 }
 

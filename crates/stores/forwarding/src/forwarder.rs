@@ -6,6 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures_util::future::BoxFuture;
 use http::StatusCode;
 use keyspaces::{Catalog, DEFAULT, GroupId, Keyspace, KeyspaceError, Keyspaces, RunningGroup};
 use rand::seq::SliceRandom;
@@ -113,9 +114,13 @@ impl Forwarder {
         }
         let mut catalog = self.keyspaces.catalog();
         if catalog.keyspace(keyspace).is_none() {
-            catalog = Arc::new(Box::pin(self.keyspaces.current_catalog()).await?);
+            catalog = Arc::new(self.current_catalog().await?);
         }
         Ok(catalog.keyspace(keyspace).and_then(|keyspace| self.remote_group(keyspace, shard)))
+    }
+
+    fn current_catalog(&self) -> BoxFuture<'_, Result<Catalog, KeyspaceError>> {
+        Box::pin(self.keyspaces.current_catalog())
     }
 
     /// As [`locate`](Forwarder::locate), for a keyspace from the catalog.
@@ -147,29 +152,37 @@ impl Forwarder {
     }
 
     /// Opens a tunnel to a host of `group`: one that knows a leader if there is any, and one in this zone if possible.
-    pub(crate) async fn connect(
-        &self,
+    pub(crate) fn connect<'a>(
+        &'a self,
         group: GroupId,
-        protocol: &str,
-        origin: &Origin,
-    ) -> Result<(NodeId, Stream), ForwardError> {
-        let deadline = Instant::now() + CONNECT_TIMEOUT;
-        while Instant::now() < deadline {
-            let mut hosts = self.other_hosts(group);
-            for needs_leader in [true, false] {
-                for host in std::mem::take(&mut hosts) {
-                    let open =
-                        Open { group, protocol: protocol.to_owned(), needs_leader, origin: origin.clone() };
-                    match self.host.rpc().open(host, &TUNNEL, &open, OPEN_TIMEOUT).await {
-                        Ok(tunnel) => return Ok((host, tunnel)),
-                        Err(CallError::NotSent(Cause::Declined)) => hosts.push(host),
-                        Err(error) => tracing::debug!(%host, "cannot forward a client to a member: {error}"),
+        protocol: &'a str,
+        origin: &'a Origin,
+    ) -> BoxFuture<'a, Result<(NodeId, Stream), ForwardError>> {
+        Box::pin(async move {
+            let deadline = Instant::now() + CONNECT_TIMEOUT;
+            while Instant::now() < deadline {
+                let mut hosts = self.other_hosts(group);
+                for needs_leader in [true, false] {
+                    for host in std::mem::take(&mut hosts) {
+                        let open = Open {
+                            group,
+                            protocol: protocol.to_owned(),
+                            needs_leader,
+                            origin: origin.clone(),
+                        };
+                        match self.host.rpc().open(host, &TUNNEL, &open, OPEN_TIMEOUT).await {
+                            Ok(tunnel) => return Ok((host, tunnel)),
+                            Err(CallError::NotSent(Cause::Declined)) => hosts.push(host),
+                            Err(error) => {
+                                tracing::debug!(%host, "cannot forward a client to a member: {error}")
+                            }
+                        }
                     }
                 }
+                tokio::time::sleep(CONNECT_PAUSE).await;
             }
-            tokio::time::sleep(CONNECT_PAUSE).await;
-        }
-        Err(ForwardError::NoHost)
+            Err(ForwardError::NoHost)
+        })
     }
 
     /// Whether the catalog places `group` on `member`.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use http::{Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -42,48 +43,53 @@ impl Forwarder {
     ///
     /// # Errors
     /// [`ForwardError`].
-    pub async fn send(
-        &self,
+    pub fn send<'a>(
+        &'a self,
         group: GroupId,
-        protocol: &str,
+        protocol: &'a str,
         request: Request<Body>,
-    ) -> Result<Response<Body>, ForwardError> {
-        let (_, tunnel) = self.connect(group, protocol, &Origin::of(&request)).await?;
-        match request.version() {
-            Version::HTTP_2 => send_http2(handshake(tunnel).await?, request).await,
-            _ => send_http1(&self.host, tunnel, request).await,
-        }
+    ) -> BoxFuture<'a, Result<Response<Body>, ForwardError>> {
+        Box::pin(async move {
+            let (_, tunnel) = self.connect(group, protocol, &Origin::of(&request)).await?;
+            match request.version() {
+                Version::HTTP_2 => send_http2(handshake(tunnel).await?, request).await,
+                _ => send_http1(&self.host, tunnel, request).await,
+            }
+        })
     }
 
     /// As [`send`](Forwarder::send), but the HTTP/2 requests of one connection share a tunnel.
     ///
     /// # Errors
     /// [`ForwardError`].
-    pub async fn send_shared(
-        &self,
-        upstreams: &Upstreams,
+    pub fn send_shared<'a>(
+        &'a self,
+        upstreams: &'a Upstreams,
         group: GroupId,
-        protocol: &str,
+        protocol: &'a str,
         request: Request<Body>,
-    ) -> Result<Response<Body>, ForwardError> {
-        if request.version() != Version::HTTP_2 {
-            return self.send(group, protocol, request).await;
-        }
-        let origin = Origin::of(&request);
-        let upstream = upstreams.0.lock().await.entry(group).or_default().clone();
-        let mut open = timeout(CONNECT_TIMEOUT, upstream.lock()).await.map_err(|_| ForwardError::NoHost)?;
-        let is_usable = |host: NodeId| self.is_host(host, group) && self.host.rpc().is_connected(host);
-        let sender = match &*open {
-            Some((host, sender)) if !sender.is_closed() && is_usable(*host) => sender.clone(),
-            _ => {
-                let (host, tunnel) = self.connect(group, protocol, &origin).await?;
-                let sender = handshake(tunnel).await?;
-                *open = Some((host, sender.clone()));
-                sender
+    ) -> BoxFuture<'a, Result<Response<Body>, ForwardError>> {
+        Box::pin(async move {
+            if request.version() != Version::HTTP_2 {
+                return self.send(group, protocol, request).await;
             }
-        };
-        drop(open);
-        send_http2(sender, request).await
+            let origin = Origin::of(&request);
+            let upstream = upstreams.0.lock().await.entry(group).or_default().clone();
+            let mut open =
+                timeout(CONNECT_TIMEOUT, upstream.lock()).await.map_err(|_| ForwardError::NoHost)?;
+            let is_usable = |host: NodeId| self.is_host(host, group) && self.host.rpc().is_connected(host);
+            let sender = match &*open {
+                Some((host, sender)) if !sender.is_closed() && is_usable(*host) => sender.clone(),
+                _ => {
+                    let (host, tunnel) = self.connect(group, protocol, &origin).await?;
+                    let sender = handshake(tunnel).await?;
+                    *open = Some((host, sender.clone()));
+                    sender
+                }
+            };
+            drop(open);
+            send_http2(sender, request).await
+        })
     }
 }
 

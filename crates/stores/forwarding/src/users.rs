@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use keyspaces::{ETCD, Feature};
 use rpc::{Codec, Method};
 use service_kit::USERS_LEASE;
@@ -18,8 +18,10 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Forwarder {
     /// Returns when no member that reaches a quorum acts on older users and roles than this one has.
-    pub async fn publish_users(&self) {
-        tokio::join!(self.tell_members(), self.copy_users());
+    pub fn publish_users(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            tokio::join!(self.tell_members(), self.copy_users());
+        })
     }
 
     /// A member that does not answer stops trusting its copy by itself, when its lease ends.

@@ -3,6 +3,7 @@
 mod follow;
 
 use futures_util::TryStreamExt;
+use futures_util::future::BoxFuture;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 use keyspaces::export::Exporter;
@@ -83,27 +84,32 @@ impl<'a> RdbKeyspace<'a> {
     ///
     /// # Errors
     /// A shard does not answer.
-    pub async fn count(&self) -> Result<(usize, usize), ApiError> {
-        let (mut keys, mut libraries) = (0, 0);
-        for shard in 0..self.layout.shard_count() {
-            let statistics = self.link(shard).current_summary().await?.statistics;
-            keys += statistics.keys.iter().map(|(keys, _)| keys).sum::<usize>();
-            libraries = libraries.max(statistics.libraries);
-        }
-        Ok((keys, libraries))
+    pub fn count(&self) -> BoxFuture<'_, Result<(usize, usize), ApiError>> {
+        Box::pin(async move {
+            let (mut keys, mut libraries) = (0, 0);
+            for shard in 0..self.layout.shard_count() {
+                let statistics = self.link(shard).current_summary().await?.statistics;
+                keys += statistics.keys.iter().map(|(keys, _)| keys).sum::<usize>();
+                libraries = libraries.max(statistics.libraries);
+            }
+            Ok((keys, libraries))
+        })
     }
 
     /// An RDB file, which is produced as it is read.
     ///
     /// # Errors
     /// A shard does not answer.
-    pub async fn export(&self) -> Result<Body, ApiError> {
-        let shards = LinkedShards { host: self.host, keyspaces: self.keyspaces, keyspace: &self.keyspace };
-        let export = RdbExporter.assemble(&shards).await.map_err(ApiError::unavailable)?;
-        if !export.gaps.is_empty() {
-            return Err(ApiError::unavailable(export.gaps.join("; ")));
-        }
-        Ok(StreamBody::new(export.data.map_ok(Frame::data)).boxed_unsync())
+    pub fn export(&self) -> BoxFuture<'_, Result<Body, ApiError>> {
+        Box::pin(async move {
+            let shards =
+                LinkedShards { host: self.host, keyspaces: self.keyspaces, keyspace: &self.keyspace };
+            let export = RdbExporter.assemble(&shards).await.map_err(ApiError::unavailable)?;
+            if !export.gaps.is_empty() {
+                return Err(ApiError::unavailable(export.gaps.join("; ")));
+            }
+            Ok(StreamBody::new(export.data.map_ok(Frame::data)).boxed_unsync())
+        })
     }
 
     /// Loads an RDB file. It is held in memory, as its data will be, and is verified before anything is written.
@@ -125,31 +131,33 @@ impl<'a> RdbKeyspace<'a> {
     ///
     /// # Errors
     /// The keyspace is being resharded, or a shard refuses or does not answer.
-    pub async fn apply(&self, mut common: Import) -> Result<(), ApiError> {
-        let RdbKeyspace { keyspace, layout, .. } = self;
-        if layout.reshard.is_some() {
-            return Err(ApiError::conflict(format_args!(
-                "keyspace {:?} is being resharded; import when that is done",
-                keyspace.name
-            )));
-        }
-        // A keyspace can be above its quota when it is saved.
-        let quota_bytes = if self.keyspaces.is_restoring() { u64::MAX } else { 0 };
-        let parts = std::mem::take(&mut common.parts);
-        let mut imports = vec![common; layout.shard_count()];
-        for part in parts {
-            imports[layout.map.shard_of(slot_of(&part.key))].parts.push(part);
-        }
-        for (shard, import) in
-            imports.into_iter().enumerate().filter(|(_, import)| *import != Import::default())
-        {
-            let mut request = redis::Request::Import { import, quota_bytes };
-            let outcome = self.link(shard).run(&mut request, Mode::Log).await?;
-            if !outcome.replies.is_empty() {
-                return Err(ApiError::conflict(String::from_utf8_lossy(&outcome.replies)));
+    pub fn apply(&self, mut common: Import) -> BoxFuture<'_, Result<(), ApiError>> {
+        Box::pin(async move {
+            let RdbKeyspace { keyspace, layout, .. } = self;
+            if layout.reshard.is_some() {
+                return Err(ApiError::conflict(format_args!(
+                    "keyspace {:?} is being resharded; import when that is done",
+                    keyspace.name
+                )));
             }
-        }
-        Ok(())
+            // A keyspace can be above its quota when it is saved.
+            let quota_bytes = if self.keyspaces.is_restoring() { u64::MAX } else { 0 };
+            let parts = std::mem::take(&mut common.parts);
+            let mut imports = vec![common; layout.shard_count()];
+            for part in parts {
+                imports[layout.map.shard_of(slot_of(&part.key))].parts.push(part);
+            }
+            for (shard, import) in
+                imports.into_iter().enumerate().filter(|(_, import)| *import != Import::default())
+            {
+                let mut request = redis::Request::Import { import, quota_bytes };
+                let outcome = self.link(shard).run(&mut request, Mode::Log).await?;
+                if !outcome.replies.is_empty() {
+                    return Err(ApiError::conflict(String::from_utf8_lossy(&outcome.replies)));
+                }
+            }
+            Ok(())
+        })
     }
 
     fn link(&self, shard: usize) -> Link {

@@ -6,6 +6,7 @@ mod rights;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use futures_util::future::BoxFuture;
 use kv::{Caller, ReadError};
 use kv_store::{Handle, StateEngine};
 use serving::Peer;
@@ -87,8 +88,8 @@ impl Accounts {
     ///
     /// # Errors
     /// [`PasswordError`].
-    pub async fn hash(&self, password: String) -> Result<bytes::Bytes, PasswordError> {
-        self.0.passwords.hash(password).await
+    pub fn hash(&self, password: String) -> BoxFuture<'_, Result<bytes::Bytes, PasswordError>> {
+        Box::pin(async move { self.0.passwords.hash(password).await })
     }
 
     /// Checks a password, an old password or a lasting token of `name`. The caller has the final verdict [recorded](Self::record_login).
@@ -130,20 +131,22 @@ impl Accounts {
     ///
     /// # Errors
     /// [`AccountError`].
-    pub async fn issue_token(
-        &self,
+    pub fn issue_token<'a>(
+        &'a self,
         from: IpAddr,
-        name: &str,
+        name: &'a str,
         password: String,
-    ) -> Result<String, AccountError> {
-        if !self.is_enabled() {
-            return Err(AccountError::AuthenticationOff);
-        }
-        let verdict = self.check_password(from, name, &password).await;
-        self.record_login(from, name, &verdict);
-        let bearer = verdict?;
-        let secret = self.0.reader.token_secret()?.ok_or(AccountError::AuthenticationOff)?;
-        self.0.tokens.issue(&secret.0, &bearer).ok_or(AccountError::NoSigningKey)
+    ) -> BoxFuture<'a, Result<String, AccountError>> {
+        Box::pin(async move {
+            if !self.is_enabled() {
+                return Err(AccountError::AuthenticationOff);
+            }
+            let verdict = self.check_password(from, name, &password).await;
+            self.record_login(from, name, &verdict);
+            let bearer = verdict?;
+            let secret = self.0.reader.token_secret()?.ok_or(AccountError::AuthenticationOff)?;
+            self.0.tokens.issue(&secret.0, &bearer).ok_or(AccountError::NoSigningKey)
+        })
     }
 
     /// The user of a token; `None` if it is forged, has expired, is revoked, is older than its user's password, or names an unknown user.

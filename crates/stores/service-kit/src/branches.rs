@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kv::{BranchCommand, BranchId, BranchState, Caller, Command, KvError, Prepare, Response};
 
 use crate::error::{ApiError, StoreError};
@@ -77,10 +78,12 @@ impl Branches {
     }
 
     /// The branches that have ended and are not forgotten, as this member has applied them.
-    pub async fn ended(&self) -> Result<Vec<BranchId>, StoreError> {
-        let reader = self.store.reader();
-        let ended = tokio::task::spawn_blocking(move || reader.ended_branches()).await;
-        Ok(ended.map_err(|error| StoreError::Unavailable(error.to_string()))??)
+    pub fn ended(&self) -> BoxFuture<'_, Result<Vec<BranchId>, StoreError>> {
+        Box::pin(async move {
+            let reader = self.store.reader();
+            let ended = tokio::task::spawn_blocking(move || reader.ended_branches()).await;
+            Ok(ended.map_err(|error| StoreError::Unavailable(error.to_string()))??)
+        })
     }
 
     /// Removes the record of how these branches ended.

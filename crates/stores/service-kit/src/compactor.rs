@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kv::Command;
 
 use crate::host::Host;
@@ -13,9 +14,11 @@ const RETENTION: Duration = Duration::from_secs(30);
 const RETENTION_MIN: Duration = Duration::from_secs(1);
 
 /// Runs for as long as the member does, and works while it leads `system`.
-pub async fn compact_system(host: Host) {
-    let host = &host;
-    host.with_system(|system| async move { compact_while_leading(host, &system).await }).await;
+pub fn compact_system(host: Host) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let host = &host;
+        host.with_system(|system| async move { compact_while_leading(host, &system).await }).await;
+    })
 }
 
 async fn compact_while_leading(host: &Host, system: &Store) {

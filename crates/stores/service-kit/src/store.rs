@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use kv::{
     Caller, Command, KeyValue, KvError, LeaseId, Need, RangeRequest, RangeResponse, RequestOp, Response,
     Revision, TxnRequest, TxnResponse,
@@ -76,16 +77,23 @@ impl Store {
     }
 
     /// Waits until everything that was acknowledged before this call is visible to local reads.
-    pub async fn barrier(&self) -> Result<(), StoreError> {
-        self.caught_up().await?;
-        Ok(self.handle.read_barrier(self.limits.timeout).await?)
+    pub fn barrier(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(async move {
+            self.caught_up().await?;
+            Ok(self.handle.read_barrier(self.limits.timeout).await?)
+        })
     }
 
     /// A linearizable read, which waits for prepared transactions that write the keys. Returns the keyspace's revision too.
-    pub async fn range(&self, request: &RangeRequest) -> Result<(Revision, RangeResponse), StoreError> {
-        self.barrier().await?;
-        self.handle.wait_for_branches(|| kv::needs_of_range(request), self.limits.timeout).await?;
-        self.range_local(request)
+    pub fn range<'a>(
+        &'a self,
+        request: &'a RangeRequest,
+    ) -> BoxFuture<'a, Result<(Revision, RangeResponse), StoreError>> {
+        Box::pin(async move {
+            self.barrier().await?;
+            self.handle.wait_for_branches(|| kv::needs_of_range(request), self.limits.timeout).await?;
+            self.range_local(request)
+        })
     }
 
     /// Reads what this member has applied, which may be stale.
@@ -127,23 +135,27 @@ impl Store {
     }
 
     /// Replicates any command. Returns the revision after it and its response.
-    pub async fn propose(&self, command: Command) -> Result<(Revision, Response), StoreError> {
-        kv::validate(&command, TXN_OPS_MAX)?;
-        self.caught_up().await?;
-        match (&self.shares, &command) {
-            (Some(shares), Command::Put(put)) => shares.admit_put(self, put)?,
-            (Some(shares), Command::Txn(txn)) => {
-                shares.admit_all(self, &txn.success).and(shares.admit_all(self, &txn.failure))?
+    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<(Revision, Response), StoreError>> {
+        Box::pin(async move {
+            kv::validate(&command, TXN_OPS_MAX)?;
+            self.caught_up().await?;
+            match (&self.shares, &command) {
+                (Some(shares), Command::Put(put)) => shares.admit_put(self, put)?,
+                (Some(shares), Command::Txn(txn)) => {
+                    shares.admit_all(self, &txn.success).and(shares.admit_all(self, &txn.failure))?
+                }
+                (None, _) if self.is_full() && kv::takes_space(&command) => {
+                    return Err(KvError::NoSpace.into());
+                }
+                (None, _) if kv::takes_space(&command) => budget::disk::admit_essential()?,
+                _ => {}
             }
-            (None, _) if self.is_full() && kv::takes_space(&command) => return Err(KvError::NoSpace.into()),
-            (None, _) if kv::takes_space(&command) => budget::disk::admit_essential()?,
-            _ => {}
-        }
-        if let Some(prefix) = self.handle.full_prefix(&command)? {
-            return Err(StoreError::PrefixFull(String::from_utf8_lossy(&prefix).into_owned()));
-        }
-        let applied = self.handle.propose(command.by(self.caller.clone()), self.limits.timeout).await?;
-        Ok((applied.revision, applied.result?))
+            if let Some(prefix) = self.handle.full_prefix(&command)? {
+                return Err(StoreError::PrefixFull(String::from_utf8_lossy(&prefix).into_owned()));
+            }
+            let applied = self.handle.propose(command.by(self.caller.clone()), self.limits.timeout).await?;
+            Ok((applied.revision, applied.result?))
+        })
     }
 
     /// Creates a lease. Returns its id and its time to live, which is raised to the minimum.
@@ -170,17 +182,21 @@ impl Store {
     }
 
     /// Gives a lease its full time again; `None` if it has ended.
-    pub async fn renew_lease(&self, id: LeaseId) -> Result<Option<LeaseTimes>, StoreError> {
-        self.caught_up().await?;
-        self.permit(&[Need::User, Need::WriteLease(id)])?;
-        Ok(self.handle.lease_renew(id, self.limits.timeout).await?)
+    pub fn renew_lease(&self, id: LeaseId) -> BoxFuture<'_, Result<Option<LeaseTimes>, StoreError>> {
+        Box::pin(async move {
+            self.caught_up().await?;
+            self.permit(&[Need::User, Need::WriteLease(id)])?;
+            Ok(self.handle.lease_renew(id, self.limits.timeout).await?)
+        })
     }
 
     /// How long a lease still has; `None` if it has ended.
-    pub async fn lease_times(&self, id: LeaseId) -> Result<Option<LeaseTimes>, StoreError> {
-        self.caught_up().await?;
-        self.permit(&[Need::User, Need::ReadLease(id)])?;
-        Ok(self.handle.lease_times(id, self.limits.timeout).await?)
+    pub fn lease_times(&self, id: LeaseId) -> BoxFuture<'_, Result<Option<LeaseTimes>, StoreError>> {
+        Box::pin(async move {
+            self.caught_up().await?;
+            self.permit(&[Need::User, Need::ReadLease(id)])?;
+            Ok(self.handle.lease_times(id, self.limits.timeout).await?)
+        })
     }
 
     /// Ends a lease and deletes its keys.

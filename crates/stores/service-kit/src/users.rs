@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, StatusCode};
 use kv::{AuthError, Caller, KvError, Need, Policy, Scope, Verb};
 use serving::Peer;
@@ -123,35 +124,41 @@ impl Users {
     ///
     /// # Errors
     /// Authentication is on and the client shows nothing valid, or this member has not caught up.
-    pub async fn identify(&self, headers: &HeaderMap, peer: Option<&Peer>) -> Result<Identity, ApiError> {
-        if !self.is_local {
-            self.store.caught_up().await?;
-        }
-        if !self.is_enabled() {
-            return Ok(self.identity(Caller::Nobody));
-        }
-        self.accounts.confirm().await;
-        let caller = match credentials(headers) {
-            Some(text) => match text.strip_prefix("Basic ") {
-                Some(encoded) => {
-                    let (name, password) = decode_basic(encoded).ok_or(LoginError::WrongPassword)?;
-                    let from = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.address.ip());
-                    self.log_in(from, &name, password).await?
-                }
-                None => self.verify(text.strip_prefix("Bearer ").unwrap_or(text)).await?,
-            },
-            None => peer.and_then(|peer| self.certified(peer)).ok_or_else(|| {
-                ApiError::unauthenticated(
-                    "authentication is on: send a token, a password or a client certificate",
-                )
-            })?,
-        };
-        let identity = self.identity(caller);
-        identity.require(&[Need::User])?;
-        if let Some(peer) = peer {
-            self.access_log().authenticated(Client { address: peer.address.ip(), user: identity.name() });
-        }
-        Ok(identity)
+    pub fn identify<'a>(
+        &'a self,
+        headers: &'a HeaderMap,
+        peer: Option<&'a Peer>,
+    ) -> BoxFuture<'a, Result<Identity, ApiError>> {
+        Box::pin(async move {
+            if !self.is_local {
+                self.store.caught_up().await?;
+            }
+            if !self.is_enabled() {
+                return Ok(self.identity(Caller::Nobody));
+            }
+            self.accounts.confirm().await;
+            let caller = match credentials(headers) {
+                Some(text) => match text.strip_prefix("Basic ") {
+                    Some(encoded) => {
+                        let (name, password) = decode_basic(encoded).ok_or(LoginError::WrongPassword)?;
+                        let from = peer.map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.address.ip());
+                        self.log_in(from, &name, password).await?
+                    }
+                    None => self.verify(text.strip_prefix("Bearer ").unwrap_or(text)).await?,
+                },
+                None => peer.and_then(|peer| self.certified(peer)).ok_or_else(|| {
+                    ApiError::unauthenticated(
+                        "authentication is on: send a token, a password or a client certificate",
+                    )
+                })?,
+            };
+            let identity = self.identity(caller);
+            identity.require(&[Need::User])?;
+            if let Some(peer) = peer {
+                self.access_log().authenticated(Client { address: peer.address.ip(), user: identity.name() });
+            }
+            Ok(identity)
+        })
     }
 
     /// The user that a client's certificate names.
@@ -168,58 +175,71 @@ impl Users {
     ///
     /// # Errors
     /// [`LoginError`].
-    pub async fn log_in(&self, from: IpAddr, name: &str, password: String) -> Result<Caller, LoginError> {
-        if !self.is_local {
-            self.store.caught_up().await?;
-        }
-        let mut verdict = self.accounts.check_password(from, name, &password).await;
-        if matches!(verdict, Err(AccountError::WrongPassword)) {
-            self.catch_up().await;
-            verdict = self.accounts.check_password(from, name, &password).await;
-        }
-        self.accounts.record_login(from, name, &verdict);
-        let Bearer { name, revision } = verdict?;
-        Ok(Caller::User { name, revision })
+    pub fn log_in<'a>(
+        &'a self,
+        from: IpAddr,
+        name: &'a str,
+        password: String,
+    ) -> BoxFuture<'a, Result<Caller, LoginError>> {
+        Box::pin(async move {
+            if !self.is_local {
+                self.store.caught_up().await?;
+            }
+            let mut verdict = self.accounts.check_password(from, name, &password).await;
+            if matches!(verdict, Err(AccountError::WrongPassword)) {
+                self.catch_up().await;
+                verdict = self.accounts.check_password(from, name, &password).await;
+            }
+            self.accounts.record_login(from, name, &verdict);
+            let Bearer { name, revision } = verdict?;
+            Ok(Caller::User { name, revision })
+        })
     }
 
     /// Whether there is such a user, by the same rule.
     ///
     /// # Errors
     /// The users cannot be read.
-    pub async fn exists(&self, name: &str) -> Result<bool, StoreError> {
-        if self.store.reader().user(name)?.is_some() {
-            return Ok(true);
-        }
-        self.catch_up().await;
-        Ok(self.store.reader().user(name)?.is_some())
+    pub fn exists<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<bool, StoreError>> {
+        Box::pin(async move {
+            if self.store.reader().user(name)?.is_some() {
+                return Ok(true);
+            }
+            self.catch_up().await;
+            Ok(self.store.reader().user(name)?.is_some())
+        })
     }
 
     /// Exchanges a password for the token that etcd's `Authenticate` gives too.
     ///
     /// # Errors
     /// [`LoginError`].
-    pub async fn issue_token(
-        &self,
+    pub fn issue_token<'a>(
+        &'a self,
         from: IpAddr,
-        name: &str,
+        name: &'a str,
         password: String,
-    ) -> Result<String, LoginError> {
-        self.barrier().await?;
-        Ok(self.accounts.issue_token(from, name, password).await?)
+    ) -> BoxFuture<'a, Result<String, LoginError>> {
+        Box::pin(async move {
+            self.barrier().await?;
+            Ok(self.accounts.issue_token(from, name, password).await?)
+        })
     }
 
     /// The user of a token.
     ///
     /// # Errors
     /// [`LoginError`].
-    pub async fn verify(&self, token: &str) -> Result<Caller, LoginError> {
-        let check = || self.accounts.check_token(token).map_err(StoreError::from);
-        if let Some(caller) = check()? {
-            return Ok(caller);
-        }
-        // Another member may know users that this one has not applied yet.
-        self.barrier().await?;
-        check()?.ok_or(LoginError::InvalidToken)
+    pub fn verify<'a>(&'a self, token: &'a str) -> BoxFuture<'a, Result<Caller, LoginError>> {
+        Box::pin(async move {
+            let check = || self.accounts.check_token(token).map_err(StoreError::from);
+            if let Some(caller) = check()? {
+                return Ok(caller);
+            }
+            // Another member may know users that this one has not applied yet.
+            self.barrier().await?;
+            check()?.ok_or(LoginError::InvalidToken)
+        })
     }
 
     /// A caller without credentials, once this member knows what the anonymous role allows.

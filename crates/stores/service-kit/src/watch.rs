@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use kv::{EventsError, KeyRange, KvError, RangeRequest, Revision, RevisionEvents};
 use kv_store::{Handle, Next, Subscription};
 
@@ -34,30 +35,33 @@ impl Watch {
     ///
     /// # Errors
     /// The history has been compacted, the state is being replaced, or the replica has failed. List the keys again, and watch anew.
-    pub async fn next(&mut self) -> Result<Vec<RevisionEvents>, StoreError> {
-        loop {
-            let changes = if self.next <= self.history_upto {
-                tokio::task::yield_now().await;
-                self.read_history()?
-            } else {
-                let next = match tokio::time::timeout(FAILURE_CHECK_EVERY, self.subscription.next()).await {
-                    Ok(next) => next,
-                    Err(_) if self.handle.has_failed() => None,
-                    Err(_) => continue,
-                };
-                match next {
-                    Some(Next::Events(applied)) => self.select(&applied.revisions),
-                    Some(Next::Missed) => {
-                        self.history_upto = self.handle.revision();
-                        continue;
+    pub fn next(&mut self) -> BoxFuture<'_, Result<Vec<RevisionEvents>, StoreError>> {
+        Box::pin(async move {
+            loop {
+                let changes = if self.next <= self.history_upto {
+                    tokio::task::yield_now().await;
+                    self.read_history()?
+                } else {
+                    let next = match tokio::time::timeout(FAILURE_CHECK_EVERY, self.subscription.next()).await
+                    {
+                        Ok(next) => next,
+                        Err(_) if self.handle.has_failed() => None,
+                        Err(_) => continue,
+                    };
+                    match next {
+                        Some(Next::Events(applied)) => self.select(&applied.revisions),
+                        Some(Next::Missed) => {
+                            self.history_upto = self.handle.revision();
+                            continue;
+                        }
+                        None => return Err(node::ReadError::Stopped.into()),
                     }
-                    None => return Err(node::ReadError::Stopped.into()),
+                };
+                if !changes.is_empty() {
+                    return Ok(changes);
                 }
-            };
-            if !changes.is_empty() {
-                return Ok(changes);
             }
-        }
+        })
     }
 
     fn read_history(&mut self) -> Result<Vec<RevisionEvents>, StoreError> {

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use budget::LongReads;
 use budget::memory::{Account, buffer_bytes_max};
+use futures_util::future::BoxFuture;
 use keyspaces::OpenKeyspace;
 use node::{MachineHandle, ProposeError, ReadError};
 use state_machine::Feature;
@@ -63,17 +64,19 @@ impl Store {
     ///
     /// # Errors
     /// `PermissionDenied`: the caller `is_anonymous`, and an ACL keeps some node from it, or the settings hold secrets.
-    pub async fn export(&self, is_anonymous: bool) -> std::io::Result<znodes::Export> {
-        const REFUSAL: &str = "passwords or ACLs protect some of these nodes, so a backup needs a login or a client certificate: \
-            run `althing auth enable`, or start the members with --allow-anonymous-backups";
-        let export = self.replica().export();
-        let settings = self.settings();
-        let has_secrets = settings.super_digest.is_some() || !settings.sasl_users.is_empty();
-        let check = move || match is_anonymous && (has_secrets || export.has_private_nodes()) {
-            true => Err(std::io::Error::new(std::io::ErrorKind::PermissionDenied, REFUSAL)),
-            false => Ok(export),
-        };
-        tokio::task::spawn_blocking(check).await?
+    pub fn export(&self, is_anonymous: bool) -> BoxFuture<'_, std::io::Result<znodes::Export>> {
+        Box::pin(async move {
+            const REFUSAL: &str = "passwords or ACLs protect some of these nodes, so a backup needs a login or a client certificate: \
+                run `althing auth enable`, or start the members with --allow-anonymous-backups";
+            let export = self.replica().export();
+            let settings = self.settings();
+            let has_secrets = settings.super_digest.is_some() || !settings.sasl_users.is_empty();
+            let check = move || match is_anonymous && (has_secrets || export.has_private_nodes()) {
+                true => Err(std::io::Error::new(std::io::ErrorKind::PermissionDenied, REFUSAL)),
+                false => Ok(export),
+            };
+            tokio::task::spawn_blocking(check).await?
+        })
     }
 
     /// The node that runs it.
@@ -147,18 +150,23 @@ impl Store {
     ///
     /// # Errors
     /// [`ProposeError`]; only `NoLeader` and `Busy` mean that it had no effect.
-    pub async fn propose(&self, command: &Command) -> Result<Result<(), ImportError>, ProposeError> {
-        let mut first_refusal = None;
-        loop {
-            match self.handle.propose(command, self.leader_timeout + TIMEOUT).await {
-                Err(ProposeError::Busy)
-                    if first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
-                {
-                    tokio::time::sleep(PAUSE).await;
+    pub fn propose<'a>(
+        &'a self,
+        command: &'a Command,
+    ) -> BoxFuture<'a, Result<Result<(), ImportError>, ProposeError>> {
+        Box::pin(async move {
+            let mut first_refusal = None;
+            loop {
+                match self.handle.propose(command, self.leader_timeout + TIMEOUT).await {
+                    Err(ProposeError::Busy)
+                        if first_refusal.get_or_insert_with(Instant::now).elapsed() < TIMEOUT =>
+                    {
+                        tokio::time::sleep(PAUSE).await;
+                    }
+                    result => return result.map(|(_, reply)| reply),
                 }
-                result => return result.map(|(_, reply)| reply),
             }
-        }
+        })
     }
 
     /// Waits until the replica holds every write that was acknowledged before this call.
@@ -173,11 +181,13 @@ impl Store {
     ///
     /// # Errors
     /// No leader answered. All connections have been closed, so that their clients try another member.
-    pub async fn renew_sessions(&self) -> Result<(), ReadError> {
-        let replica = self.replica();
-        let Some(renewal) = replica.take_renewal(self.now()) else { return Ok(()) };
-        let confirm = |answer| replica.confirm(&renewal, answer).then_some(());
-        let confirmed = self.handle.ask_leader(renewal.question(), self.leader_timeout, confirm).await;
-        confirmed.inspect_err(|_| replica.drop_connections())
+    pub fn renew_sessions(&self) -> BoxFuture<'_, Result<(), ReadError>> {
+        Box::pin(async move {
+            let replica = self.replica();
+            let Some(renewal) = replica.take_renewal(self.now()) else { return Ok(()) };
+            let confirm = |answer| replica.confirm(&renewal, answer).then_some(());
+            let confirmed = self.handle.ask_leader(renewal.question(), self.leader_timeout, confirm).await;
+            confirmed.inspect_err(|_| replica.drop_connections())
+        })
     }
 }

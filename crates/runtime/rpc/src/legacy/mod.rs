@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use futures_util::future::BoxFuture;
 use tokio::runtime;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -79,19 +80,19 @@ impl Legacy {
 
 impl Rpc {
     /// Serves the calls that arrive on the connections of this scope's group, in place of any earlier such future.
-    pub fn serve_legacy(&self) -> impl Future<Output = ()> + use<> {
+    pub fn serve_legacy(&self) -> BoxFuture<'static, ()> {
         let rpc = self.clone();
         let calls = match &self.link {
             Link::Group(group) => Some((group.clone(), group.service_calls())),
             Link::Ring(_) => None,
         };
-        async move {
+        Box::pin(async move {
             let Some((group, mut calls)) = calls else { return };
             while let Some(call) = calls.recv().await {
                 let group = group.clone();
                 rpc.dispatch(call.request.clone(), move |answer| group.answer_service_call(&call, &answer));
             }
-        }
+        })
     }
 
     pub(crate) async fn call_legacy(&self, call: &Call) -> Result<Bytes, CallError> {

@@ -1,6 +1,6 @@
 //! Gives each shard its part of another server's replication stream.
 
-use futures_util::future::try_join_all;
+use futures_util::future::{BoxFuture, try_join_all};
 use redis::follow::{Change, Position, Report, Step};
 use redis::reshard::Layout;
 use redis::{Commands, Request, Route, excerpt, flag, slot_of, table};
@@ -16,24 +16,26 @@ impl RdbKeyspace<'_> {
     ///
     /// # Errors
     /// A change cannot be applied, or a shard does not answer.
-    pub async fn follow(&self, step: &Step) -> Result<Option<Vec<Position>>, ApiError> {
-        if !self.host.has(Feature::CurrentRedisCommands) {
-            return Err(ApiError::conflict("following a Redis needs `althing upgrade finalize` first"));
-        }
-        if self.layout.reshard.is_some() {
-            return Err(ApiError::conflict("the keyspace is being resharded"));
-        }
-        let steps = match step {
-            Step::Advance(end, changes) => {
-                let parts = split(&self.layout, changes).map_err(ApiError::conflict)?;
-                parts.into_iter().map(|changes| Step::Advance(end.clone(), changes)).collect()
+    pub fn follow<'a>(&'a self, step: &'a Step) -> BoxFuture<'a, Result<Option<Vec<Position>>, ApiError>> {
+        Box::pin(async move {
+            if !self.host.has(Feature::CurrentRedisCommands) {
+                return Err(ApiError::conflict("following a Redis needs `althing upgrade finalize` first"));
             }
-            other => vec![other.clone(); self.layout.shard_count()],
-        };
-        let reports =
-            try_join_all(steps.into_iter().enumerate().map(|(shard, step)| self.follow_in(shard, step)))
-                .await?;
-        Ok(reports.into_iter().reduce(|ours, theirs| Some(earliest(ours?, &theirs?))).flatten())
+            if self.layout.reshard.is_some() {
+                return Err(ApiError::conflict("the keyspace is being resharded"));
+            }
+            let steps = match step {
+                Step::Advance(end, changes) => {
+                    let parts = split(&self.layout, changes).map_err(ApiError::conflict)?;
+                    parts.into_iter().map(|changes| Step::Advance(end.clone(), changes)).collect()
+                }
+                other => vec![other.clone(); self.layout.shard_count()],
+            };
+            let reports =
+                try_join_all(steps.into_iter().enumerate().map(|(shard, step)| self.follow_in(shard, step)))
+                    .await?;
+            Ok(reports.into_iter().reduce(|ours, theirs| Some(earliest(ours?, &theirs?))).flatten())
+        })
     }
 
     async fn follow_in(&self, shard: usize, step: Step) -> Result<Option<Vec<Position>>, ApiError> {

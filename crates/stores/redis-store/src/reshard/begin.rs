@@ -2,6 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use futures_util::future::BoxFuture;
 use keyspaces::{Catalog, DEFAULT, Keyspace, KeyspaceError, Keyspaces};
 use redis::SLOTS;
 use redis::reshard::Layout;
@@ -41,55 +42,64 @@ pub enum ReshardError {
 ///
 /// # Errors
 /// There is none of that name, or group 0 is not available.
-pub async fn current_layout(keyspaces: &Keyspaces, name: &str) -> Result<(Keyspace, Layout), ReshardError> {
-    let catalog = keyspaces.current_catalog().await?;
-    let keyspace = match catalog.keyspace(name) {
-        None if name == DEFAULT => return Err(ReshardError::NotRedis(name.to_owned())),
-        None => return Err(KeyspaceError::NotFound(name.to_owned()).into()),
-        Some(keyspace) if !keyspace.is_ready() => keyspaces.locate_current(name).await?.keyspace,
-        Some(keyspace) => keyspace.clone(),
-    };
-    let layout = layout_of(&keyspace).ok_or_else(|| ReshardError::NotRedis(name.to_owned()))?;
-    Ok((keyspace, layout))
+pub fn current_layout<'a>(
+    keyspaces: &'a Keyspaces,
+    name: &'a str,
+) -> BoxFuture<'a, Result<(Keyspace, Layout), ReshardError>> {
+    Box::pin(async move {
+        let catalog = keyspaces.current_catalog().await?;
+        let keyspace = match catalog.keyspace(name) {
+            None if name == DEFAULT => return Err(ReshardError::NotRedis(name.to_owned())),
+            None => return Err(KeyspaceError::NotFound(name.to_owned()).into()),
+            Some(keyspace) if !keyspace.is_ready() => keyspaces.locate_current(name).await?.keyspace,
+            Some(keyspace) => keyspace.clone(),
+        };
+        let layout = layout_of(&keyspace).ok_or_else(|| ReshardError::NotRedis(name.to_owned()))?;
+        Ok((keyspace, layout))
+    })
 }
 
 /// Begins to reshard the keyspace `name`, unless it has `shards` shards. Returns its layout.
 ///
 /// # Errors
 /// [`ReshardError`]. Nothing has changed, unless the [`KeyspaceError`] says so.
-pub async fn begin_reshard(
-    host: &Host,
-    keyspaces: &Keyspaces,
-    name: &str,
+pub fn begin_reshard<'a>(
+    host: &'a Host,
+    keyspaces: &'a Keyspaces,
+    name: &'a str,
     shards: usize,
-) -> Result<Layout, ReshardError> {
-    let (keyspace, _) = current_layout(keyspaces, name).await?;
-    let current = check(&keyspace, shards)?;
-    if !current.is_cluster() && shards > 1 {
-        check_one_database(host, keyspaces, &keyspace).await?;
-    }
-    if current.epoch > 0 && shards != current.map.shard_count() {
-        check_owners(host, keyspaces, &keyspace, &current).await.map_err(|error| refusal(name, &error))?;
-    }
-    let has_begun = AtomicBool::new(false);
-    let begin = |catalog: &Catalog, members: &[_]| {
-        let layout = catalog.keyspace(name).and_then(|keyspace| check(keyspace, shards).ok());
-        let layout = layout.filter(|layout| layout.map.shard_count() != shards);
-        has_begun.store(layout.is_some(), Ordering::Relaxed);
-        let Some(mut layout) = layout else { return Ok(catalog.clone()) };
-        let grown = match shards.checked_sub(layout.map.shard_count()) {
-            Some(added) => catalog.add_shards(name, added as u32, members)?,
-            None => catalog.clone(),
+) -> BoxFuture<'a, Result<Layout, ReshardError>> {
+    Box::pin(async move {
+        let (keyspace, _) = current_layout(keyspaces, name).await?;
+        let current = check(&keyspace, shards)?;
+        if !current.is_cluster() && shards > 1 {
+            check_one_database(host, keyspaces, &keyspace).await?;
+        }
+        if current.epoch > 0 && shards != current.map.shard_count() {
+            check_owners(host, keyspaces, &keyspace, &current)
+                .await
+                .map_err(|error| refusal(name, &error))?;
+        }
+        let has_begun = AtomicBool::new(false);
+        let begin = |catalog: &Catalog, members: &[_]| {
+            let layout = catalog.keyspace(name).and_then(|keyspace| check(keyspace, shards).ok());
+            let layout = layout.filter(|layout| layout.map.shard_count() != shards);
+            has_begun.store(layout.is_some(), Ordering::Relaxed);
+            let Some(mut layout) = layout else { return Ok(catalog.clone()) };
+            let grown = match shards.checked_sub(layout.map.shard_count()) {
+                Some(added) => catalog.add_shards(name, added as u32, members)?,
+                None => catalog.clone(),
+            };
+            layout.begin(shards);
+            grown.with_layout(name, layout.to_bytes().to_vec())
         };
-        layout.begin(shards);
-        grown.with_layout(name, layout.to_bytes().to_vec())
-    };
-    let catalog = keyspaces.update_catalog(begin).await?;
-    let keyspace = catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-    match layout_of(keyspace) {
-        Some(layout) if has_begun.into_inner() => Ok(layout),
-        _ => check(keyspace, shards),
-    }
+        let catalog = keyspaces.update_catalog(begin).await?;
+        let keyspace = catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
+        match layout_of(keyspace) {
+            Some(layout) if has_begun.into_inner() => Ok(layout),
+            _ => check(keyspace, shards),
+        }
+    })
 }
 
 fn check(keyspace: &Keyspace, shards: usize) -> Result<Layout, ReshardError> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::client::legacy::Client;
@@ -82,27 +83,37 @@ impl Outbound {
     ///
     /// # Errors
     /// The name does not resolve, or no address is allowed.
-    pub async fn resolve(&self, host: &str, port: u16) -> Result<Vec<SocketAddr>, OutboundError> {
-        self.dialer.resolve(host, port).await
+    pub fn resolve<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, Result<Vec<SocketAddr>, OutboundError>> {
+        Box::pin(async move { self.dialer.resolve(host, port).await })
     }
 
     /// Checks a URL without connecting, to refuse it when it is registered.
     ///
     /// # Errors
     /// It is not `http://` or `https://`, or as [`resolve`](Outbound::resolve).
-    pub async fn check_url(&self, url: &str) -> Result<Uri, OutboundError> {
-        let uri: Uri = url.parse().map_err(|_| OutboundError::Url(url.to_owned()))?;
-        let (host, port, _) = target(&uri)?;
-        self.resolve(host, port).await?;
-        Ok(uri)
+    pub fn check_url<'a>(&'a self, url: &'a str) -> BoxFuture<'a, Result<Uri, OutboundError>> {
+        Box::pin(async move {
+            let uri: Uri = url.parse().map_err(|_| OutboundError::Url(url.to_owned()))?;
+            let (host, port, _) = target(&uri)?;
+            self.resolve(host, port).await?;
+            Ok(uri)
+        })
     }
 
     /// Opens a TCP connection. The caller sets the time-out.
     ///
     /// # Errors
     /// As [`resolve`](Outbound::resolve), or no address accepts.
-    pub async fn connect(&self, host: &str, port: u16) -> Result<TcpStream, OutboundError> {
-        self.dialer.connect(host, port).await
+    pub fn connect<'a>(
+        &'a self,
+        host: &'a str,
+        port: u16,
+    ) -> BoxFuture<'a, Result<TcpStream, OutboundError>> {
+        Box::pin(async move { self.dialer.connect(host, port).await })
     }
 
     /// Sends an HTTP/1.1 request over a pooled connection. It follows no redirect.
@@ -110,22 +121,24 @@ impl Outbound {
     ///
     /// # Errors
     /// [`OutboundError`]; only `Exchange` and `TimedOut` leave open whether the server got the request.
-    pub async fn http(
+    pub fn http(
         &self,
         mut request: Request<Bytes>,
         timeout: Duration,
-    ) -> Result<Response<Bytes>, OutboundError> {
-        if let Some(context) = spans::current() {
-            context.write(request.headers_mut());
-        }
-        let exchange = async {
-            let (head, body) =
-                self.client.request(request.map(Full::new)).await.map_err(of_client)?.into_parts();
-            let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
-            let body = body.map_err(|error| OutboundError::Exchange(error.to_string()))?;
-            Ok(Response::from_parts(head, body.to_bytes()))
-        };
-        tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(OutboundError::TimedOut(timeout)))
+    ) -> BoxFuture<'_, Result<Response<Bytes>, OutboundError>> {
+        Box::pin(async move {
+            if let Some(context) = spans::current() {
+                context.write(request.headers_mut());
+            }
+            let exchange = async {
+                let (head, body) =
+                    self.client.request(request.map(Full::new)).await.map_err(of_client)?.into_parts();
+                let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+                let body = body.map_err(|error| OutboundError::Exchange(error.to_string()))?;
+                Ok(Response::from_parts(head, body.to_bytes()))
+            };
+            tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(OutboundError::TimedOut(timeout)))
+        })
     }
 }
 
