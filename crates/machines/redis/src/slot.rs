@@ -2,24 +2,12 @@
 
 use std::ops::Range;
 
+use crc::{CRC_16_XMODEM, Crc, Table};
+
 /// The number of slots.
 pub const SLOTS: usize = 16_384;
 
-/// The CRC-16 (XMODEM) of each byte when 0 to 3 zero bytes follow it.
-static CRC_TABLES: [[u16; 256]; 4] = {
-    let mut tables = [[0; 256]; 4];
-    let mut byte = 0;
-    while byte < 256 {
-        let (mut crc, mut bit) = ((byte as u16) << 8, 0);
-        while bit < 32 {
-            crc = (crc << 1) ^ ((crc >> 15) * 0x1021);
-            tables[bit / 8][byte] = crc;
-            bit += 1;
-        }
-        byte += 1;
-    }
-    tables
-};
+static CRC: Crc<u16, Table<16>> = Crc::<u16, Table<16>>::new(&CRC_16_XMODEM);
 
 /// What a front-end takes a shard of a Redis Cluster to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,13 +36,7 @@ impl ShardPosition {
 pub fn slot_of(key: &[u8]) -> usize {
     let after_brace = memchr::memchr(b'{', key).map(|open| &key[open + 1..]);
     let tag = after_brace.and_then(|rest| Some(&rest[..rest.iter().position(|byte| *byte == b'}')?]));
-    let (words, tail) = tag.filter(|tag| !tag.is_empty()).unwrap_or(key).as_chunks();
-    let of = |zeros: usize, byte: u8| CRC_TABLES[zeros][usize::from(byte)];
-    let crc = words.iter().fold(0_u16, |crc, [a, b, c, d]| {
-        of(3, (crc >> 8) as u8 ^ a) ^ of(2, crc as u8 ^ b) ^ of(1, *c) ^ of(0, *d)
-    });
-    let crc = tail.iter().fold(crc, |crc, byte| (crc << 8) ^ of(0, (crc >> 8) as u8 ^ byte));
-    usize::from(crc) % SLOTS
+    usize::from(CRC.checksum(tag.filter(|tag| !tag.is_empty()).unwrap_or(key))) % SLOTS
 }
 
 /// The slots of a shard of a new keyspace: an equal, contiguous part.

@@ -2,6 +2,8 @@
 //!
 //! Units with an `i` are powers of 1024 and the others powers of 1000, as in Kubernetes. Case does not matter.
 
+use bytesize::{ByteSize, Unit};
+
 /// Why a text is not a size.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
@@ -21,9 +23,6 @@ pub enum SizeError {
     TooLarge(String),
 }
 
-/// Later decimals are worth less than a byte in every unit.
-const DECIMALS_MAX: usize = 18;
-
 /// Returns the size in bytes, rounded down.
 ///
 /// # Errors
@@ -38,26 +37,16 @@ pub fn parse(text: &str) -> Result<u64, SizeError> {
     if !number.chars().all(is_numeric) || !number.contains(|c: char| c.is_ascii_digit()) {
         return Err(SizeError::Malformed(text.to_owned()));
     }
-    let unit_bytes = unit_bytes(unit).ok_or_else(|| SizeError::UnknownUnit(unit.to_owned()))?;
-    let (whole, decimals) = number.split_once('.').unwrap_or((number, ""));
-    if number.contains(',') || decimals.contains('.') || (unit_bytes == 1 && number.contains('.')) {
+    let is_bytes = unit.is_empty()
+        || unit.parse::<Unit>().map_err(|_| SizeError::UnknownUnit(unit.to_owned()))? == Unit::Byte;
+    if number.contains(',') || number.matches('.').count() > usize::from(!is_bytes) {
         return Err(SizeError::Ambiguous(text.to_owned()));
     }
-    let decimals = &decimals[..decimals.len().min(DECIMALS_MAX)];
-    let scaled =
-        format!("{whole}{decimals}").parse::<u128>().ok().and_then(|digits| digits.checked_mul(unit_bytes));
-    let bytes = scaled.and_then(|scaled| u64::try_from(scaled / 10_u128.pow(decimals.len() as u32)).ok());
-    bytes.ok_or_else(|| SizeError::TooLarge(text.to_owned()))
-}
-
-fn unit_bytes(unit: &str) -> Option<u128> {
-    let unit = unit.to_ascii_lowercase();
-    let prefix = unit.strip_suffix('b').unwrap_or(&unit);
-    if prefix.is_empty() {
-        return Some(1);
-    }
-    let (letter, base) = prefix.strip_suffix('i').map_or((prefix, 1000_u128), |letter| (letter, 1024));
-    (1..).zip(["k", "m", "g", "t"]).find(|(_, known)| *known == letter).map(|(power, _)| base.pow(power))
+    let size: ByteSize =
+        format!("{number}{unit}").parse().map_err(|_| SizeError::Malformed(text.to_owned()))?;
+    // The library saturates where it would overflow.
+    let has_overflowed = size.as_u64() == u64::MAX && !(is_bytes && number.parse::<u64>().is_ok());
+    if has_overflowed { Err(SizeError::TooLarge(text.to_owned())) } else { Ok(size.as_u64()) }
 }
 
 #[cfg(test)]
@@ -65,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decimal_and_binary_units_are_told_apart() {
+    fn decimal_and_binary_units_are_parsed() {
         for (text, bytes) in [
             ("0", 0),
             (" 1000 ", 1000),

@@ -1,33 +1,22 @@
 //! The trailer of a payload: the RDB version and a CRC-64.
 
+use crc::{CRC_64_REDIS, Crc, Table};
+
 /// What Redis 7.0 writes.
 const VERSION: u16 = 10;
 
-/// The Jones polynomial, reflected.
-const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
-
-static TABLE: [u64; 256] = {
-    let mut table = [0; 256];
-    let mut byte = 0;
-    while byte < 256 {
-        let (mut crc, mut bit) = (byte as u64, 0);
-        while bit < 8 {
-            crc = (crc >> 1) ^ ((crc & 1) * POLYNOMIAL);
-            bit += 1;
-        }
-        table[byte] = crc;
-        byte += 1;
-    }
-    table
-};
+static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 pub(super) fn crc64(bytes: &[u8]) -> u64 {
-    extend_crc64(0, bytes)
+    CRC.checksum(bytes)
 }
 
 /// The checksum of what had `crc`, followed by `bytes`.
 pub(super) fn extend_crc64(crc: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(crc, |crc, byte| TABLE[usize::from(crc as u8 ^ byte)] ^ crc >> 8)
+    // This CRC is reflected, so the library reverses an initial value.
+    let mut digest = CRC.digest_with_initial(crc.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 pub(super) fn seal_payload(mut body: Vec<u8>) -> Vec<u8> {
@@ -48,5 +37,6 @@ mod tests {
     #[test]
     fn the_checksum_has_the_published_check_value() {
         assert_eq!(super::crc64(b"123456789"), 0xe9c6_d914_c4b8_d9ca);
+        assert_eq!(super::extend_crc64(super::crc64(b"1234"), b"56789"), 0xe9c6_d914_c4b8_d9ca);
     }
 }
