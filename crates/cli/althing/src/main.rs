@@ -2,9 +2,7 @@
 
 use std::process::ExitCode;
 
-/// A server allocates small things all the time, on one thread for another.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use allocator as _;
 
 fn main() -> ExitCode {
     althing::main()
