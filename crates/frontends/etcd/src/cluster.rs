@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use consensus::{Change, Standing};
+use etcd_proto::etcdserverpb as pb;
 use keyspaces::{Catalog, Keyspaces, VOTERS_MAX};
 use node::{MemberContext, MemberInfo};
 use tonic::Status;
@@ -17,7 +18,6 @@ use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
 use crate::limits;
-use crate::proto::etcdserverpb as pb;
 
 /// How often, and for how long, a member tries to finish adding a standby.
 const ADMIT_INTERVAL: Duration = Duration::from_millis(500);

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use etcd_proto::ReplyMode;
+use etcd_proto::etcdserverpb::ResponseHeader;
 use keyspaces::{Keyspaces, RunningGroup};
 use kv::{Alarm, AlarmKind};
 use kv_store::{Handle, StateEngine};
@@ -19,7 +20,6 @@ use crate::config::ServerConfig;
 use crate::errors;
 use crate::limits;
 use crate::metrics::Metrics;
-use crate::proto::etcdserverpb::ResponseHeader;
 use crate::quota::Quota;
 use crate::watch_hub::hub::Hub;
 use crate::watch_hub::page_cache::PageCache;

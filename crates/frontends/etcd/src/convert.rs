@@ -1,9 +1,8 @@
 //! Conversions between protobuf messages and the state machine's types. Byte strings are moved, not copied.
 
 use bytes::Bytes;
+use etcd_proto::{etcdserverpb as pb, mvccpb};
 use kv::KvError;
-
-use crate::proto::{etcdserverpb as pb, mvccpb};
 
 pub(crate) fn key_value(kv: kv::KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {

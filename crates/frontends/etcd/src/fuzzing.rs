@@ -6,13 +6,13 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use etcd_proto::{etcdserverpb as pb, health, v3electionpb, v3lockpb};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use http_body::Frame;
 use http_body_util::StreamBody;
 use kv::{Command, RangeRequest};
 use prost::Message;
 
-use crate::proto::{etcdserverpb as pb, health, v3electionpb, v3lockpb};
 use crate::{convert, grpc, watch};
 
 /// Bytes that the message of a unary request may have in [`body`].

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use etcd_proto::health as pb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use crate::call::Call;
 use crate::context::ServerContext;
-use crate::proto::health as pb;
 use pb::health_check_response::ServingStatus;
 
 /// How often a watched health is looked at.

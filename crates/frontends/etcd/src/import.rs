@@ -1,11 +1,11 @@
 //! The Import RPC, an extension of ours: writes another cluster's history with its original revisions.
 
+use etcd_proto::{althingpb as pb, mvccpb};
 use kv::{Command, EventKind, ImportedChange, KeyValue};
 use tonic::Status;
 
 use crate::call::Call;
 use crate::context::ServerContext;
-use crate::proto::{althingpb as pb, mvccpb};
 
 pub(crate) async fn import(
     context: &ServerContext,

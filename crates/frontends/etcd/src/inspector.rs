@@ -3,6 +3,7 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use etcd_proto::etcdserverpb as pb;
 use metrics::{Counter, HistogramSnapshot};
 use serving::health::{Report, Requests};
 use serving::prometheus::{Collector, Text};
@@ -11,7 +12,6 @@ use tonic::Code;
 use crate::call::Call;
 use crate::keyspace_contexts::Contexts;
 use crate::method::Method;
-use crate::proto::etcdserverpb as pb;
 use crate::{endpoints, maintenance};
 
 const WRITES: [Method; 3] = [Method::Put, Method::DeleteRange, Method::Txn];

@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use budget::memory::buffer_bytes_max;
 use etcd_proto::ReplyMode;
+use etcd_proto::etcdserverpb as pb;
 use kv::{KvError, ReadError, ReadLimit};
 use tonic::Status;
 
 use crate::call::Call;
 use crate::context::{ServerContext, unexpected_response};
 use crate::long_range::{Measured, RangeReply};
-use crate::proto::etcdserverpb as pb;
 use crate::range_stream::is_in_order;
 use crate::{auth, convert, errors};
 

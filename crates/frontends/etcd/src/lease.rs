@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use etcd_proto::etcdserverpb as pb;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
@@ -13,7 +14,6 @@ use crate::context::{ServerContext, unexpected_response};
 use crate::errors;
 use crate::grpc::{self, Body, RequestBody};
 use crate::method::Method;
-use crate::proto::etcdserverpb as pb;
 
 /// Renewals of one stream that may be under way, or wait for its client.
 const RENEWALS_MAX: usize = 64;

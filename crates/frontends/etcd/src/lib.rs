@@ -6,7 +6,7 @@
 //!                                     └─▶ Watch ◀── hub ◀── pump ◀── node's applied events
 //! ```
 //!
-//! A program starts an [`Api`] and gives it to a [`ClientPort`](serving::client_port::ClientPort). [`proto`] has the messages.
+//! A program starts an [`Api`] and gives it to a [`ClientPort`](serving::client_port::ClientPort). `etcd-proto` has the messages.
 //!
 //! Invariants:
 //! - `SameErrorsAsEtcd`: refusals have etcd's codes and texts (`errors.rs`); `docs/services/etcd.md` lists the differences.
@@ -58,9 +58,7 @@ mod watch_hub;
 pub use api::Api;
 pub use config::{AutoCompaction, ETCD_API_VERSION, ETCD_CLUSTER_VERSION, ServerConfig};
 pub use endpoints::endpoint_routes;
-pub use etcd_proto as proto;
 pub use inspector::Inspector;
-pub use proto::API_DESCRIPTION;
 pub use snapshot::write_snapshot;
 // The types of `ServerConfig`'s fields.
 pub use serving::admission::{PrefixError, Prefixes, Priority};

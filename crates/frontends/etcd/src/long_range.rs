@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_proto::etcdserverpb as pb;
 use kv::{Listing, Page, RangeResponse, ReadError, Revision};
 use node::StateEngine;
 use prost::Message;
@@ -20,7 +21,6 @@ use tonic::Status;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::grpc::{Body, Reply, chunked_message, encode_beginning};
-use crate::proto::etcdserverpb as pb;
 use crate::range_stream::read_on;
 
 /// What is answered as a whole: as much as gRPC's clients take unless they are told otherwise. Longer ranges are measured in

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use consensus::Standing;
+use etcd_proto::etcdserverpb as pb;
 use kv::{Alarm, AlarmKind};
 use node::MemberInfo;
 use tonic::Status;
@@ -12,7 +13,6 @@ use crate::call::Call;
 use crate::config::{ETCD_API_VERSION, ETCD_CLUSTER_VERSION};
 use crate::context::ServerContext;
 use crate::errors::{self, NO_LEADER};
-use crate::proto::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 

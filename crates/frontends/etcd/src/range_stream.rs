@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_proto::ReplyMode;
+use etcd_proto::etcdserverpb as pb;
 use kv::{Listing, Page, SortOrder, SortTarget};
 use node::StateEngine;
 use tokio::sync::mpsc;
@@ -18,7 +19,6 @@ use crate::call::Call;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::proto::etcdserverpb as pb;
 
 /// Bytes in the first part, so that it comes soon. Each part may be twice as large as the one before, up to what a request
 /// may have.

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
+use etcd_proto::API_DESCRIPTION;
 use http::{Request, Response};
 use tonic_reflection::server::Builder;
 
 use crate::context::ServerContext;
 use crate::grpc::{Body, RequestBody, generated};
 use crate::method::Method;
-use crate::proto::API_DESCRIPTION;
 
 pub(crate) async fn answer(
     context: &Arc<ServerContext>,

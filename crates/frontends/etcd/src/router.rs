@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_proto::etcdserverpb as pb;
 use http::{Request, Response};
 use serving::routes::Pending;
 use tonic::Status;
@@ -13,7 +14,6 @@ use crate::grpc::{
     Body, Decode, ErasedHandler, Reply, RequestBody, of_messages, server_stream, unary, unary_erased,
 };
 use crate::method::{Kind, Method};
-use crate::proto::etcdserverpb as pb;
 use crate::recipes::{election, lock};
 use crate::{
     auth, cluster, errors, health, import, kv_service, lease, maintenance, range_stream, reflection,

@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bbolt::{Layout, Row, Writer};
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::{authpb, leasepb};
 use kv::{Backup, EventKind, ImportedChange, NumberedChange, Revision, User};
 use prost::Message;
 use sha2::{Digest, Sha256};
@@ -31,8 +33,6 @@ use crate::config::ETCD_API_VERSION;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::proto::etcdserverpb as pb;
-use crate::proto::{authpb, leasepb};
 
 /// Bytes in one message.
 const PART_LEN: usize = 64 << 10;

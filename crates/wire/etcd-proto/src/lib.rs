@@ -44,33 +44,28 @@ pub mod leasepb {
 #[allow(missing_docs, clippy::all)]
 pub mod althingpb {
     include!("generated/althingpb.rs");
-    tonic::include_proto!("althingpb");
 }
 
 /// KV, Watch, Lease, Cluster, Maintenance, Auth.
 #[allow(missing_docs, clippy::all)]
 pub mod etcdserverpb {
     include!("generated/etcdserverpb.rs");
-    tonic::include_proto!("etcdserverpb");
 }
 
 /// Lock.
 #[allow(missing_docs, clippy::all)]
 pub mod v3lockpb {
     include!("generated/v3lockpb.rs");
-    tonic::include_proto!("v3lockpb");
 }
 
 /// Election.
 #[allow(missing_docs, clippy::all)]
 pub mod v3electionpb {
     include!("generated/v3electionpb.rs");
-    tonic::include_proto!("v3electionpb");
 }
 
 /// gRPC's health-checking protocol.
 #[allow(missing_docs, clippy::all)]
 pub mod health {
     include!("generated/grpc.health.v1.rs");
-    tonic::include_proto!("grpc.health.v1");
 }

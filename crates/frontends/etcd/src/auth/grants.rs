@@ -1,5 +1,6 @@
 //! The Grants service, an extension of ours: permissions that name a scope.
 
+use etcd_proto::{althingpb as pb, authpb};
 use keyspaces::{DEFAULT, Feature, SYSTEM};
 use kv::{ANONYMOUS_ROLE, AuthChange, Grant, GrantError, Rule, Scope};
 use tonic::Status;
@@ -8,7 +9,6 @@ use super::service::{change, permission, permission_message};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::proto::{althingpb as pb, authpb};
 
 pub(crate) async fn change_grant(
     context: &ServerContext,

@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use etcd_proto::{authpb, etcdserverpb as pb};
 use kv::{AuthChange, Permission, PermissionKind, ROOT, Secret};
 use service_kit::AccountError;
 use serving::login;
@@ -12,7 +13,6 @@ use super::identity::catch_up_users;
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::proto::{authpb, etcdserverpb as pb};
 use authpb::permission::Type;
 
 /// Changes users or roles, and writes down who did.

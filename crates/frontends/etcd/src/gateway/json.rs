@@ -3,6 +3,7 @@
 use std::sync::LazyLock;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use etcd_proto::API_DESCRIPTION;
 use prost::Message;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage, MethodDescriptor, SerializeOptions};
 use serde_json::Value;
@@ -10,10 +11,9 @@ use tonic::Status;
 
 use super::lenient::normalize;
 use crate::method::Method;
-use crate::proto::API_DESCRIPTION;
 
 static API: LazyLock<DescriptorPool> =
-    LazyLock::new(|| DescriptorPool::decode(API_DESCRIPTION).expect("the build has written it"));
+    LazyLock::new(|| DescriptorPool::decode(API_DESCRIPTION).expect("the generated descriptors are valid"));
 
 /// Byte 0 of a message's prefix, and its length.
 const PREFIX_LEN: usize = 5;

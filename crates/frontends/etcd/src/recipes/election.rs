@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_proto::v3electionpb as pb;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -12,7 +13,6 @@ use crate::call::Call;
 use crate::context::ServerContext;
 use crate::convert;
 use crate::errors;
-use crate::proto::v3electionpb as pb;
 use crate::watch::{Change, KeyWaiter};
 
 /// Answers when the caller leads.

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_proto::v3lockpb as pb;
 use tonic::Status;
 
 use super::{enter, single, wait_turn};
 use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
-use crate::proto::v3lockpb as pb;
 
 /// Answers when the caller holds the lock.
 pub(crate) async fn lock(

@@ -90,7 +90,7 @@ async fn enqueue(
 }
 
 async fn grant_session(context: &ServerContext, call: &Call) -> Result<i64, Status> {
-    let request = crate::proto::etcdserverpb::LeaseGrantRequest { ttl: SESSION_TTL_SECONDS, id: 0 };
+    let request = etcd_proto::etcdserverpb::LeaseGrantRequest { ttl: SESSION_TTL_SECONDS, id: 0 };
     Ok(crate::lease::grant(context, call.clone(), request).await?.id)
 }
 

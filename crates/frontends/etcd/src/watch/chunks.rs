@@ -11,12 +11,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use etcd_proto::etcdserverpb::ResponseHeader;
 use kv::Revision;
 use tokio_stream::Stream;
 use tonic::Status;
 
 use crate::grpc;
-use crate::proto::etcdserverpb::ResponseHeader;
 use crate::watch_hub::frame::{Frame, announce_event};
 
 /// A piece that is made for one stream, at most: what a frame of HTTP/2 holds with every client.
@@ -96,7 +96,7 @@ mod tests {
     use tokio_stream::StreamExt;
 
     use super::*;
-    use crate::proto::{etcdserverpb as pb, mvccpb};
+    use etcd_proto::{etcdserverpb as pb, mvccpb};
 
     fn event(value_bytes: usize) -> mvccpb::Event {
         let kv = mvccpb::KeyValue { value: vec![7; value_bytes].into(), ..Default::default() };

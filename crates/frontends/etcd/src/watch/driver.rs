@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use etcd_proto::etcdserverpb as pb;
 use kv::{AuthStatus, EventsError, Need, Revision};
 use tonic::{Code, Status, Streaming};
 
@@ -12,7 +13,6 @@ use crate::call::Call;
 use crate::context::ServerContext;
 use crate::errors;
 use crate::method::Method;
-use crate::proto::etcdserverpb as pb;
 use crate::watch_hub::frame::Frame;
 use crate::watch_hub::index::Target;
 use crate::watch_hub::page_cache::{Page, PageKey};

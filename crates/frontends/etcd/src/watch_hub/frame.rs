@@ -3,12 +3,12 @@
 use std::cell::OnceCell;
 
 use bytes::Bytes;
+use etcd_proto::{etcdserverpb as pb, mvccpb};
 use kv::{Event, EventKind, Revision};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 use crate::convert;
-use crate::proto::{etcdserverpb as pb, mvccpb};
 
 /// `WatchResponse.events`.
 const EVENTS_FIELD: u32 = 11;

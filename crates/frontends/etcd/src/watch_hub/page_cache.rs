@@ -148,7 +148,7 @@ mod tests {
     use prost::Message;
 
     use super::*;
-    use crate::proto::mvccpb;
+    use etcd_proto::mvccpb;
 
     /// Revisions in a page of the [`History`].
     const PAGE: Revision = 100;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use etcd_proto::mvccpb;
 use futures_util::FutureExt;
 use kv::{AuthStatus, Event, EventKind, KeyValue, RevisionEvents};
 use prost::Message;
@@ -17,7 +18,6 @@ use super::wakeups::Wakeups;
 use super::watcher::{WatchFilter, Watcher};
 use super::watcher_table::WatcherTable;
 use crate::metrics::Metrics;
-use crate::proto::mvccpb;
 
 fn revision(revision: i64, keys: &[&str], value_bytes: usize) -> RevisionEvents {
     let event = |key: &&str| Event {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use crate::common::{TestServer, put, refusal, within};
-use etcd::proto::etcdserverpb::DeleteRangeRequest;
 use etcd::{Prefixes, ServerConfig};
+use etcd_proto::etcdserverpb::DeleteRangeRequest;
 use tonic::Code;
 
 const USED: &str = "althing_prefix_bytes{prefix=\"/a/\"}";

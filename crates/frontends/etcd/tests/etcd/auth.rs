@@ -5,19 +5,17 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use crate::common::{As, TestServer, everything, http_get, put, refusal, within};
-use etcd::proto::authpb;
-use etcd::proto::etcdserverpb::auth_client::AuthClient;
-use etcd::proto::etcdserverpb::kv_client::KvClient;
-use etcd::proto::etcdserverpb::watch_client::WatchClient;
-use etcd::proto::etcdserverpb::watch_request::RequestUnion;
-use etcd::proto::etcdserverpb::*;
 use etcd::{Jwt, ServerConfig};
+use etcd_proto::Streaming;
+use etcd_proto::authpb;
+use etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use etcd_proto::etcdserverpb::*;
 use http::uri::PathAndQuery;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::metadata::MetadataValue;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Streaming};
+use tonic::{Code, Request};
 
 impl TestServer {
     /// With users `root`, `ann` who may read and write what begins with `a`, and `eve` who may nothing.

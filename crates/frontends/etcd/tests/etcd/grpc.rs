@@ -1,9 +1,9 @@
 //! What every gRPC server is expected to do, whatever it serves.
 
 use crate::common::{TestServer, put, within};
-use etcd::proto::etcdserverpb as pb;
-use pb::kv_client::KvClient;
-use pb::watch_client::WatchClient;
+use etcd_proto::etcdserverpb as pb;
+use pb::KvClient;
+use pb::WatchClient;
 use pb::watch_request::RequestUnion;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use crate::common::{TestServer, everything, http_get, put, refusal, revision, within};
-use etcd::proto::etcdserverpb as pb;
 use etcd::{AutoCompaction, ServerConfig};
+use etcd_proto::etcdserverpb as pb;
+use pb::KvClient;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
-use pb::kv_client::KvClient;
 use pb::request_op::Request;
 use tonic::Code;
 

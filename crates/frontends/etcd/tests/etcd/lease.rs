@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use crate::common::{TestServer, put, refusal, within};
 use etcd::ServerConfig;
-use etcd::proto::etcdserverpb as pb;
-use pb::lease_client::LeaseClient;
+use etcd_proto::etcdserverpb as pb;
+use pb::LeaseClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use etcd::ServerConfig;
-use etcd::proto::{authpb, etcdserverpb as pb};
-use pb::auth_client::AuthClient;
-use pb::cluster_client::ClusterClient;
+use etcd_proto::{authpb, etcdserverpb as pb};
+use pb::AuthClient;
+use pb::ClusterClient;
 use prost_reflect::{DescriptorPool, DynamicMessage, Kind, MessageDescriptor, MethodDescriptor, Value};
 use tonic::{Code, Request, Status};
 use types::Rng;
@@ -78,7 +78,7 @@ async fn no_extreme_field_of_any_rpc_ends_the_member_now_or_at_its_restart() {
     let (directory, urls) = (tempfile::tempdir().unwrap(), [free_url()]);
     let config = ServerConfig { bcrypt_cost: 4, ..Default::default() };
     let mut server = TestServer::on_disk(directory.path(), &urls, config.clone()).await.remove(0);
-    let api = DescriptorPool::decode(etcd::API_DESCRIPTION).unwrap();
+    let api = DescriptorPool::decode(etcd_proto::API_DESCRIPTION).unwrap();
     let all = api.services().flat_map(|service| service.methods().collect::<Vec<_>>());
     // Alarms would refuse everything after them. The other two have no fields, and go over all that was written.
     let (last, methods): (Vec<_>, Vec<_>) =

@@ -2,12 +2,11 @@
 
 use crate::common::{TestServer, http_get, put, refusal, revision, within};
 use etcd::ServerConfig;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
+use pb::MaintenanceClient;
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
-use pb::maintenance_client::MaintenanceClient;
 use tonic::Code;
-use tonic::transport::Channel;
 
 /// Changes or lists alarms; returns those that are answered, as etcd prints them.
 async fn alarm(server: &TestServer, action: AlarmAction, member_id: u64, kind: pb::AlarmType) -> String {
@@ -18,7 +17,7 @@ async fn alarm(server: &TestServer, action: AlarmAction, member_id: u64, kind: p
     shown.collect::<Vec<_>>().join(" ")
 }
 
-fn maintenance(server: &TestServer) -> MaintenanceClient<Channel> {
+fn maintenance(server: &TestServer) -> MaintenanceClient {
     MaintenanceClient::new(server.channel.clone())
 }
 
@@ -37,7 +36,7 @@ async fn a_full_store_refuses_what_needs_space_and_says_so() {
         }
     });
     assert_eq!(refused.await, no_space);
-    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(server.channel.clone());
+    let mut maintenance = pb::MaintenanceClient::new(server.channel.clone());
     let list = pb::AlarmRequest::default();
     let alarms = maintenance.alarm(list).await.unwrap().into_inner().alarms;
     assert_eq!(alarms[0].alarm, i32::from(pb::AlarmType::Nospace));

@@ -2,9 +2,9 @@
 
 use crate::common::{self, TestServer, refusal};
 use etcd::ServerConfig;
-use etcd::proto::etcdserverpb as pb;
-use pb::cluster_client::ClusterClient;
-use pb::maintenance_client::MaintenanceClient;
+use etcd_proto::etcdserverpb as pb;
+use pb::ClusterClient;
+use pb::MaintenanceClient;
 use tonic::Code;
 
 #[tokio::test]
@@ -79,7 +79,7 @@ async fn a_learner_answers_what_etcds_learners_answer() {
     let mut cluster = ClusterClient::new(learner.channel.clone());
     assert_eq!(refusal(cluster.member_list(pb::MemberListRequest::default()).await), unsupported);
     let watch = tokio_stream::pending::<pb::WatchRequest>();
-    let mut watches = pb::watch_client::WatchClient::new(learner.channel.clone());
+    let mut watches = pb::WatchClient::new(learner.channel.clone());
     assert_eq!(refusal(watches.watch(watch).await), unsupported);
 
     learner.range(pb::RangeRequest { serializable: true, ..range.clone() }).await.unwrap();

@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 
 use crate::common::{TestServer, exchange, http_get, serve, within};
 use etcd::ServerConfig;
-use etcd::proto::health::HealthCheckRequest;
-use etcd::proto::health::health_check_response::ServingStatus;
-use etcd::proto::health::health_client::HealthClient;
+use etcd_proto::health::HealthCheckRequest;
+use etcd_proto::health::HealthClient;
+use etcd_proto::health::health_check_response::ServingStatus;
 use futures_util::{SinkExt, StreamExt};
 use http::{HeaderValue, StatusCode};
 use serving::client_port::{ListenerKind, PortSettings};

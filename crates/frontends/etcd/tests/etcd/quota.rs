@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use etcd::ServerConfig;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
+use pb::MaintenanceClient;
 use pb::alarm_request::AlarmAction;
-use pb::maintenance_client::MaintenanceClient;
 use tonic::{Code, Request, Status};
 use types::Rng;
 

@@ -3,14 +3,13 @@
 use std::time::{Duration, Instant};
 
 use crate::common::{TestServer, everything, refusal, within};
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::v3electionpb as election;
-use etcd::proto::v3electionpb::election_client::ElectionClient;
-use etcd::proto::v3lockpb::lock_client::LockClient;
-use etcd::proto::v3lockpb::{LockRequest, UnlockRequest};
-use pb::lease_client::LeaseClient;
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::v3electionpb as election;
+use etcd_proto::v3electionpb::ElectionClient;
+use etcd_proto::v3lockpb::LockClient;
+use etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
+use pb::LeaseClient;
 use tonic::Code;
-use tonic::transport::Channel;
 
 async fn grant(server: &TestServer, id: i64) {
     let mut lease = LeaseClient::new(server.channel.clone());
@@ -157,7 +156,7 @@ async fn leadership_passes_down_the_line() {
     assert_eq!(refusal(client.proclaim(nobody).await), required);
 }
 
-async fn next_value(stream: &mut tonic::Streaming<election::LeaderResponse>) -> String {
+async fn next_value(stream: &mut etcd_proto::Streaming<election::LeaderResponse>) -> String {
     let news = within(stream.message()).await.unwrap().unwrap();
     String::from_utf8(news.kv.unwrap().value.to_vec()).unwrap()
 }
@@ -167,7 +166,7 @@ async fn observers_see_each_leader_and_what_it_proclaims() {
     let server = TestServer::start().await;
     grant(&server, 1).await;
     grant(&server, 2).await;
-    let mut client: ElectionClient<Channel> = ElectionClient::new(server.channel.clone());
+    let mut client: ElectionClient = ElectionClient::new(server.channel.clone());
     let mut seen = client.observe(leader_of()).await.unwrap().into_inner();
     let first = client.campaign(campaign(1, "one")).await.unwrap().into_inner().leader;
     assert_eq!(next_value(&mut seen).await, "one");

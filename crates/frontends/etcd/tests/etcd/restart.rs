@@ -4,11 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use etcd::ServerConfig;
-use etcd::proto::etcdserverpb as pb;
+use etcd_proto::etcdserverpb as pb;
 use kv_store::{Node, Storage};
-use pb::auth_client::AuthClient;
-use pb::cluster_client::ClusterClient;
-use pb::maintenance_client::MaintenanceClient;
+use pb::AuthClient;
+use pb::ClusterClient;
+use pb::MaintenanceClient;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::Code;

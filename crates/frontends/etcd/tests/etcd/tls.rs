@@ -4,10 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::common::{PATIENCE, TestServer, put, refusal};
-use etcd::proto::authpb;
-use etcd::proto::etcdserverpb::auth_client::AuthClient;
-use etcd::proto::etcdserverpb::kv_client::KvClient;
-use etcd::proto::etcdserverpb::*;
+use etcd_proto::authpb;
+use etcd_proto::etcdserverpb::*;
 use tls::testing::{Authority, Wish};
 use tls::{Options, Tls};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

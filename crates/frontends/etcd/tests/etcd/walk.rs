@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use crate::common::{As, TestServer, put};
 use etcd::ServerConfig;
-use etcd::proto::authpb::permission::Type::{self, Read, Readwrite, Write};
-use etcd::proto::etcdserverpb::*;
-use etcd::proto::{authpb, v3electionpb as election, v3lockpb as lock};
+use etcd_proto::authpb::permission::Type::{self, Read, Readwrite, Write};
+use etcd_proto::etcdserverpb::*;
+use etcd_proto::{authpb, v3electionpb as election, v3lockpb as lock};
 use request_op::Request::{RequestDeleteRange, RequestPut, RequestRange, RequestTxn};
 use tonic::{Code, Status};
 use watch_request::RequestUnion;
@@ -228,11 +228,8 @@ fn operations() -> Vec<Operation> {
 impl Call {
     /// Does it, as far as it takes to know whether it is refused.
     async fn send(self, channel: As) -> Result<(), Status> {
-        use {
-            auth_client::AuthClient, cluster_client::ClusterClient,
-            election::election_client::ElectionClient, kv_client::KvClient, lease_client::LeaseClient,
-            lock::lock_client::LockClient, maintenance_client::MaintenanceClient, watch_client::WatchClient,
-        };
+        use election::ElectionClient;
+        use lock::LockClient;
         let mut kv = KvClient::new(channel.clone());
         let mut leases = LeaseClient::new(channel.clone());
         let mut maintenance = MaintenanceClient::new(channel.clone());
@@ -358,7 +355,7 @@ fn callers() -> Vec<Caller> {
 
 /// Makes the users, each with a role of their own, and tells them apart from then on.
 async fn guard(server: &TestServer, callers: &[Caller]) {
-    let mut auth = auth_client::AuthClient::new(server.channel.clone());
+    let mut auth = AuthClient::new(server.channel.clone());
     for caller in callers.iter().filter(|caller| matches!(caller.access, Access::User | Access::Root)) {
         let name = &caller.name;
         let user =
@@ -384,7 +381,7 @@ async fn guard(server: &TestServer, callers: &[Caller]) {
 
 async fn grant(root: &As, id: i64) {
     let grant = LeaseGrantRequest { ttl: 3600, id };
-    lease_client::LeaseClient::new(root.clone()).lease_grant(grant).await.unwrap();
+    LeaseClient::new(root.clone()).lease_grant(grant).await.unwrap();
 }
 
 /// Puts the keys back to where every operation means what it says.
@@ -392,7 +389,7 @@ async fn restore(root: &As) {
     let put = |key, lease| only(RequestPut(PutRequest { lease, ..put(key, "v") }));
     let locks = [("a/", "a0"), ("b/", "b0")].map(|span| only(RequestDeleteRange(delete(span, false))));
     let success = [put("a", 1), put("b", 2), put("c", 0)].into_iter().chain(locks).flatten().collect();
-    kv_client::KvClient::new(root.clone()).txn(TxnRequest { success, ..Default::default() }).await.unwrap();
+    KvClient::new(root.clone()).txn(TxnRequest { success, ..Default::default() }).await.unwrap();
 }
 
 /// CVE-2026-33413, CVE-2026-33343, CVE-2026-44283 and GHSA-xg4h-6gfc-h4m8 were cells of this table.

@@ -4,16 +4,17 @@ use std::time::Duration;
 
 use crate::common::{PATIENCE, TestServer, put, within};
 use etcd::ServerConfig;
-use etcd::proto::etcdserverpb as pb;
-use etcd::proto::mvccpb::Event;
-use pb::watch_client::WatchClient;
+use etcd_proto::Streaming;
+use etcd_proto::etcdserverpb as pb;
+use etcd_proto::mvccpb::Event;
+use pb::WatchClient;
 use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use storage::{Engine, Space, View, WriteBatch};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Status};
 
 /// One watch stream.
 struct Stream {

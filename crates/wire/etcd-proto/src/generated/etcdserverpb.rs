@@ -1127,8 +1127,7 @@ impl KvClient {
         &mut self,
         request: impl ::tonic::IntoRequest<RangeRequest>,
     ) -> crate::Call<crate::Streaming<RangeStreamResponse>> {
-        self.0
-            .server_streaming("/etcdserverpb.KV/RangeStream", request.into_request())
+        self.0.server_streaming("/etcdserverpb.KV/RangeStream", request.into_request())
     }
     pub fn put(
         &mut self,
@@ -1164,10 +1163,7 @@ impl WatchClient {
         request: impl ::tonic::IntoStreamingRequest<Message = WatchRequest>,
     ) -> crate::Call<crate::Streaming<WatchResponse>> {
         self.0
-            .bidirectional(
-                "/etcdserverpb.Watch/Watch",
-                request.into_streaming_request(),
-            )
+            .bidirectional("/etcdserverpb.Watch/Watch", request.into_streaming_request())
     }
 }
 impl crate::Unary for LeaseGrantRequest {
@@ -1230,9 +1226,7 @@ impl LeaseClient {
     }
     pub fn lease_keep_alive(
         &mut self,
-        request: impl ::tonic::IntoStreamingRequest<
-            Message = LeaseKeepAliveRequest,
-        >,
+        request: impl ::tonic::IntoStreamingRequest<Message = LeaseKeepAliveRequest>,
     ) -> crate::Call<crate::Streaming<LeaseKeepAliveResponse>> {
         self.0
             .bidirectional(

@@ -78,7 +78,6 @@ impl HealthClient {
         &mut self,
         request: impl ::tonic::IntoRequest<HealthCheckRequest>,
     ) -> crate::Call<crate::Streaming<HealthCheckResponse>> {
-        self.0
-            .server_streaming("/grpc.health.v1.Health/Watch", request.into_request())
+        self.0.server_streaming("/grpc.health.v1.Health/Watch", request.into_request())
     }
 }

@@ -129,11 +129,7 @@ impl ElectionClient {
         &mut self,
         request: impl ::tonic::IntoRequest<LeaderRequest>,
     ) -> crate::Call<crate::Streaming<LeaderResponse>> {
-        self.0
-            .server_streaming(
-                "/v3electionpb.Election/Observe",
-                request.into_request(),
-            )
+        self.0.server_streaming("/v3electionpb.Election/Observe", request.into_request())
     }
     pub fn resign(
         &mut self,

@@ -5,13 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd::proto::etcdserverpb::auth_client::AuthClient;
-use etcd::proto::etcdserverpb::cluster_client::ClusterClient;
-use etcd::proto::etcdserverpb::kv_client::KvClient;
-use etcd::proto::etcdserverpb::{
+use etcd::{Api, ServerConfig};
+use etcd_proto::etcdserverpb::AuthClient;
+use etcd_proto::etcdserverpb::ClusterClient;
+use etcd_proto::etcdserverpb::KvClient;
+use etcd_proto::etcdserverpb::{
     AuthenticateRequest, MemberAddRequest, PutRequest, RangeRequest, RangeResponse, ResponseHeader,
 };
-use etcd::{Api, ServerConfig};
 use kv_store::{Cluster, Config, Handle, Node, Storage};
 use service_kit::RouteTable;
 use serving::client_port::{ClientPort, ListenerKind, PortSettings};
@@ -19,30 +19,14 @@ use serving::{Listener, Tasks};
 use tls::Tls;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tonic::metadata::MetadataValue;
-use tonic::service::Interceptor;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Status};
 
 /// Every wait for something that must come ends here.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Shows a token, if there is one, with every call.
-#[derive(Clone)]
-pub struct Shows(Option<String>);
-
-impl Interceptor for Shows {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.0 {
-            request.metadata_mut().insert("token", MetadataValue::try_from(token).expect("a token is text"));
-        }
-        Ok(request)
-    }
-}
-
-/// A connection of somebody.
-pub type As = InterceptedService<Channel, Shows>;
+/// A connection that may send a token with every call.
+pub type As = etcd_proto::Channel;
 
 /// Serves etcd's API on one socket, without routes, until the returned tasks stop or are dropped.
 pub fn serve(
@@ -64,7 +48,7 @@ pub struct TestServer {
     pub server: Option<Tasks>,
     pub address: SocketAddr,
     pub channel: Channel,
-    pub kv: KvClient<Channel>,
+    pub kv: KvClient,
 }
 
 impl TestServer {
@@ -209,7 +193,9 @@ impl TestServer {
 
     /// A connection of somebody who shows this.
     pub fn showing(&self, token: Option<&str>) -> As {
-        InterceptedService::new(self.channel.clone(), Shows(token.map(str::to_owned)))
+        let channel = As::from(self.channel.clone());
+        let Some(token) = token else { return channel };
+        channel.with_header("token", token.parse().expect("a token is text"))
     }
 
     /// The value of a metric without labels.
