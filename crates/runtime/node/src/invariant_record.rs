@@ -1,8 +1,8 @@
 //! `broken-invariant`: the last invariant that stopped a replica, kept in its directory.
 //!
 //! A replica that starts again recovers as after a crash, and may look healthy. This file lets its member report the bug all the
-//! same. It is plain text (`docs/internals/state-format.md`) even in an encrypted directory, so an invariant's detail must hold only
-//! slots, epochs, ids and counts. Older versions ignore the file.
+//! same. It is plain text (`docs/internals/state-format.md`) even in an encrypted directory, so an invariant's detail must never hold
+//! a client's keys or values. Older versions ignore the file.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -103,7 +103,7 @@ async fn assert_follower_stops_alone(bug: Planted, invariant: &str) {
     }
 }
 
-/// Checks why the suspect has stopped. Then restarts it without the bug: it serves again, and still reports the invariant.
+/// Checks why the suspect has stopped. Then restarts the cluster without the bug: the suspect serves again, and still reports the invariant.
 async fn assert_stopped_by(cluster: &mut TestCluster, invariant: &str) {
     let node = cluster.nodes[SUSPECT].as_ref().expect("it was started");
     let error = tokio::time::timeout(WAIT_MAX, node.failed()).await.expect("the suspect reports its failure");
@@ -111,9 +111,12 @@ async fn assert_stopped_by(cluster: &mut TestCluster, invariant: &str) {
     assert_eq!(broken.name, invariant, "{error}");
     assert!(broken.detail.contains(|it: char| it.is_ascii_digit()), "it gives its numbers: {error}");
 
-    cluster.kill(SUSPECT);
-    cluster.configs[SUSPECT].planted = None;
-    cluster.start(SUSPECT);
+    // Every member may lead now: a stopped leader may have sent entries that it never wrote, and then cannot win an election.
+    for index in 0..cluster.nodes.len() {
+        cluster.kill(index);
+        (cluster.configs[index].planted, cluster.configs[index].leader_priority) = (None, 1);
+        cluster.start(index);
+    }
     assert_eq!(run_client(cluster, SUSPECT).await, Ok(()));
     let cause = cluster.handle(SUSPECT).invariant_record().expect("it was recorded").cause("default");
     assert!(cause.ends_with(&broken.to_string()), "{cause}");

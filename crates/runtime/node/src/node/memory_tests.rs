@@ -122,8 +122,8 @@ async fn only_a_leader_with_a_quorum_reads_by_its_lease_and_sees_every_acknowled
             append(&nodes[(holder + 1) % 3], number..number + 1).await;
             assert_eq!(read(&nodes[holder]).await.len(), usize::from(number) + 1);
         }
-        let (old, heir) = (&nodes[holder].1, &nodes[(holder + 2) % 3].1);
-        if old.transfer_leadership(Some(heir.id()), WAIT_MAX).await.is_ok() {
+        let (old, successor) = (&nodes[holder].1, &nodes[(holder + 2) % 3].1);
+        if old.transfer_leadership(Some(successor.id()), WAIT_MAX).await.is_ok() {
             assert!(!old.is_read_local());
         }
     }
@@ -150,7 +150,9 @@ async fn replicas_with_lease_reads_off_elect_nobody_while_a_lease_may_run() {
         |config| toy::start(&Config { lease_reads: LeaseReads::Off, election_timeout, ..config }).unwrap();
     let mut nodes: Vec<_> = configs(directory.path(), 3).into_iter().map(start).collect();
     let leads = |(_, handle): &ToyNode| handle.replication().role == Role::Leader;
-    assert!(nodes[0].1.wait_ready().await);
+    for node in &nodes {
+        read(node).await; // until all know that the cluster is bootstrapped, an election needs every member
+    }
     let before_last_contact = Instant::now();
     read(&nodes[0]).await;
     nodes.retain(|node| !leads(node));
