@@ -54,7 +54,7 @@ pub struct Args {
     /// Print the setup, the schedule and the members' logs to standard error
     #[arg(long, requires = "seed")]
     pub logs: bool,
-    /// Real seconds after which a seed counts as hung
+    /// Real seconds after which a seed counts as hung; one that spins fails sooner
     #[arg(long, value_name = "SECONDS", default_value_t = 900)]
     pub timeout: u64,
     /// Print JSON: a line for each seed, then a summary

@@ -4,10 +4,10 @@ use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::process::{Command, ExitCode};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
-use cluster::process::{Control, Process, log_tail};
+use cluster::process::{Process, log_tail};
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 use sim_kernel::schedule::Schedule;
@@ -15,13 +15,16 @@ use sim_kernel::schedule::Schedule;
 use crate::args::{Args, Options};
 use crate::scratch::Scratch;
 use crate::setup::Setup;
+use crate::watchdog::Watchdog;
 use crate::{journal, scenario, schedule};
 
 const JOB: &str = "job.json";
 const REPORT: &str = "report.json";
 const TRACE: &str = "trace";
 const CAPTURE: &str = "capture";
-const POLL: Duration = Duration::from_millis(20);
+/// Members send messages many times in each simulated second, which takes about a second of CPU in a debug build.
+const SPIN_LIMIT: Duration = Duration::from_secs(60);
+const SLOW_SEED_INTERVAL: Duration = Duration::from_secs(60);
 
 /// All inputs of a run.
 #[derive(Clone, Serialize, Deserialize)]
@@ -91,7 +94,19 @@ impl Job {
         if !args.logs {
             command.stderr(File::create(file("log"))?);
         }
-        let mut report = match wait(Process::start(&mut command)?, Duration::from_secs(args.timeout)) {
+        let watchdog = Watchdog {
+            timeout: Duration::from_secs(args.timeout),
+            progress_file: &file(CAPTURE),
+            spin_limit: SPIN_LIMIT,
+            slow_interval: SLOW_SEED_INTERVAL,
+        };
+        let on_slow = |elapsed| {
+            let (seed, timeout) = (self.seed, watchdog.timeout);
+            report::output::warning(format_args!(
+                "seed {seed} is still running after {elapsed:?}; it fails after {timeout:?}"
+            ));
+        };
+        let mut report = match watchdog.wait(Process::start(&mut command)?, on_slow) {
             Ok(()) => serde_json::from_slice(&fs::read(file(REPORT))?)?,
             Err(error) => {
                 let failure =
@@ -107,18 +122,6 @@ impl Job {
             report.capture = fs::read(file(CAPTURE)).unwrap_or_default();
         }
         Ok(Report { seed: self.seed, setup, ..report })
-    }
-}
-
-fn wait(mut child: Process, limit: Duration) -> anyhow::Result<()> {
-    let started = Instant::now();
-    loop {
-        match child.exit_status()? {
-            Some(status) if status.success() => return Ok(()),
-            Some(status) => anyhow::bail!("its process ended with {status}"),
-            None if started.elapsed() >= limit => anyhow::bail!("it still ran after {limit:?} of real time"),
-            None => std::thread::sleep(POLL),
-        }
     }
 }
 

@@ -28,6 +28,7 @@ mod services;
 mod setup;
 mod site;
 mod sql;
+mod watchdog;
 
 use std::process::ExitCode;
 

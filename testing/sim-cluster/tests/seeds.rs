@@ -2,11 +2,17 @@
 
 #![cfg(all(target_os = "linux", target_env = "gnu"))]
 
+#[path = "../src/watchdog.rs"]
+mod watchdog;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
+use cluster::process::Process;
 use trace::{Kind, Reader};
+use watchdog::Watchdog;
 
 #[test]
 fn a_seed_with_logins_and_tls_holds_with_one_hash_in_two_processes() {
@@ -40,11 +46,57 @@ fn a_failed_replica_of_system_restarts_within_its_process() {
 }
 
 #[test]
+fn a_standby_is_added_in_full_although_its_client_disconnects_halfway() {
+    let dir = tempfile::tempdir().unwrap();
+    let faults = "at 1s for 500ms slowdisk all extra=100ms\nat 1200ms for 1s operator n1 do=grow\nat 1280ms for 1ms reset all";
+    fs::write(dir.path().join("faults"), faults).unwrap();
+    let (code, output) = run(dir.path(), "--seed 2 --service memcached --schedule faults --logs");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("5 members"), "{output}");
+    assert!(output.contains("is_learner: false }: the client left before the answer"), "{output}");
+    assert!(!output.contains("MemberPromoteRequest"), "{output}");
+}
+
+/// The cut comes just before the member notices that it is stalled, and holds up its next renewal for three seconds.
+#[test]
+fn a_stalled_member_disconnects_zookeeper_clients_while_a_session_renewal_hangs() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 0s for 14s slowdisk n1 extra=14s\nat 6400ms for 6s cut n1")
+        .unwrap();
+    let (code, output) = run(dir.path(), "--seed 3 --service zookeeper --schedule faults --logs");
+    assert_eq!(code, Some(0), "{output}");
+    let (_, rest) = output.split_once("ZooKeeper reads: no connection was more than ").unwrap();
+    let seconds: f64 = rest.split_once("s behind").unwrap().0.parse().unwrap();
+    assert!(seconds < 8.0, "{output}");
+}
+
+#[test]
 fn a_seed_that_outlasts_the_watchdog_fails_with_its_replay_line() {
     let dir = tempfile::tempdir().unwrap();
     let (code, output) = run(dir.path(), "--seed 5 --service locks --timeout 0");
     assert_eq!(code, Some(1), "{output}");
     assert!(output.contains("replay: cargo xtask sim cluster --seed 5 --service locks "), "{output}");
+}
+
+#[test]
+fn the_watchdog_reports_a_slow_process_and_kills_only_one_that_spins_without_progress() {
+    let dir = tempfile::tempdir().unwrap();
+    let watchdog = Watchdog {
+        timeout: Duration::from_secs(60),
+        progress_file: &dir.path().join("progress"),
+        spin_limit: Duration::from_millis(200),
+        slow_interval: Duration::from_millis(100),
+    };
+    let watch = |script: &str| {
+        let child = Process::start(Command::new("sh").args(["-c", script]).current_dir(dir.path())).unwrap();
+        let mut reports = 0;
+        (watchdog.wait(child, |_| reports += 1).map_err(|error| error.to_string()), reports)
+    };
+    assert!(watch("while :; do :; done").0.unwrap_err().contains("a thread spins"));
+    let (idle, reports) = watch("sleep 1");
+    assert!(idle.is_ok() && reports > 0, "{idle:?} after {reports} reports");
+    let (busy, _) = watch("(sleep 1; : > stop) & until [ -e stop ]; do echo >> progress; done");
+    assert_eq!(busy, Ok(()));
 }
 
 #[test]
