@@ -42,7 +42,7 @@ impl Contexts {
         }
         let keyspaces =
             self.default.config.keyspaces.as_ref().ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-        let open = Box::pin(keyspaces.open(name)).await?;
+        let open = keyspaces.open(name).await?;
         self.start(keyspaces, &open).ok_or_else(|| KeyspaceError::OtherModel {
             name: name.to_owned(),
             found: open.keyspace.model.clone(),

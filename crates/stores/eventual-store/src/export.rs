@@ -5,6 +5,7 @@
 use std::io;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt};
 use keyspaces::export::{Export, Stopped};
 use storage::{Engine, Identity};
@@ -23,18 +24,20 @@ impl Store {
     ///
     /// # Errors
     /// No member answers.
-    pub async fn export(self) -> io::Result<Export> {
-        let (first, gap) = self.export_page(0).await?;
-        let is_complete = gap.is_none();
-        let rest = stream::try_unfold((self, first.next), move |(store, cursor)| async move {
-            let Some(cursor) = cursor else { return Ok(None) };
-            match store.export_page(cursor).await? {
-                (_, Some(gap)) if is_complete => Err(io::Error::other(gap)),
-                (page, _) => Ok(Some((framed(&page), (store, page.next)))),
-            }
-        });
-        let data = stream::iter([Ok(framed(&first))]).chain(rest).chain(stream::iter([Ok(END.into())]));
-        Ok(Export { gaps: Vec::from_iter(gap), ..Export::of(data.boxed()) })
+    pub fn export(self) -> BoxFuture<'static, io::Result<Export>> {
+        Box::pin(async move {
+            let (first, gap) = self.export_page(0).await?;
+            let is_complete = gap.is_none();
+            let rest = stream::try_unfold((self, first.next), move |(store, cursor)| async move {
+                let Some(cursor) = cursor else { return Ok(None) };
+                match store.export_page(cursor).await? {
+                    (_, Some(gap)) if is_complete => Err(io::Error::other(gap)),
+                    (page, _) => Ok(Some((framed(&page), (store, page.next)))),
+                }
+            });
+            let data = stream::iter([Ok(framed(&first))]).chain(rest).chain(stream::iter([Ok(END.into())]));
+            Ok(Export { gaps: Vec::from_iter(gap), ..Export::of(data.boxed()) })
+        })
     }
 
     /// The rows of stopped members. Blocks.

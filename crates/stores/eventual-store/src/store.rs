@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anti_entropy::{Record, Request, RequestError, Response, Update, local_record};
 use crossbeam_channel::TrySendError;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{BoxFuture, join_all, try_join_all};
 use metrics::Counter;
 use node::InvariantRecord;
 use storage::Engine;
@@ -147,45 +147,49 @@ impl Store {
     ///
     /// # Errors
     /// A member that `source` needs does not answer.
-    pub async fn list(&self, cursor: u64, source: Source) -> Result<Listing, Error> {
-        let _turn = self.0.listings.acquire().await;
-        let members = match source {
-            Source::Local => vec![self.0.cluster.id()],
-            Source::Reachable | Source::Complete => self.ring_members(),
-        };
-        // A row that is handed over during one round can be missed at both ends. It has arrived before the next round.
-        let rounds = if source == Source::Complete { 2 } else { 1 };
-        let (mut pages, mut unreachable) = (Vec::new(), Vec::new());
-        for _ in 0..rounds {
-            let answers = join_all(members.iter().map(|member| self.ask(*member, &LIST, cursor)));
-            for (member, page) in members.iter().zip(answers.await) {
-                match page {
-                    Some(page) => pages.push(page),
-                    None => unreachable.push(self.name_of(*member)),
+    pub fn list(&self, cursor: u64, source: Source) -> BoxFuture<'_, Result<Listing, Error>> {
+        Box::pin(async move {
+            let _turn = self.0.listings.acquire().await;
+            let members = match source {
+                Source::Local => vec![self.0.cluster.id()],
+                Source::Reachable | Source::Complete => self.ring_members(),
+            };
+            // A row that is handed over during one round can be missed at both ends. It has arrived before the next round.
+            let rounds = if source == Source::Complete { 2 } else { 1 };
+            let (mut pages, mut unreachable) = (Vec::new(), Vec::new());
+            for _ in 0..rounds {
+                let answers = join_all(members.iter().map(|member| self.ask(*member, &LIST, cursor)));
+                for (member, page) in members.iter().zip(answers.await) {
+                    match page {
+                        Some(page) => pages.push(page),
+                        None => unreachable.push(self.name_of(*member)),
+                    }
+                }
+                if pages.is_empty() || (source == Source::Complete && !unreachable.is_empty()) {
+                    return Err(Error::Unreachable(unreachable));
                 }
             }
-            if pages.is_empty() || (source == Source::Complete && !unreachable.is_empty()) {
-                return Err(Error::Unreachable(unreachable));
-            }
-        }
-        let Page { rows, next } = self.0.local.long_reads.run(|| Page::merge(pages)).await;
-        Ok(Listing { rows, next, unreachable })
+            let Page { rows, next } = self.0.local.long_reads.run(|| Page::merge(pages)).await;
+            Ok(Listing { rows, next, unreachable })
+        })
     }
 
     /// Merges rows of a backup into N replicas each. Repeating it changes nothing.
     ///
     /// # Errors
     /// As for [`request`](Store::request). Some rows may have been merged.
-    pub async fn restore(&self, rows: Vec<Row>) -> Result<(), Error> {
-        let w = Some(self.options().quorums.n());
-        for batch in rows.chunks(RESTORE_BATCH_ROWS) {
-            let merge = |row: &Row| {
-                let update = Update::Merge { record: row.record.clone() };
-                self.request(Request { w, ..Request::update(row.key.clone(), update) })
-            };
-            try_join_all(batch.iter().map(merge)).await?;
-        }
-        Ok(())
+    pub fn restore(&self, rows: Vec<Row>) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let w = Some(self.options().quorums.n());
+            for batch in rows.chunks(RESTORE_BATCH_ROWS) {
+                let merge = |row: &Row| {
+                    let update = Update::Merge { record: row.record.clone() };
+                    self.request(Request { w, ..Request::update(row.key.clone(), update) })
+                };
+                try_join_all(batch.iter().map(merge)).await?;
+            }
+            Ok(())
+        })
     }
 
     /// What this member holds and knows now.

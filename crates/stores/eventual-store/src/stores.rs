@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use keyspaces::{Catalog, Keyspaces};
 use kv::AuthStatus;
 use tokio::sync::{Notify, watch};
@@ -43,7 +44,7 @@ impl Stores {
         let ready = self.find(&self.running.borrow(), name);
         let store = match ready {
             Some(store) => store,
-            None => Box::pin(self.wait_for_start(name)).await?,
+            None => self.wait_for_start(name).await?,
         };
         store.connected().await;
         if store.0.published.borrow().core.is_rolled_back {
@@ -84,36 +85,39 @@ impl Stores {
         running.stores.get(name).filter(|_| running.users == Some(users)).cloned()
     }
 
-    async fn wait_for_start(&self, name: &str) -> Result<Store, OpenError> {
-        if name == keyspaces::DEFAULT {
-            return Err(OpenError::NotEventual(name.to_owned()));
-        }
-        if self.keyspaces.model_of(name).is_none() {
-            tokio::time::timeout(self.start_timeout(), self.keyspaces.default_store().wait_ready())
-                .await
-                .ok();
-            tokio::time::timeout(CATALOG_TIMEOUT, self.keyspaces.current_catalog()).await.ok();
-        }
-        let (default, catching_up) =
-            (self.keyspaces.default_store(), || unavailable(name, "it is catching up"));
-        let is_current = default.waiting().is_none();
-        let (_, catalog) = self.keyspaces.stored_catalog().map_err(|_| catching_up())?;
-        match catalog.keyspace(name) {
-            None if !is_current => return Err(catching_up()),
-            Some(keyspace) if Definition::of(keyspace, &catalog, default.id()).is_some() => {}
-            Some(keyspace) if keyspace.ring.is_some() => {
-                return Err(unavailable(name, "it has just joined, is a learner, or has been drained"));
+    fn wait_for_start<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Store, OpenError>> {
+        Box::pin(async move {
+            if name == keyspaces::DEFAULT {
+                return Err(OpenError::NotEventual(name.to_owned()));
             }
-            _ => return Err(OpenError::NotEventual(name.to_owned())),
-        }
-        if self.keyspaces.failed_replicas().iter().any(|failed| failed.keyspace == name) {
-            return Err(unavailable(name, "its replica has failed; see `althing doctor`"));
-        }
-        self.wake.notify_one();
-        let mut running = self.running.subscribe();
-        let started = running.wait_for(|running| self.find(running, name).is_some());
-        tokio::time::timeout(self.start_timeout(), async { started.await.is_ok() }).await.ok();
-        self.find(&running.borrow(), name).ok_or_else(|| unavailable(name, "it is starting or catching up"))
+            if self.keyspaces.model_of(name).is_none() {
+                tokio::time::timeout(self.start_timeout(), self.keyspaces.default_store().wait_ready())
+                    .await
+                    .ok();
+                tokio::time::timeout(CATALOG_TIMEOUT, self.keyspaces.current_catalog()).await.ok();
+            }
+            let (default, catching_up) =
+                (self.keyspaces.default_store(), || unavailable(name, "it is catching up"));
+            let is_current = default.waiting().is_none();
+            let (_, catalog) = self.keyspaces.stored_catalog().map_err(|_| catching_up())?;
+            match catalog.keyspace(name) {
+                None if !is_current => return Err(catching_up()),
+                Some(keyspace) if Definition::of(keyspace, &catalog, default.id()).is_some() => {}
+                Some(keyspace) if keyspace.ring.is_some() => {
+                    return Err(unavailable(name, "it has just joined, is a learner, or has been drained"));
+                }
+                _ => return Err(OpenError::NotEventual(name.to_owned())),
+            }
+            if self.keyspaces.failed_replicas().iter().any(|failed| failed.keyspace == name) {
+                return Err(unavailable(name, "its replica has failed; see `althing doctor`"));
+            }
+            self.wake.notify_one();
+            let mut running = self.running.subscribe();
+            let started = running.wait_for(|running| self.find(running, name).is_some());
+            tokio::time::timeout(self.start_timeout(), async { started.await.is_ok() }).await.ok();
+            self.find(&running.borrow(), name)
+                .ok_or_else(|| unavailable(name, "it is starting or catching up"))
+        })
     }
 }
 

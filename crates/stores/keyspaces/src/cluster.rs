@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use kv::{Caller, ClusterChange, Command, Response, StoredCatalog};
 use node::{Feature, ProposeError, Version};
 use rpc::Rpc;
@@ -172,9 +172,11 @@ impl Keyspaces {
     ///
     /// # Errors
     /// Group 0 is not available.
-    pub async fn current_catalog(&self) -> Result<Catalog, KeyspaceError> {
-        self.barrier().await?;
-        Ok(self.stored_catalog()?.1)
+    pub fn current_catalog(&self) -> BoxFuture<'_, Result<Catalog, KeyspaceError>> {
+        Box::pin(async move {
+            self.barrier().await?;
+            Ok(self.stored_catalog()?.1)
+        })
     }
 
     /// Follows the catalog from now on.
@@ -218,33 +220,37 @@ impl Keyspaces {
     ///
     /// # Errors
     /// It does not exist, is hosted by other members, or does not run here in time.
-    pub async fn open(&self, name: &str) -> Result<OpenKeyspace, KeyspaceError> {
-        if let Some(open) = self.get(name) {
-            return Ok(open);
-        }
-        if self.failed_replicas().iter().any(|failed| failed.keyspace == name) {
-            return Err(unavailable(format_args!(
-                "this member's replica of keyspace {name:?} has failed; see `althing doctor`"
-            )));
-        }
-        let catalog = self.current_catalog().await?;
-        let keyspace = catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-        if keyspace.ring.is_some() {
-            let model = &keyspace.model;
-            return Err(KeyspaceError::Invalid(format!(
-                "keyspace {name:?} has the model {model}, which does not support this request"
-            )));
-        }
-        let is_elsewhere = |group: &Group| group.is_ready() && !group.hosts().contains(&self.0.default.id());
-        if keyspace.is_placed() && keyspace.groups.iter().any(is_elsewhere) {
-            return Err(KeyspaceError::Unavailable(format!(
-                "this member does not host all of keyspace {name:?}; `althing keyspace show {name}` lists its hosts"
-            )));
-        }
-        self.0.wake_host.notify_one();
-        let opened = tokio::time::timeout(self.timeout(), self.wait_for(name)).await;
-        opened
-            .map_err(|_| KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member")))
+    pub fn open<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<OpenKeyspace, KeyspaceError>> {
+        Box::pin(async move {
+            if let Some(open) = self.get(name) {
+                return Ok(open);
+            }
+            if self.failed_replicas().iter().any(|failed| failed.keyspace == name) {
+                return Err(unavailable(format_args!(
+                    "this member's replica of keyspace {name:?} has failed; see `althing doctor`"
+                )));
+            }
+            let catalog = self.current_catalog().await?;
+            let keyspace = catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
+            if keyspace.ring.is_some() {
+                let model = &keyspace.model;
+                return Err(KeyspaceError::Invalid(format!(
+                    "keyspace {name:?} has the model {model}, which does not support this request"
+                )));
+            }
+            let is_elsewhere =
+                |group: &Group| group.is_ready() && !group.hosts().contains(&self.0.default.id());
+            if keyspace.is_placed() && keyspace.groups.iter().any(is_elsewhere) {
+                return Err(KeyspaceError::Unavailable(format!(
+                    "this member does not host all of keyspace {name:?}; `althing keyspace show {name}` lists its hosts"
+                )));
+            }
+            self.0.wake_host.notify_one();
+            let opened = tokio::time::timeout(self.timeout(), self.wait_for(name)).await;
+            opened.map_err(|_| {
+                KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member"))
+            })
+        })
     }
 
     /// The store of the etcd keyspace `name`, other than `default`, if it runs here with a current copy of the users. Never waits.
@@ -253,33 +259,39 @@ impl Keyspaces {
         open.groups[0].kv().cloned()
     }
 
-    /// Makes this member's replicas of `group` and of `default` agree on users and roles. Costs nothing if they do.
+    /// Makes this member's replicas of `group` and of `default` agree on users and roles. Waits for nothing if they do.
     ///
     /// # Errors
     /// The one that is behind is not available.
-    pub async fn sync_users(&self, group: &RunningGroup) -> Result<(), KeyspaceError> {
-        let Some(store) = group.kv() else { return Ok(()) };
-        let (copy, original) = (store.reader().auth_status(), self.0.default.reader().auth_status());
-        if original.is_newer_than(copy) {
-            Box::pin(group.copy_users(&self.0.default, self.timeout())).await?;
-        } else if copy.is_newer_than(original) {
-            Box::pin(self.barrier()).await?;
-        }
-        Ok(())
+    pub fn sync_users<'a>(&'a self, group: &'a RunningGroup) -> BoxFuture<'a, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            let Some(store) = group.kv() else { return Ok(()) };
+            let (copy, original) = (store.reader().auth_status(), self.0.default.reader().auth_status());
+            if original.is_newer_than(copy) {
+                group.copy_users(&self.0.default, self.timeout()).await?;
+            } else if copy.is_newer_than(original) {
+                self.barrier().await?;
+            }
+            Ok(())
+        })
     }
 
     /// Copies a change of users or roles to every etcd keyspace, before it is acknowledged. A keyspace that is not available gets
     /// it later, and this member serves nothing from it until then.
-    pub async fn publish_users(&self) {
-        if self.stored_catalog().is_ok_and(|(generation, _)| generation == 0) {
-            return;
-        }
-        let (groups, timeout) = (self.groups(), 2 * self.0.config.election_timeout);
-        for copied in join_all(groups.iter().map(|group| group.copy_users(&self.0.default, timeout))).await {
-            if let Err(error) = copied {
-                tracing::warn!("{error}; it will be retried");
+    pub fn publish_users(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            if self.stored_catalog().is_ok_and(|(generation, _)| generation == 0) {
+                return;
             }
-        }
+            let (groups, timeout) = (self.groups(), 2 * self.0.config.election_timeout);
+            for copied in
+                join_all(groups.iter().map(|group| group.copy_users(&self.0.default, timeout))).await
+            {
+                if let Err(error) = copied {
+                    tracing::warn!("{error}; it will be retried");
+                }
+            }
+        })
     }
 
     /// The cluster id that a group's replicas greet each other with.

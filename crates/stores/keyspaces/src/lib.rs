@@ -12,6 +12,8 @@
 //! Until an operator asks for a keyspace, a zone or a drain, there is no catalog, and nothing here proposes anything but
 //! a new version (`upgrade`).
 //!
+//! The large calls that front-ends and stores await return boxed futures. An `async fn` would be compiled again in each of them.
+//!
 //! Not here: the rules (`catalog`), and any client protocol.
 
 mod admin;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use catalog::{Group, GroupId, Keyspace};
+use futures_util::future::BoxFuture;
 use types::NodeId;
 
 use crate::cluster::{Keyspaces, Running};
@@ -81,17 +82,23 @@ impl Keyspaces {
     ///
     /// # Errors
     /// It does not exist, or is not ready in time.
-    pub async fn locate_current(&self, name: &str) -> Result<LocatedKeyspace, KeyspaceError> {
-        if let Some(located) = self.locate(name) {
-            return Ok(located);
-        }
-        self.current_catalog()
-            .await?
-            .keyspace(name)
-            .ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-        self.0.wake_host.notify_one();
-        let located = tokio::time::timeout(self.timeout(), self.wait_until_ready(name)).await;
-        located
-            .map_err(|_| KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member")))
+    pub fn locate_current<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<LocatedKeyspace, KeyspaceError>> {
+        Box::pin(async move {
+            if let Some(located) = self.locate(name) {
+                return Ok(located);
+            }
+            self.current_catalog()
+                .await?
+                .keyspace(name)
+                .ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
+            self.0.wake_host.notify_one();
+            let located = tokio::time::timeout(self.timeout(), self.wait_until_ready(name)).await;
+            located.map_err(|_| {
+                KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member"))
+            })
+        })
     }
 }

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use catalog::{Catalog, VOTERS_MAX, VoterChangeError};
 use consensus::Standing;
+use futures_util::future::BoxFuture;
 use node::{Feature, Version};
 use rpc::{Codec, Method, Registration};
 use types::NodeId;
@@ -51,45 +52,52 @@ impl Keyspaces {
     ///
     /// # Errors
     /// Group 0 is not available.
-    pub async fn admit(&self, member: NodeId) -> Result<(), KeyspaceError> {
-        let admitted = self
-            .update_catalog(|catalog, _| Ok::<_, KeyspaceError>(catalog.clone().with_full_member(member)));
-        admitted.await.map(drop)
+    pub fn admit(&self, member: NodeId) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            let admitted = self.update_catalog(|catalog, _| {
+                Ok::<_, KeyspaceError>(catalog.clone().with_full_member(member))
+            });
+            admitted.await.map(drop)
+        })
     }
 
     /// Checks that a voter may be added or a learner promoted. Gives an earlier change a moment to reach every group.
     ///
     /// # Errors
     /// An earlier change has not reached every group.
-    pub async fn check_new_voter(&self) -> Result<(), KeyspaceError> {
-        let deadline = self.settle_deadline();
-        loop {
-            match self.observe().await?.1.check_new_voter() {
-                Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-                checked => return Ok(checked?),
+    pub fn check_new_voter(&self) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            let deadline = self.settle_deadline();
+            loop {
+                match self.observe().await?.1.check_new_voter() {
+                    Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+                    checked => return Ok(checked?),
+                }
             }
-        }
+        })
     }
 
     /// Moves the replicas off a member, and removes it from every group, and from group 0 last.
     ///
     /// # Errors
     /// [`KeyspaceError`]. After `Unfinished` the removal goes on in the background.
-    pub async fn remove_member(&self, member: NodeId) -> Result<(), KeyspaceError> {
-        self.begin_removal(member).await?;
-        let deadline = Instant::now() + 2 * self.timeout();
-        while Instant::now() < deadline {
-            match self.current_members().await {
-                Ok(members) if members.iter().all(|known| known.id != member) => return Ok(()),
-                // A member that learns of its removal stops, possibly before it has applied it.
-                Err(_) if member == self.0.default.id() => return Ok(()),
-                _ => tokio::time::sleep(POLL_INTERVAL).await,
+    pub fn remove_member(&self, member: NodeId) -> BoxFuture<'_, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            self.begin_removal(member).await?;
+            let deadline = Instant::now() + 2 * self.timeout();
+            while Instant::now() < deadline {
+                match self.current_members().await {
+                    Ok(members) if members.iter().all(|known| known.id != member) => return Ok(()),
+                    // A member that learns of its removal stops, possibly before it has applied it.
+                    Err(_) if member == self.0.default.id() => return Ok(()),
+                    _ => tokio::time::sleep(POLL_INTERVAL).await,
+                }
             }
-        }
-        Err(KeyspaceError::Unfinished(format!(
-            "member {:x} is still being removed from the keyspaces",
-            member.0
-        )))
+            Err(KeyspaceError::Unfinished(format!(
+                "member {:x} is still being removed from the keyspaces",
+                member.0
+            )))
+        })
     }
 
     async fn begin_removal(&self, member: NodeId) -> Result<(), KeyspaceError> {

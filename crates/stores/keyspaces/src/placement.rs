@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, CatalogError, Member, Topology};
+use futures_util::future::BoxFuture;
 use node::MemberInfo;
 use types::NodeId;
 
@@ -40,9 +41,11 @@ impl Keyspaces {
     ///
     /// # Errors
     /// There is no such keyspace, or group 0 is not available.
-    pub async fn handed_over(&self, name: &str) -> Result<(), KeyspaceError> {
-        let me = self.0.default.id();
-        self.update_catalog(|catalog, _| catalog.with_handed_over(name, me)).await.map(drop)
+    pub fn handed_over<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), KeyspaceError>> {
+        Box::pin(async move {
+            let me = self.0.default.id();
+            self.update_catalog(|catalog, _| catalog.with_handed_over(name, me)).await.map(drop)
+        })
     }
 
     /// The catalog and the members, with every change that was acknowledged before this call.

@@ -68,7 +68,7 @@ pub(crate) async fn sync_users(context: &ServerContext, method: Method) -> Resul
             if context.auth_status() != other.default.auth_status()
                 && access_level(method) != AccessLevel::Public =>
         {
-            Box::pin(other.keyspaces.sync_users(&other.group)).await.map_err(errors::of_keyspace)
+            other.keyspaces.sync_users(&other.group).await.map_err(errors::of_keyspace)
         }
         _ => Ok(()),
     }
