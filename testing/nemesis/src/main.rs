@@ -203,10 +203,10 @@ fn options(flags: &Flags, plan: &Plan, directory: &Path) -> anyhow::Result<run::
         workloads::etcd::GROUP_KEYS
     );
     let (consensus, nodes) = (flags.althing.consensus(), plan.nodes);
-    let liars_max = consensus.capabilities().fault.liars_max(nodes as u64);
+    let byzantine_max = consensus.capabilities().fault.byzantine_max(nodes as u64);
     ensure!(
-        flags.byzantine as u64 <= liars_max,
-        "{nodes} nodes of {consensus} tolerate {liars_max} Byzantine nodes, not {}",
+        flags.byzantine as u64 <= byzantine_max,
+        "{nodes} nodes of {consensus} tolerate {byzantine_max} Byzantine nodes, not {}",
         flags.byzantine
     );
     let think_time = match flags.ops {

@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_liar_convinces_nobody() {
+    fn one_byzantine_replica_cannot_decide_the_answer() {
         let mut ballot = Ballot::new(2);
         assert_eq!(ballot.count("lie"), None);
         assert_eq!(ballot.count("truth"), None);

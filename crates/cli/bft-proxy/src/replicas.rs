@@ -67,7 +67,7 @@ impl Replicas {
 
     /// `f + 1`: so many have to say the same.
     pub(crate) fn needed(&self) -> usize {
-        FaultModel::Byzantine.liars_max(self.channels.len() as u64) as usize + 1
+        FaultModel::Byzantine.byzantine_max(self.channels.len() as u64) as usize + 1
     }
 
     /// A connection to each.

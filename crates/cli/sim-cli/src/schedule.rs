@@ -126,9 +126,9 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn new(options: &'a Options, schedule: &Schedule, seed: u64) -> Run<'a> {
         let setup = Setup::draw(seed, options);
-        let liars_max = options.protocol.capabilities().fault.liars_max(setup.nodes) as usize;
+        let byzantine_max = options.protocol.capabilities().fault.byzantine_max(setup.nodes) as usize;
         let liars = schedule.byzantine_nodes.iter().map(|liar| liar.who).enumerate();
-        let liars = liars.filter(|(_, who)| (1..=setup.nodes).contains(&who.0)).take(liars_max).collect();
+        let liars = liars.filter(|(_, who)| (1..=setup.nodes).contains(&who.0)).take(byzantine_max).collect();
         Run { options, setup, liars }
     }
 

@@ -16,11 +16,11 @@ impl FaultModel {
     /// # Source
     /// A majority (Raft §5.3); `2f + 1` of `3f + 1` (Castro & Liskov 1999, §4).
     pub const fn quorum(self, voters: u64) -> u64 {
-        (voters + self.liars_max(voters)) / 2 + 1
+        (voters + self.byzantine_max(voters)) / 2 + 1
     }
 
     /// Returns how many of `voters` may be Byzantine.
-    pub const fn liars_max(self, voters: u64) -> u64 {
+    pub const fn byzantine_max(self, voters: u64) -> u64 {
         match self {
             FaultModel::Crash => 0,
             FaultModel::Byzantine => voters.saturating_sub(1) / 3,

@@ -51,7 +51,7 @@ impl Config {
 
     /// How many replicas may be faulty: `f`.
     pub(crate) fn faulty_max(&self) -> usize {
-        FaultModel::Byzantine.liars_max(self.replicas.len() as u64) as usize
+        FaultModel::Byzantine.byzantine_max(self.replicas.len() as u64) as usize
     }
 
     /// `2f + 1` of `3f + 1`. Any two quorums share a correct replica, and the correct replicas alone form a quorum.

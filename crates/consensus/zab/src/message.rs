@@ -77,9 +77,10 @@ pub struct Ballot {
     pub accepted: u64,
     /// How recent its history is.
     pub history: History,
-    /// Whether the voter is a candidate itself: it is eligible to lead, and it has received votes from a quorum in this round.
+    /// Whether the voter is a candidate itself: it is eligible to lead, and in this round it has heard from a quorum (counting itself),
+    /// whomever they vote for.
     pub stands: bool,
-    /// The candidate that it votes for, or `None` if it hears none.
+    /// The candidate that it votes for, or `None` if it knows of no candidate in this round, itself included.
     pub choice: Option<NodeId>,
 }
 

@@ -63,12 +63,12 @@ impl<P: Consensus> Scenario for Cluster<P> {
         let mut shared = Shared::new(seed, setup, net, oracle, recorder, options.buggify);
         shared.trace_state = options.trace_state;
         let voters = shared.setup.voters();
-        let liars_max = P::CAPABILITIES.fault.liars_max(shared.setup.nodes) as usize;
+        let byzantine_max = P::CAPABILITIES.fault.byzantine_max(shared.setup.nodes) as usize;
         let byzantine_nodes = schedule
             .byzantine_nodes
             .iter()
             .filter(|byzantine| voters.contains(&byzantine.who))
-            .take(liars_max);
+            .take(byzantine_max);
         let byzantine_nodes: Vec<ByzantineNode> = byzantine_nodes.cloned().collect();
         shared.twins = Twins::new(seed, &byzantine_nodes, voters);
         let mut nodes = BTreeMap::new();

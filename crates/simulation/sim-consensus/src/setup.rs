@@ -170,7 +170,7 @@ impl Setup {
             tuning,
         };
         setup.fault_profile.byzantine_nodes =
-            FaultProfile::byzantine_nodes(seed, fault.liars_max(setup.nodes));
+            FaultProfile::byzantine_nodes(seed, fault.byzantine_max(setup.nodes));
         if reconfigure.is_empty() {
             (setup.spares, setup.fault_profile.member) = (0, 0);
         }

@@ -114,13 +114,9 @@ impl Forwarder {
         }
         let mut catalog = self.keyspaces.catalog();
         if catalog.keyspace(keyspace).is_none() {
-            catalog = Arc::new(self.current_catalog().await?);
+            catalog = Arc::new(self.keyspaces.current_catalog().await?);
         }
         Ok(catalog.keyspace(keyspace).and_then(|keyspace| self.remote_group(keyspace, shard)))
-    }
-
-    fn current_catalog(&self) -> BoxFuture<'_, Result<Catalog, KeyspaceError>> {
-        Box::pin(self.keyspaces.current_catalog())
     }
 
     /// As [`locate`](Forwarder::locate), for a keyspace from the catalog.

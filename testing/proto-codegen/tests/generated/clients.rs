@@ -49,7 +49,9 @@ fn function(method: &Method, path: &str) -> String {
             stream,
             format!("bidirectional({path:?}, request.into_streaming_request())"),
         ),
-        (true, false) => panic!("{path} streams only its requests, which `etcd_proto::Grpc` does not support"),
+        (true, false) => {
+            panic!("{path} streams only its requests, which `etcd_proto::Grpc` does not support")
+        }
     };
     format!("pub fn {name}(&mut self, request: {request}) -> crate::Call<{response}> {{ self.0.{call} }}\n")
 }

@@ -1,4 +1,7 @@
 //! Conformance tests with corrupted, stale and malicious messages.
+//!
+//! Each test uses the smallest group that tolerates one fault, whose size is `harness.replicas(1)`. `running_with(0, small)` starts it
+//! with no spare nodes and with frequent checkpoints.
 
 use std::time::Duration;
 

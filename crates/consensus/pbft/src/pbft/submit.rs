@@ -58,6 +58,7 @@ impl Pbft {
     /// A linearizable read is served at the slot of an empty request that is created after the read began. That slot is above everything
     /// that any replica had executed by then (`ReadsAreOrdered`).
     pub(crate) fn on_read(&mut self, token: Token, level: ReadLevel, out: &mut Out<Pbft>) {
+        // `planted!` lets a test inject a known bug, and does nothing otherwise.
         planted!(return if reads_unordered(self, token, level, out));
         match level {
             ReadLevel::Local => {
@@ -140,7 +141,7 @@ impl Pbft {
         self.pool.heads().filter(|(_, relayed)| !relayed).map(|(since, _)| since + timeout).min()
     }
 
-    /// Removes an executed request from the pool, and answers the local reads that waited for it.
+    /// Removes an executed request from the pool, and answers this replica's linearizable reads that waited for it.
     pub(crate) fn on_request_executed(&mut self, slot: Slot, request: &Request, out: &mut Out<Pbft>) {
         self.pool.note_executed(slot, request);
         if request.origin == self.config.common.id {

@@ -94,7 +94,8 @@ fn a_missing_batch_is_fetched_by_its_digest() {
     assert_eq!(cluster.executed(4), ["a"], "node 4 saw only votes");
 }
 
-/// No replica proposes or accepts a slot more than a window above the stable checkpoint.
+/// No replica proposes or accepts a slot more than a window above the stable checkpoint. The test keeps checkpoints from becoming
+/// stable by dropping each `Executed` statement: the paper's CHECKPOINT message, without the state's digest.
 #[test]
 fn the_window_is_never_left() {
     let mut cluster = Cluster::new(4);

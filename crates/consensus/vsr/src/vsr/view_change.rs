@@ -8,7 +8,7 @@
 //!
 //! A replica first requests the view of the next voter in id order, so all replicas that time out request the same view. If that view
 //! does not start, the first replica to time out again requests a view with itself as primary. It enters that view only if a quorum
-//! replies, so the new primary reaches a quorum even if no other replica does.
+//! replies. So a view can start even if only one replica is connected to a quorum.
 //!
 //! StartViewChange works like a pre-vote: agreeing changes neither the view nor any durable state. A view is entered only when a quorum
 //! has stopped hearing from the primary, so an isolated replica cannot disturb the others.
@@ -16,11 +16,12 @@
 //! A *lease* is a backup's promise not to help elect another primary for some time, during which the primary serves reads locally.
 //! `log_view` is the paper's "last normal view": the latest view whose whole starting log a replica has adopted. An *incarnation* is a
 //! random number that identifies a replica's disk. A *gate* is the disk write that must be durable before a message is sent or a step is
-//! taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise.
+//! taken. `gated!` and `plant!` let tests inject known bugs, and change nothing otherwise. `buggify!` marks rare but legal behaviour
+//! that only a simulator switches on.
 //!
 //! # Source
 //! Liskov and Cowling 2012, §4.2. Unlike in the paper, a view contains its primary's id, and is requested before it is entered. The
-//! paper assumes a fixed configuration, and timeouts that are never wrong for long.
+//! paper assumes a fixed configuration, and that no replica keeps timing out on a primary that works.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -171,6 +172,7 @@ impl Vsr {
     /// requester is not.
     fn shorten_election_timer(&mut self, now: Now) {
         let before = self.election_timer.deadline;
+        // Forget when the primary was last heard. If it is the requester, it has stepped down, and we may agree to others' requests too.
         self.election_timer.contact = None;
         self.reset_view_change_timer(now);
         self.election_timer.deadline = self.election_timer.deadline.min(before);

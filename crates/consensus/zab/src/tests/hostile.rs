@@ -1,7 +1,7 @@
 //! Messages and disk contents that no correct replica produces. They must neither break an invariant nor trip an assertion.
 //!
 //! `with_disks` takes one tuple per node: its acceptedEpoch, its currentEpoch, and the epoch of each log entry. An epoch's *initial
-//! history* is the log with which its leader starts it. An `Append` carries its last slot as `start`.
+//! history* is the log with which its leader starts it. In an `Append`, `start` is the last slot of that history.
 
 use consensus::conformance::{Envelope, n};
 use consensus::{Protocol, Role};
