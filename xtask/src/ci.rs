@@ -41,13 +41,13 @@ pub fn run() -> anyhow::Result<()> {
     })
 }
 
-/// Clippy runs twice: without the planted bugs, as the code ships, and with them, as the simulators' tests compile it.
+/// Clippy runs twice: without the planted bugs, as the code ships, and with them, as the tests that plant them compile it.
 fn lints() -> anyhow::Result<()> {
     let clippy = |packages: &[&str]| {
         cargo(&[&["clippy", "--all-targets"], packages, &["--", "--deny", "warnings"]].concat())
     };
-    let simulators = ["sim-consensus", "sim-algorithms"];
-    let each = |flag| simulators.into_iter().flat_map(move |name| [flag, name]).collect::<Vec<_>>();
+    let planting = ["sim-consensus", "sim-algorithms", "node"];
+    let each = |flag| planting.into_iter().flat_map(move |name| [flag, name]).collect::<Vec<_>>();
     clippy(&[&["--workspace", "--features", "stock-client/etcd-client"], &each("--exclude")[..]].concat())?;
     clippy(&each("--package"))?;
     command::run(Command::new("shellcheck").args(package::MAINTAINER_SCRIPTS))

@@ -35,6 +35,7 @@ impl Watch {
     ///
     /// # Errors
     /// The history has been compacted, the state is being replaced, or the replica has failed. List the keys again, and watch anew.
+    #[expect(clippy::should_implement_trait, reason = "it is asynchronous")]
     pub fn next(&mut self) -> BoxFuture<'_, Result<Vec<RevisionEvents>, StoreError>> {
         Box::pin(async move {
             loop {
