@@ -67,9 +67,7 @@ async fn a_lagging_or_damaged_member_gets_the_state_from_the_leader_and_keeps_it
     let configs = compacting(directory.path(), 3);
     let mut nodes: Vec<_> = configs.iter().map(|config| toy::start(config).unwrap()).collect();
     append(&nodes[2], 0..1).await;
-    for node in &nodes {
-        read(node).await; // until all know that the cluster is bootstrapped, an election needs every member
-    }
+    until_bootstrapped(&nodes).await;
     drop(nodes.pop());
     let mut count = 1;
     while count < 40 || nodes.iter().any(|node| node.1.replication().first < Slot(20)) {
@@ -150,9 +148,7 @@ async fn replicas_with_lease_reads_off_elect_nobody_while_a_lease_may_run() {
         |config| toy::start(&Config { lease_reads: LeaseReads::Off, election_timeout, ..config }).unwrap();
     let mut nodes: Vec<_> = configs(directory.path(), 3).into_iter().map(start).collect();
     let leads = |(_, handle): &ToyNode| handle.replication().role == Role::Leader;
-    for node in &nodes {
-        read(node).await; // until all know that the cluster is bootstrapped, an election needs every member
-    }
+    until_bootstrapped(&nodes).await;
     let before_last_contact = Instant::now();
     read(&nodes[0]).await;
     nodes.retain(|node| !leads(node));
@@ -217,9 +213,7 @@ async fn a_raised_version_is_checkpointed_and_reaches_a_member_with_the_leaders_
     let configs = compacting(directory.path(), 3);
     let mut nodes: Vec<_> = configs.iter().map(|config| toy::start(config).unwrap()).collect();
     append(&nodes[2], 0..1).await;
-    for node in &nodes {
-        read(node).await; // until all know that the cluster is bootstrapped, an election needs every member
-    }
+    until_bootstrapped(&nodes).await;
     drop(nodes.pop());
     nodes[0].1.raise_version(Version::SUPPORTED, WAIT_MAX).await.unwrap();
     assert_eq!(nodes[0].1.version(), Version::SUPPORTED);
@@ -283,6 +277,15 @@ async fn append((_, handle): &ToyNode, numbers: std::ops::Range<u8>) {
 async fn read((_, handle): &ToyNode) -> Vec<Bytes> {
     handle.read_barrier(WAIT_MAX).await.unwrap();
     handle.reader().lock().unwrap().clone()
+}
+
+/// Waits until every member has applied the entry that ends the bootstrap. Before that, an election needs all of them.
+async fn until_bootstrapped(nodes: &[ToyNode]) {
+    let has_applied_it = |(node, _): &ToyNode| {
+        let applied = node.shared.members.borrow().clone().unwrap_or_default();
+        !applied.membership.members.is_empty() && applied.membership.is_pinned()
+    };
+    until(|| nodes.iter().all(has_applied_it)).await;
 }
 
 async fn until(holds: impl Fn() -> bool) {
