@@ -25,7 +25,7 @@ pub(crate) fn member_list(proxy: Proxy, request: Request<Bytes>) -> Result<Reply
 pub(crate) fn alarm(proxy: Proxy, request: Request<Bytes>) -> Result<Reply, Status> {
     let request: pb::AlarmRequest = decode(request.into_inner())?;
     if request.action != i32::from(AlarmAction::Get) {
-        return Err(unsupported(pb::AlarmRequest::PATH));
+        return Err(unsupported("alarm"));
     }
     Ok(proxy.ask(Question::of(&request)))
 }

@@ -29,8 +29,8 @@ mod watch;
 
 use futures_util::future::BoxFuture;
 use tokio::net::TcpListener;
-use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
 pub use replicas::{ProxyError, Replicas};
 
@@ -50,8 +50,11 @@ pub fn serve(
         let address = listener.local_addr().map_err(|error| ProxyError::Serve(error.to_string()))?;
         let proxy = Proxy { replicas, url: format!("http://{address}").into() };
         Server::builder()
-            .tcp_nodelay(true)
-            .serve_with_incoming_shutdown(proxy, TcpListenerStream::new(listener), stopped)
+            .serve_with_incoming_shutdown(
+                proxy,
+                TcpIncoming::from(listener).with_nodelay(Some(true)),
+                stopped,
+            )
             .await
             .map_err(|error| ProxyError::Serve(error.to_string()))
     })

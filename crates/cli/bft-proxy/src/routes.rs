@@ -29,10 +29,11 @@ type StreamHandler = fn(Proxy, Streaming<Bytes>) -> Replies;
 enum Route {
     Unary(UnaryHandler),
     Stream(StreamHandler),
+    Unsupported(&'static str),
 }
 
-fn route(path: &str) -> Result<Route, Status> {
-    Ok(match path {
+fn route(path: &str) -> Option<Route> {
+    Some(match path {
         pb::RangeRequest::PATH => Route::Unary(ordered::<pb::RangeRequest>),
         pb::PutRequest::PATH => Route::Unary(ordered::<pb::PutRequest>),
         pb::DeleteRangeRequest::PATH => Route::Unary(ordered::<pb::DeleteRangeRequest>),
@@ -47,28 +48,24 @@ fn route(path: &str) -> Result<Route, Status> {
         pb::MemberListRequest::PATH => Route::Unary(cluster::member_list),
         pb::AlarmRequest::PATH => Route::Unary(cluster::alarm),
         pb::StatusRequest::PATH => Route::Unary(cluster::status),
-        _ => return Err(unsupported(path)),
+        // Clients then fall back to a range.
+        "/etcdserverpb.KV/RangeStream" => Route::Unsupported("range_stream"),
+        pb::MemberAddRequest::PATH => Route::Unsupported("member_add"),
+        pb::MemberRemoveRequest::PATH => Route::Unsupported("member_remove"),
+        pb::MemberUpdateRequest::PATH => Route::Unsupported("member_update"),
+        pb::MemberPromoteRequest::PATH => Route::Unsupported("member_promote"),
+        "/etcdserverpb.Maintenance/Snapshot" => Route::Unsupported("snapshot"),
+        pb::DefragmentRequest::PATH => Route::Unsupported("defragment"),
+        pb::HashRequest::PATH => Route::Unsupported("hash"),
+        pb::HashKvRequest::PATH => Route::Unsupported("hash_kv"),
+        pb::MoveLeaderRequest::PATH => Route::Unsupported("move_leader"),
+        pb::DowngradeRequest::PATH => Route::Unsupported("downgrade"),
+        _ => return None,
     })
 }
 
-/// Refuses a method that operators send to the members themselves, or one that is unknown.
-pub(crate) fn unsupported(path: &str) -> Status {
-    let method = match path {
-        // Clients then fall back to a range.
-        "/etcdserverpb.KV/RangeStream" => "range_stream",
-        pb::MemberAddRequest::PATH => "member_add",
-        pb::MemberRemoveRequest::PATH => "member_remove",
-        pb::MemberUpdateRequest::PATH => "member_update",
-        pb::MemberPromoteRequest::PATH => "member_promote",
-        pb::AlarmRequest::PATH => "alarm",
-        "/etcdserverpb.Maintenance/Snapshot" => "snapshot",
-        pb::DefragmentRequest::PATH => "defragment",
-        pb::HashRequest::PATH => "hash",
-        pb::HashKvRequest::PATH => "hash_kv",
-        pb::MoveLeaderRequest::PATH => "move_leader",
-        pb::DowngradeRequest::PATH => "downgrade",
-        _ => return Status::unimplemented(""),
-    };
+/// Refuses a method that operators send to the members themselves.
+pub(crate) fn unsupported(method: &str) -> Status {
     Status::unimplemented(format!("the proxy does not support {method}; send it to a cluster member"))
 }
 
@@ -96,9 +93,10 @@ impl Service<http::Request<Body>> for Proxy {
                 .max_decoding_message_size(MESSAGE_BYTES_MAX)
                 .max_encoding_message_size(MESSAGE_BYTES_MAX);
             Ok(match route(request.uri().path()) {
-                Ok(Route::Unary(handler)) => grpc.unary(UnaryCall(proxy, handler), request).await,
-                Ok(Route::Stream(handler)) => grpc.streaming(StreamCall(proxy, handler), request).await,
-                Err(status) => status.into_http(),
+                Some(Route::Unary(handler)) => grpc.unary(UnaryCall(proxy, handler), request).await,
+                Some(Route::Stream(handler)) => grpc.streaming(StreamCall(proxy, handler), request).await,
+                Some(Route::Unsupported(method)) => grpc.unary(Refusal(method), request).await,
+                None => Status::unimplemented("").into_http(),
             })
         })
     }
@@ -112,6 +110,18 @@ impl UnaryService<Bytes> for UnaryCall {
 
     fn call(&mut self, request: Request<Bytes>) -> Reply {
         self.1(self.0.clone(), request).unwrap_or_else(|status| Box::pin(ready(Err(status))))
+    }
+}
+
+/// Refuses a call after its request was read. An earlier answer resets the stream, and some clients then miss the status.
+struct Refusal(&'static str);
+
+impl UnaryService<Bytes> for Refusal {
+    type Response = Bytes;
+    type Future = Ready<Result<Response<Bytes>, Status>>;
+
+    fn call(&mut self, _: Request<Bytes>) -> Self::Future {
+        ready(Err(unsupported(self.0)))
     }
 }
 
