@@ -54,9 +54,7 @@ impl Profile {
     pub fn build(self, arguments: &[&str]) -> anyhow::Result<()> {
         let config = match self {
             Profile::Release => return cargo(&[&["build", "--release"], arguments].concat()),
-            Profile::Package => {
-                return cargo(&[&["build", "--locked", "--profile", "packaged"], arguments].concat());
-            }
+            Profile::Package => return run(packaged_build().arg("--locked").args(arguments)),
             Profile::Test => return cargo(&[&["build", "--workspace"], arguments].concat()),
             Profile::Server => ".cargo/server.toml",
             Profile::Simulator => ".cargo/simulator.toml",
@@ -69,6 +67,17 @@ impl Profile {
             .env("CARGO_BUILD_BUILD_DIR", target_dir())
             .env("CARGO_TARGET_DIR", target_dir().join("quick")))
     }
+}
+
+/// `cargo build` with the profile `packaged`. A profile cannot drop the settings that it inherits for single crates, so the crates that
+/// `release` does not optimise are overridden here.
+pub fn packaged_build() -> Command {
+    let unoptimised =
+        include_str!("../../Cargo.toml").lines().filter_map(|line| line.strip_suffix(" = { opt-level = 0 }"));
+    let mut cargo = Command::new(cargo_program());
+    cargo.args(["build", "--profile", "packaged"]);
+    cargo.args(unoptimised.map(|name| format!("--config=profile.packaged.package.{name}.opt-level=3")));
+    cargo
 }
 
 /// Runs commands in the time that nobody else wants.
@@ -164,6 +173,12 @@ mod tests {
         assert!(background.run(Path::new("false"), &[]).is_err());
         background.cancel();
         assert!(background.run(Path::new("sleep"), &["60"]).is_err());
+    }
+
+    #[test]
+    fn a_package_optimises_what_a_release_build_does_not() {
+        let line = readable(&packaged_build());
+        assert!(line.contains(" --config=profile.packaged.package.althing.opt-level=3"), "{line}");
     }
 
     #[test]

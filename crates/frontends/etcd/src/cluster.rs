@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use consensus::{Change, Standing};
 use etcd_proto::etcdserverpb as pb;
+use futures_util::future::BoxFuture;
 use keyspaces::{Catalog, Keyspaces, VOTERS_MAX};
 use node::{MemberContext, MemberInfo};
 use tonic::Status;
@@ -189,9 +190,11 @@ fn with_enough_voters(context: &ServerContext) -> Option<&Keyspaces> {
 }
 
 /// The members, after everything acknowledged before.
-async fn look(context: &ServerContext, call: &Call) -> Result<Vec<MemberInfo>, Status> {
-    context.barrier(call).await?;
-    Ok(context.handle.members())
+fn look<'a>(context: &'a ServerContext, call: &'a Call) -> BoxFuture<'a, Result<Vec<MemberInfo>, Status>> {
+    Box::pin(async move {
+        context.barrier(call).await?;
+        Ok(context.handle.members())
+    })
 }
 
 /// The keyspaces, if there may be other groups whose members have to follow.
@@ -206,11 +209,17 @@ async fn check_new_voter(context: &ServerContext) -> Result<(), Status> {
     }
 }
 
-async fn reconfigure(context: &ServerContext, call: &Call, change: Change) -> Result<(), Status> {
-    let outcome = context.handle.reconfigure(&[change], context.timeout(call)).await;
-    outcome.map_err(|error| match error {
-        node::AdminError::Unknown => call.timed_out(errors::TIMED_OUT),
-        other => errors::of_admin_error(other),
+fn reconfigure<'a>(
+    context: &'a ServerContext,
+    call: &'a Call,
+    change: Change,
+) -> BoxFuture<'a, Result<(), Status>> {
+    Box::pin(async move {
+        let outcome = context.handle.reconfigure(&[change], context.timeout(call)).await;
+        outcome.map_err(|error| match error {
+            node::AdminError::Unknown => call.timed_out(errors::TIMED_OUT),
+            other => errors::of_admin_error(other),
+        })
     })
 }
 

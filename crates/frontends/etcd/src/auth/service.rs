@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use etcd_proto::{authpb, etcdserverpb as pb};
+use futures_util::future::BoxFuture;
 use kv::{AuthChange, Permission, PermissionKind, ROOT, Secret};
 use service_kit::AccountError;
 use serving::login;
@@ -16,20 +17,22 @@ use crate::errors;
 use authpb::permission::Type;
 
 /// Changes users or roles, and writes down who did.
-pub(super) async fn change(
-    context: &ServerContext,
-    call: &Call,
+pub(super) fn change<'a>(
+    context: &'a ServerContext,
+    call: &'a Call,
     change: AuthChange,
-) -> Result<Option<pb::ResponseHeader>, Status> {
-    let audit = Administration::begin(context, call, format!("{change:?}"));
-    let changed = audit.end(context.propose(call, kv::Command::Auth(change)).await);
-    if let (Ok(_), Some(keyspaces)) = (&changed, &context.config.keyspaces) {
-        keyspaces.publish_users().await;
-        if let Some(forwarder) = &context.config.forwarder {
-            forwarder.publish_users().await;
+) -> BoxFuture<'a, Result<Option<pb::ResponseHeader>, Status>> {
+    Box::pin(async move {
+        let audit = Administration::begin(context, call, format!("{change:?}"));
+        let changed = audit.end(context.propose(call, kv::Command::Auth(change)).await);
+        if let (Ok(_), Some(keyspaces)) = (&changed, &context.config.keyspaces) {
+            keyspaces.publish_users().await;
+            if let Some(forwarder) = &context.config.forwarder {
+                forwarder.publish_users().await;
+            }
         }
-    }
-    changed.map(|(_, revision)| Some(context.header(revision)))
+        changed.map(|(_, revision)| Some(context.header(revision)))
+    })
 }
 
 /// Most changes are a request's fields, and answered with a header.
