@@ -12,7 +12,8 @@ pub struct Meta {
     /// Every slot up to this one was known to be chosen at the latest write. More may have been chosen since.
     ///
     /// It is 0 while a checkpoint (a snapshot of the state machine) from the leader is being installed. After a crash at that point, the
-    /// log below the checkpoint may hold values that were never chosen, and recovery must discard them.
+    /// log below the checkpoint may hold values that were never chosen. So if recovery finds 0 here, it discards the log up to the last
+    /// applied slot.
     pub chosen: Slot,
     /// The durable state of the shared replication layer.
     pub hard_state: HardState,

@@ -14,7 +14,8 @@ pub struct Config {
     pub window: u64,
     /// Once this many slots are proposed and not yet executed, the primary proposes only full batches.
     pub inflight_slots_max: u64,
-    /// Replicas report their execution progress every this many slots: `K` in the paper.
+    /// The distance between checkpoints, in slots: `K` in the paper. Unlike the paper's CHECKPOINT, a replica's report of one holds only
+    /// the slot that it has executed. State digests are sent separately, every `snapshot_interval` slots.
     pub checkpoint_interval: u64,
     /// Replicas take and digest a snapshot of their state every this many slots.
     pub snapshot_interval: u64,
@@ -64,7 +65,7 @@ impl Config {
         self.faulty_max() + 1
     }
 
-    /// The quota for one replica's pending requests.
+    /// The byte limit on each queue of pending requests. A replica keeps one queue for each replica that submits requests.
     pub(crate) fn queue_bytes_max(&self) -> u64 {
         self.common.inflight_bytes_max.min(self.common.unapplied_bytes_max)
     }

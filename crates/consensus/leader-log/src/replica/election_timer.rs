@@ -32,15 +32,16 @@ pub struct ElectionTimer {
 const LOST_LEADER_HEARTBEATS: u32 = 2;
 
 impl Replica {
-    /// Whether this replica may start an election. It must be a voter with a priority above 0, and [sound](Replica::is_sound). It must
-    /// not be installing a checkpoint, which would replace its log after it has won (`LeaderAppendOnly`).
+    /// Whether this replica may start an election. It must be a voter in the latest committed configuration or a later one, have a
+    /// priority above 0, and be [sound](Replica::is_sound). It must not be installing a checkpoint, which would replace its log after it
+    /// has won (`LeaderAppendOnly`).
     pub fn may_campaign(&self) -> bool {
         let is_able = self.config.priority > 0 && self.is_sound();
         self.configurations.may_matter(self.config.id) && is_able && !self.is_installing()
     }
 
-    /// Whether this replica may vote: it has lost no durable state, and the configuration records no other disk for its id, as it would
-    /// after a wipe.
+    /// Whether this replica may vote: it has lost no durable state, and its disk has not been replaced. The configuration records the
+    /// identity of each member's disk, and a wiped disk gets a new identity, which no longer matches.
     pub fn is_sound(&self) -> bool {
         self.integrity == Integrity::Intact && !self.has_other_disk()
     }

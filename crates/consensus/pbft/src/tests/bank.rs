@@ -1,5 +1,6 @@
 //! One regression test for each *planted* bug, a known bug that a test can switch on. `regression_test!` runs a scenario twice: correct
 //! replicas must pass it, and replicas with the bug, which `plant` puts in their configuration, must fail it.
+//! `[Bug => Name]` also requires that the failure is a replica's own report that the invariant `Name` is broken.
 //!
 //! Node 1 is the first primary. Slot (sequence number) 1 holds the membership, so the first request gets slot 2. A *twin* is a second node
 //! with the same identity and keys, numbered `id + TWIN`. Tests use it to make the primary equivocate.

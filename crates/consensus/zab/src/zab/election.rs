@@ -18,6 +18,9 @@
 //! - A vote counts only in its round, which discards votes for replicas that have died since. A replica joins any later round that it
 //!   hears of. A vote from an earlier round does not start a new one, or each round's votes would trigger further rounds.
 //! - Votes are resent at every heartbeat interval, with a request for a reply. Replies request none.
+//!
+//! A `plant!` line injects a known bug for tests, and is no part of the algorithm. `buggify!` marks rare but legal behaviour that only a
+//! simulator switches on.
 
 use std::collections::BTreeMap;
 
