@@ -41,7 +41,7 @@ impl Replica {
     }
 
     /// Whether this replica may vote: it has lost no durable state, and its disk has not been replaced. The configuration records the
-    /// identity of each member's disk, and a wiped disk gets a new identity, which no longer matches.
+    /// identity of each voter's disk, and a wiped disk gets a new identity, which no longer matches.
     pub fn is_sound(&self) -> bool {
         self.integrity == Integrity::Intact && !self.has_other_disk()
     }
