@@ -2,6 +2,7 @@
 
 mod clients;
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -15,6 +16,7 @@ use tokio::runtime::Runtime;
 
 use self::clients::{Client, Connections};
 use crate::machine;
+use crate::scaling::usage::cpu_time;
 use crate::turns::{by_turns, median};
 
 const ACCOUNTS: u64 = 10_000;
@@ -41,6 +43,9 @@ pub struct Flags {
     /// The members' election time-out in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 1000)]
     election_timeout: u64,
+    /// Send every request to the leader, as the packages for Go and Python do
+    #[arg(long)]
+    follow_leader: bool,
     /// Use MySQL 8 in the place of MariaDB
     #[arg(long)]
     mysql: bool,
@@ -57,8 +62,24 @@ struct Bench {
     postgres: Database,
     mariadb: Database,
     clients: usize,
+    follows_leader: bool,
     /// How many transfers have been started, which numbers them.
     started: Arc<AtomicU64>,
+}
+
+/// What one round of transfers achieved and cost.
+struct Round {
+    rate: f64,
+    /// Of all members, for each transfer.
+    cpu_ms: f64,
+    /// For each transfer.
+    log_writes: f64,
+}
+
+impl fmt::Display for Round {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:.0}", self.rate)
+    }
 }
 
 /// Measures, and prints the report.
@@ -72,11 +93,20 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     for how in ways {
         bench.transfer(how, flags.round / 4)?;
     }
-    let rounds = by_turns(&ways, ROUNDS, |how| bench.transfer(how, flags.round).map(f64::round))?;
-    let rates: Vec<f64> = rounds.into_iter().map(|rates| median(rates.into_iter())).collect();
-    println!("| {} clients | transactions/s | ratio |\n|---|---|---|", flags.clients);
-    for (how, rate) in ways.iter().zip(&rates) {
-        println!("| {how} | {rate:.0} | {:.2} |", rate / rates[0]);
+    let rounds = by_turns(&ways, ROUNDS, |how| bench.measure(how, flags.round))?;
+    let medians = |figure: fn(&Round) -> f64| {
+        rounds.iter().map(|rounds| median(rounds.iter().map(figure))).collect::<Vec<_>>()
+    };
+    let (rates, cpu_ms, log_writes) =
+        (medians(|it| it.rate), medians(|it| it.cpu_ms), medians(|it| it.log_writes));
+    println!(
+        "| {} clients | transactions/s | ratio | members' CPU for each, ms | log writes for each |",
+        flags.clients
+    );
+    println!("|---|---|---|---|---|");
+    for (index, how) in ways.iter().enumerate() {
+        let (rate, cpu_ms, log_writes) = (rates[index], cpu_ms[index], log_writes[index]);
+        println!("| {how} | {rate:.0} | {:.2} | {cpu_ms:.2} | {log_writes:.2} |", rate / rates[0]);
     }
     if !flags.skip_memory {
         judge_memory(&bench, flags.round / 4 + flags.round * u64::from(ROUNDS))?;
@@ -128,14 +158,39 @@ impl Bench {
             runtime.block_on(database.query(&format!("INSERT INTO accounts VALUES {}", rows.join(","))))?;
             members.succeed(&["resource", "add", name, &database.url(database.port)])?;
         }
-        Ok(Bench { runtime, members, postgres, mariadb, clients: flags.clients, started: Arc::default() })
+        Ok(Bench {
+            runtime,
+            members,
+            postgres,
+            mariadb,
+            clients: flags.clients,
+            follows_leader: flags.follow_leader,
+            started: Arc::default(),
+        })
+    }
+
+    fn measure(&self, how: &str, count: u64) -> anyhow::Result<Round> {
+        let pids: Vec<u32> =
+            (0..self.members.apis.len()).filter_map(|index| self.members.cluster.pid(index)).collect();
+        let committed = || {
+            let series = self.members.apis[0].metric("althing_group_committed_index{keyspace=\"system\"");
+            self.runtime.block_on(series)?.pop().context("the keyspace system has no metrics")
+        };
+        let (cpu_before, committed_before) = (cpu_time(&pids)?, committed()?);
+        let rate = self.transfer(how, count)?;
+        let cpu_ms = cpu_time(&pids)?.saturating_sub(cpu_before).as_secs_f64() * 1e3 / count as f64;
+        Ok(Round { rate, cpu_ms, log_writes: (committed()? - committed_before) / count as f64 })
     }
 
     /// Makes `count` transfers, and returns how many that was a second.
     fn transfer(&self, how: &str, count: u64) -> anyhow::Result<f64> {
         self.runtime.block_on(async {
             let mut clients = Vec::new();
-            for api in self.members.apis.iter().cycle().take(self.clients) {
+            let apis = match self.follows_leader {
+                true => std::slice::from_ref(&self.members.apis[self.members.leader().await?]),
+                false => &self.members.apis[..],
+            };
+            for api in apis.iter().cycle().take(self.clients) {
                 clients.push(match how {
                     BY_HAND => Client::ByHand(Connections::open(&self.postgres, &self.mariadb).await?),
                     ENLISTED => {

@@ -5,8 +5,6 @@
 //! first copy landing after a later one.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +15,7 @@ use service_kit::{ApiError, Store, ops};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
+use crate::group_commit::{self, ExpectedDecision, GroupCommit, Undecided};
 use crate::record::Record;
 use crate::xid::TransactionId;
 use crate::{archive, rows};
@@ -27,9 +26,6 @@ const BATCH_RECORDS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 256 << 10;
 /// What a message adds to a batch besides its body. It also bounds the operations of one write.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
-/// While at least this many transactions are collecting votes, a write waits for their decisions, but no longer than the delay.
-const SIBLINGS_MIN: usize = 3;
-const SIBLING_DELAY_MAX: Duration = Duration::from_millis(3);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The epoch row.
@@ -90,7 +86,7 @@ impl Fence {
 /// Queues writes for a [`Writer`].
 pub struct Journal {
     writes: mpsc::UnboundedSender<Write>,
-    expected: Arc<AtomicUsize>,
+    undecided: Undecided,
 }
 
 /// What is written together with the end of a transaction.
@@ -101,28 +97,22 @@ pub struct End {
     pub messages: Vec<Message>,
 }
 
-/// See [`Journal::expect_decision`]. Drop it when the decision is queued.
-pub struct ExpectedDecision(Arc<AtomicUsize>);
-
-impl Drop for ExpectedDecision {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
 struct Write {
     id: TransactionId,
     value: Bytes,
     end: Option<End>,
+    /// Until when it may wait for others.
+    due: Instant,
     durable: oneshot::Sender<()>,
 }
 
 impl Journal {
     pub fn new(store: Store, fence: Fence) -> (Journal, Writer) {
-        let ((writes, queue), expected) = (mpsc::unbounded_channel(), Arc::<AtomicUsize>::default());
+        let ((writes, queue), undecided) = (mpsc::unbounded_channel(), Undecided::default());
+        let group = GroupCommit::new(undecided.clone());
         (
-            Journal { writes, expected: expected.clone() },
-            Writer { store, fence, queue, expected, ready: Vec::new(), ends: Vec::new(), ends_due: None },
+            Journal { writes, undecided },
+            Writer { store, fence, queue, group, ready: Vec::new(), ends: Vec::new(), ends_due: None },
         )
     }
 
@@ -136,15 +126,19 @@ impl Journal {
         self.queue(record, Some(end))
     }
 
-    /// Announces a decision that will be queued soon.
+    /// Announces a decision that is still to be queued.
     pub fn expect_decision(&self) -> ExpectedDecision {
-        self.expected.fetch_add(1, Ordering::Relaxed);
-        ExpectedDecision(self.expected.clone())
+        self.undecided.add()
     }
 
     fn queue(&self, record: &Record, end: Option<End>) -> impl Future<Output = ()> + Send + use<> {
         let (durable, written) = oneshot::channel();
-        self.writes.send(Write { id: record.id.clone(), value: rows::encode(record), end, durable }).ok();
+        let delay = match end {
+            Some(_) => END_DELAY + group_commit::DELAY_MAX,
+            None => group_commit::delay_for(record.age()),
+        };
+        let (id, due) = (record.id.clone(), Instant::now() + delay);
+        self.writes.send(Write { id, value: rows::encode(record), end, due, durable }).ok();
         async move {
             if written.await.is_err() {
                 std::future::pending::<()>().await;
@@ -158,7 +152,7 @@ pub struct Writer {
     store: Store,
     fence: Fence,
     queue: mpsc::UnboundedReceiver<Write>,
-    expected: Arc<AtomicUsize>,
+    group: GroupCommit,
     ready: Vec<Write>,
     ends: Vec<Write>,
     ends_due: Option<Instant>,
@@ -196,18 +190,19 @@ impl Writer {
             .collect()
     }
 
-    /// A log write costs every member far more than one more record in it does.
-    async fn wait_for_siblings(&mut self) {
-        let siblings = self.expected.load(Ordering::Relaxed);
-        if siblings < SIBLINGS_MIN {
+    async fn wait_for_group(&mut self) {
+        let before = self.ready.len();
+        let Some(mut due) = self.ready.iter().map(|write| write.due).min() else { return };
+        if due <= Instant::now() || !self.group.should_wait(before) {
             return;
         }
-        let (wanted, due) = (self.ready.len() + siblings, Instant::now() + SIBLING_DELAY_MAX);
-        while self.ready.len() < wanted
+        while !self.group.is_complete(self.ready.len())
             && let Ok(Some(write)) = tokio::time::timeout_at(due, self.queue.recv()).await
         {
+            due = due.min(write.due);
             self.accept(write);
         }
+        self.group.note_gain(self.ready.len() - before);
     }
 
     async fn next_batch(&mut self) -> Vec<Write> {
@@ -219,7 +214,7 @@ impl Writer {
                 self.ready.append(&mut self.ends);
             }
             if !self.ready.is_empty() {
-                self.wait_for_siblings().await;
+                self.wait_for_group().await;
                 let mut bytes = 0;
                 let fits = |write: &&Write| {
                     let messages = write.end.iter().flat_map(|end| &end.messages);

@@ -26,6 +26,7 @@ mod archive;
 mod decimal;
 mod decisions;
 mod gauges;
+mod group_commit;
 mod journal;
 mod keyspace;
 mod leader;

@@ -1,6 +1,7 @@
 //! All that is known about one transaction. It is stored as it stands here, so fields may be added but not renamed.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use atomic_commit::Outcome;
 use schemars::JsonSchema;
@@ -168,6 +169,10 @@ impl Record {
     /// The id by which its owner knows it.
     pub fn client_id(&self) -> &TransactionId {
         self.chosen_id.as_ref().unwrap_or(&self.id)
+    }
+
+    pub fn age(&self) -> Duration {
+        Duration::from_millis(self.timeline.first().map_or(0, |began| now_ms().saturating_sub(began.at_ms)))
     }
 
     /// Drops what only a commit needs.

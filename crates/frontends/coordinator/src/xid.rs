@@ -6,6 +6,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::sql::hex;
+
 /// The longest transaction id, which is XA's limit for a global transaction id.
 pub const ID_LEN_MAX: usize = 64;
 
@@ -66,7 +68,7 @@ impl fmt::Display for TransactionId {
 
 /// 32 hexadecimal digits that stand for a name in an id or a key.
 pub fn digest(name: &str) -> String {
-    Sha256::digest(name)[..16].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&Sha256::digest(name)[..16])
 }
 
 /// Checks a transaction id or a resource name.

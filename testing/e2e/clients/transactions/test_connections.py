@@ -219,3 +219,24 @@ def test_a_dropped_marker_table_comes_back(db: Database) -> None:
     db.query("DROP SCHEMA althing CASCADE" if db is PG else "DROP TABLE althing_branches")
     until(lambda: "error" not in api("transactions", insert))
     until(lambda: not api("transactions?open")["transactions"])
+
+
+def test_a_known_statement_follows_changes_of_its_table(add_other: Add) -> None:
+    add_other(PG.url, "--pool-size=1")
+    table = PG.table("id serial, v text")
+
+    def insert(value: Any) -> Any:
+        return other(PG, f"INSERT INTO {table} (v) VALUES (?) RETURNING v", value)
+
+    def change(to: str) -> None:
+        PG.query(f"ALTER TABLE {table} ALTER v TYPE {to} USING NULL")
+
+    assert [commit(insert(value))[0]["rows"] for value in ("a", "b")] == [[["a"]], [["b"]]]
+    change("real")
+    assert "cannot hold it exactly" in reason(insert(16777217))["message"]
+    change("bigint")
+    assert [commit(insert(16777217), SECOND_BRANCH)[0]["rows"] for _ in range(2)] == [[[16777217]]] * 2
+    assert reason(insert("x"))["sqlstate"] == "22P02"
+    change("jsonb")
+    assert commit(insert("x"))[0]["rows"] == [["x"]]
+    assert PG.query(f"SELECT count(*) FROM {table}") == [(5,)]

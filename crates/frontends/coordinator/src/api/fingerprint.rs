@@ -7,10 +7,11 @@ use crate::decimal::Decimal;
 use crate::operation::{Action, Operation};
 use crate::raw_json::Json;
 use crate::rows;
+use crate::sql::hex;
 
 /// The digest of cluster version 1, for which numbers are doubles.
 pub fn of_request(request: &impl Serialize) -> String {
-    Sha256::digest(rows::encode(request))[..12].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&Sha256::digest(rows::encode(request))[..12])
 }
 
 /// What later versions append: a digest of every digit.

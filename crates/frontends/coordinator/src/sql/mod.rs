@@ -16,6 +16,7 @@ mod zone;
 
 pub use endpoint::Endpoint;
 pub use mysql::Mysql;
+pub use parameter::hex;
 pub use postgres::Postgres;
 pub use settings::{Settings, SettingsChange};
 pub use sweep::has_marker;

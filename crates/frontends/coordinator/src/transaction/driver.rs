@@ -12,7 +12,7 @@ use types::Time;
 
 use super::calls::{self, Response};
 use super::work::Branches;
-use crate::journal::ExpectedDecision;
+use crate::group_commit::ExpectedDecision;
 use crate::live::Live;
 use crate::participant::{Branch, BranchError, Ending, ErrorKind};
 use crate::record::{BranchState, Record, State, now_ms};
@@ -94,7 +94,7 @@ impl Driver {
         if !needs_record {
             driver.in_flight.push(tokio::time::sleep(SLOW_VOTES).map(|()| Event::SlowVotes).boxed());
         }
-        let expected = (!needs_record).then(|| driver.term.journal.expect_decision());
+        let expected = Some(driver.term.journal.expect_decision());
         Driver { started, vote_deadline: deadline, expected, ..driver }
     }
 

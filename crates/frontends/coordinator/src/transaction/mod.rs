@@ -37,7 +37,9 @@ pub fn start(
     let owner = term.clone();
     term.spawn(async move {
         let Inbox { steps, mut orders } = inbox;
+        let expected = owner.journal.expect_decision();
         let result = work.run(first, steps, &mut orders).await;
+        drop(expected);
         let mut branches = work.into_branches();
         let driver = match result {
             Ok(Phases::One) => {

@@ -1,18 +1,21 @@
 //! A PostgreSQL transaction on its own connection.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 
 use atomic_commit::Outcome;
 
-use super::connection::Connection;
+use super::connection::{Connection, Description};
 use super::receipt::{Position, Receipt};
 use super::recovery::finish_statement;
+use super::speculation::Speculation;
 use super::{binding, markers, types};
 use crate::operation::{Action, Output, Statement};
 use crate::participant::{Answer, Branch, BranchError, BranchStart, Ending, ErrorKind};
 use crate::sql::parameter::{Parameter, parameters, refusal, wrong_count};
 use crate::sql::pool::{Pooled, idle_seconds_max};
 use crate::sql::rounding;
+use crate::sql::rows::Rows;
 use crate::sql::statement::{asks_for_read_only, starts_with, statement_of};
 use crate::xid::Xid;
 
@@ -20,6 +23,9 @@ const READ_ONLY_TRANSACTION: &str = "25006";
 
 /// These take no snapshot, so `SET TRANSACTION` may follow them. Asking for the transaction's id would take one.
 const BEFORE_SNAPSHOT: [&str; 4] = ["SET", "SHOW", "RESET", "LOCK"];
+
+/// These cannot end a transaction, not even through a function.
+const PLAIN: [&str; 6] = ["UPDATE", "INSERT", "SELECT", "DELETE", "WITH", "MERGE"];
 
 /// Deferred triggers run under the client's role. Then the login user takes over, since only a branch's owner can finish it.
 const AS_LOGIN_USER: &str = "SET CONSTRAINTS ALL IMMEDIATE; RESET SESSION AUTHORIZATION; RESET ROLE";
@@ -32,8 +38,11 @@ const RESET: &str = "RESET ALL; CLOSE ALL; UNLISTEN *; DISCARD TEMP; DISCARD SEQ
 pub struct PostgresBranch {
     pooled: Pooled<Connection>,
     xid: Xid,
-    /// Begins the transaction, together with the first statement.
-    begin: Option<String>,
+    /// The statement that follows `BEGIN`.
+    set_timeout: String,
+    has_begun: bool,
+    /// Whether all its statements were [`PLAIN`].
+    is_plain: bool,
     receipt: Option<Receipt>,
     is_read_only: bool,
     is_prepared: bool,
@@ -42,12 +51,15 @@ pub struct PostgresBranch {
 
 impl PostgresBranch {
     pub fn new(pooled: Pooled<Connection>, start: &BranchStart, has_markers: bool) -> PostgresBranch {
-        let begin =
-            format!("BEGIN; SET LOCAL idle_in_transaction_session_timeout = '{}s';", idle_seconds_max(start));
         PostgresBranch {
             pooled,
             xid: start.xid.clone(),
-            begin: Some(begin),
+            set_timeout: format!(
+                "SET LOCAL idle_in_transaction_session_timeout = '{}s'",
+                idle_seconds_max(start)
+            ),
+            has_begun: false,
+            is_plain: true,
             receipt: None,
             is_read_only: false,
             is_prepared: false,
@@ -59,14 +71,20 @@ impl PostgresBranch {
         let (sql, parameters) = (&statement.sql, parameters(statement)?);
         let allow_rounding = self.pooled.endpoint().settings.allow_rounding;
         let oids = self.named_types(&parameters).await?;
-        let connection = &mut self.pooled.connection;
         if !allow_rounding {
-            rounding::check(connection, sql, &parameters).await?;
+            rounding::check(&mut self.pooled.connection, sql, &parameters).await?;
         }
-        connection.wire.check_idle()?;
-        let mut preamble = self.begin.take().unwrap_or_default();
+        self.pooled.connection.wire.check_idle()?;
+        let is_plain = starts_with(sql, &PLAIN);
+        self.is_plain &= is_plain;
+        let may_speculate = is_plain && !self.has_begun;
+        if may_speculate && let Some((rows, affected)) = self.speculate(sql, &oids, &parameters).await? {
+            return rows.finish(statement, affected);
+        }
+        let mut preamble = self.take_begin();
+        let connection = &mut self.pooled.connection;
         if self.receipt.is_none() && !starts_with(sql, &BEFORE_SNAPSHOT) {
-            preamble += &format!("SELECT pg_current_xact_id(), {}", connection.incarnation);
+            preamble += &receipt_query(connection);
         }
         if !preamble.is_empty() {
             connection.wire.send_query(&preamble)?;
@@ -77,18 +95,47 @@ impl PostgresBranch {
         {
             self.receipt = Some(receipt_in(row)?);
         }
-        let described = connection.read_description(sql).await?;
-        if described.parameters.len() != parameters.len() {
-            return Err(wrong_count(described.parameters.len(), parameters.len()));
+        let described = Arc::new(connection.read_description(sql).await?);
+        if may_speculate {
+            connection.descriptions.insert(sql, &oids, described.clone());
         }
-        let mut texts = Vec::new();
-        for (index, to) in described.parameters.iter().enumerate() {
-            texts.push(
-                binding::bind(parameters[index], to, allow_rounding).map_err(|why| refusal(index, why))?,
-            );
-        }
-        let (rows, affected) = connection.run(&described, &texts).await?;
+        let (rows, affected) =
+            connection.run(&described, &bind_all(&parameters, &described, allow_rounding)?).await?;
         rows.finish(statement, affected)
+    }
+
+    /// Returns `None` if the statement is still to be run, and the transaction to be begun.
+    async fn speculate(
+        &mut self,
+        sql: &str,
+        oids: &[u32],
+        parameters: &[Parameter<'_>],
+    ) -> Result<Option<(Rows, u64)>, BranchError> {
+        let allow_rounding = self.pooled.endpoint().settings.allow_rounding;
+        let connection = &mut self.pooled.connection;
+        let Some(expected) = connection.descriptions.get(sql, oids) else { return Ok(None) };
+        // Only today's description may refuse a parameter.
+        let Ok(texts) = bind_all(parameters, &expected, allow_rounding) else { return Ok(None) };
+        let (query, receipt) = (receipt_query(connection), &mut self.receipt);
+        let take_receipt = |row| receipt_in(row).map(|taken| *receipt = Some(taken));
+        self.has_begun = true;
+        let speculation = Speculation { sql, oids, expected: &expected, texts: &texts };
+        let result = speculation
+            .run(&mut connection.wire, &["BEGIN", &self.set_timeout, &query], take_receipt)
+            .await?;
+        if result.is_none() {
+            connection.wire.execute("ROLLBACK").await?;
+            (self.has_begun, self.receipt) = (false, None);
+        }
+        Ok(result)
+    }
+
+    /// What begins the transaction, together with the next statement.
+    fn take_begin(&mut self) -> String {
+        match std::mem::replace(&mut self.has_begun, true) {
+            true => String::new(),
+            false => format!("BEGIN; {};", self.set_timeout),
+        }
     }
 
     async fn named_types(&mut self, parameters: &[Parameter<'_>]) -> Result<Vec<u32>, BranchError> {
@@ -126,9 +173,16 @@ impl PostgresBranch {
             ),
             false => (String::new(), "false"),
         };
+        let begin = self.take_begin();
         let Connection { wire, incarnation, position, .. } = &mut self.pooled.connection;
-        let (begin, position) =
-            (self.begin.take().unwrap_or_default(), if has_position { *position } else { "NULL" });
+        // The id cannot have changed then, and SHOW needs no plan.
+        if let Some(receipt) = self.receipt.as_mut().filter(|_| self.is_plain && self.has_markers) {
+            let [read_only] =
+                wire.row(&format!("{AS_LOGIN_USER}; {mark}; SHOW transaction_read_only; {then}")).await?;
+            receipt.has_marker = read_only == "off";
+            return Ok(());
+        }
+        let position = if has_position { *position } else { "NULL" };
         let sql = format!(
             "{begin}{AS_LOGIN_USER}; {mark}; SELECT pg_current_xact_id(), {incarnation}, {position}, {is_marked}; {then}"
         );
@@ -155,6 +209,23 @@ impl PostgresBranch {
         let result = if commits { wire.commit(sql).await } else { wire.execute(sql).await };
         result.map(|()| self.pooled.release())
     }
+}
+
+fn bind_all(
+    parameters: &[Parameter<'_>],
+    to: &Description,
+    allow_rounding: bool,
+) -> Result<Vec<Option<String>>, BranchError> {
+    if to.parameters.len() != parameters.len() {
+        return Err(wrong_count(to.parameters.len(), parameters.len()));
+    }
+    let bind =
+        |(index, to)| binding::bind(parameters[index], to, allow_rounding).map_err(|why| refusal(index, why));
+    to.parameters.iter().enumerate().map(bind).collect()
+}
+
+fn receipt_query(connection: &Connection) -> String {
+    format!("SELECT pg_current_xact_id(), {}", connection.incarnation)
 }
 
 fn receipt_in([xact_id, incarnation, position, is_marked]: [String; 4]) -> Result<Receipt, BranchError> {

@@ -1,4 +1,4 @@
-//! One connection to PostgreSQL. It keeps no statement in the session, so schema changes and transaction poolers do not matter to it.
+//! One connection to PostgreSQL. It keeps no client's statement in the session, so schema changes and transaction poolers do not matter to it.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,6 +10,7 @@ use postgres_protocol::message::backend::Message;
 use postgres_protocol::message::frontend;
 
 use super::receipt::{INCARNATION, POSITION};
+use super::speculation::Descriptions;
 use super::types::{Form, SqlType};
 use super::wire::{Wire, literal, values};
 use super::{cells, handshake};
@@ -38,6 +39,9 @@ pub struct Connection {
     pub position: &'static str,
     /// Until it has, its server may have restarted unnoticed.
     pub has_swept: bool,
+    pub descriptions: Descriptions,
+    /// Whether the session has the prepared statements that list branches, without and with markers. Only a connection for recovery gets them.
+    pub has_listing: [bool; 2],
     types: HashMap<u32, SqlType>,
     scales: ScaleCache,
 }
@@ -46,6 +50,88 @@ pub struct Connection {
 pub struct Description {
     pub parameters: Vec<SqlType>,
     columns: Vec<(String, SqlType)>,
+    pub signature: Signature,
+}
+
+/// The same as the server says it, with OIDs.
+#[derive(Default, PartialEq, Eq)]
+pub struct Signature {
+    parameters: Vec<u32>,
+    columns: Vec<(String, u32)>,
+}
+
+/// Collects the reply to a statement.
+pub struct Results<'d> {
+    columns: &'d [(String, SqlType)],
+    rows: Rows,
+    affected: u64,
+}
+
+impl Description {
+    /// For each column: 1 for binary, 0 for text.
+    pub fn formats(&self) -> Vec<i16> {
+        self.columns.iter().map(|(_, of)| i16::from(of.form != Form::Other)).collect()
+    }
+}
+
+impl Signature {
+    /// Returns whether the message completes it.
+    pub fn take(&mut self, message: &Message) -> Result<bool, BranchError> {
+        match message {
+            Message::ParameterDescription(body) => self.parameters = body.parameters().collect()?,
+            Message::RowDescription(body) => {
+                self.columns =
+                    body.fields().map(|field| Ok((field.name().to_owned(), field.type_oid()))).collect()?;
+            }
+            _ => {}
+        }
+        Ok(matches!(message, Message::RowDescription(_) | Message::NoData))
+    }
+}
+
+impl<'d> Results<'d> {
+    pub fn new(Description { columns, .. }: &'d Description) -> Results<'d> {
+        let rows = Rows::new(columns.iter().map(|(name, of)| (name.clone(), of.name.clone())));
+        Results { columns, rows, affected: 0 }
+    }
+
+    pub fn take(&mut self, message: &Message) -> Result<(), BranchError> {
+        match message {
+            Message::DataRow(row) => {
+                self.rows
+                    .push(self.columns.iter().zip(values(row)?).map(|((_, of), raw)| cells::cell(of, raw)))?;
+            }
+            Message::CommandComplete(done) => {
+                self.affected =
+                    done.tag()?.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// The rows, and how many the statement affected.
+    pub fn finish(self) -> (Rows, u64) {
+        (self.rows, self.affected)
+    }
+}
+
+/// Queues the requests that bind and run the statement that was parsed last.
+pub fn queue_run(wire: &mut Wire, texts: &[Option<String>], formats: &[i16]) -> Result<(), BranchError> {
+    frontend::bind(
+        "",
+        "",
+        None,
+        texts,
+        |text, out| {
+            out.extend_from_slice(text.as_deref().unwrap_or_default().as_bytes());
+            Ok(if text.is_some() { IsNull::No } else { IsNull::Yes })
+        },
+        formats.iter().copied(),
+        &mut wire.output,
+    )
+    .map_err(|_| BranchError::new(ErrorKind::Rejected, "the statement has too many parameters"))?;
+    Ok(frontend::execute("", 0, &mut wire.output)?)
 }
 
 impl Connection {
@@ -58,22 +144,9 @@ impl Connection {
     }
 
     pub async fn read_description(&mut self, sql: &str) -> Result<Description, BranchError> {
-        let (mut parameters, mut columns) = (Vec::<u32>::new(), Vec::<(String, u32)>::new());
-        self.wire
-            .read_reply(|message| {
-                match message {
-                    Message::ParameterDescription(body) => parameters = body.parameters().collect()?,
-                    Message::RowDescription(body) => {
-                        columns = body
-                            .fields()
-                            .map(|field| Ok((field.name().to_owned(), field.type_oid())))
-                            .collect()?;
-                    }
-                    _ => {}
-                }
-                Ok(())
-            })
-            .await?;
+        let mut signature = Signature::default();
+        self.wire.read_reply(|message| signature.take(&message).map(drop)).await?;
+        let Signature { parameters, columns } = &signature;
         let oids = parameters.iter().chain(columns.iter().map(|(_, oid)| oid)).copied().collect();
         if self.learn_types(oids).await? {
             // A query ends the unnamed statement.
@@ -83,7 +156,8 @@ impl Connection {
         }
         Ok(Description {
             parameters: parameters.iter().map(|oid| self.types[oid].clone()).collect(),
-            columns: columns.into_iter().map(|(name, oid)| (name, self.types[&oid].clone())).collect(),
+            columns: columns.iter().map(|(name, oid)| (name.clone(), self.types[oid].clone())).collect(),
+            signature,
         })
     }
 
@@ -93,38 +167,11 @@ impl Connection {
         described: &Description,
         texts: &[Option<String>],
     ) -> Result<(Rows, u64), BranchError> {
-        let columns = &described.columns;
-        frontend::bind(
-            "",
-            "",
-            None,
-            texts,
-            |text, out| {
-                out.extend_from_slice(text.as_deref().unwrap_or_default().as_bytes());
-                Ok(if text.is_some() { IsNull::No } else { IsNull::Yes })
-            },
-            columns.iter().map(|(_, of)| i16::from(of.form != Form::Other)),
-            &mut self.wire.output,
-        )
-        .map_err(|_| BranchError::new(ErrorKind::Rejected, "the statement has too many parameters"))?;
-        frontend::execute("", 0, &mut self.wire.output)?;
+        queue_run(&mut self.wire, texts, &described.formats())?;
         self.wire.send_sync();
-        let mut rows = Rows::new(columns.iter().map(|(name, of)| (name.clone(), of.name.clone())));
-        let mut affected = 0;
-        self.wire
-            .read_reply(|message| match message {
-                Message::DataRow(row) => {
-                    rows.push(columns.iter().zip(values(&row)?).map(|((_, of), raw)| cells::cell(of, raw)))
-                }
-                Message::CommandComplete(done) => {
-                    affected =
-                        done.tag()?.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
-                    Ok(())
-                }
-                _ => Ok(()),
-            })
-            .await?;
-        Ok((rows, affected))
+        let mut results = Results::new(described);
+        self.wire.read_reply(|message| results.take(&message)).await?;
+        Ok(results.finish())
     }
 
     /// Returns whether that took a query.
@@ -173,6 +220,8 @@ impl Session for Connection {
                 wire,
                 is_behind_pooler,
                 has_swept: false,
+                descriptions: Descriptions::default(),
+                has_listing: [false; 2],
                 types: HashMap::new(),
                 scales: ScaleCache::new(),
             })

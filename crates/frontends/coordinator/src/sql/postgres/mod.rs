@@ -9,6 +9,7 @@ mod handshake;
 mod markers;
 mod receipt;
 mod recovery;
+mod speculation;
 mod types;
 mod wire;
 

@@ -178,7 +178,7 @@ pub async fn prepared(
     connection: &mut Connection,
     has_markers: bool,
 ) -> Result<BTreeMap<Xid, Listed>, BranchError> {
-    let Connection { wire, incarnation, position, is_behind_pooler, .. } = connection;
+    let Connection { wire, incarnation, position, is_behind_pooler, has_listing, .. } = connection;
     // A prepared transaction is flushed. Beyond that point, a mere crash would look like its loss.
     let (position, is_marked) = match has_markers {
         true => ("NULL".to_owned(), IS_MARKED),
@@ -193,7 +193,14 @@ pub async fn prepared(
          pg_snapshot_xmax(pg_current_snapshot()), {incarnation}, {position}, {is_marked} FROM pg_prepared_xact() \
          WHERE dbid = (SELECT oid FROM pg_database WHERE datname = current_database())"
     );
-    let rows = wire.rows(&sql).await?.into_iter();
+    // Each enlisted branch is looked up here, and planning costs several times as much as running.
+    let name = if has_markers { "althing_marked_branches" } else { "althing_branches" };
+    let is_prepared = &mut has_listing[usize::from(has_markers)];
+    if !*is_behind_pooler && !*is_prepared {
+        wire.execute(&format!("PREPARE {name} AS {sql}")).await?;
+        *is_prepared = true;
+    }
+    let rows = wire.rows(&if *is_prepared { format!("EXECUTE {name}") } else { sql }).await?.into_iter();
     let branches = rows.filter_map(
         |[gid, seconds, owner, can_finish, low_bits, nearby, incarnation, position, is_marked]| {
             let age = seconds.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());

@@ -118,10 +118,7 @@ impl Wire {
         let mut rows = Vec::new();
         self.read_reply(|message| {
             if let Message::DataRow(row) = message {
-                let mut values = values(&row)?.into_iter();
-                rows.push([(); N].map(|()| {
-                    String::from_utf8_lossy(values.next().flatten().unwrap_or_default()).into_owned()
-                }));
+                rows.push(texts(&row)?);
             }
             Ok(())
         })
@@ -179,6 +176,12 @@ impl Wire {
 
 pub fn values(row: &DataRowBody) -> io::Result<Vec<Option<&[u8]>>> {
     row.ranges().map(|range| Ok(range.map(|range| &row.buffer()[range]))).collect()
+}
+
+/// A row of a statement of our own. NULL and what is missing are empty.
+pub fn texts<const N: usize>(row: &DataRowBody) -> io::Result<[String; N]> {
+    let mut values = values(row)?.into_iter();
+    Ok([(); N].map(|()| String::from_utf8_lossy(values.next().flatten().unwrap_or_default()).into_owned()))
 }
 
 /// Text for a statement of our own, in a form that no setting of the session reads differently.
