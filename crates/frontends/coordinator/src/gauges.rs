@@ -60,13 +60,12 @@ pub fn report_health(term: &Term, report: &mut Report) {
             report.add(Condition::warning("resource_scan_failing", cause, "althing resource list"));
         }
     }
-    for destination in term.outbox.failing_for(FAILING_FOR_MAX) {
-        let cause = format!("the outbox cannot deliver to {destination}");
-        report.add(Condition::warning(
-            "outbox_stalled",
-            cause,
-            "search the member's log for \"cannot deliver\"",
-        ));
+    // Every user may read a condition, so it names no topic or key.
+    if let (destinations @ 1.., messages) = term.outbox.stalled_for(FAILING_FOR_MAX) {
+        let cause = format!(
+            "destinations that refuse the outbox's messages: {destinations}; messages that wait for them: {messages}"
+        );
+        report.add(Condition::warning("outbox_stalled", cause, "althing tx outbox list"));
     }
     let stuck = oldest_prepared(term).into_values().filter(|age| *age > PREPARED_AGE_MAX).count();
     if stuck > 0 {

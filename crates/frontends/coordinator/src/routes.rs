@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request, StatusCode};
+use http::{HeaderValue, Method, Request, StatusCode};
 use kv::Caller;
 use service_kit::{ApiError, Host, Identity, Route, StoreError, json};
 use serving::http::Body;
@@ -20,6 +20,9 @@ use crate::outbox::Outlets;
 use crate::{api, gauges, keyspace};
 
 const PREFIX: &str = "/althing/v1/";
+
+/// In the answer to a forwarded request: the leader's client URLs, with commas between them. A client that goes there saves a hop.
+const LEADER_HEADER: &str = "althing-leader";
 
 /// How long a request waits for a leader to be elected and to take over.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -56,6 +59,9 @@ impl Coordinator {
             route(Method::POST, "transactions/{id}/commit", Access::User, openapi::commit_transaction()),
             route(Method::POST, "transactions/{id}/abort", Access::User, openapi::abort_transaction()),
             route(Method::POST, "transactions/{id}/resolve", Access::Root, openapi::resolve_transaction()),
+            route(Method::GET, "outbox", Access::Root, openapi::list_outbox()),
+            route(Method::GET, "outbox/messages", Access::Root, openapi::show_outbox()),
+            route(Method::POST, "outbox/discard", Access::Root, openapi::discard_outbox()),
             route(Method::GET, "resources", Access::User, openapi::list_resources()),
             route(Method::POST, "resources", Access::Root, openapi::add_resource()),
             route(Method::DELETE, "resources/{name}", Access::Root, openapi::remove_resource()),
@@ -87,10 +93,21 @@ impl Coordinator {
     }
 
     async fn answer(self: Arc<Self>, identity: Identity, request: Request<Body>) -> Outcome {
-        tokio::select! {
-            result = self.serve(identity.caller, request) => result.map(Reply::into_response),
-            () = self.leader.host.shutdown().requested() => Err(unknown_outcome("this member is stopping")),
+        let mut response = tokio::select! {
+            result = self.serve(identity.caller, request) => result?.into_response(),
+            () = self.leader.host.shutdown().requested() => return Err(unknown_outcome("this member is stopping")),
+        };
+        if let Some(urls) = self.other_leader() {
+            response.headers_mut().insert(LEADER_HEADER, urls);
         }
+        Ok(response)
+    }
+
+    fn other_leader(&self) -> Option<HeaderValue> {
+        let host = self.leader.term().is_none().then_some(&self.leader.host)?;
+        let id = host.system().ok()?.leader().filter(|id| *id != host.member_id())?;
+        let leader = host.members().into_iter().find(|member| member.id.0 == id)?;
+        leader.client_urls.join(",").try_into().ok()
     }
 
     async fn read(caller: Caller, request: Request<Body>) -> Result<Call, ApiError> {

@@ -49,9 +49,7 @@ impl Outlet for TopicOutlet {
         }
         identity.require_in(&Scope::Sagas, Verb::Write, topic.as_bytes())?;
         let subscriptions = self.subscriptions(topic)?;
-        let urls = subscriptions
-            .get(topic)
-            .ok_or_else(|| ApiError::not_found(format_args!("{destination} has no subscribers")))?;
+        let urls = subscriptions.get(topic).ok_or_else(|| no_subscribers(destination))?;
         // Each subscriber gets a copy. Half of the record is left for those who subscribe before the delivery.
         let (stored_bytes, bytes_max) =
             (serde_json::Value::from(body).to_string().len(), RECORD_BYTES_MAX / 2);
@@ -75,11 +73,8 @@ impl Outlet for TopicOutlet {
             self.0.system()?.barrier().await?;
             let subscriptions = self.subscriptions(topic)?;
             if subscriptions.is_empty() {
-                tracing::info!(
-                    count = batch.len(),
-                    "dropped messages, because {destination} has lost all its subscribers"
-                );
-                return Ok(());
+                // They were committed, so they wait for the next subscriber.
+                return Err(no_subscribers(destination));
             }
             let submitted =
                 join_all(batch.iter().map(|queued| self.submit(topic, &subscriptions, &queued.message)))
@@ -94,6 +89,10 @@ fn topic_of(destination: &Destination) -> Result<&str, ApiError> {
         Destination::Topic(topic) => Ok(topic),
         other => Err(ApiError::internal(format_args!("{other} is no topic"))),
     }
+}
+
+fn no_subscribers(destination: &Destination) -> ApiError {
+    ApiError::not_found(format_args!("{destination} has no subscribers"))
 }
 
 fn to_api(error: DtmError) -> ApiError {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use super::inspect::{self, ListArgs, ResolveArgs, parse_name};
 use super::operations::{Operation, Operations};
+use super::outbox::{self, OutboxCommand};
 use super::send;
 use crate::failure::{Failure, Outcome};
 use client::Client;
@@ -67,6 +68,9 @@ pub enum TxCommand {
         #[command(flatten)]
         how: ResolveArgs,
     },
+    /// Inspect or discard published messages that have not been delivered
+    #[command(subcommand)]
+    Outbox(OutboxCommand),
 }
 
 #[derive(Debug, Args)]
@@ -114,6 +118,7 @@ pub async fn run(client: &Client, command: &TxCommand) -> Outcome {
         TxCommand::List(args) => inspect::list(client, args).await,
         TxCommand::Show { id } => inspect::show(client, id).await,
         TxCommand::Resolve { id, how } => inspect::resolve(client, id, how).await,
+        TxCommand::Outbox(command) => outbox::run(client, command).await,
     }
 }
 

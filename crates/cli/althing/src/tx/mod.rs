@@ -3,6 +3,7 @@
 mod command;
 mod inspect;
 mod operations;
+mod outbox;
 pub mod resource;
 mod send;
 

@@ -5,6 +5,7 @@ mod fingerprint;
 mod inspect;
 pub mod message;
 pub mod openapi;
+mod outbox;
 mod resources;
 mod transactions;
 mod view;
@@ -47,6 +48,9 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         ("POST", ["transactions", id, "resolve"]) => inspect::resolve(term, identity, id, call).await,
         ("GET", ["transactions"]) => inspect::list(term, identity, call),
         ("GET", ["transactions", id]) => inspect::show(term, identity, id).await,
+        ("GET", ["outbox"]) => outbox::list(term, identity),
+        ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call),
+        ("POST", ["outbox", "discard"]) => outbox::discard(term, identity, call).await,
         ("POST", ["resources"]) => resources::add(term, identity, call).await,
         ("GET", ["resources"]) => resources::list(term, identity),
         ("DELETE", ["resources", name]) => resources::remove(term, identity, name, call).await,

@@ -4,6 +4,7 @@ use serving::routes::{Operation, Schema};
 
 use super::enlist::{Enlist, Enlistment};
 use super::inspect::{Resolve, Transactions};
+use super::outbox::{Backlogs, Discard, Discarded, Messages};
 use super::resources::{self, Add, Removed, Resources, Role};
 use super::transactions::{Begin, Create, Operations, Results};
 use super::view::{Refusal, View};
@@ -94,6 +95,39 @@ pub fn resolve_transaction() -> Operation {
     .path("id", NAME, "")
     .body(Schema::of::<Resolve>())
     .response(200, "The transaction, with its timeline.", TRANSACTION)
+}
+
+pub fn list_outbox() -> Operation {
+    Operation::new("transactions", "listOutbox", "List the destinations for which messages wait (root)")
+        .response(200, "The destinations.", Schema::of::<Backlogs>())
+}
+
+pub fn show_outbox() -> Operation {
+    Operation::new(
+        "transactions",
+        "listOutboxMessages",
+        "List the messages that wait for a destination (root)",
+    )
+    .required_query(
+        "destination",
+        Schema::of::<String>(),
+        "`topic:NAME`, `stream:KEYSPACE:KEY` or `list:KEYSPACE:KEY`.",
+    )
+    .response(200, "The messages, oldest first.", Schema::of::<Messages<'_>>())
+}
+
+pub fn discard_outbox() -> Operation {
+    Operation::new(
+        "transactions",
+        "discardOutboxMessages",
+        "Give up messages that wait for a destination (root)",
+    )
+    .body(Schema::of::<Discard>())
+    .response(
+        200,
+        "They are gone. One whose delivery was under way may still arrive.",
+        Schema::of::<Discarded>(),
+    )
 }
 
 pub fn list_resources() -> Operation {

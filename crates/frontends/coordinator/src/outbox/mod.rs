@@ -6,22 +6,24 @@
 //! ```
 //!
 //! A message leaves only after every branch has committed, so its receiver finds what the transaction wrote. A new leader delivers
-//! the remaining rows again, and each outlet recognises those that it has taken.
+//! the remaining rows again, and each outlet recognises those that it has taken. A message that its destination refuses
+//! stays until that changes, or an operator discards it.
 
+mod queue;
 mod redis;
 mod relay;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::StatusCode;
-use service_kit::outbox::{Destination, Message, Outlet, Queued};
+use service_kit::outbox::{Destination, Message, Outlet};
 use service_kit::{ApiError, Feature, Host, Identity};
-use tokio::time::Instant;
 
+use self::queue::Queue;
 pub use self::redis::RedisOutlet;
-pub use self::relay::enqueue;
+pub use self::relay::{discard, enqueue};
 use crate::operation::Publication;
 use crate::participant::{BranchError, ErrorKind};
 use crate::record::Record;
@@ -53,14 +55,6 @@ pub struct Outbox {
     queues: Mutex<BTreeMap<Destination, Queue>>,
 }
 
-#[derive(Default)]
-struct Queue {
-    /// In the order of their positions.
-    messages: VecDeque<Queued>,
-    bytes: usize,
-    failing_since: Option<Instant>,
-}
-
 impl Outbox {
     pub fn new(outlets: Outlets) -> Outbox {
         Outbox { outlets, queues: Mutex::default() }
@@ -77,11 +71,11 @@ impl Outbox {
         self.outlet(destination).admit(identity, destination, body)?;
         match self.queues().get(destination) {
             Some(queue)
-                if queue.messages.len() >= BACKLOG_MESSAGES_MAX || queue.bytes >= BACKLOG_BYTES_MAX =>
+                if queue.messages().len() >= BACKLOG_MESSAGES_MAX || queue.bytes() >= BACKLOG_BYTES_MAX =>
             {
                 let message = format!(
-                    "{} messages are waiting for {destination}; run `althing doctor`",
-                    queue.messages.len()
+                    "{} messages are waiting for {destination}; `althing tx outbox list` shows why",
+                    queue.messages().len()
                 );
                 Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, "outbox_full", message))
             }
@@ -90,17 +84,18 @@ impl Outbox {
     }
 
     pub fn pending(&self) -> usize {
-        self.queues().values().map(|queue| queue.messages.len()).sum()
+        self.queues().values().map(|queue| queue.messages().len()).sum()
     }
 
-    /// The destinations that have taken nothing for longer than `duration`.
-    pub fn failing_for(&self, duration: Duration) -> Vec<Destination> {
-        let is_failing = |queue: &Queue| queue.failing_since.is_some_and(|since| since.elapsed() > duration);
-        self.queues()
-            .iter()
-            .filter(|(_, queue)| is_failing(queue))
-            .map(|(destination, _)| destination.clone())
-            .collect()
+    /// How many destinations have refused a message for longer than `duration`, and how many messages wait for them.
+    pub fn stalled_for(&self, duration: Duration) -> (usize, usize) {
+        let queues = self.queues();
+        let stalled = queues
+            .values()
+            .filter(|queue| queue.failure().is_some_and(|(since, _)| since.elapsed() > duration));
+        stalled.fold((0, 0), |(destinations, messages), queue| {
+            (destinations + 1, messages + queue.messages().len())
+        })
     }
 
     fn outlet(&self, destination: &Destination) -> &dyn Outlet {
@@ -110,7 +105,7 @@ impl Outbox {
         }
     }
 
-    fn queues(&self) -> MutexGuard<'_, BTreeMap<Destination, Queue>> {
+    pub fn queues(&self) -> MutexGuard<'_, BTreeMap<Destination, Queue>> {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -4,75 +4,63 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use service_kit::ops;
 use service_kit::outbox::{Destination, Queued};
-use tokio::time::Instant;
+use service_kit::{ApiError, ops};
 
-use crate::participant::{BranchError, guarded};
+use crate::participant::{BranchError, within_timeout};
 use crate::rows;
 use crate::term::Term;
 
 const BATCH_MESSAGES_MAX: usize = 64;
-const BATCH_BYTES_MAX: usize = 256 << 10;
+const DISCARDS_PER_WRITE: usize = 1024;
 const RETRY_MIN: Duration = Duration::from_millis(100);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Takes a message whose row is durable. Call it in the order of positions.
 pub fn enqueue(term: &Arc<Term>, queued: Queued) {
-    let mut queues = term.outbox.queues();
-    let queue = match queues.entry(queued.message.destination.clone()) {
-        Entry::Occupied(known) => known.into_mut(),
+    match term.outbox.queues().entry(queued.message.destination.clone()) {
+        Entry::Occupied(known) => known.into_mut().push(queued),
         Entry::Vacant(new) => {
             term.spawn(drain(term.clone(), new.key().clone()));
-            new.insert(Default::default())
+            new.insert(Default::default()).push(queued);
         }
-    };
-    queue.bytes += queued.message.body.len();
-    queue.messages.push_back(queued);
-}
-
-async fn drain(term: Arc<Term>, destination: Destination) {
-    let (mut delay, mut last_error) = (RETRY_MIN, None);
-    while let Some(batch) = next_batch(&term, &destination) {
-        let result = guarded(Box::pin(deliver(&term, &destination, &batch))).await;
-        if let Some(queue) = term.outbox.queues().get_mut(&destination) {
-            queue.failing_since = result.is_err().then(|| queue.failing_since.unwrap_or_else(Instant::now));
-            if result.is_ok() {
-                queue.bytes -=
-                    queue.messages.drain(..batch.len()).map(|it| it.message.body.len()).sum::<usize>();
-            }
-        }
-        let Err(error) = result else {
-            term.metrics.delivered.add(batch.len() as u64);
-            (delay, last_error) = (RETRY_MIN, None);
-            continue;
-        };
-        if last_error.as_ref() != Some(&error) {
-            tracing::warn!("cannot deliver messages to {destination}; retrying: {error}");
-        }
-        last_error = Some(error);
-        tokio::time::sleep(delay).await;
-        delay = RETRY_MAX.min(delay * 2);
     }
 }
 
-/// The oldest messages. Removes the queue if it is empty.
-fn next_batch(term: &Term, destination: &Destination) -> Option<Vec<Queued>> {
+/// Drops a destination's waiting messages, or only the one with this id. Returns how many. A delivery that is under way may still succeed.
+pub async fn discard(term: &Term, destination: &Destination, id: Option<&str>) -> Result<usize, ApiError> {
+    let positions: Vec<String> = term.outbox.queues().get(destination).map_or_else(Vec::new, |queue| {
+        let chosen = queue.messages().filter(|queued| id.is_none_or(|id| queued.message.id == id));
+        chosen.map(|queued| queued.position.clone()).collect()
+    });
+    for chunk in positions.chunks(DISCARDS_PER_WRITE) {
+        delete_rows(term, &mut chunk.iter()).await?;
+        if let Some(queue) = term.outbox.queues().get_mut(destination) {
+            queue.remove(&chunk.iter().collect());
+        }
+    }
+    Ok(positions.len())
+}
+
+/// After a failure it goes on with single messages, since the destination may refuse only one of them, or have little room.
+async fn drain(term: Arc<Term>, destination: Destination) {
+    let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
+    while let Some(batch) = next_batch(&term, &destination, count_max) {
+        let result = within_timeout(deliver(&term, &destination, &batch)).await;
+        settle(&term, &destination, &batch, &result);
+        if result.is_ok() {
+            (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.min(count_max * 2));
+        } else {
+            tokio::time::sleep(delay).await;
+            (delay, count_max) = (RETRY_MAX.min(delay * 2), 1);
+        }
+    }
+}
+
+/// Removes the queue if it is empty.
+fn next_batch(term: &Term, destination: &Destination, count_max: usize) -> Option<Vec<Queued>> {
     let mut queues = term.outbox.queues();
-    let mut bytes = 0;
-    let has_room = |queued: &&Queued| {
-        let before = bytes;
-        bytes += queued.message.body.len();
-        before < BATCH_BYTES_MAX
-    };
-    let batch: Vec<_> = queues
-        .get(destination)?
-        .messages
-        .iter()
-        .take(BATCH_MESSAGES_MAX)
-        .take_while(has_room)
-        .cloned()
-        .collect();
+    let batch = queues.get(destination)?.batch(count_max);
     if batch.is_empty() {
         queues.remove(destination);
         return None;
@@ -80,9 +68,33 @@ fn next_batch(term: &Term, destination: &Destination) -> Option<Vec<Queued>> {
     Some(batch)
 }
 
-/// The deletion needs no fence: no position is used twice.
 async fn deliver(term: &Term, destination: &Destination, batch: &[Queued]) -> Result<(), BranchError> {
     term.outbox.outlet(destination).deliver(destination, batch).await.map_err(BranchError::unavailable)?;
-    let deletes = batch.iter().map(|queued| ops::delete(rows::outbox(&queued.position)));
-    term.store.write(deletes.collect()).await.map(drop).map_err(BranchError::unavailable)
+    let positions: Vec<&String> = batch.iter().map(|queued| &queued.position).collect();
+    delete_rows(term, &mut positions.into_iter()).await.map_err(BranchError::unavailable)
+}
+
+fn settle(term: &Term, destination: &Destination, batch: &[Queued], result: &Result<(), BranchError>) {
+    let mut queues = term.outbox.queues();
+    let Some(queue) = queues.get_mut(destination) else { return };
+    let Err(error) = result else {
+        term.metrics.delivered.add(batch.len() as u64);
+        return queue.remove_delivered(batch);
+    };
+    if queue.note_failure(batch, &error.message) {
+        tracing::warn!("cannot deliver messages to {destination}; retrying: {error}");
+    }
+    // Streams and lists keep their order.
+    if matches!(destination, Destination::Topic(_)) && batch.len() == 1 {
+        queue.postpone(batch);
+    }
+}
+
+/// It needs no fence: no position is used twice.
+async fn delete_rows(
+    term: &Term,
+    positions: &mut (dyn Iterator<Item = &String> + Send),
+) -> Result<(), ApiError> {
+    let deletes = positions.map(|position| ops::delete(rows::outbox(position))).collect();
+    Ok(term.store.write(deletes).await.map(drop)?)
 }

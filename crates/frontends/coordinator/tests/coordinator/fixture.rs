@@ -177,7 +177,7 @@ impl Services {
     }
 }
 
-/// A delivery to the topic `t` is the step `topic/t`.
+/// A delivery to the topic `t` is the step `topic/t`. The message `m` can be refused as `message/m`.
 impl Outlet for Services {
     fn admit(&self, _: &Identity, _: &Destination, _: &str) -> Result<(), ApiError> {
         Ok(())
@@ -190,7 +190,8 @@ impl Outlet for Services {
     ) -> Pending<'a, Result<(), ApiError>> {
         let Destination::Topic(topic) = destination else { panic!("a planted fault in an outlet") };
         let step = format!("topic/{topic}");
-        if self.status(&step) != StatusCode::OK {
+        let is_refused = |step: &str| self.status(step) != StatusCode::OK;
+        if is_refused(&step) || batch.iter().any(|it| is_refused(&format!("message/{}", it.message.body))) {
             return Box::pin(async { Err(ApiError::unavailable("as told")) });
         }
         let delivered =

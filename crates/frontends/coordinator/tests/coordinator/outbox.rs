@@ -82,3 +82,32 @@ async fn messages_beyond_the_limit_abort_their_transaction() {
             .contains("256 KiB")
     );
 }
+
+#[tokio::test]
+async fn a_refused_message_is_shown_delays_no_other_and_can_be_discarded() {
+    let mut fixture = Fixture::start(HOUR).await;
+    for step in ["message/bad", "message/worse"] {
+        fixture.services.set(step, StatusCode::BAD_GATEWAY);
+    }
+    let answer = fixture.client.ok("transactions", publishing("t", &["bad", "worse", "good"])).await;
+    until(async || fixture.client.get("outbox").await.1["destinations"][0]["messages"] == 2).await;
+    assert_eq!(delivered(&fixture), ["good"]);
+    let backlog = fixture.client.get("outbox").await.1["destinations"][0].take();
+    assert_eq!((&backlog["destination"], &backlog["error"]), (&json!("topic:t"), &json!("as told")));
+
+    let [bad, worse] = [0, 1].map(|index| &answer["results"][index]["message_id"]);
+    let one = json!({ "destination": "topic:t", "id": bad });
+    assert_eq!(fixture.client.ok("outbox/discard", one.clone()).await["discarded"], 1);
+    fixture.client.refused("outbox/discard", one, "not_found").await;
+    fixture.fail_over().await;
+    let waiting = fixture.client.get("outbox/messages?destination=topic:t").await.1;
+    assert_eq!(waiting["messages"], json!([{ "id": worse, "message": "worse" }]));
+
+    assert_eq!(
+        fixture.client.ok("outbox/discard", json!({ "destination": "topic:t" })).await["discarded"],
+        1
+    );
+    until_empty(&fixture).await;
+    assert_eq!(fixture.client.get("outbox").await.1["destinations"], json!([]));
+    assert_eq!(delivered(&fixture), ["good"]);
+}
