@@ -13,6 +13,8 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptrace"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -24,6 +26,8 @@ const (
 	retryDelay    = 100 * time.Millisecond
 	// For cleaning up after the caller's context has ended.
 	cleanupTimeout = 2 * time.Second
+	// For so long after a member has failed, the client does not go to it just because it leads.
+	avoidFor = time.Minute
 )
 
 // Client sends requests to whichever member answers. It is safe for concurrent use.
@@ -35,6 +39,8 @@ type Client struct {
 	http          *http.Client
 	// The index of the member to try first.
 	current atomic.Int32
+	// When each member last failed, by its URL.
+	failedAt sync.Map
 }
 
 // request is one call below /althing/v1/.
@@ -99,6 +105,7 @@ func (c *Client) call(ctx context.Context, r request, answer any) error {
 			return err
 		}
 		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.failedAt.Store(c.members[member], time.Now())
 			c.current.CompareAndSwap(member, (member+1)%int32(len(c.members)))
 		}
 		if ctx.Err() != nil {
@@ -143,9 +150,25 @@ func (c *Client) exchange(ctx context.Context, member string, r request, body []
 		return true, err
 	}
 	if response.StatusCode < http.StatusMultipleChoices {
+		c.follow(response.Header.Get("Althing-Leader"))
 		return true, json.Unmarshal(text, answer)
 	}
 	return response.StatusCode != http.StatusServiceUnavailable, newRefusal(response.StatusCode, text)
+}
+
+// follow sends the next requests to the leader of transactions, if one of its URLs is among the endpoints. That saves them a hop.
+func (c *Client) follow(urls string) {
+	for _, url := range strings.Split(urls, ",") {
+		for index, member := range c.members {
+			if member != url {
+				continue
+			}
+			if failedAt, hasFailed := c.failedAt.Load(member); !hasFailed || time.Since(failedAt.(time.Time)) > avoidFor {
+				c.current.Store(int32(index))
+				return
+			}
+		}
+	}
 }
 
 // isUntrusted reports whether a member's certificate was refused, which waiting does not cure.

@@ -19,6 +19,8 @@ CONNECT_SECONDS = 2.0
 # Longer than a member waits for a leader, or for the branches of a commit.
 ANSWER_SECONDS = 7.0
 RETRY_SECONDS = 0.1
+# For so long after a member has failed, the client does not go to it just because it leads.
+AVOID_SECONDS = 60.0
 
 Answer = dict[str, Any]
 Idle = dict[tuple[int, int], list[http.client.HTTPConnection]]
@@ -53,6 +55,7 @@ class Client:
             raise ValueError("no endpoint is given")
         self._headers = {"Content-Type": "application/json", **_authorization(user, password, token)}
         self._current = 0
+        self._avoid_until: dict[int, float] = {}
         # By process id and member: a child must not use its parent's sockets.
         self._idle: Idle = {}
         weakref.finalize(self, _close_all, self._idle)
@@ -82,7 +85,7 @@ class Client:
                 may_have_arrived = True
                 status, answer = self._exchange(member, connection, path, data)
             except ssl.SSLCertVerificationError as error:
-                self._current = (member + 1) % len(self._members)
+                self._leave(member)
                 raise Unavailable(f"{self._members[member].netloc}: {error}") from error
             except (OSError, http.client.HTTPException, ValueError) as error:
                 cause = str(error)
@@ -93,10 +96,22 @@ class Client:
                 if status not in (502, 503, 504):
                     raise Refused(cause, status, answer)
                 may_have_arrived = status != 503
-            self._current = (member + 1) % len(self._members)
+            self._leave(member)
             if (may_have_arrived and not repeatable) or time.monotonic() >= give_up:
                 raise Unavailable(f"{self._members[member].netloc}: {cause}")
             time.sleep(RETRY_SECONDS)
+
+    def _leave(self, member: int) -> None:
+        self._avoid_until[member] = time.monotonic() + AVOID_SECONDS
+        self._current = (member + 1) % len(self._members)
+
+    def _follow(self, urls: list[str]) -> None:
+        """Sends the next requests to the leader of transactions, if one of its URLs is among the endpoints. That saves them a hop."""
+        for member, url in enumerate(self._members):
+            spelled = f"{url.scheme}://{url.netloc}{'' if url.port else ':2379'}"
+            if spelled in urls and self._avoid_until.get(member, 0.0) <= time.monotonic():
+                self._current = member
+                return
 
     def _connect(self, member: int, answer_within: float) -> http.client.HTTPConnection:
         connection = self._reuse(member)
@@ -136,6 +151,8 @@ class Client:
             raise
         if not response.will_close:
             self._idle.setdefault((os.getpid(), member), []).append(connection)
+        if response.status < 300 and (leader := response.getheader("Althing-Leader")):
+            self._follow(leader.split(","))
         return response.status, answer
 
 

@@ -1,10 +1,12 @@
 """Enlisted branches, and the Python package."""
 
 import socket
+import threading
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from http.server import BaseHTTPRequestHandler, HTTPServer
 
 import althing
 import pytest
@@ -190,3 +192,25 @@ def test_a_guard_stops_the_commit_of_a_holder_that_lost_its_lock() -> None:
             sell(tx, 2)
             api("locks/break", {"name": "guarded"})
     assert sales() == [1]
+
+
+def test_requests_follow_the_leader_until_it_fails() -> None:
+    asked: list[str] = []
+
+    class Member(BaseHTTPRequestHandler):
+        def do_GET(self) -> None:
+            asked.append("leader" if self.server is leader else "follower")
+            self.send_response(503 if asked == ["follower", "leader", "leader"] else 200)
+            self.send_header("Althing-Leader", f"http://unlisted.invalid:2379,http://127.0.0.1:{leader.server_port}")
+            self.end_headers()
+            self.wfile.write(b"{}")
+
+    with HTTPServer(("127.0.0.1", 0), Member) as follower, HTTPServer(("127.0.0.1", 0), Member) as leader:
+        for server in (follower, leader):
+            threading.Thread(target=server.serve_forever, daemon=True).start()
+        client = althing.Client([f"127.0.0.1:{server.server_port}" for server in (follower, leader)])
+        for _ in range(4):
+            client.get("transactions")
+        for server in (follower, leader):
+            server.shutdown()
+    assert asked == ["follower", "leader", "leader", "follower", "follower"]

@@ -192,3 +192,27 @@ func TestALoginIsSentAndALostCommitIsUnknown(t *testing.T) {
 	check(t, errors.As(run("ann:wrong"), &refused) && refused.Status == http.StatusUnauthorized)
 	check(t, errors.As(run("ann:p:w"), &unknown) && unknown.ID == "tx.1.1" && !errors.Is(unknown, althing.ErrUnavailable))
 }
+
+func TestRequestsFollowTheLeaderUntilItFails(t *testing.T) {
+	asked, hint := make(chan string, 16), make(chan string, 1)
+	member := func(name string) *httptest.Server {
+		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			asked <- name
+			urls := <-hint
+			hint <- urls
+			w.Header().Set("Althing-Leader", urls)
+			fmt.Fprint(w, `{"id": "tx.1.1"}`)
+		}))
+	}
+	follower, leader := member("follower"), member("leader")
+	defer follower.Close()
+	hint <- "http://unlisted.invalid:2379," + leader.URL
+	client := must(althing.New(althing.Config{Endpoints: []string{follower.URL, leader.URL}}))
+	transact := func() string {
+		check(t, client.Transact(ctx, althing.TxOptions{}, func(*althing.Tx) error { return nil }) == nil)
+		return <-asked + " " + <-asked
+	}
+	check(t, transact() == "follower leader")
+	leader.Close()
+	check(t, transact() == "follower follower")
+}
