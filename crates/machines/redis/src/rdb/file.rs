@@ -1,4 +1,4 @@
-//! Reads a whole RDB file: a header, records, an end marker and a CRC-64.
+//! Reads an RDB file, whole or piece by piece: a header, records, an end marker and a CRC-64.
 
 use std::ops::Range;
 
@@ -8,6 +8,7 @@ use super::checksum::{crc64, seal_payload};
 use super::input::{Input, RdbError, Result, kind, opcode};
 use super::parts::{Part, Setting};
 use super::read::read_value;
+use super::write::Writer;
 use crate::follow::KeyTimes;
 use crate::limits::{COMMAND_BYTES_MAX, DATABASES};
 use crate::store::Value;
@@ -22,7 +23,10 @@ const CHECKSUM_SINCE: u32 = 5;
 /// A file in which every value has been decoded once, without an error.
 #[derive(Debug, Default)]
 pub struct RdbFile {
+    /// Its records.
     bytes: Bytes,
+    /// The database that its last record is in.
+    db: u8,
     /// Its keys, in the file's order. Some may have expired.
     pub keys: Vec<RdbKey>,
     /// The code of its function libraries.
@@ -64,29 +68,98 @@ impl RdbFile {
     /// It is damaged, or holds something that cannot be imported.
     pub fn parse(bytes: Bytes) -> Result<RdbFile> {
         let (body, is_verified) = unframe(&bytes)?;
-        let mut file = RdbFile { bytes: bytes.clone(), is_verified, ..RdbFile::default() };
-        let mut input = Input::new(body);
-        let (mut db, mut expires_ms, mut idle_seconds, mut frequency) = (0, None, None, None);
+        let mut file = RdbFile { bytes: bytes.slice_ref(body), is_verified, ..RdbFile::default() };
+        file.read_records(&mut 0).map(|()| file)
+    }
+
+    /// Where the records are in a file of `len` bytes that begins with `start`, and whether a checksum follows them.
+    ///
+    /// # Errors
+    /// It has no such header.
+    pub fn locate_records(start: &[u8], len: u64) -> Result<(Range<u64>, bool)> {
+        const BAD_HEADER: RdbError = RdbError::Malformed("the header");
+        let header = start.get(..HEADER_LEN).ok_or(RdbError::Truncated)?;
+        let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY")).ok_or(BAD_HEADER)?;
+        let version: u32 =
+            str::from_utf8(digits).ok().and_then(|text| text.parse().ok()).ok_or(BAD_HEADER)?;
+        let has_checksum = version >= CHECKSUM_SINCE;
+        let end = len.checked_sub(if has_checksum { 8 } else { 0 }).filter(|end| *end >= HEADER_LEN as u64);
+        Ok((HEADER_LEN as u64..end.ok_or(RdbError::Truncated)?, has_checksum))
+    }
+
+    /// Indexes the piece of a file that follows this one; the first follows `RdbFile::default()`. Unless `is_last`, `records` may end
+    /// anywhere. Also returns the length of its whole records, which is where the next piece begins. No checksum is compared.
+    ///
+    /// # Errors
+    /// As for [`parse`](RdbFile::parse).
+    pub fn parse_next(&self, records: Bytes, is_last: bool) -> Result<(RdbFile, usize)> {
+        let mut piece =
+            RdbFile { bytes: records, db: self.db, created_ms: self.created_ms, ..RdbFile::default() };
+        let mut whole_len = 0;
+        match piece.read_records(&mut whole_len) {
+            Err(RdbError::Truncated) if !is_last => {}
+            Err(RdbError::InKey { reason, .. }) if !is_last && *reason == RdbError::Truncated => {}
+            outcome => outcome?,
+        }
+        Ok((piece, whole_len))
+    }
+
+    /// Makes its keys and the fields of its hashes persistent.
+    ///
+    /// # Errors
+    /// None, for a file that was parsed.
+    pub fn remove_expiries(&mut self) -> Result<()> {
+        let mut appended = Writer(Vec::new());
+        for key in &mut self.keys {
+            key.expires_ms = None;
+            if matches!(
+                key.kind,
+                kind::VALKEY_EXPIRING_HASH | kind::EXPIRING_HASH | kind::EXPIRING_HASH_LISTPACK
+            ) && let Value::Hash(hash) =
+                read_value(key.kind, &mut Input::new(&self.bytes[key.value.clone()]))?
+            {
+                let start = self.bytes.len() + appended.0.len();
+                appended.count(hash.len());
+                for field in hash.listing() {
+                    appended.string(&field.name);
+                    appended.string(&field.value);
+                }
+                (key.kind, key.value) = (kind::HASH, start..self.bytes.len() + appended.0.len());
+            }
+        }
+        if !appended.0.is_empty() {
+            self.bytes = [&self.bytes[..], &appended.0[..]].concat().into();
+        }
+        Ok(())
+    }
+
+    /// `whole_len` follows the end of the last record that does not wait for its key.
+    fn read_records(&mut self, whole_len: &mut usize) -> Result<()> {
+        let body = self.bytes.clone();
+        let (mut input, offset) = (Input::new(&body), |input: &Input<'_>| body.len() - input.rest.len());
+        let (mut expires_ms, mut idle_seconds, mut frequency) = (None, None, None);
         loop {
+            if expires_ms.is_none() && idle_seconds.is_none() && frequency.is_none() {
+                *whole_len = offset(&input);
+            }
             match input.byte()? {
-                opcode::END if input.rest.is_empty() => return Ok(file),
+                opcode::END if input.rest.is_empty() => return Ok(()),
                 opcode::END => return Err(RdbError::Malformed("the end of the file")),
                 opcode::DATABASE => {
                     let number = u8::try_from(input.length()?).ok().filter(|db| usize::from(*db) < DATABASES);
-                    db = number.ok_or(RdbError::OverLimit("a database's number is above 15"))?;
+                    self.db = number.ok_or(RdbError::OverLimit("a database's number is above 15"))?;
                 }
                 opcode::EXPIRY_MS => expires_ms = Some(input.signed(8)?),
                 opcode::EXPIRY_SECONDS => expires_ms = Some(input.signed(4)? * 1000),
-                opcode::METADATA => file.read_metadata(&mut input)?,
+                opcode::METADATA => self.read_metadata(&mut input)?,
                 opcode::FREQUENCY => frequency = Some(input.byte()?),
                 opcode::IDLE_TIME => idle_seconds = u32::try_from(input.length()?).ok(),
                 opcode::SIZES => skip_lengths(&mut input, 2)?,
                 opcode::SLOT_SIZES => skip_lengths(&mut input, 3)?,
-                kind::LIBRARY => file.libraries.push(bounded(&mut input)?),
+                kind::LIBRARY => self.libraries.push(bounded(&mut input)?),
                 kind @ opcode::FIRST.. => return Err(RdbError::UnsupportedType(kind)),
                 kind => {
-                    let name = bounded(&mut input)?;
-                    let offset = |input: &Input<'_>| HEADER_LEN + body.len() - input.rest.len();
+                    let (name, db) = (bounded(&mut input)?, self.db);
                     let start = offset(&input);
                     // Old versions of Redis left empty collections behind, which it skips too.
                     let is_vacant = read_value(kind, &mut input)
@@ -105,7 +178,7 @@ impl RdbFile {
                         kind,
                         value: start..offset(&input),
                     };
-                    file.keys.extend((!is_vacant).then_some(key));
+                    self.keys.extend((!is_vacant).then_some(key));
                 }
             }
         }
@@ -161,17 +234,12 @@ impl RdbFile {
 
 /// Returns the records, and whether a checksum covers them. Redis writes 0 for it under `rdbchecksum no`.
 fn unframe(bytes: &[u8]) -> Result<(&[u8], bool)> {
-    const BAD_HEADER: RdbError = RdbError::Malformed("the header");
-    let (header, records) = bytes.split_at_checked(HEADER_LEN).ok_or(RdbError::Truncated)?;
-    let digits = header.strip_prefix(b"REDIS").or(header.strip_prefix(b"VALKEY")).ok_or(BAD_HEADER)?;
-    let version: u32 = str::from_utf8(digits).ok().and_then(|text| text.parse().ok()).ok_or(BAD_HEADER)?;
-    if version < CHECKSUM_SINCE {
-        return Ok((records, false));
-    }
-    let (records, checksum) = records.split_last_chunk().ok_or(RdbError::Truncated)?;
-    match u64::from_le_bytes(*checksum) {
+    let (range, _) = RdbFile::locate_records(bytes, bytes.len() as u64)?;
+    let (covered, checksum) = bytes.split_at(range.end as usize);
+    let records = &covered[HEADER_LEN..];
+    match checksum.first_chunk().map_or(0, |checksum| u64::from_le_bytes(*checksum)) {
         0 => Ok((records, false)),
-        checksum if checksum == crc64(&bytes[..HEADER_LEN + records.len()]) => Ok((records, true)),
+        checksum if checksum == crc64(covered) => Ok((records, true)),
         _ => Err(RdbError::Checksum),
     }
 }

@@ -36,6 +36,21 @@ fn an_export_imports_to_the_same_file_whole_or_in_parts() {
 }
 
 #[test]
+fn a_file_has_the_same_keys_wherever_it_is_split() {
+    let original = example();
+    let parts = |file: &RdbFile| Vec::from_iter(file.keys.iter().flat_map(|key| file.parts(key, usize::MAX)));
+    let (range, _) = RdbFile::locate_records(&original, original.len() as u64).unwrap();
+    let records = original.slice(range.start as usize..range.end as usize);
+    let whole = RdbFile::parse(original).unwrap();
+    for at in 0..records.len() {
+        let (first, len) = RdbFile::default().parse_next(records.slice(..at), false).unwrap();
+        let (second, _) = first.parse_next(records.slice(len..), true).unwrap();
+        assert_eq!([parts(&first), parts(&second)].concat(), parts(&whole), "split at {at}");
+        assert_eq!([first.settings, second.settings].concat(), whole.settings, "split at {at}");
+    }
+}
+
+#[test]
 fn a_part_that_is_repeated_or_missing_is_an_error() {
     let file = RdbFile::parse(example()).unwrap();
     let parts: Vec<Part> = file.parts(&file.keys[0], 4).collect();
