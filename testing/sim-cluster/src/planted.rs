@@ -19,6 +19,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A restarted member serves its old state before it has caught up",
     },
     Bug {
+        name: "delete-in-pieces",
+        crates: "kv-store",
+        effect: "A large range is deleted by two entries, so it is half there at one revision",
+    },
+    Bug {
         name: "empty-replica-counts",
         crates: "eventual-store",
         effect: "A new, empty replica of an eventual keyspace counts towards quorums",
@@ -32,6 +37,21 @@ pub const BUGS: &[Bug] = &[
         name: "abandoned-command-runs",
         crates: "resp, member",
         effect: "A Redis command whose client has left a cut-off member runs when that rejoins",
+    },
+    Bug {
+        name: "replay-skips-entry",
+        crates: "node",
+        effect: "A restart that replays the log in pieces leaves out the first entry of each",
+    },
+    Bug {
+        name: "script-reads-old-state",
+        crates: "redis-store",
+        effect: "A read-only script runs beside the log without waiting for earlier writes",
+    },
+    Bug {
+        name: "shard-frees-large-values",
+        crates: "redis-store",
+        effect: "A Redis shard stops to free each large value that is deleted",
     },
     Bug {
         name: "restore-presumes-abort",

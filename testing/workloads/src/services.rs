@@ -17,7 +17,9 @@ use crate::local_reads::LocalReads;
 use crate::locks::Locks;
 use crate::memcached::Items;
 use crate::quorum_reads::QuorumReads;
-use crate::redis::{Abandoned, Channel, Expiry, Listings, RedisKeys, Scripts, Sentinels, Structures};
+use crate::redis::{
+    Abandoned, Channel, Expiry, Listings, RedisKeys, Removals, Scripts, Sentinels, Structures,
+};
 use crate::registry::{Instances, Routes};
 use crate::sagas::Sagas;
 use crate::transactions::Transactions;
@@ -116,6 +118,7 @@ pub fn start_probes(cluster: &Cluster, limit: Duration) -> Vec<Running> {
         "redis" if trusts_peers => vec![
             Running::start("abandoned commands", Abandoned("redis"), cluster),
             Running::start("expiry", Expiry("redis"), cluster),
+            Running::start("removals", Removals("redis"), cluster),
             Running::start("Sentinel", Sentinels { keyspace: "redis", limit }, cluster),
             Running::start("subscribers", Freshness { feed: Channel("redis"), limit }, cluster),
         ],

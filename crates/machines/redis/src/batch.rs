@@ -9,6 +9,7 @@ use crate::context::Context;
 use crate::error::{Error, Result};
 use crate::eviction::make_room;
 use crate::execute::execute;
+use crate::expiry::expire_key;
 use crate::limits::TRANSACTION_GROWTH_MAX;
 use crate::long_script::{answer_while_held, begin_hold, is_script_call, run_or_undo};
 use crate::output::Output;
@@ -170,7 +171,7 @@ fn may_grow(spec: &Spec) -> bool {
 fn finish_watching(cx: &mut Context<'_>, watches: u32) -> bool {
     let client = cx.caller.client;
     for watched in cx.state.clients.watched_by(client) {
-        cx.in_database(watched.db, |cx| cx.expire_if_due(&watched.key));
+        cx.in_database(watched.db, |cx| expire_key(cx, &watched.key));
     }
     let session = cx.state.clients.sessions().get(&client);
     // A reshard can leave watches here that the client has ended in another shard.

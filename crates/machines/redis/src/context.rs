@@ -144,15 +144,12 @@ impl Context<'_> {
     /// Accounts for the values that were edited, and removes the collections that became empty.
     pub(crate) fn settle(&mut self) {
         while let Some((key, old_size)) = self.effects.edited.pop() {
-            let database = self.database();
-            let Some((size, is_vacant)) =
-                database.get(&key).map(|entry| (entry.measure(&key), entry.value.is_vacant()))
-            else {
-                continue;
-            };
-            database.resized(&key, old_size, size);
-            if is_vacant {
-                database.remove(&key);
+            let (now_ms, database) = (self.now_ms(), self.database());
+            let Some(entry) = database.get(&key) else { continue };
+            let is_vacant = entry.value.is_vacant() || entry.has_only_expired_fields(now_ms);
+            database.resized(&key, old_size, entry.measure(&key));
+            if is_vacant && let Some(entry) = database.remove(&key) {
+                self.effects.garbage.add_entry(entry);
                 self.notify(Class::Generic, "del", &key);
             }
         }
@@ -241,45 +238,6 @@ impl Context<'_> {
             self.changed(key, Class::Generic, "persist");
         }
         had_expiry
-    }
-
-    /// Removes `key`, or those of its fields, whose time has passed.
-    pub(crate) fn expire_if_due(&mut self, key: &[u8]) {
-        self.expire_within(key, usize::MAX);
-    }
-
-    /// The same for up to `fields_max` fields. Returns how many keys or fields it removed.
-    pub(crate) fn expire_within(&mut self, key: &[u8], fields_max: usize) -> usize {
-        let now_ms = self.now_ms();
-        let Some(entry) = self.database().get(key) else { return 0 };
-        if !entry.is_expired(now_ms) {
-            return if entry.has_expired_field(now_ms) { self.expire_fields(key, fields_max) } else { 0 };
-        }
-        self.discard(key);
-        self.state.counters.expired += 1;
-        self.invalidate(key, None);
-        self.notify(Class::Expired, "expired", key);
-        1
-    }
-
-    fn expire_fields(&mut self, key: &[u8], limit: usize) -> usize {
-        let (now_ms, mut removed) = (self.now_ms(), 0);
-        let Some(mut entry) = self.take(key) else { return 0 };
-        while removed < limit
-            && let Value::Hash(hash) = &mut entry.value
-            && let Some((_, field)) = hash.first_deadline().filter(|(ms, _)| *ms < now_ms).cloned()
-        {
-            hash.remove(&field);
-            removed += 1;
-        }
-        self.invalidate(key, None);
-        self.notify(Class::Hash, "hexpired", key);
-        if entry.value.is_vacant() {
-            self.notify(Class::Generic, "del", key);
-        } else {
-            self.database().insert(key, entry);
-        }
-        removed
     }
 
     /// Counts as a use of `key` for eviction.

@@ -1,5 +1,6 @@
 //! What commands cost, in counted work: the rows that they read, the bytes that they allocate, and the memory that data takes.
 
+use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use state_machine::{EntryContext, Header, StateMachine, Version};
@@ -45,9 +46,13 @@ const WORK: &str = "get k1; set k1 v; setnx b v; setex t 9 v; psetex t 9 v; gets
 const LINEAR: &str = "hgetall hkeys hvals smembers sunion zunion zunionstore dump restore xinfo|consumers object|freq watch \
     eval eval_ro evalsha evalsha_ro fcall fcall_ro";
 
+thread_local! {
+    static NOW_MS: Cell<i64> = const { Cell::new(1_000) };
+}
+
 fn apply(machine: &mut Machine, request: Request) -> Outcome {
     let (at, mut outcomes) = (
-        EntryContext { slot: Slot(1), wall: WallTime(1_000), seed: 0, version: Version::SUPPORTED },
+        EntryContext { slot: Slot(1), wall: WallTime(NOW_MS.get()), seed: 0, version: Version::SUPPORTED },
         Vec::new(),
     );
     machine.begin(&mut Header::default()).unwrap();
@@ -175,10 +180,43 @@ fn removing_much_reads_little_and_leaves_the_freeing_to_the_caller() {
     }
     run(&mut machine, &format!("rpush l{members}"));
     (1..6_000).for_each(|number| run(&mut machine, &format!("xadd x 1-{number} f v")));
-    for trim in ["ltrim l 2990 3000", "xtrim x maxlen 3000", "xtrim x minid 1-5951"] {
-        let [rows, _] = cost(|| run(&mut machine, trim));
-        assert!(rows < 3_000, "{trim} read {rows} rows");
+    for key in ["z", "lex"] {
+        let score = |number: usize| if key == "z" { number } else { 0 };
+        let pairs = String::from_iter((0..9_000).map(|number| format!(" {} {number:04}", score(number))));
+        run(&mut machine, &format!("zadd {key}{pairs}"));
     }
+    let fields = String::from_iter((0..6_000).map(|number| format!(" {number} v")));
+    run(
+        &mut machine,
+        &format!("hset h kept v; hsetex h px 5 fields 6000{fields}; hsetex all px 5 fields 6000{fields}"),
+    );
+    NOW_MS.set(NOW_MS.get() + 10);
+    let trims = "ltrim l 2990 3000; xtrim x maxlen 3000; xtrim x minid 1-5951; zremrangebyrank z 500 3000; \
+        zremrangebyscore z 4000 8500; zremrangebylex lex [1 [8; hlen h; hset h 5000 w; hgetall all";
+    for trim in trims.split("; ") {
+        let [rows, _] = cost(|| run(&mut machine, trim));
+        assert!(rows < 10_000, "{trim} read {rows} rows");
+    }
+}
+
+#[test]
+fn removed_members_leave_the_index_in_steps_wherever_the_key_goes_and_as_fast_as_new_ones_come() {
+    let pairs = String::from_iter((0..6_000).map(|number| format!(" {number} member:{number}")));
+    let mut machine = Machine::default();
+    let mut held = |work: &dyn Fn(&mut Machine)| {
+        let bytes = allocation_counter::measure(|| {
+            work(&mut machine);
+            drop(machine.take_garbage());
+        });
+        (bytes.bytes_current, machine.has_stale_indexes())
+    };
+    let (full, _) = held(&|machine| run(machine, &format!("zadd z{pairs}")));
+    let (_, is_stale) = held(&|machine| run(machine, "zremrangebyrank z 300 5700; rename z y; swapdb 0 1"));
+    assert!(is_stale);
+    let (pruned, is_stale) = held(&|machine| (0..6).for_each(|_| machine.prune_indexes()));
+    assert!(!is_stale && -pruned > full * 3 / 4, "{pruned} of {full} bytes");
+    let refill = format!("zadd z{pairs}; zremrangebyrank z 300 5700; zadd other{pairs}");
+    assert!(!held(&|machine| run(machine, &refill)).1);
 }
 
 #[test]

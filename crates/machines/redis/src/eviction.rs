@@ -6,7 +6,7 @@ use state_machine::Feature;
 
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
-use crate::limits::DATABASES;
+use crate::expiry::expire_keys;
 use crate::settings::Policy;
 use crate::state::State;
 use crate::store::{Blob, Database};
@@ -21,24 +21,6 @@ const EVICTIONS_PER_COMMAND: usize = 2;
 
 /// While evictions lag, writes may take the memory above its limit by one part in this many.
 const OVERSHOOT_SHARE: u64 = 16;
-
-/// Removes up to `limit` expired keys and fields.
-pub(crate) fn expire_keys(cx: &mut Context<'_>, limit: usize) -> usize {
-    let (now_ms, mut removed) = (cx.now_ms(), 0);
-    let is_bounded = cx.at.has(Feature::BoundedRedisWork);
-    for db in 0..DATABASES as u8 {
-        cx.in_database(db, |cx| {
-            while removed < limit
-                && let Some(key) = cx.database().first_expired(now_ms).map(Blob::new)
-            {
-                // Earlier versions count a hash as one, however many of its fields expire.
-                let count = cx.expire_within(&key, if is_bounded { limit - removed } else { usize::MAX });
-                removed += if is_bounded { count.max(1) } else { 1 };
-            }
-        });
-    }
-    removed
-}
 
 /// How much more the current entry may evict. What is left over waits for later entries, and the leader's ticks provide those.
 #[derive(Debug, Default)]

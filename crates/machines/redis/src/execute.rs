@@ -2,7 +2,8 @@
 
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
-use crate::long_script::is_script_call;
+use crate::expiry::expire_operands;
+use crate::long_script::{LOOKUP_FUEL, is_script_call};
 use crate::output::Output;
 use crate::settings::Policy;
 use crate::spec::{Handler, Spec, flag};
@@ -23,7 +24,7 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
     cx.effects.script.before_command(cx.state, cx.caller.db, spec, args);
     let now_ms = cx.now_ms();
     if cx.database().has_expired(now_ms) {
-        spec.keys_of(args).for_each(|key| cx.expire_if_due(key));
+        expire_operands(cx, spec, args);
     }
     match spec.handler {
         Handler::Read(run) => {
@@ -41,8 +42,14 @@ pub(crate) fn execute(cx: &mut Context<'_>, spec: &Spec, args: &[&[u8]], out: &m
             if cx.effects.script.is_recording() && !is_script_call(args[0]) {
                 cx.effects.script.record(&mut cx.caller, args);
             }
+            let work_before = cx.caller.work.get();
             let result = run(cx, args, out);
             cx.settle();
+            if spec.has(flag::GROWS) && cx.database().has_stale_indexes() {
+                // Stale rows are not counted as memory, so they must go as fast as new members can come.
+                let reported = cx.caller.work.get().saturating_sub(work_before) / LOOKUP_FUEL;
+                cx.database().prune_indexes(args.len() + reported as usize);
+            }
             result
         }
         Handler::FrontEnd | Handler::Subcommands => Err(Error::new("Command not allowed here")),

@@ -2,10 +2,13 @@
 
 use std::any::Any;
 
-use crate::store::{Entry, Value};
+use crate::store::{Entry, Kind, Value};
 
 /// A smaller value is freed at once.
 const DEFERRED_BYTES_MIN: u64 = 64 << 10;
+
+/// Fewer elements are freed at once when they leave a collection.
+const DEFERRED_ELEMENTS_MIN: usize = 4_096;
 
 /// How much more than the state held at the start of a batch may wait to be freed.
 const MARGIN_BYTES: u64 = 64 << 20;
@@ -22,6 +25,11 @@ impl Garbage {
     /// For a batch that starts on a state of `used_memory`.
     pub(crate) fn for_batch(used_memory: u64) -> Garbage {
         Garbage { values: Vec::new(), room: used_memory + MARGIN_BYTES }
+    }
+
+    /// How many values it holds.
+    pub fn len(&self) -> usize {
+        self.values.len()
     }
 
     /// Whether there is nothing to free.
@@ -43,4 +51,16 @@ impl Garbage {
             self.add(entry, bytes);
         }
     }
+
+    /// Takes the result of [`copy_before_removal`].
+    pub(crate) fn add_copy(&mut self, copy: Option<Value>) {
+        if let Some(value) = copy {
+            self.add_entry(Entry::new(value, None, 0));
+        }
+    }
+}
+
+/// A copy of a collection, if it is about to lose many elements. It shares the blocks, so the removal frees none of them.
+pub(crate) fn copy_before_removal<T: Kind + Clone>(collection: &T, removed: usize) -> Option<Value> {
+    (removed >= DEFERRED_ELEMENTS_MIN).then(|| collection.clone().into_value())
 }

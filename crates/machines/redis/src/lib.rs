@@ -27,6 +27,7 @@ mod cost_tests;
 mod error;
 mod eviction;
 mod execute;
+mod expiry;
 pub mod follow;
 mod garbage;
 mod geohash;

@@ -9,7 +9,8 @@ use crate::batch::run_batch;
 use crate::blocking::{forget_unresponsive, note_alive, reopen_offers, serve_ready_keys};
 use crate::commands::table_of;
 use crate::context::{Context, Effects};
-use crate::eviction::{EvictionBudget, expire_keys, make_room};
+use crate::eviction::{EvictionBudget, make_room};
+use crate::expiry::expire_keys;
 use crate::garbage::Garbage;
 use crate::limits::DATABASES;
 use crate::long_script::{apply_step, end_if_abandoned};
@@ -18,12 +19,15 @@ use crate::reader::Reader;
 use crate::request::{ClientId, Event, Outcome, Refusal, Request};
 use crate::snapshot::{Loader, Snapshot};
 use crate::state::State;
-use crate::store::PREFETCH_MAX;
+use crate::store::{Database, PREFETCH_MAX};
 use crate::view::Caller;
 use crate::{memcached, rdb, reshard};
 
 /// Bounds the pause that one tick causes. The leader proposes more ticks while expired keys are left.
 const EXPIRIES_PER_TICK: usize = 2_000;
+
+/// Takes about a millisecond.
+const PRUNED_ROWS_PER_STEP: usize = 1_000;
 
 /// One replica of a Redis keyspace, or of one of its shards.
 #[derive(Debug, Default)]
@@ -32,12 +36,27 @@ pub struct Machine {
     engine: Engine,
     effects: Effects,
     replies: ReplyBudget,
+    has_stale_indexes: bool,
 }
 
 impl Machine {
     /// The large values that the last batch removed, so that the caller can free them elsewhere. Otherwise the next batch frees them.
     pub fn take_garbage(&mut self) -> Garbage {
         std::mem::take(&mut self.effects.garbage)
+    }
+
+    /// Whether removed members of sorted sets still take memory, until enough calls of [`prune_indexes`](Self::prune_indexes).
+    pub fn has_stale_indexes(&self) -> bool {
+        self.has_stale_indexes
+    }
+
+    /// Frees some of those. The replicated state stays as it is.
+    pub fn prune_indexes(&mut self) {
+        let databases = &mut self.shared.write().databases;
+        if let Some(database) = databases.iter_mut().find(|database| database.has_stale_indexes()) {
+            database.prune_indexes(PRUNED_ROWS_PER_STEP);
+        }
+        self.has_stale_indexes = databases.iter().any(Database::has_stale_indexes);
     }
 }
 
@@ -92,6 +111,7 @@ impl StateMachine for Machine {
             replies.push(self.effects.outbox.finish_request(outcome));
         }
         self.shared.publish_used_memory(&state);
+        self.has_stale_indexes = state.databases.iter().any(Database::has_stale_indexes);
         Ok(())
     }
 

@@ -218,7 +218,7 @@ impl StateGuard<'_> {
                 break;
             }
             if let Some(left) = &mut limit.scanned_bytes {
-                let Some(rest) = left.checked_sub(scanned_bytes(view.database(), spec, &args)) else {
+                let Some(rest) = left.checked_sub(scanned_bytes(view, spec, &args)) else {
                     return Some(Err(TooLong));
                 };
                 *left = rest;

@@ -12,7 +12,7 @@ use crate::request::{Batch, ClientId, Commands, DbKey};
 use crate::rights::{Access, Rights};
 use crate::slot::ShardPosition;
 use crate::state::State;
-use crate::store::{Database, Entry, Kind};
+use crate::store::{Database, Entry, Hash, Kind, LiveFields};
 
 /// The client on whose behalf commands run, and what they note while they read.
 #[derive(Debug)]
@@ -140,12 +140,25 @@ impl<'a> View<'a> {
     /// The entry of a key that has not expired.
     pub(crate) fn entry(self, key: &[u8]) -> Option<&'a Entry> {
         let entry = self.database().get(key).filter(|entry| self.is_live(entry));
-        if entry.is_some_and(|entry| entry.has_expired_field(self.now_ms)) {
+        if entry.is_some_and(|entry| entry.has_expired_field(self.now_ms) && !self.can_hide_fields(entry)) {
             self.caller.needs_log.set(true);
         }
         let counter = if entry.is_some() { &self.caller.hits } else { &self.caller.misses };
         counter.set(counter.get() + 1);
         entry
+    }
+
+    /// Whether a hash can be read without its expired fields: the log agrees on which they are, and others are left.
+    fn can_hide_fields(self, entry: &Entry) -> bool {
+        self.state.version().has(Feature::BoundedRedisWork)
+            && entry.expired_fields(self.now_ms) == entry.expired_fields(self.state.now_ms)
+            && !entry.has_only_expired_fields(self.now_ms)
+    }
+
+    /// A key's hash. Earlier versions hide nothing: they remove all expired fields when a command names the key.
+    pub(crate) fn hash(self, key: &[u8]) -> Result<Option<LiveFields<'a>>> {
+        let now_ms = if self.state.version().has(Feature::BoundedRedisWork) { self.now_ms } else { i64::MIN };
+        Ok(self.get::<Hash>(key)?.map(|hash| LiveFields::new(hash, now_ms)))
     }
 
     /// A key's value, which must be a `T`.

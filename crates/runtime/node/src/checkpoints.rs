@@ -35,9 +35,10 @@ use crate::state_store::{Checkpoint, StateStore};
 /// How long a stop may spend on its checkpoint. Service managers kill a process after 30 seconds or more.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A replay may take this long, and this many times as long as writing a checkpoint.
+/// A replay may take this long, and this many times as long as writing a checkpoint. Those checkpoints therefore add at most a quarter to the
+/// time of applying entries.
 const REPLAY_TIME_MIN: Duration = Duration::from_secs(1);
-const REPLAY_TIME_FACTOR: u32 = 2;
+const REPLAY_TIME_FACTOR: u32 = 4;
 
 /// For a checkpoint whose time has not been measured.
 const SAVED_BYTES_PER_MICROSECOND: u64 = 100;

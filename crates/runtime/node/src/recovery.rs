@@ -89,9 +89,12 @@ impl<'a> IntactLog<'a> {
         while applier.applied().0 < mark.slot {
             let first = applier.applied().0.next();
             // A state keeps only its last entry's epoch.
-            let entries = Vec::from_iter(
+            let mut entries = Vec::from_iter(
                 self.contents(first, mark.slot)?.into_iter().map(|content| (mark.epoch, content)),
             );
+            if env::is_planted("replay-skips-entry") {
+                entries[0].1 = Content::Nothing;
+            }
             applier.apply(first, &entries)?;
         }
         if AppliedMark::of(applier) != mark {

@@ -1,12 +1,14 @@
 //! Runs the machine on a node, and passes its events on.
 
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
-use disk::OnDemandThread;
 use node::{Binding, Source};
-use redis::{Event, Garbage, Machine, Request, Spec, Timers, flag, table};
+use redis::{Event, Machine, Request, Spec, Timers, flag, table};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
 use types::{Epoch, Time};
+
+use crate::freeing::free_in_background;
 
 /// Hears what a shard's replica does. It is called by the thread that applies entries, and must not block.
 pub trait Listener: Send + Sync {
@@ -36,15 +38,20 @@ impl Listeners {
     }
 }
 
-env::process_local! {
-    /// Frees large values, so that no shard stops for that.
-    static FREEING: LazyLock<OnDemandThread<Garbage>> = LazyLock::new(|| OnDemandThread::new("redis-free", |garbage, _| drop(garbage)));
-}
+/// From the start of one step that prunes indexes to the next. It leaves most of the time to entries and reads.
+const PRUNE_INTERVAL: Duration = Duration::from_millis(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct RedisBinding {
-    pub(crate) shard: usize,
-    pub(crate) listeners: Listeners,
+    shard: usize,
+    listeners: Listeners,
+    prune_at: Option<Time>,
+}
+
+impl RedisBinding {
+    pub(crate) fn new(shard: usize, listeners: Listeners) -> RedisBinding {
+        RedisBinding { shard, listeners, prune_at: None }
+    }
 }
 
 impl Binding for RedisBinding {
@@ -68,10 +75,17 @@ impl Binding for RedisBinding {
         self.listeners.each(|listener| listener.on_gap(self.shard));
     }
 
-    fn maintain(&mut self, machine: &mut Machine, _: Time) -> Result<(), Fatal> {
-        let garbage = machine.take_garbage();
-        if !garbage.is_empty() {
-            FREEING.post(garbage);
+    fn maintenance_due(&self, _: &Machine) -> Option<Time> {
+        self.prune_at
+    }
+
+    fn maintain(&mut self, machine: &mut Machine, now: Time) -> Result<(), Fatal> {
+        free_in_background(machine.take_garbage());
+        if self.prune_at.take_if(|due| *due <= now).is_some() {
+            machine.prune_indexes();
+        }
+        if machine.has_stale_indexes() {
+            self.prune_at.get_or_insert(now + PRUNE_INTERVAL);
         }
         Ok(())
     }

@@ -166,7 +166,7 @@ impl Model for RedisModel {
         config.durability =
             if is_chosen(Self::DURABILITY_OPTION, "memory") { Durability::Memory } else { Durability::Disk };
         let listeners = Listeners::default();
-        let (node, handle) = Node::start(&config, RedisBinding { shard, listeners: listeners.clone() })?;
+        let (node, handle) = Node::start(&config, RedisBinding::new(shard, listeners.clone()))?;
         let reader = handle.reader().clone();
         let account = budget::memory::Account::open(&keyspace.name, shard, move || reader.used_memory());
         let replica = Shard::new(handle, listeners, account, start_options(keyspace));

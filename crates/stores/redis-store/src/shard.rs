@@ -198,7 +198,8 @@ impl Shard {
             _ => mode,
         };
         if mode != Mode::Log {
-            if mode == Mode::Read && !self.node().is_read_local() {
+            let skips_barrier = env::is_planted("script-reads-old-state") && long_script::has_script(request);
+            if mode == Mode::Read && !self.node().is_read_local() && !skips_barrier {
                 self.barrier().await?;
             }
             if let Some(outcome) = self.read(request).await {

@@ -50,6 +50,8 @@ impl Workload for Scripts {
         std::thread::scope(|scope| {
             scope.spawn(|| cluster.client(self.0, PAUSE, net::redis, |it| increment(it, SHORT, &history)));
             scope.spawn(|| cluster.client(self.0, PAUSE, net::redis, |it| kill_and_read(it, &history)));
+            // It never writes, so nothing but a read barrier keeps its member up to date.
+            scope.spawn(|| cluster.client(self.0, PAUSE, net::redis, |it| read_by_script(it, &history)));
             cluster.client(self.0, PAUSE, net::redis, |connection| {
                 sent += 1;
                 match (sent % COSTLY_EVERY, sent / COSTLY_EVERY % 3) {
@@ -87,10 +89,13 @@ fn increment(connection: &mut Connection, script: &str, history: &Mutex<History>
     call(connection, vec!["eval", script, "2", "a", "b"], true, history)
 }
 
+fn read_by_script(connection: &mut Connection, history: &Mutex<History>) -> anyhow::Result<()> {
+    call(connection, vec!["eval_ro", READING, "2", "a", "b"], false, history)
+}
+
 fn kill_and_read(connection: &mut Connection, history: &Mutex<History>) -> anyhow::Result<()> {
     connection.send_lines(&["script kill"])?;
     connection.read()?;
-    call(connection, vec!["eval_ro", READING, "2", "a", "b"], false, history)?;
     call(connection, vec!["mget", "a", "b"], false, history)
 }
 

@@ -126,7 +126,9 @@ fn memory(page: &mut Page<'_>) {
     page.add("maxmemory_policy", settings.text("maxmemory-policy"));
     page.add_size("althing_quota", page.quota_bytes);
     page.add("mem_not_counted_for_evict", 0);
-    page.add("lazyfree_pending_objects", 0);
+    let freeing = redis_store::freeing_counts();
+    page.add("lazyfree_pending_objects", freeing.pending);
+    page.add("lazyfreed_objects", freeing.freed);
 }
 
 fn persistence(page: &mut Page<'_>) {

@@ -4,11 +4,12 @@ use super::scan::{Sample, ScanOptions};
 use crate::args::{float, integer};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result, excerpt};
+use crate::long_script::{ELEMENT_FUEL, LOOKUP_FUEL};
 use crate::number::{add_decimals, parse_f64, parse_i64};
 use crate::output::Output;
 use crate::spec::flag::{BLIND, FAST, GROWS};
 use crate::spec::{Keys, Spec};
-use crate::store::{Element, Field, Hash};
+use crate::store::{Element, Field, Hash, LiveFields};
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -99,7 +100,7 @@ fn hincrbyfloat(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Resul
 
 /// The value of the field `args[2]` in the hash `args[1]`.
 fn field<'a>(view: View<'a>, args: &[&[u8]]) -> Result<Option<Element<'a>>> {
-    Ok(view.get::<Hash>(args[1])?.and_then(|hash| hash.get(args[2])))
+    Ok(view.hash(args[1])?.and_then(|hash| hash.get(args[2])))
 }
 
 fn hget(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
@@ -108,7 +109,7 @@ fn hget(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn hmget(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let hash = view.get::<Hash>(args[1])?;
+    let hash = view.hash(args[1])?;
     out.array(args.len() - 2);
     for field in &args[2..] {
         out.optional(hash.and_then(|hash| hash.get(field)).as_deref());
@@ -127,41 +128,61 @@ fn hstrlen(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn hlen(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    out.count(view.get::<Hash>(args[1])?.map_or(0, Hash::len));
+    out.count(view.hash(args[1])?.map_or(0, LiveFields::len));
     Ok(())
 }
 
-fn listing(hash: Option<&Hash>) -> Vec<Field<'_>> {
-    hash.map_or_else(Vec::new, Hash::listing)
+fn listing<'a>(view: View<'_>, hash: Option<LiveFields<'a>>) -> Vec<Field<'a>> {
+    view.caller.spend(hash.map_or(0, |hash| hash.expired), ELEMENT_FUEL);
+    hash.map_or_else(Vec::new, LiveFields::listing)
 }
 
 fn hgetall(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let fields = listing(view.get(args[1])?);
+    let fields = listing(view, view.hash(args[1])?);
     out.map(fields.len());
     fields.iter().for_each(|field| out.field_bytes(&field.name).bulk(&field.value));
     Ok(())
 }
 
 fn list_column(view: View<'_>, key: &[u8], column: usize, out: &mut Output) -> Result {
-    out.bulks(listing(view.get(key)?).iter().map(|field| [field.name, field.value][column]));
+    out.bulks(listing(view, view.hash(key)?).iter().map(|field| [field.name, field.value][column]));
     Ok(())
+}
+
+fn draw<'a>(view: View<'_>, hash: LiveFields<'a>, sample: &Sample) -> Vec<Field<'a>> {
+    let len = hash.stored.len();
+    if hash.expired == 0 {
+        return sample.ranks(view.caller, len).into_iter().filter_map(|rank| hash.at(rank)).collect();
+    }
+    if sample.len() > hash.len() / 4 {
+        view.caller.spend(len, ELEMENT_FUEL);
+        let fields = Vec::from_iter(hash.iter());
+        return sample.ranks(view.caller, fields.len()).into_iter().map(|rank| fields[rank]).collect();
+    }
+    let candidates = std::iter::repeat_with(|| view.caller.random(len));
+    view.caller.spend(sample.len() * len / hash.len().max(1), LOOKUP_FUEL);
+    sample.first_of(candidates.filter_map(|rank| Some((rank, hash.at(rank)?))))
 }
 
 fn hrandfield(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let sample = (args.len() > 2).then(|| Sample::parse(&args[2..], Some("withvalues"))).transpose()?;
-    let hash = view.get::<Hash>(args[1])?;
-    let (len, at) = (hash.map_or(0, Hash::len), |rank: usize| hash?.range(rank..rank + 1).next());
+    let hash = view.hash(args[1])?;
     let Some(sample) = sample else {
-        out.optional(at(view.caller.random(len)).map(|field| field.name).as_deref());
+        if hash.is_none() {
+            // It has always drawn a number, and the batch's later commands get the next ones.
+            view.caller.random(0);
+        }
+        let fields = hash.map_or_else(Vec::new, |hash| draw(view, hash, &Sample::ONE));
+        out.optional(fields.first().map(|field| &*field.name));
         return Ok(());
     };
-    let ranks = sample.ranks(view.caller, len);
+    let fields = hash.map_or_else(Vec::new, |hash| draw(view, hash, &sample));
     if sample.with_values {
-        out.pairs(ranks.len())
+        out.pairs(fields.len())
     } else {
-        out.array(ranks.len())
+        out.array(fields.len())
     }
-    for field in ranks.into_iter().filter_map(at) {
+    for field in fields {
         if sample.with_values {
             out.pair();
             out.bulk(&field.name);
@@ -175,11 +196,14 @@ fn hrandfield(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 
 fn hscan(view: View<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let options = ScanOptions::parse(&args[2..], view.has_current_commands().then_some("novalues"))?;
-    let (next, mut fields) = match view.get::<Hash>(args[1])? {
-        Some(hash) if !options.is_one_step(hash.len()) => hash.scan(options.cursor, options.count),
-        hash => (0, listing(hash)),
+    let hash = view.hash(args[1])?;
+    let (next, mut fields) = match hash {
+        Some(hash) if !options.is_one_step(hash.stored.len()) => {
+            hash.stored.scan(options.cursor, options.count)
+        }
+        hash => (0, listing(view, hash)),
     };
-    fields.retain(|field| options.matches(&field.name));
+    fields.retain(|field| options.matches(&field.name) && hash.is_some_and(|hash| hash.shows(&field.name)));
     ScanOptions::start_reply(next, out);
     if options.has_only_names {
         out.bulks(fields.iter().map(|field| field.name));

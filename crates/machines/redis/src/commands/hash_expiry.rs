@@ -7,7 +7,7 @@ use crate::error::{Error, Result, excerpt};
 use crate::output::Output;
 use crate::spec::flag::{BLIND, FAST, GROWS, MAY_GROW};
 use crate::spec::{Keys, Spec};
-use crate::store::Hash;
+use crate::store::{Hash, LiveFields};
 use crate::view::View;
 
 const EXPIRES: u16 = MAY_GROW | BLIND | FAST;
@@ -126,11 +126,13 @@ fn expire(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, unit: &str) ->
 }
 
 fn report(view: View<'_>, args: &[&[u8]], out: &mut Output, since_ms: i64, unit_ms: u64) -> Result {
-    let (hash, fields) = (view.get::<Hash>(args[1])?, parse(&args[2..], 1, |_, _| Ok(false))?);
+    let (hash, fields) = (view.hash(args[1])?, parse(&args[2..], 1, |_, _| Ok(false))?);
     out.array(fields.len());
     for field in fields {
-        let time = |hash: &Hash| {
-            hash.expires_ms(field).map_or(NO_EXPIRY, |ms| ms.abs_diff(since_ms).div_ceil(unit_ms) as i64)
+        let time = |hash: LiveFields<'_>| {
+            hash.stored
+                .expires_ms(field)
+                .map_or(NO_EXPIRY, |ms| ms.abs_diff(since_ms).div_ceil(unit_ms) as i64)
         };
         out.integer(hash.filter(|hash| hash.get(field).is_some()).map_or(NO_FIELD, time));
     }

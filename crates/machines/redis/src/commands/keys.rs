@@ -4,6 +4,7 @@ use super::scan::ScanOptions;
 use crate::args::{Keyword, Options, database_index, integer};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result, excerpt};
+use crate::expiry::expire_key;
 use crate::glob::Glob;
 use crate::output::Output;
 use crate::spec::flag::{ALL_KEYS, BLIND, FAST, GROWS, MAY_GROW, NO_TOUCH, READ};
@@ -102,7 +103,7 @@ fn copy_to(cx: &mut Context<'_>, from: &[u8], db: u8, to: &[u8], replaces: bool)
     }
     let Some(entry) = cx.entry(from).cloned() else { return Ok(false) };
     Ok(cx.in_database(db, |cx| {
-        cx.expire_if_due(to);
+        expire_key(cx, to);
         let may_write = replaces || cx.entry(to).is_none();
         if may_write {
             put_entry(cx, to, entry);

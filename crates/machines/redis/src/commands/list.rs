@@ -5,6 +5,7 @@ use crate::args::{Options, at_least, integer, non_negative, rank_range, timeout_
 use crate::clients::Wait;
 use crate::context::{Class, Context};
 use crate::error::{Error, Result, excerpt};
+use crate::garbage::copy_before_removal;
 use crate::long_script::{COMPARISON_FUEL, LOOKUP_FUEL};
 use crate::output::Output;
 use crate::spec::flag::{BLIND, BLOCKING, FAST, GROWS, NO_SCRIPT};
@@ -277,8 +278,10 @@ fn ltrim(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
     let (start, stop) = (integer(args[2])?, integer(args[3])?);
     if let Some(list) = cx.edit::<List>(args[1])? {
         let kept = rank_range(start, stop, list.len());
+        let copy = copy_before_removal(list, list.len() - kept.len());
         list.remove(kept.end..list.len());
         list.remove(0..kept.start);
+        cx.effects.garbage.add_copy(copy);
         cx.changed(args[1], Class::List, "ltrim");
     }
     out.ok();

@@ -1,6 +1,6 @@
 //! What `SCAN` and its relatives share, and random sampling for `SRANDMEMBER` and its relatives.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::args::{Options, integer, is};
 use crate::error::{Error, Result};
@@ -74,6 +74,8 @@ pub(super) struct Sample {
 }
 
 impl Sample {
+    pub(super) const ONE: Sample = Sample { count: -1, with_values: false };
+
     /// Reads `count [option]`.
     pub(super) fn parse(args: &[&[u8]], option: Option<&str>) -> Result<Sample> {
         let (count, mut options) = (integer(args[0])?, Options(&args[1..]));
@@ -85,9 +87,21 @@ impl Sample {
         Ok(Sample { count, with_values })
     }
 
+    /// How many elements it asks for.
+    pub(super) fn len(&self) -> usize {
+        self.count.unsigned_abs() as usize
+    }
+
+    /// Takes its elements from independent draws, each of which comes with its rank.
+    pub(super) fn first_of<T>(&self, draws: impl Iterator<Item = (usize, T)>) -> Vec<T> {
+        let mut seen = BTreeSet::new();
+        let wanted = draws.filter(|(rank, _)| self.count < 0 || seen.insert(*rank));
+        wanted.take(self.len()).map(|(_, element)| element).collect()
+    }
+
     /// Draws ranks from a collection of `len` elements.
     pub(super) fn ranks(&self, caller: &Caller<'_>, len: usize) -> Vec<usize> {
-        let count = self.count.unsigned_abs() as usize;
+        let count = self.len();
         if self.count < 0 && len > 0 {
             return (0..count).map(|_| caller.random(len)).collect();
         }

@@ -13,7 +13,7 @@ use crate::output::Output;
 use crate::rights::Access;
 use crate::spec::flag::GROWS;
 use crate::spec::{Keys, Spec};
-use crate::store::{Blob, Element, End, Hash, Kind, List, Value};
+use crate::store::{Blob, Element, End, Kind, List, Value};
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -134,9 +134,7 @@ fn look_up<'v>(view: View<'v>, pattern: &[u8], item: Element<'v>) -> Option<Elem
     let star = pattern.iter().position(|byte| *byte == b'*')?;
     let (prefix, rest) = (&pattern[..star], &pattern[star + 1..]);
     match rest.windows(2).position(|pair| pair == b"->").filter(|arrow| arrow + 2 < rest.len()) {
-        Some(arrow) => {
-            view.get::<Hash>(&[prefix, &item, &rest[..arrow]].concat()).ok()??.get(&rest[arrow + 2..])
-        }
+        Some(arrow) => view.hash(&[prefix, &item, &rest[..arrow]].concat()).ok()??.get(&rest[arrow + 2..]),
         None => view.get::<Blob>(&[prefix, &item, rest].concat()).ok()?.map(|string| Element::Bytes(string)),
     }
 }

@@ -10,6 +10,7 @@ use super::operation::{
 use crate::commands::flush_database;
 use crate::context::{Class, Context};
 use crate::eviction::make_room;
+use crate::expiry::expire_key;
 use crate::rights::{Access, Rights};
 
 /// memcached's default, which a keyspace without a limit gets with its first item.
@@ -50,7 +51,7 @@ fn run(cx: &mut Context<'_>, operation: &Operation, rights: Option<&Rights>) -> 
     if cx.state.memcached.flush_at_ms.is_some_and(|time| time < cx.now_ms()) {
         flush(cx, Expiry(0));
     }
-    cx.expire_if_due(key);
+    expire_key(cx, key);
     let has_room = make_room(cx).is_ok();
     let entry = cx.entry(key).cloned();
     let old = entry.as_ref().and_then(Stored::of);

@@ -9,6 +9,7 @@ use super::entry::{Entry, Measure};
 use super::key_tree::{KeyTree, PREFETCH_MAX};
 use super::size::Size;
 use super::tree::Tree;
+use super::value::Value;
 use crate::reshard::SlotRange;
 
 /// Fewer keys mostly stay in the processor's cache, and prefetching them costs more than it saves.
@@ -21,6 +22,8 @@ pub(crate) struct Database {
     deadlines: Tree<Deadline, ()>,
     /// The hashes with fields that expire, each by its first.
     field_deadlines: Tree<(i64, Name), ()>,
+    /// The sorted sets whose index still has removed members. It is not part of the replicated state.
+    stale_indexes: Tree<Name, ()>,
     size: Size,
 }
 
@@ -102,6 +105,31 @@ impl Database {
             }
             if let Some(ms) = new.field_deadline_ms {
                 self.field_deadlines.insert((ms, Name::new(key)), ());
+            }
+        }
+        match (old.has_stale_index, new.has_stale_index) {
+            (false, true) => drop(self.stale_indexes.insert(Name::new(key), ())),
+            (true, false) => drop(self.stale_indexes.remove(&Name::new(key))),
+            _ => {}
+        }
+    }
+
+    #[inline]
+    pub(crate) fn has_stale_indexes(&self) -> bool {
+        !self.stale_indexes.is_empty()
+    }
+
+    /// Removes up to `rows_max` removed members from the indexes of sorted sets. No command can tell.
+    pub(crate) fn prune_indexes(&mut self, mut rows_max: usize) {
+        while rows_max > 0
+            && let Some((key, ())) = self.stale_indexes.at(0).cloned()
+        {
+            let Some(Entry { value: Value::SortedSet(set), .. }) = self.get_mut(&key) else {
+                unreachable!("`resized` has seen every change of the key")
+            };
+            rows_max -= set.prune_index(rows_max);
+            if !set.has_stale_index() {
+                self.stale_indexes.remove(&key);
             }
         }
     }

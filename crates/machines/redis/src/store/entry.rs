@@ -26,6 +26,7 @@ pub(crate) struct Entry {
 pub(crate) struct Measure {
     pub(crate) size: Size,
     pub(super) field_deadline_ms: Option<i64>,
+    pub(super) has_stale_index: bool,
 }
 
 impl Entry {
@@ -48,6 +49,15 @@ impl Entry {
         self.field_deadline_ms().is_some_and(|ms| ms < now_ms)
     }
 
+    /// How many fields have expired and were not yet removed.
+    pub(crate) fn expired_fields(&self, now_ms: i64) -> usize {
+        if let Value::Hash(hash) = &self.value { hash.count_expired(now_ms) } else { 0 }
+    }
+
+    pub(crate) fn has_only_expired_fields(&self, now_ms: i64) -> bool {
+        matches!(&self.value, Value::Hash(hash) if self.has_expired_field(now_ms) && hash.count_expired(now_ms) == hash.len())
+    }
+
     /// Its [unpacked](Size::unpacked) size.
     pub(crate) fn size(&self, key: &[u8]) -> u64 {
         self.measure(key).size.unpacked
@@ -58,7 +68,11 @@ impl Entry {
         let earlier = legacy::KEY_SIZE + heap_size(key) + expires * legacy::DEADLINE_SIZE;
         let own =
             Size { packed: KEY_SIZE + key.len() as u64 + expires * DEADLINE_SIZE, ..Size::uniform(earlier) };
-        Measure { size: own + self.value.size(), field_deadline_ms: self.field_deadline_ms() }
+        Measure {
+            size: own + self.value.size(),
+            field_deadline_ms: self.field_deadline_ms(),
+            has_stale_index: matches!(&self.value, Value::SortedSet(set) if set.has_stale_index()),
+        }
     }
 
     /// Only for an entry that is in no database.

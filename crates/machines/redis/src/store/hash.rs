@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::blob::{Name, hash_of};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
+use super::live_fields::LiveFields;
 use super::rows::{Rows, Table};
 use super::size::Size;
 use super::tree::Tree;
@@ -104,11 +105,9 @@ impl Hash {
         (next, rows.map(field_of).collect())
     }
 
-    /// The fields in insertion order.
+    /// All fields in insertion order, expired or not.
     pub(crate) fn listing(&self) -> Vec<Field<'_>> {
-        let mut fields: Vec<_> = self.range(0..self.len()).collect();
-        fields.sort_unstable_by_key(|field| field.order);
-        fields
+        LiveFields::new(self, i64::MIN).listing()
     }
 
     pub(crate) fn get(&self, field: &[u8]) -> Option<Element<'_>> {
@@ -149,6 +148,15 @@ impl Hash {
     /// The field that expires first, after its time.
     pub(crate) fn first_deadline(&self) -> Option<&(i64, Name)> {
         self.deadlines()?.by_time.at(0).map(|(deadline, ())| deadline)
+    }
+
+    /// How many fields have expired.
+    pub(crate) fn count_expired(&self, now_ms: i64) -> usize {
+        self.deadlines().map_or(0, |deadlines| deadlines.by_time.partition_point(|(ms, _)| *ms < now_ms))
+    }
+
+    pub(crate) fn is_expired(&self, field: &[u8], now_ms: i64) -> bool {
+        self.expires_ms(field).is_some_and(|ms| ms < now_ms)
     }
 
     /// Sets the expiry time of a field, which must exist.

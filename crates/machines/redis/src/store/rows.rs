@@ -81,6 +81,15 @@ impl<L: Layout> Rows<L> {
         }
     }
 
+    /// As [`remove`](Rows::remove), and returns those rows. It reads only the blocks at the ends of the range.
+    pub(super) fn take(&mut self, ranks: Range<usize>) -> Rows<L> {
+        let mut taken = self.clone();
+        taken.remove(ranks.end..self.table().len());
+        taken.remove(0..ranks.start);
+        self.remove(ranks);
+        taken
+    }
+
     fn edit(&mut self, ranks: Range<usize>, row: Option<Row<'_>>) {
         let later = self.splice(ranks, row);
         if !later.is_empty() {
@@ -413,6 +422,9 @@ mod tests {
                 let ranks = model.len() / 9..model.len() * (2 + step % 7) / 8;
                 sorted.remove_range(ranks.clone());
                 model.drain(ranks).for_each(|(_, member)| assert!(set.remove(&member)));
+            }
+            if step % 50 == 0 {
+                sorted.prune_index(10);
             }
             if step % 100 == 0 {
                 assert!(

@@ -1,6 +1,8 @@
 //! Sorted sets: the members by score, and for a large set an index by name.
 //!
 //! The index does not repeat a long member if no other has its score or its hash. The member is then found through its score.
+//!
+//! A long range of members leaves the ranking at once, and the index in later steps. No result depends on how far those have got.
 
 use std::cmp::Ordering;
 use std::ops::Range;
@@ -18,6 +20,9 @@ const ROW_SIZE: u64 = 7;
 /// A longer set has an index. It loses it at half this length.
 const UNINDEXED_LEN_MAX: usize = 128;
 
+/// How many rows of the index one removal updates, in about a millisecond.
+const REINDEXED_ROWS_MAX: usize = if cfg!(test) { 100 } else { 1_000 };
+
 /// The hash in a row of the index.
 const HASH_SIZE: u64 = 5;
 
@@ -30,7 +35,10 @@ pub(crate) enum SortedSet {
 #[derive(Clone, Debug)]
 pub(crate) struct Large {
     ranking: Rows<Ranking>,
+    /// Has one row for each member of `ranking` and of `stale`. No member is in two of those.
     index: Option<Rows<Index>>,
+    /// Removed members that the index still has. None of these is empty.
+    stale: Vec<Rows<Ranking>>,
 }
 
 /// Member and score, lowest first.
@@ -121,12 +129,52 @@ fn add_to_index(
     index.insert(at, [stored, Cell::of_score(&score.to_be_bytes()), Cell::Number(marked_hash as i64)]);
 }
 
+/// Removes the members that have `ranks` in `ranking` from `index`.
+fn remove_from_index(index: &mut Rows<Index>, ranking: Table<'_, Ranking>, ranks: Range<usize>) {
+    for (member, _) in ranking.range(ranks).map(decode) {
+        if let Some((at, _)) = index.table().find(&member, |_| true) {
+            index.remove(at..at + 1);
+        }
+    }
+}
+
 fn index_of(ranking: Table<'_, Ranking>) -> Rows<Index> {
     let mut index = Rows::default();
     for (rank, (member, score)) in ranking.range(0..ranking.len()).map(decode).enumerate() {
         add_to_index(&mut index, ranking, rank, (&member, score));
     }
     index
+}
+
+impl Large {
+    /// Removes the member from the index, if it is stale.
+    fn prune_member(&mut self, member: &[u8]) {
+        let Some(index) = self.index.as_mut().filter(|_| !self.stale.is_empty()) else { return };
+        let place = |score: f64| {
+            let mut parts = self.stale.iter().enumerate();
+            parts.find_map(|(part, rows)| Some((part, rows.table().rank_of(score, member).ok()?)))
+        };
+        if let Some((_, score)) = index.table().find(member, |score| place(score).is_some())
+            && let Some((part, rank)) = place(score)
+        {
+            self.prune(part, rank..rank + 1);
+        }
+    }
+
+    /// Removes the members with these ranks in one part of `stale` from the index.
+    fn prune(&mut self, part: usize, ranks: Range<usize>) {
+        if let Some(index) = &mut self.index {
+            remove_from_index(index, self.stale[part].table(), ranks.clone());
+        }
+        self.stale[part].remove(ranks);
+        if self.stale[part].table().len() == 0 {
+            self.stale.swap_remove(part);
+        }
+    }
+
+    fn drop_index(&mut self) {
+        (self.index, self.stale) = (None, Vec::new());
+    }
 }
 
 impl Default for SortedSet {
@@ -153,10 +201,12 @@ impl SortedSet {
     }
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
+        let has = |score: f64| self.ranking().rank_of(score, member).is_ok();
         match self.index() {
             Some(index) => index
-                .find(member, |score| self.ranking().rank_of(score, member).is_ok())
-                .map(|(_, score)| score),
+                .find(member, has)
+                .map(|(_, score)| score)
+                .filter(|score| !self.has_stale_index() || has(*score)),
             None => self.walk_to(member).map(|(_, score)| score),
         }
     }
@@ -171,7 +221,9 @@ impl SortedSet {
     pub(crate) fn insert(&mut self, member: &[u8], score: f64) {
         self.remove(member);
         let (Ok(rank) | Err(rank)) = self.ranking().rank_of(score, member);
-        self.edit(|Large { ranking, index }| {
+        self.edit(|large| {
+            large.prune_member(member);
+            let Large { ranking, index, .. } = large;
             ranking.insert(rank, [Cell::of(member), Cell::of_score(&score.to_be_bytes()), Cell::UNUSED]);
             if let Some(index) = index {
                 add_to_index(index, ranking.table(), rank, (member, score));
@@ -185,18 +237,36 @@ impl SortedSet {
 
     /// Removes the members with these ranks, which must exist.
     pub(crate) fn remove_range(&mut self, ranks: Range<usize>) {
-        self.edit(|Large { ranking, index }| {
-            // It is quicker to index the rest again.
-            index.take_if(|_| ranks.len() > ranking.table().len() / 2);
-            if let Some(index) = index {
-                for (member, _) in ranking.table().range(ranks.clone()).map(decode) {
-                    if let Some((at, _)) = index.table().find(&member, |_| true) {
-                        index.remove(at..at + 1);
-                    }
-                }
+        let kept = self.len() - ranks.len();
+        self.edit(|large| {
+            if kept < ranks.len() && kept <= REINDEXED_ROWS_MAX {
+                // It is quicker to index the rest again.
+                large.drop_index();
             }
-            ranking.remove(ranks);
+            match &mut large.index {
+                Some(_) if ranks.len() > REINDEXED_ROWS_MAX => {
+                    return large.stale.push(large.ranking.take(ranks));
+                }
+                Some(index) => remove_from_index(index, large.ranking.table(), ranks.clone()),
+                None => {}
+            }
+            large.ranking.remove(ranks);
         });
+    }
+
+    /// Whether the index still has members that were removed.
+    #[inline]
+    pub(super) fn has_stale_index(&self) -> bool {
+        matches!(self, SortedSet::Large(large) if !large.stale.is_empty())
+    }
+
+    /// Removes up to `rows_max` of those from it, and returns how many.
+    pub(super) fn prune_index(&mut self, rows_max: usize) -> usize {
+        let SortedSet::Large(large) = self else { return 0 };
+        let Some(len) = large.stale.last().map(|part| part.table().len()) else { return 0 };
+        let large = Arc::make_mut(large);
+        large.prune(large.stale.len() - 1, len.saturating_sub(rows_max)..len);
+        len.min(rows_max)
     }
 
     /// How many members have a lower score, or with `includes_equal` no higher one.
@@ -220,7 +290,6 @@ impl SortedSet {
     pub(crate) fn scan(&self, cursor: u64, count: usize) -> (u64, Vec<(Element<'_>, f64)>) {
         let built = self.index().is_none().then(|| index_of(self.ranking()));
         let Some(index) = self.index().or(built.as_ref().map(Rows::table)) else { return (0, Vec::new()) };
-        let (next, rows) = index.scan(cursor, count);
         let resolve = |row: Row<'_>| {
             let (hash, score) = (Index::key(row), row[1].score());
             let first = match stored_member(row) {
@@ -231,9 +300,18 @@ impl SortedSet {
                 Some(stored) => *stored == *member,
                 None => u64::from(hash_of(member)) == hash && index.row_of(hash, Some(member)).is_err(),
             };
-            self.range(first..self.len()).find(|(member, _)| is_it(member))
+            let mut ties = self.range(first..self.len()).take_while(|(_, other)| *other == score);
+            ties.find(|(member, _)| is_it(member)).map(|found| (hash, found))
         };
-        let mut members: Vec<_> = rows.filter_map(resolve).collect();
+        let (mut next, mut last_hash, mut members) = (0, None, Vec::new());
+        for (hash, found) in index.range(index.count_below(cursor)..usize::MAX).filter_map(resolve) {
+            if members.len() >= count.max(1) && last_hash != Some(hash) {
+                next = hash;
+                break;
+            }
+            members.push(found);
+            last_hash = Some(hash);
+        }
         members.sort_by_cached_key(|(member, _)| (hash_of(member), *member));
         (next, members)
     }
@@ -266,17 +344,17 @@ impl SortedSet {
         let large = match self {
             SortedSet::Large(large) => Arc::make_mut(large),
             SortedSet::Small(block) => {
-                unpacked.insert(Large { ranking: Rows::Leaf(block.clone()), index: None })
+                unpacked.insert(Large { ranking: Rows::Leaf(block.clone()), index: None, stale: Vec::new() })
             }
         };
         change(large);
         let len = large.ranking.table().len();
         if len <= UNINDEXED_LEN_MAX / 2 {
-            large.index = None;
+            large.drop_index();
         } else if len > UNINDEXED_LEN_MAX && large.index.is_none() {
             large.index = Some(index_of(large.ranking.table()));
         }
-        if let Large { ranking: Rows::Leaf(block), index: None } = large {
+        if let Large { ranking: Rows::Leaf(block), index: None, .. } = large {
             *self = SortedSet::Small(block.clone());
         } else if let Some(large) = unpacked {
             *self = SortedSet::Large(Arc::new(large));

@@ -34,18 +34,58 @@ fn writes_cannot_outrun_eviction() {
     assert!(replica.used_memory() <= 200_000 * 17 / 16);
 }
 
+/// Has the fields `a` to `h`, and the expired fields `0` to `2999`.
+fn with_expired_fields(version: Version) -> Replica {
+    let mut replica = Replica::at(version);
+    replica.run("hset h a 1 b 1 c 1 d 1 e 1 f 1 g 1 h 1; rpush l h");
+    let fields = String::from_iter((0..3_000).map(|number| format!(" {number} 5")));
+    replica.run(&format!("hsetex h px 5 fields 3000{fields}"));
+    replica.now_ms += 10;
+    replica
+}
+
 #[test]
 fn a_tick_expires_a_part_of_a_large_hash() {
-    let mut replica = Replica::new();
-    replica.run(&format!(
-        "hsetex h px 5 fields 3000{}",
-        String::from_iter((0..3_000).map(|number| format!(" {number} v")))
-    ));
-    replica.now_ms += 10;
-    for keys_left in [1, 0] {
+    let mut replica = with_expired_fields(Version::SUPPORTED);
+    for has_more in [true, false] {
         replica.apply(&Request::Tick);
-        assert_eq!(replica.reader().lock().statistics().keys[0].0, keys_left);
+        assert_eq!(replica.reader().lock().next_tick_ms().is_some(), has_more);
     }
+}
+
+#[test]
+fn no_command_sees_the_expired_fields_that_wait_for_a_tick() {
+    let (mut all_at_once, mut in_steps) = (with_expired_fields(Version(2)), with_expired_fields(Version(3)));
+    assert_eq!(in_steps.read("hlen h", in_steps.now_ms), None, "the log has not reached that time");
+    let reads = "hlen h; hgetall h; hvals h; hmget h a 2999; hexists h 2998; hstrlen h 2997; httl h fields 2 a 2996; \
+        hrandfield h 99; sort_ro l by nosort get *->2995";
+    let writes = "hset h 2001 v; hsetnx h 2002 v; hincrby h 2003 1; hdel h 2004 a; hpersist h fields 1 2005; hexpire h 9 fields 1 2006; \
+        hgetex h fields 1 2007; hgetdel h fields 1 2008; hsetex h fxx fields 1 2009 v; copy h copy; hkeys copy; \
+        hdel h b c d e f g h 2001 2002 2003; exists h";
+    in_steps.run("ping");
+    let expected = all_at_once.run(reads);
+    assert_eq!(in_steps.read(reads, in_steps.now_ms), Some(expected.clone()));
+    assert_eq!(in_steps.run(reads), expected);
+    let drawn = in_steps
+        .run("hrandfield h; hrandfield h 2; hrandfield h -2; hrandfield h -9; hscan h 0 count 9999 novalues");
+    let names = Vec::from_iter(drawn.split(' ').filter(|word| !word.starts_with(['*', '$']) && *word != "0"));
+    assert!(names.len() == 22 && names.iter().all(|name| ("a"..="h").contains(name)), "{drawn}");
+    assert!(in_steps.reader().lock().next_tick_ms().is_some_and(|due_ms| due_ms < in_steps.now_ms));
+    assert_eq!(in_steps.run(writes), all_at_once.run(writes));
+}
+
+#[test]
+fn a_replica_with_a_stale_index_answers_like_one_without() {
+    let mut stale = Replica::new();
+    stale.run(&format!("zadd z{}", String::from_iter((0..3_000).map(|n| format!(" {n} {n:030}")))));
+    assert_eq!(stale.run("zremrangebyscore z 600 2400"), ":1801");
+    assert!(stale.applier.machine().has_stale_indexes());
+    let (mut restored, gone) = (stale.restored(), format!("{:030}", 1_000));
+    let commands = format!(
+        "zscore z {gone}; zrank z {gone}; zscan z 0 count 50; zrem z {gone}; zadd z 7 {gone}; zscore z {gone}; zscan z 99 count 2000"
+    );
+    assert_eq!(stale.run(&commands), restored.run(&commands));
+    assert_eq!(stale.digest(), restored.digest());
 }
 
 #[test]

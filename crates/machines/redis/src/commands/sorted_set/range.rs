@@ -6,6 +6,7 @@ use super::reply::write_members;
 use crate::args::{Options, integer, rank_range};
 use crate::context::{Class, Context};
 use crate::error::{Error, Result};
+use crate::garbage::copy_before_removal;
 use crate::long_script::LOOKUP_FUEL;
 use crate::number::parse_f64;
 use crate::output::Output;
@@ -44,6 +45,9 @@ pub(in crate::commands) const COMMANDS: &[Spec] = &[
         remove(cx, args, out, By::Member, "zremrangebylex")
     }),
 ];
+
+/// A longer range is no more work to remove.
+const CHARGED_REMOVALS_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum By {
@@ -210,8 +214,10 @@ fn remove(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output, by: By, event:
     let mut ranks = 0..0;
     if let Some(set) = cx.edit::<SortedSet>(args[1])? {
         ranks = bounds.ranks_in(set);
+        let copy = copy_before_removal(set, ranks.len());
         set.remove_range(ranks.clone());
-        cx.caller.spend(ranks.len(), LOOKUP_FUEL);
+        cx.effects.garbage.add_copy(copy);
+        cx.caller.spend(ranks.len().min(CHARGED_REMOVALS_MAX), LOOKUP_FUEL);
     }
     if !ranks.is_empty() {
         cx.changed(args[1], Class::SortedSet, event);

@@ -111,9 +111,13 @@ impl Trim {
                 .filter(|id| !references.protect(stream, *id))
                 .take(count)
                 .collect();
-            for id in &ids {
-                references.release(stream, *id);
-                stream.entries.remove(*id);
+            ids.iter().for_each(|id| references.release(stream, *id));
+            if looked_at == ids.len() {
+                stream.entries.remove_first(ids.len());
+            } else {
+                for id in &ids {
+                    stream.entries.remove(*id);
+                }
             }
             count = ids.len();
         }
