@@ -42,7 +42,9 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     println!("ok   Envoy routes by host name, gains a new instance and drops the one whose check fails");
 
     let ports = [xds_port, proxy_port].map(|port| port.to_string());
-    print!("{}", with_log(&log, tools::run(Command::new(&python).arg(script("grpc_xds.py")).args(ports)))?);
+    for name in ["grpc_xds.py", "envoy_limits.py"] {
+        print!("{}", with_log(&log, tools::run(Command::new(&python).arg(script(name)).args(&ports)))?);
+    }
     let metrics = curl(xds_port, "/metrics", &[])?;
     ensure!(metrics.contains("\nalthing_registry_xds_rejections_total 0\n"), "{}", registry.log_tail(1));
     println!("ok   neither client rejected a response");

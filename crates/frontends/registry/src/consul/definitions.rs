@@ -18,6 +18,7 @@ use crate::monitor;
 use crate::rejection::rejected_with;
 use crate::state::Script;
 use crate::state::catalog::{LIVENESS_CHECK, MEMBERS_SERVICE};
+use crate::xds::Limits;
 
 const NAME_BYTES_MAX: usize = 512;
 const TEXT_BYTES_MAX: usize = 4096;
@@ -73,6 +74,7 @@ pub(super) fn instance(fields: &mut Fields, node: &str, name_field: &str) -> Res
         return Err(fields.invalid("ID", format_args!("{id:?} is reserved for the cluster's members")));
     }
     let meta = meta(fields, "Meta")?;
+    Limits::check(&meta).map_err(|reason| fields.invalid("Meta", reason))?;
     Ok(Instance {
         node: node.to_owned(),
         id,

@@ -25,6 +25,7 @@ messages! {
     }
     struct Duration {
         #[prost(int64, tag = "1")] seconds: i64,
+        #[prost(int32, tag = "2")] nanos: i32,
     }
     struct UInt32Value {
         #[prost(uint32, tag = "1")] value: u32,
@@ -115,8 +116,12 @@ messages! {
     struct RouteAction {
         #[prost(string, tag = "1")] cluster: String,
         #[prost(message, optional, tag = "8")] timeout: Option<Duration>,
+        #[prost(message, optional, tag = "9")] retry_policy: Option<RetryPolicy>,
         #[prost(message, optional, tag = "24")] idle_timeout: Option<Duration>,
         #[prost(message, repeated, tag = "25")] upgrade_configs: Vec<UpgradeConfig>,
+    }
+    struct RetryPolicy {
+        #[prost(message, optional, tag = "3")] per_try_timeout: Option<Duration>,
     }
     struct UpgradeConfig {
         #[prost(string, tag = "1")] upgrade_type: String,
@@ -126,6 +131,7 @@ messages! {
         #[prost(string, tag = "1")] name: String,
         #[prost(int32, tag = "2")] discovery_type: i32,
         #[prost(message, optional, tag = "3")] eds_cluster_config: Option<EdsClusterConfig>,
+        #[prost(message, optional, tag = "4")] connect_timeout: Option<Duration>,
         #[prost(btree_map = "string, message", tag = "36")] typed_extension_protocol_options: BTreeMap<String, Any>,
     }
     struct EdsClusterConfig {
@@ -157,6 +163,12 @@ messages! {
     }
     struct Endpoint {
         #[prost(message, optional, tag = "1")] address: Option<Address>,
+    }
+}
+
+impl From<std::time::Duration> for Duration {
+    fn from(duration: std::time::Duration) -> Duration {
+        Duration { seconds: duration.as_secs().cast_signed(), nanos: duration.subsec_nanos().cast_signed() }
     }
 }
 

@@ -5,12 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use service_catalog::Catalog;
 
+use super::limits::Limits;
 use super::messages::{
     API_VERSION_V3, Address, Any, ApiListener, Cluster, ClusterLoadAssignment, ConfigSource,
     DISCOVERY_TYPE_EDS, Duration, EdsClusterConfig, Empty, Endpoint, ExplicitHttpConfig, Filter, FilterChain,
     HttpConnectionManager, HttpProtocolOptions, LbEndpoint, Listener, Locality, LocalityLbEndpoints, Rds,
-    Route, RouteAction, RouteConfiguration, RouteMatch, SocketAddress, UInt32Value, UpgradeConfig,
-    VirtualHost,
+    RetryPolicy, Route, RouteAction, RouteConfiguration, RouteMatch, SocketAddress, UInt32Value,
+    UpgradeConfig, VirtualHost,
 };
 use crate::names::Names;
 use crate::state::catalog::MEMBERS_SERVICE;
@@ -21,10 +22,6 @@ const CONNECTION_MANAGER: &str =
     "envoy.extensions.filters.network.http_connection_manager.v3.HttpConnectionManager";
 const ROUTER: &str = "envoy.extensions.filters.http.router.v3.Router";
 const PROTOCOL_OPTIONS: &str = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions";
-/// The gateway's default for the longest silence in a response or tunnel.
-const IDLE_SECONDS: i64 = 3600;
-/// Envoy refuses an upgrade that a route does not name.
-const UPGRADES: [&str; 2] = ["websocket", "spdy/3.1"];
 
 /// The types of resources, in the order in which changes are pushed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,11 +73,16 @@ pub(super) fn build(
     }
 }
 
-fn cluster(name: &str, catalog: &Catalog) -> Cluster {
+/// A service's first instance speaks for all.
+fn limits(name: &str, catalog: &Catalog) -> Limits {
     let first = catalog.service(name).and_then(|service| service.endpoints().next());
-    let protocol = first.and_then(|endpoint| endpoint.instance.meta.get("protocol"));
+    Limits::of(first.map_or(&BTreeMap::new(), |endpoint| &endpoint.instance.meta))
+}
+
+fn cluster(name: &str, catalog: &Catalog) -> Cluster {
+    let limits = limits(name, catalog);
     let mut options = BTreeMap::new();
-    if protocol.is_some_and(|protocol| protocol == "grpc" || protocol == "http2") {
+    if limits.is_http2 {
         let explicit_http_config = Some(ExplicitHttpConfig { http2_protocol_options: Some(Empty {}) });
         options.insert(
             PROTOCOL_OPTIONS.to_owned(),
@@ -91,6 +93,7 @@ fn cluster(name: &str, catalog: &Catalog) -> Cluster {
         name: name.to_owned(),
         discovery_type: DISCOVERY_TYPE_EDS,
         eds_cluster_config: Some(EdsClusterConfig { eds_config: Some(this_stream()) }),
+        connect_timeout: Some(limits.connect_timeout.into()),
         typed_extension_protocol_options: options,
     }
 }
@@ -149,24 +152,33 @@ fn listener(name: &str, listen: Option<SocketAddr>) -> Listener {
 fn routes(name: &str, catalog: &Catalog, site: &Names) -> RouteConfiguration {
     let virtual_hosts = if name == ALL_SERVICES {
         let by_host = |service: &String| {
-            virtual_host(service, vec![service.clone(), format!("{service}.service.{}", site.domain)])
+            virtual_host(
+                service,
+                catalog,
+                vec![service.clone(), format!("{service}.service.{}", site.domain)],
+            )
         };
         proxied_services(catalog, site).map(by_host).collect()
     } else {
-        vec![virtual_host(name, vec!["*".to_owned()])]
+        vec![virtual_host(name, catalog, vec!["*".to_owned()])]
     };
     RouteConfiguration { name: name.to_owned(), virtual_hosts }
 }
 
-fn virtual_host(service: &str, domains: Vec<String>) -> VirtualHost {
+fn virtual_host(service: &str, catalog: &Catalog, domains: Vec<String>) -> VirtualHost {
+    let Limits { timeout, idle_timeout, upgrades, .. } = limits(service, catalog);
     let route = Route {
         route_match: Some(RouteMatch { prefix: "/".to_owned() }),
         route: Some(RouteAction {
             cluster: service.to_owned(),
-            // Envoy's timeout covers the whole response, so any value but 0 would cut streams.
-            timeout: Some(Duration { seconds: 0 }),
-            idle_timeout: Some(Duration { seconds: IDLE_SECONDS }),
-            upgrade_configs: UPGRADES.map(|name| UpgradeConfig { upgrade_type: name.to_owned() }).into(),
+            // Envoy's timeout covers the whole response, so any value but 0 would cut streams. That of a try ends with the headers.
+            timeout: Some(Duration::default()),
+            retry_policy: (!timeout.is_zero()).then(|| RetryPolicy { per_try_timeout: Some(timeout.into()) }),
+            idle_timeout: Some(idle_timeout.into()),
+            upgrade_configs: upgrades
+                .into_iter()
+                .map(|upgrade_type| UpgradeConfig { upgrade_type })
+                .collect(),
         }),
     };
     VirtualHost { name: service.to_owned(), domains, routes: vec![route] }
