@@ -84,8 +84,7 @@ impl Api {
     async fn show(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = &path_parameter(&request, "name").to_owned();
         may_read(&caller, name)?;
-        let (_, all) = routes::list(&self.host.system()?).await?;
-        all.get(name).map(json::ok).ok_or_else(|| no_route(name))
+        routes::get(&self.host.system()?, name).await?.as_ref().map(json::ok).ok_or_else(|| no_route(name))
     }
 
     async fn put(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {

@@ -6,6 +6,8 @@ use gateway_routes::{Protocol, Route, Spec};
 use kv::{Policy, Scope, Verb, host_covers};
 use service_kit::{Accounts, ApiError, StoreError};
 
+use crate::store::routes;
+
 /// Refuses a route for a host that `policy` lacks.
 ///
 /// A permission to the route's name without a scope is older than permissions to hosts. It covers what the route already has, and
@@ -18,7 +20,13 @@ pub(crate) fn check(
 ) -> Result<(), ApiError> {
     let is_http = |route: &Route| route.protocol != Protocol::Tcp;
     let may_write = |scope, name: &str| policy.allows(&scope, Verb::Write, name.as_bytes(), b"");
-    let stored = stored.values().filter_map(|spec| Route::parse(spec).ok()).filter(is_http);
+    let hosts = routes::hosts_of(new);
+    let covers_one = |theirs: &String| match theirs.starts_with('*') {
+        true => hosts.iter().any(|host| host_covers(theirs.as_bytes(), host.as_bytes())),
+        false => hosts.contains(theirs.as_str()),
+    };
+    let related = stored.values().filter(|spec| Route::hosts_of(spec).iter().any(covers_one));
+    let stored = related.filter_map(|spec| Route::parse(spec).ok()).filter(is_http);
     let (own, foreign): (Vec<Route>, Vec<Route>) =
         stored.partition(|route| may_write(Scope::Routes, &route.name));
     let granted = accounts.grants_in(&Scope::Hosts).map_err(StoreError::from)?;

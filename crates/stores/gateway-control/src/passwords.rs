@@ -28,6 +28,7 @@ const SHA512_ORDER: [usize; 64] = [
 type Hasher = fn(&[&[u8]]) -> Vec<u8>;
 
 /// The hash of `user` in lines of `USER:HASH[:COMMENT]`.
+#[inline]
 pub fn find_hash<'a>(lines: &mut dyn Iterator<Item = &'a str>, user: &[u8]) -> Option<&'a str> {
     let lines =
         lines.map(|line| line.trim_start_matches('\u{feff}').trim()).filter(|line| !line.starts_with('#'));
@@ -37,6 +38,7 @@ pub fn find_hash<'a>(lines: &mut dyn Iterator<Item = &'a str>, user: &[u8]) -> O
 }
 
 /// Whether [`verify_password`] knows the scheme of this hash.
+#[inline]
 pub fn is_known_hash(hash: &str) -> bool {
     SCHEMES.iter().any(|scheme| hash.starts_with(scheme))
 }

@@ -38,6 +38,9 @@ pub use site::{Addresses, BasicAuth, Expires, ForwardAuth, HeaderRule, Site};
 pub use template::{Part, Template, split_variable};
 pub use values::{check_name, check_url};
 
+/// The most routes that are applied at once.
+pub const BATCH_MAX: usize = 1_000;
+
 /// A route as users write it.
 pub type Spec = serde_json::Map<String, serde_json::Value>;
 

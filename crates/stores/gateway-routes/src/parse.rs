@@ -90,6 +90,11 @@ impl Route {
         fields.check_effects(&route)?;
         Ok(route)
     }
+
+    /// The hosts of a route, at a small part of the cost of [`Route::parse`]. Empty if they are invalid.
+    pub fn hosts_of(spec: &Spec) -> Vec<String> {
+        Reader(spec).hosts().unwrap_or_default()
+    }
 }
 
 impl Reader<'_> {

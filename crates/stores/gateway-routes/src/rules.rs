@@ -104,6 +104,7 @@ impl Pattern {
         })
     }
 
+    #[inline]
     pub fn names(&self) -> impl Iterator<Item = &str> {
         self.0.capture_names().flatten()
     }

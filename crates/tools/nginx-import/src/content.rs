@@ -44,16 +44,14 @@ impl<'a> Draft<'a> {
         self.add(field, base, source);
         if let Some(try_files) = try_files {
             let entries: Result<Vec<_>, _> = try_files.args.iter().map(|entry| self.target(entry)).collect();
-            let is_unclear = field == "alias" && self.location.is_regex();
-            self.try_add(
-                "try_files",
-                if is_unclear {
-                    Err("is not supported beside alias and a regular expression".into())
-                } else {
-                    entries
-                },
-                try_files,
-            );
+            let entries = if field == "alias" && self.location.is_regex() {
+                Err("is not supported beside alias and a regular expression".to_owned())
+            } else if !try_files.arg(try_files.args.len() - 1).starts_with(['/', '$', '@', '=']) {
+                Err("the last entry is a path of the site: begin it with /".to_owned())
+            } else {
+                entries
+            };
+            self.try_add("try_files", entries, try_files);
         }
         for index in scope.all("index").into_iter().filter(|_| serves_files) {
             let names = Some(index.args.clone()).filter(|names| !names.concat().contains('$'));

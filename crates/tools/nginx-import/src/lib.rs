@@ -12,6 +12,7 @@ mod access;
 mod content;
 mod directives;
 mod draft;
+mod lengths;
 mod listen;
 mod location;
 mod pattern;

@@ -1,10 +1,10 @@
 //! `location` blocks: one route for each, and for what nginx does without one.
 
 use crate::draft::Draft;
-use crate::pattern;
 use crate::scope::{Scope, named};
 use crate::server::Server;
 use crate::syntax::Directive;
+use crate::{lengths, pattern};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
@@ -67,6 +67,7 @@ pub(crate) fn translate<'a>(server: &'a Server<'a>) -> Vec<Draft<'a>> {
         tree.drafts.push(draft);
     }
     tree.add_slash_redirects();
+    lengths::check(&tree.drafts);
     tree.drafts
 }
 

@@ -48,6 +48,55 @@ pub(crate) fn group_names(pcre: &str) -> impl Iterator<Item = &str> {
     pcre.split('(').skip(1).filter_map(|rest| Some(group_name(rest)?.0))
 }
 
+/// Whether the group of this number or name keeps a first `/` when the expression matches a path that begins with `prefix`.
+pub(crate) fn captures_a_path(pcre: &str, group: &str, prefix: &str) -> bool {
+    let operators = operators(pcre);
+    let is_capturing = |rest: &str| !rest.starts_with('?') || group_name(rest).is_some();
+    let starts =
+        operators.iter().filter(|(at, operator, _)| *operator == '(' && is_capturing(&pcre[at + 1..]));
+    let is_wanted = |at: usize, number: usize| {
+        number.to_string() == group || group_name(&pcre[at + 1..]).is_some_and(|(name, _)| name == group)
+    };
+    let Some((&(start, _, depth), _)) = starts.zip(1..).find(|((at, ..), number)| is_wanted(*at, *number))
+    else {
+        return false;
+    };
+    let (before, rest) = (pcre[..start].replace('\\', ""), &pcre[start + 1..]);
+    let body = group_name(rest).map_or(rest, |(_, body)| body);
+    let starts_at_a_slash =
+        prefix.strip_prefix(before.trim_start_matches('^')).is_some_and(|rest| rest.starts_with('/'));
+    if starts_at_a_slash
+        && (before.starts_with('^') || [".*", ".+", "^"].iter().any(|any| body.starts_with(any)))
+    {
+        return true;
+    }
+    let inside = operators.iter().filter(|(at, ..)| *at > start).take_while(|(.., inner)| *inner > depth);
+    let later = inside.filter(|(_, operator, inner)| *operator == '|' && *inner == depth + 1);
+    std::iter::once(body).chain(later.map(|(at, ..)| &pcre[at + 1..])).all(|choice| {
+        let after_slash = choice.strip_prefix('\\').unwrap_or(choice).strip_prefix('/');
+        choice.starts_with(['$', ')']) || after_slash.is_some_and(|rest| !rest.starts_with(['?', '*', '{']))
+    })
+}
+
+/// Each `(`, `)` and `|` that is not literal, with its offset and the number of groups around it.
+fn operators(pcre: &str) -> Vec<(usize, char, usize)> {
+    let (mut found, mut letters, mut depth, mut is_in_class) =
+        (Vec::new(), pcre.char_indices(), 0_usize, false);
+    while let Some((at, letter)) = letters.next() {
+        match letter {
+            '\\' => drop(letters.next()),
+            '[' | ']' => is_in_class = letter == '[',
+            '(' | ')' | '|' if !is_in_class => {
+                depth = depth.saturating_sub(usize::from(letter == ')'));
+                found.push((at, letter, depth));
+                depth += usize::from(letter == '(');
+            }
+            _ => {}
+        }
+    }
+    found
+}
+
 /// Takes what follows a `(`.
 fn group_name(text: &str) -> Option<(&str, &str)> {
     let (name, rest) = text.strip_prefix("?<").or_else(|| text.strip_prefix("?P<"))?.split_once('>')?;
@@ -73,6 +122,24 @@ fn final_exclusion(text: &str) -> Option<(String, &str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_group_is_a_path_only_if_it_must_begin_at_a_slash() {
+        for (pcre, group, prefix, expected) in [
+            ("^/app(.*)$", "1", "/app", false),
+            ("^/app(.*)$", "1", "/app/", true),
+            ("^/app/(.*)$", "1", "/app/", false),
+            ("(.*)", "1", "/", true),
+            (r"(\w+)", "1", "/", false),
+            (r"^/(?:a|[(])(\d)(?<rest>\/.*|$)", "rest", "/", true),
+            (r"^/(a|b)(/(c|d))", "2", "/", true),
+            ("^/a(/b|c)", "1", "/", false),
+            ("^/a(/?.*)", "1", "/", false),
+            ("^/a", "1", "/", false),
+        ] {
+            assert_eq!(captures_a_path(pcre, group, prefix), expected, "{pcre} in {prefix}");
+        }
+    }
 
     #[test]
     fn an_expression_matches_what_it_matches_in_pcre() {

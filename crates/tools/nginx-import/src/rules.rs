@@ -155,13 +155,35 @@ impl<'a> Draft<'a> {
         Ok(vec!["if".to_owned(), self.rule_template(value)?, operator.to_owned(), operand])
     }
 
+    /// Whether a rewrite's `target` always begins with `/`.
+    fn gives_a_path(&self, regex: &str, target: &str) -> bool {
+        let target = self.fold_constants(target).unwrap_or_default();
+        // After a rewrite without a flag, the path need not begin with the location's any more.
+        let keeps_prefix = self.location.text.starts_with('/')
+            && !self.location.is_regex()
+            && !self.own("rewrite").any(|rewrite| rewrite.args.len() == 2 && rewrite.arg(0) != regex);
+        match variables_in(&target).next().filter(|_| target.starts_with('$')) {
+            Some("uri" | "document_uri") => true,
+            Some(group) => {
+                pattern::captures_a_path(regex, group, if keeps_prefix { self.location.text } else { "/" })
+            }
+            None => target.starts_with('/'),
+        }
+    }
+
     fn action(&mut self, rule: &Directive) -> Result<Vec<String>, String> {
         let args = match (rule.name.as_str(), &rule.args[..]) {
             ("rewrite", [regex, target, flag @ ..]) => {
                 if !is_redirect(rule) && variables_in(target).any(|name| name == "request_uri") {
                     return Err("$request_uri is supported only in a redirect, because a rewritten path is encoded anew".to_owned());
                 }
-                [&[pattern::translate(regex, false)?, self.rule_template(target)?], flag].concat()
+                let words = [pattern::translate(regex, false)?, self.rule_template(target)?];
+                if !is_redirect(rule) && !self.gives_a_path(regex, target) {
+                    return Err("the new path may lack its first /, which nginx passes on as it is: \
+                                begin the replacement with /, or its group, as in ^/app(/.*)$"
+                        .to_owned());
+                }
+                [&words, flag].concat()
             }
             ("return", [url]) if is_url(url) => vec!["302".to_owned(), self.rule_template(url)?],
             ("return", [status, text]) => vec![status.clone(), self.rule_template(text)?],

@@ -107,8 +107,25 @@ fn what_would_behave_differently_is_refused_by_name() {
         ("location / { proxy_pass http://a; proxy_set_header Upgrade h2c; }", "proxy_set_header"),
         ("location / { proxy_pass http://a; proxy_set_header Upgrade $http_upgrade; }", "proxy_set_header"),
         ("proxy_pass http://a;", "proxy_pass"),
+        ("location /app { rewrite ^/app(.*)$ $1 break; proxy_pass http://a; }", "rewrite"),
+        ("try_files $uri index.html;", "try_files"),
+        ("auth_request /ask/me; location /ask/ { internal; proxy_pass http://a; }", "auth_request"),
+        ("location / { proxy_pass http://a; proxy_pass_request_body off; }", "proxy_pass_request_body"),
+        ("location / { proxy_pass http://a; proxy_set_header Content-Length ''; }", "proxy_set_header"),
     ] {
         assert_eq!(refusals(&import_server(body)), [(2, directive)], "{body}");
+    }
+}
+
+#[test]
+fn the_advised_forms_are_accepted() {
+    for body in [
+        "location /app { rewrite ^/app(/.*)$ $1 break; proxy_pass http://a; }",
+        "location /app/ { rewrite ^/app(.*)$ $1 break; proxy_pass http://a; }",
+        "auth_request /ask; location / { proxy_pass http://b; } \
+         location /ask { internal; proxy_pass http://a; proxy_set_header Content-Length ''; }",
+    ] {
+        assert_eq!(refusals(&import_server(body)), [], "{body}");
     }
 }
 

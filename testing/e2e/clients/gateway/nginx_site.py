@@ -100,14 +100,7 @@ class Backend(BaseHTTPRequestHandler):
         return body
 
     def do_GET(self) -> None:
-        # nginx's auth_request repeats the client's Content-Length without the body, and asks again after each internal redirect.
-        if self.command == "GET":
-            del self.headers["Content-Length"]
-        # A rewrite can make nginx send a path without its first slash.
-        target = self.requestline.split(" ")[1].removeprefix("/")
-        call = Call(self.name, f"{self.command} /{target}", list(self.headers.items()), self.read_body())
-        if self.command != "GET" or call not in self.calls:
-            self.calls.append(call)
+        self.calls.append(Call(self.name, self.requestline.rsplit(" ", 1)[0], list(self.headers.items()), self.read_body()))
         behaviour, body = self.headers.get("X-Mock", "200"), f"{self.name} answers. " * 200
         head = f"Content-Type: text/html\r\nX-Backend: {self.name}\r\nX-User: ann\r\nSet-Cookie: s=1; Path=/; Domain=app.test\r\n"
         if behaviour == "hang-up":

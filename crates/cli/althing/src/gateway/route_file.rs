@@ -9,7 +9,7 @@ use serde_json::Value;
 use crate::failure::Failure;
 use config::yaml::{self, Node};
 
-const FILE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const FILE_BYTES_MAX: u64 = 1 << 20;
 const HEADER_FIELDS: [&str; 4] = ["request_headers", "response_headers", "add_headers", "add_headers_always"];
 
 /// # Errors

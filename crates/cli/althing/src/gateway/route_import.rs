@@ -3,10 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use gateway::route::BATCH_MAX;
 use nginx_import::{Finding, Import, Options, Severity};
 use serde_json::json;
 
 use super::route::yaml_lines;
+use super::route_file::FILE_BYTES_MAX;
 use crate::failure::{Failure, Outcome};
 use crate::output;
 
@@ -15,8 +17,6 @@ const DIFFERENCES: &str = "In every configuration, unlike nginx, the gateway:
   speaks HTTP/1.1 to backends, adds X-Request-Id, traceparent and Via, and passes on a backend's Server header;
   writes its own errors as JSON, and its redirects to the same site as relative URLs;
   answers 400 to a path with . or .. segments, or to one that a backend could mistake for a guarded location;
-  puts a / before a rewritten path that lacks one;
-  asks an auth_request service once for each location, and without a Content-Length;
   follows no symbolic link out of a root, passes on no 103 response, and does not retry a request after its timeout.";
 
 /// `althing route import`.
@@ -54,7 +54,16 @@ pub(super) fn run(args: &ImportArgs, is_json: bool) -> Outcome {
         output::json(&json!({ "routes": routes, "gateway_flags": import.flags, "findings": import.findings }))
     } else {
         eprintln!("{}", remarks(&import.findings).join("\n"));
-        if is_usable { output::line(routes_file(&import)) } else { Ok(std::process::ExitCode::SUCCESS) }
+        let text = routes_file(&import);
+        if import.routes.len() > BATCH_MAX || text.len() as u64 > FILE_BYTES_MAX {
+            eprintln!(
+                "One `route apply` takes {BATCH_MAX} routes and {} MiB, and these {} routes exceed that. Import each site's file \
+                 by itself, or split the list between two sites.",
+                FILE_BYTES_MAX >> 20,
+                import.routes.len()
+            );
+        }
+        if is_usable { output::line(text) } else { Ok(std::process::ExitCode::SUCCESS) }
     };
     match refused {
         _ if is_usable => printed,

@@ -75,6 +75,19 @@ async fn forward_authentication_renews_cookies_and_redirects_to_the_login() {
 }
 
 #[tokio::test]
+async fn an_auth_path_is_asked_again_after_an_internal_redirect() {
+    let (fixture, service) = (Fixture::start().await, Backend::named("yes").await);
+    fixture.file("index.html", "home");
+    let address = format!("127.0.0.1:{}", service.port);
+    fixture
+        .route(json!({ "name": "verify", "path": "/verify", "internal": true, "backends": address }))
+        .await;
+    fixture.route(json!({ "root": fixture.www(""), "auth_path": "/verify?page=$uri" })).await;
+    assert_eq!(fixture.get("/").await.body(), "home");
+    assert_eq!((service.count(), service.last().uri().query()), (2, Some("page=/index.html")));
+}
+
+#[tokio::test]
 async fn a_page_for_a_cookie_is_shared_only_if_it_is_public() {
     let fixture = Fixture::start().await;
     let backend = Backend::start(|request| {

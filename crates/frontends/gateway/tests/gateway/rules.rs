@@ -123,3 +123,15 @@ async fn the_status_444_closes_the_connection_without_a_response() {
         assert_eq!(fixture.raw(&format!("{method} / HTTP/1.1\r\nhost: web.test\r\n\r\n")).await, "");
     }
 }
+
+#[tokio::test]
+async fn a_rewrite_that_loses_the_first_slash_reaches_no_backend() {
+    let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
+    fixture.register(backend.port).await;
+    fixture.route(json!({ "path": "/app", "match": "prefix", "rules": "rewrite ^/app(.*) $1 break" })).await;
+    assert_eq!(
+        [fixture.get("/app/open").await.status(), fixture.get("/appadmin").await.status()],
+        [200, 404]
+    );
+    assert_eq!(backend.count(), 1);
+}

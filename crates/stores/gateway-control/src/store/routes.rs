@@ -1,8 +1,8 @@
 //! The routes in `system`: `gateway/v1/routes/NAME` holds a [`Spec`] as JSON.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use gateway_routes::{Protocol, Route, Spec};
+use gateway_routes::{BATCH_MAX, Protocol, Route, Spec};
 use kv::{Compare, CompareResult, CompareTarget, Revision, TxnRequest};
 use serde::Serialize;
 use service_kit::{ApiError, Store, ops};
@@ -13,8 +13,6 @@ use super::wire;
 pub const PREFIX: &str = "gateway/v1/routes/";
 
 const ROUTES_MAX: usize = 10_000;
-/// The most routes in one request.
-const BATCH_MAX: usize = 1_000;
 /// How often a change is checked again because another came first.
 const ROUNDS_MAX: usize = 64;
 
@@ -36,14 +34,19 @@ enum Effect {
 /// All routes by name, and the revision at which they were read.
 pub(crate) async fn list(store: &Store) -> Result<(Revision, BTreeMap<String, Spec>), ApiError> {
     let (revision, pairs) = store.list(PREFIX).await?;
-    let entry = |pair: &kv::KeyValue| {
-        let name = String::from_utf8_lossy(&pair.key[PREFIX.len()..]).into_owned();
-        // An unreadable row is listed by its name alone, so that it can be replaced or removed.
-        let bare = || Spec::from_iter([("name".to_owned(), name.clone().into())]);
-        let spec = serde_json::from_slice(&pair.value).unwrap_or_else(|_| bare());
-        (name, spec)
-    };
-    Ok((revision, pairs.iter().map(entry).collect()))
+    Ok((revision, pairs.iter().map(decode).collect()))
+}
+
+pub(crate) async fn get(store: &Store, name: &str) -> Result<Option<Spec>, ApiError> {
+    Ok(store.get(format!("{PREFIX}{name}")).await?.map(|pair| decode(&pair).1))
+}
+
+/// An unreadable row has its name alone, so that it can be replaced or removed.
+fn decode(pair: &kv::KeyValue) -> (String, Spec) {
+    let name = String::from_utf8_lossy(&pair.key[PREFIX.len()..]).into_owned();
+    let bare = || Spec::from_iter([("name".to_owned(), name.clone().into())]);
+    let spec = serde_json::from_slice(&pair.value).unwrap_or_else(|_| bare());
+    (name, spec)
 }
 
 /// Checks routes that are to be applied together, each by itself.
@@ -114,12 +117,19 @@ pub(crate) async fn remove(store: &Store, name: &str) -> Result<Option<Revision>
     Ok((!response.succeeded).then_some(revision))
 }
 
+pub(crate) fn hosts_of(routes: &[(Route, Spec)]) -> BTreeSet<&str> {
+    routes.iter().flat_map(|(route, _)| &route.hosts).map(String::as_str).collect()
+}
+
 /// Refuses two routes that match the same requests.
 fn check_together(new: &[(Route, Spec)], others: &BTreeMap<String, Spec>) -> Result<(), ApiError> {
     if new.len() + others.len() > ROUTES_MAX {
         return Err(ApiError::invalid(format_args!("routes: a cluster has at most {ROUTES_MAX}")));
     }
-    let others: Vec<Route> = others.values().filter_map(|spec| Route::parse(spec).ok()).collect();
+    let hosts = hosts_of(new);
+    let shares_a_host = |spec: &&Spec| Route::hosts_of(spec).iter().any(|host| hosts.contains(host.as_str()));
+    let others: Vec<Route> =
+        others.values().filter(shares_a_host).filter_map(|spec| Route::parse(spec).ok()).collect();
     let all = others.iter().chain(new.iter().map(|(route, _)| route));
     let mut taken: BTreeMap<_, Vec<&Route>> = BTreeMap::new();
     for route in all.filter(|route| route.protocol != Protocol::Tcp) {

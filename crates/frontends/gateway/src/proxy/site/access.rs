@@ -36,9 +36,15 @@ impl Walk<'_> {
         route: &Arc<ActiveRoute>,
         site: &Site,
     ) -> Result<Option<Step>, Refusal> {
-        if self.parent_method.is_some()
-            || self.admitted_by.as_ref().is_some_and(|earlier| Arc::ptr_eq(earlier, route))
-        {
+        if self.parent_method.is_some() {
+            return Ok(None);
+        }
+        // After an internal redirect within a route, only an `auth_path` could decide otherwise, since it may depend on the path.
+        if self.admitted_by.as_ref().is_some_and(|earlier| Arc::ptr_eq(earlier, route)) {
+            if let Some(path) = &site.auth_path {
+                let _slot = route.enter(self.request.client_ip)?;
+                Box::pin(self.ask_route(path)).await?;
+            }
             return Ok(None);
         }
         let client_ip = self.request.client_ip;

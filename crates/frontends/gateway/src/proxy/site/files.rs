@@ -25,6 +25,9 @@ impl Walk<'_> {
             if files.is_alias && !path.starts_with(route.decoded_path.as_bytes()) {
                 path.splice(..0, route.decoded_path.bytes());
             }
+            if !path.starts_with(b"/") {
+                continue;
+            }
             let exists = match self.find(files, &self.file_name(route, files, &path)) {
                 Ok(Found::File(_)) => !wants_directory,
                 Ok(Found::Directory) => wants_directory,

@@ -278,7 +278,7 @@ impl<'a> Walk<'a> {
     }
 
     /// A capture can bring `..` into a path that had none, as in `/static../secret`.
-    fn set_path(&mut self, mut path: Vec<u8>) -> Result<(), Refusal> {
+    fn set_path(&mut self, path: Vec<u8>) -> Result<(), Refusal> {
         if path.is_empty() {
             self.trail.cause = Some("the rewritten path is empty".to_owned());
             return Err(MISCONFIGURED);
@@ -286,8 +286,10 @@ impl<'a> Walk<'a> {
         if has_dot_segment(&path) {
             return Err(DOT_SEGMENT);
         }
+        // Adding the slash would let `/appadmin` reach what `/app/admin` guards.
         if path[0] != b'/' {
-            path.insert(0, b'/');
+            self.trail.cause = Some("the rewritten path does not begin with /".to_owned());
+            return Err(Refusal::Status(StatusCode::NOT_FOUND));
         }
         (self.path, self.is_rewritten) = (path, true);
         Ok(())
