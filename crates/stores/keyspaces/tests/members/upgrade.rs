@@ -1,15 +1,8 @@
-//! Which version a cluster runs, on real members in one process.
+//! Which version a cluster runs.
 
-#![expect(clippy::unwrap_used, reason = "the helpers of tests")]
+use keyspaces::{ETCD, Feature, KeyspaceError, Keyspaces, Version};
 
-use std::net::TcpListener;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
-
-use keyspaces::{ETCD, EtcdModel, Feature, KeyspaceError, Keyspaces, Runner, Settings, Version};
-use kv_store::{Cluster, Config, Node, Storage};
-
-const WAIT_MAX: Duration = Duration::from_secs(60);
+use crate::harness::{Members, WAIT_MAX, until};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_cluster_and_its_keyspaces_start_at_the_newest_version() {
@@ -76,75 +69,4 @@ async fn versions(keyspaces: &Keyspaces) -> (Vec<Version>, Vec<Version>) {
     };
     until(async || known().await.is_some()).await;
     known().await.unwrap()
-}
-
-async fn until(holds: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + WAIT_MAX;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "the condition never held");
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
-}
-
-struct Members {
-    running: Vec<Option<(Runner, Node)>>,
-    cluster: Cluster,
-    directory: tempfile::TempDir,
-}
-
-impl Members {
-    async fn start(count: usize) -> Members {
-        Members::plan(count).started().await
-    }
-
-    /// Members whose data directories an earlier process has made.
-    async fn existing(count: usize) -> Members {
-        let members = Members::plan(count);
-        (0..count).for_each(|index| drop(Node::start(&members.config(index)).unwrap()));
-        members.started().await
-    }
-
-    fn plan(count: usize) -> Members {
-        let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-        let member = |(index, listener): (usize, &TcpListener)| {
-            (format!("n{index}"), vec![format!("http://{}", listener.local_addr().unwrap())])
-        };
-        Members {
-            running: listeners.iter().map(|_| None).collect(),
-            cluster: Cluster::new(listeners.iter().enumerate().map(member).collect(), "test").unwrap(),
-            directory: tempfile::tempdir().unwrap(),
-        }
-    }
-
-    async fn started(mut self) -> Members {
-        (0..self.running.len()).for_each(|index| self.spawn(index));
-        for (_, node) in self.running.iter().flatten() {
-            assert!(node.handle().wait_ready().await);
-        }
-        self
-    }
-
-    fn config(&self, index: usize) -> Config {
-        let name = format!("n{index}");
-        let storage = Storage::Directory(self.directory.path().join(&name));
-        Config::new(name, self.cluster.clone(), storage)
-    }
-
-    fn spawn(&mut self, index: usize) {
-        let config = self.config(index);
-        let node = Node::start(&config).unwrap();
-        let settings = Settings { models: vec![Arc::new(EtcdModel::default())], ..Settings::default() };
-        self.running[index] = Some((Runner::start(node.handle(), config, settings), node));
-    }
-
-    async fn stop(&mut self, index: usize) {
-        let (runner, node) = self.running[index].take().unwrap();
-        runner.hand_over().await;
-        runner.stop().await;
-        node.stop().await;
-    }
-
-    fn at(&self, index: usize) -> Keyspaces {
-        self.running[index].as_ref().unwrap().0.keyspaces()
-    }
 }

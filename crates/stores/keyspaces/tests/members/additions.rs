@@ -1,0 +1,46 @@
+//! Additions of members that are repeated or interrupted.
+
+use consensus::{Change, ChangeRefusal, Refusal};
+use futures_util::future::join_all;
+use keyspaces::Feature;
+use node::{AdminError, MemberContext};
+use types::{NodeId, Wire};
+
+use crate::harness::{Members, WAIT_MAX, until};
+
+/// Each request draws an id of its own, and none has seen the others when it checks that the address is free.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_addition_that_is_sent_to_every_member_at_once_adds_one() {
+    let members = Members::start(3).await;
+    let add = async |index: usize| {
+        let (keyspaces, change) = (members.at(index), [learner(NodeId(100 + index as u64))]);
+        until(async || {
+            let outcome = keyspaces.default_store().reconfigure(&change, WAIT_MAX).await;
+            matches!(outcome, Ok(()) | Err(AdminError::Refused(Refusal::Change(ChangeRefusal::Exists(_)))))
+        })
+        .await;
+    };
+    join_all((0..3).map(add)).await;
+    let keyspaces = members.at(0);
+    keyspaces.default_store().read_barrier(WAIT_MAX).await.unwrap();
+    assert_eq!(keyspaces.default_store().members().len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_becomes_a_full_member_although_the_member_that_adds_it_crashes_halfway() {
+    let (mut members, standby) = (Members::start(1).await, NodeId(100));
+    until(async || members.at(0).has(Feature::SelfHealing)).await;
+    members.at(0).announce_standby(standby).await.unwrap();
+    // With the runner gone, nothing can take the second step before the crash.
+    let (runner, node) = members.running[0].take().unwrap();
+    runner.stop().await;
+    until(async || node.handle().reconfigure(&[learner(standby)], WAIT_MAX).await.is_ok()).await;
+    drop(node);
+
+    members.spawn(0);
+    until(async || members.at(0).catalog().is_full_member(standby)).await;
+}
+
+fn learner(node: NodeId) -> Change {
+    Change::AddLearner { node, context: MemberContext::at(vec!["http://127.0.0.1:1".to_owned()]).to_bytes() }
+}

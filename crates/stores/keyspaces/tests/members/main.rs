@@ -1,0 +1,7 @@
+//! Real members in one process.
+
+#![expect(clippy::unwrap_used, reason = "the helpers of tests")]
+
+mod additions;
+mod harness;
+mod upgrade;
