@@ -5,11 +5,10 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use cluster::wait::PATIENCE;
 use operator::Machines;
 use sim_kernel::random::millis_between;
 use workloads::Running;
-use workloads::healing::{check_healed, is_dead};
+use workloads::healing::{check_healed, hosts, is_dead};
 use workloads::services::await_progress;
 
 use crate::journal;
@@ -17,6 +16,9 @@ use crate::site::Site;
 
 pub const MEMBERS: usize = 7;
 const DEATHS: usize = 3;
+
+/// Healing takes about a quarter of this.
+const HEALING_LIMIT: Duration = Duration::from_secs(60);
 
 /// Longer than any run.
 const FOR_GOOD: Duration = Duration::from_secs(86_400);
@@ -28,8 +30,7 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
         until(site, line, |site| site.admin().run(line).map(drop))?;
     }
     for _ in 0..DEATHS {
-        let running = site.cluster.running();
-        let victim = *site.rng.pick(&running).context("no member runs")?;
+        let victim = choose_victim(site)?;
         let name = site.cluster.name(victim).to_owned();
         site.lose_power(victim, FOR_GOOD)?;
         until(site, "it counts as dead", |site| {
@@ -48,8 +49,16 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
     until(site, "the dead return", |site| check_healed(&site.admin(), &site.cluster))
 }
 
-fn until(site: &mut Site, what: &str, check: impl Fn(&Site) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let deadline = sim_env::now() + PATIENCE;
+/// One with a placed replica, if there is any: the death of another moves at most a vote.
+fn choose_victim(site: &mut Site) -> anyhow::Result<usize> {
+    let hosts = until(site, "the cluster answers", |site| hosts(&site.admin()))?;
+    let mut running = site.cluster.running();
+    running.retain(|node| hosts.is_empty() || hosts.iter().any(|host| host == site.cluster.name(*node)));
+    site.rng.pick(&running).copied().context("no host runs")
+}
+
+fn until<T>(site: &mut Site, what: &str, check: impl Fn(&Site) -> anyhow::Result<T>) -> anyhow::Result<T> {
+    let deadline = sim_env::now() + HEALING_LIMIT;
     loop {
         match check(site) {
             Err(_) if sim_env::now() < deadline => pass(site, 400, 400)?,

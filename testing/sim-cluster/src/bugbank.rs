@@ -1,4 +1,5 @@
-//! The search for planted bugs. Every bug gets the same runs: each long fault at each member, then ordinary seeds.
+//! The search for planted bugs. Every bug gets the same runs: each long fault at each member, the deaths of `--attrition`,
+//! then ordinary seeds.
 
 use std::process::ExitCode;
 
@@ -48,9 +49,11 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
     whole.options.all_services = whole.options.service.is_empty();
     let faults = schedule::each_long_fault(whole.plan()?.0.members)
         .map(|fault| Job { schedule: Some(fault.to_string()), ..whole.clone() });
+    let mut attrition = whole.clone();
+    attrition.options.attrition = true;
     let seeds = (0..args.seeds.unwrap_or(DEFAULT_SEEDS))
         .map(|number| Job { seed: first.seed.wrapping_add(number), ..first.clone() });
-    Ok(faults.chain(seeds).map(|job| Run { job, holds_without_bug: None }).collect())
+    Ok(faults.chain([attrition]).chain(seeds).map(|job| Run { job, holds_without_bug: None }).collect())
 }
 
 /// The first run that fails with the bug and holds without it. It moves to the front, since it is likely to catch other bugs.
@@ -78,7 +81,9 @@ fn search(args: &Args, runs: &mut [Run], bug: &str) -> anyhow::Result<Option<(Jo
 }
 
 fn describe(job: &Job) -> String {
-    job.schedule
-        .as_ref()
-        .map_or_else(|| format!("seed {}", job.seed), |schedule| format!("`{}`", schedule.trim()))
+    match &job.schedule {
+        Some(schedule) => format!("`{}`", schedule.trim()),
+        None if job.options.attrition => format!("seed {} of `--attrition`", job.seed),
+        None => format!("seed {}", job.seed),
+    }
 }

@@ -13,6 +13,17 @@ pub fn is_dead(admin: &Client, name: &str) -> anyhow::Result<bool> {
     Ok(items(&placement["members"]).any(|member| member["name"] == name && member["is_dead"] == true))
 }
 
+/// The names of the members that hold a replica of a placed shard, once for each.
+///
+/// # Errors
+/// The cluster does not answer.
+pub fn hosts(admin: &Client) -> anyhow::Result<Vec<String>> {
+    let placement = admin.json("keyspace plan --json")?;
+    let placed = items(&placement["shards"]).filter(|shard| shard["replicas"].is_number());
+    let hosts = placed.flat_map(|shard| items(&shard["hosts"]));
+    Ok(hosts.filter_map(|host| host["name"].as_str()).map(str::to_owned).collect())
+}
+
 /// Checks that exactly the members that do not run count as dead, that every shard has its replicas on the others, and that one more
 /// member could be lost.
 ///
