@@ -15,10 +15,14 @@ const HEARD_FOR: Duration = Duration::from_secs(4);
 /// The reserve is a tenth of the file system, up to this much.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
+/// A disk with less counts as full.
+const FULL_BYTES: u64 = 256 << 10;
+
 env::process_local! {
     static FREE: AtomicU64 = AtomicU64::new(u64::MAX);
     static RESERVE: AtomicU64 = AtomicU64::new(0);
     static PENDING: AtomicU64 = AtomicU64::new(0);
+    static WAITING: AtomicU64 = AtomicU64::new(0);
     static IS_ANY_HEARD: AtomicBool = AtomicBool::new(false);
     /// By the name of the member.
     static HEARD: Mutex<BTreeMap<String, Heard>> = Mutex::new(BTreeMap::new());
@@ -38,6 +42,29 @@ pub struct Space {
     pub free_bytes: u64,
     /// What is kept free.
     pub reserve_bytes: u64,
+}
+
+/// A write that has found the disk full, and waits for room.
+#[derive(Debug)]
+pub struct Waiting(());
+
+impl Waiting {
+    /// It counts until it is dropped.
+    pub fn begin() -> Waiting {
+        WAITING.fetch_add(1, Relaxed);
+        Waiting(())
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        WAITING.fetch_sub(1, Relaxed);
+    }
+}
+
+/// Whether the disk is full, and not merely short: a write waits for room, or the next one may have to.
+pub fn is_full() -> bool {
+    WAITING.load(Relaxed) > 0 || FREE.load(Relaxed) < FULL_BYTES
 }
 
 /// Measures the file system of `data_dir`. Blocks while that hangs. Without `reserve_bytes`, the reserve follows from its size.

@@ -4,6 +4,7 @@
 
 mod conversion;
 mod engine;
+mod full;
 mod hard_links;
 mod keyed_log;
 mod mem_disk;
@@ -15,6 +16,7 @@ mod sync_switch;
 
 pub use conversion::{Conversion, ConversionError, DirectoryState};
 pub use engine::{StateEngine, StateView, damaged, hurried, is_damage, is_in_use};
+pub use full::WaitsForRoom;
 pub use keyed_log::{KeyedLog, OpenKeyedLogError};
 pub use mem_disk::{MemDisk, MemFile};
 pub use on_demand::OnDemandThread;

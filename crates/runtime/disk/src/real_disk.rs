@@ -12,6 +12,7 @@ use std::sync::Arc;
 use rustix::fs::FlockOperation;
 use storage::{Disk, DiskError, DiskFile};
 
+use crate::full::retrying;
 use crate::hard_links::unshare;
 use crate::reclaimer::Reclaimer;
 use crate::sync_switch::SyncSwitch;
@@ -146,7 +147,7 @@ impl RealDisk {
         options: &OpenOptions,
     ) -> Result<RealFile, DiskError> {
         let path = self.path.join(name);
-        match options.open(&path) {
+        match retrying(&path, || options.open(&path)) {
             Ok(file) => {
                 let direct = Direct::open(&path);
                 Ok(RealFile { file, path, direct, is_written: false, syncs: self.syncs.clone() })
@@ -287,13 +288,13 @@ impl DiskFile for RealFile {
                 os::evict(&self.file, stretch * WRITE_BACK_BYTES, (next - stretch) * WRITE_BACK_BYTES);
             }
         } else if is_whole && let Some(direct) = &mut self.direct {
-            match direct.write_at(offset, bytes) {
+            match retrying(&self.path, || direct.write_at(offset, bytes)) {
                 // The device's sectors are larger, say.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.direct = None,
                 done => return done.map_err(self.failed("write")),
             }
         }
-        self.file.write_all_at(bytes, offset).map_err(self.failed("write"))
+        retrying(&self.path, || self.file.write_all_at(bytes, offset)).map_err(self.failed("write"))
     }
 
     /// Writes real zeros: space that is merely reserved is marked "unwritten", and every later write into it
@@ -305,7 +306,7 @@ impl DiskFile for RealFile {
         while at < len {
             let step = (len - at).min(ZEROS_BYTES as u64);
             let zeros = &zeros[..usize::try_from(step).unwrap_or(ZEROS_BYTES)];
-            self.file.write_all_at(zeros, at).map_err(self.failed("write"))?;
+            retrying(&self.path, || self.file.write_all_at(zeros, at)).map_err(self.failed("write"))?;
             at += step;
         }
         Ok(())

@@ -297,6 +297,18 @@ pub enum NodeError {
     },
 }
 
+impl NodeError {
+    /// Whether the disk had no room for something. The engine and the checkpoints keep only the text of the system's error.
+    pub fn is_disk_full(&self) -> bool {
+        let no_space = std::io::Error::from(rustix::io::Errno::NOSPC).to_string();
+        match self {
+            NodeError::DiskFull { .. } => true,
+            NodeError::State { reason, .. } => reason.contains(&no_space),
+            _ => false,
+        }
+    }
+}
+
 /// Why a member could not join.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JoinError {

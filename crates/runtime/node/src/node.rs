@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use consensus::{FaultModel, Keys, Lane, Membership, Out, ReadLevel, Role, Submitter, SubmitterConfig};
 use consensus_dispatch::dispatch;
-use disk::{KeyedLog, OnDemandThread};
+use disk::{KeyedLog, OnDemandThread, WaitsForRoom};
 use state_machine::{LEASE_DRIFT_PPM, Version};
 use storage::Disk;
 use tokio::sync::oneshot;
@@ -56,6 +56,8 @@ pub struct Node {
     shared: Arc<Shared>,
     port: Arc<dyn ClientPort>,
     rebuilder: Option<Rebuilder>,
+    /// Only in group 0, whose failure would end the process. Other replicas stop on a full disk, and are started again.
+    waits_for_room: Option<WaitsForRoom>,
     stages: Vec<Stage>,
 }
 
@@ -145,6 +147,7 @@ impl Node {
     }
 
     fn end(&mut self) {
+        self.waits_for_room = None;
         for stage in self.stages.drain(..) {
             (stage.close)();
             for thread in stage.threads {
@@ -182,6 +185,7 @@ fn launch<P: Driven>(
     let Stores { identity, member_dir, log, recovery, state, staged, rebuilder, log_path, state_path } =
         stores;
     let id = identity.member;
+    let waits_for_room = member_dir.as_deref().filter(|_| config.group.is_none()).map(WaitsForRoom::below);
     if let (None, Some(directory)) = (&config.group, member_dir.clone()) {
         let stored =
             MemberIdentity::read_versioned(&directory)?.map_or(Version::UNBOUND, |(_, version)| version);
@@ -266,7 +270,7 @@ fn launch<P: Driven>(
     });
 
     let core_lock = CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared);
-    let mut threads = Threads { shared: shared.clone(), stages: Vec::new() };
+    let mut threads = Threads { shared: shared.clone(), waits_for_room, stages: Vec::new() };
     let checkpoints = Checkpoints::new(staged, mailboxes.core.clone(), shared.clone(), state_path.clone());
     let auditor = Auditor {
         bytes_per_second: config.scrub_bytes_per_second,
@@ -349,7 +353,14 @@ fn launch<P: Driven>(
     }
     let handle = Handle::new(shared.clone(), port.clone(), peers, peer_rpc);
     threads.stages.reverse();
-    Ok(Node { handle, shared, port, rebuilder, stages: threads.stages })
+    Ok(Node {
+        handle,
+        shared,
+        port,
+        rebuilder,
+        waits_for_room: threads.waits_for_room,
+        stages: threads.stages,
+    })
 }
 
 /// The core's configuration, common to all protocols.
@@ -428,6 +439,7 @@ fn connect<P: Driven>(
 /// The threads started so far. If one cannot be spawned, all are stopped.
 struct Threads {
     shared: Arc<Shared>,
+    waits_for_room: Option<WaitsForRoom>,
     stages: Vec<Stage>,
 }
 
@@ -451,6 +463,7 @@ impl Threads {
         }
         self.stages.push(stage);
         if result.is_err() {
+            self.waits_for_room = None;
             for stage in self.stages.drain(..).rev() {
                 (stage.close)();
                 stage.threads.into_iter().for_each(|thread| drop(thread.join()));

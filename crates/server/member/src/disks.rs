@@ -21,6 +21,9 @@ const NEAR_INTERVAL: Duration = Duration::from_millis(20);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(1);
 const TELL_TIMEOUT: Duration = Duration::from_millis(200);
 
+/// A member whose disk has been full for this long cannot be spared any more, and lets the others go on without it.
+const FULL_TIME: Duration = Duration::from_secs(5);
+
 /// A member's name, its free bytes, and the keyspaces that it has no room for. An earlier release declines it.
 const SHORTAGE: Method<(String, u64, Vec<String>), ()> =
     Method::new("disk.shortage", Codec::JSON, Codec::EMPTY);
@@ -38,9 +41,13 @@ pub(crate) fn start(context: &Context) {
 
 async fn report(Context { host, keyspaces, config, .. }: Context) {
     let (mut told, mut told_at) = (Vec::new(), Instant::now());
+    let mut had_room_at = Instant::now();
     loop {
         disk::set_pending(keyspaces.unwritten_bytes());
-        let short = short_keyspaces(&keyspaces);
+        if !disk::is_full() {
+            had_room_at = Instant::now();
+        }
+        let short = if had_room_at.elapsed() < FULL_TIME { short_keyspaces(&keyspaces) } else { Vec::new() };
         // A member with room says nothing, so that an idle cluster stays silent.
         if host.rpc().is_enabled()
             && (short != told || !short.is_empty() && told_at.elapsed() >= REPEAT_INTERVAL)

@@ -44,6 +44,8 @@ pub enum Fault {
     Removed(String),
     /// Its state is damaged. A new process rebuilds it.
     Rebuild(String),
+    /// Its disk has run out of room where it cannot wait for more. A new process removes the unfinished files, and tries again.
+    DiskFull(String),
     /// Anything else.
     Failed(Failure),
 }
@@ -138,6 +140,7 @@ impl Member {
             error = self.node.failed() => match error {
                 NodeError::Removed => Fault::Removed(error.to_string()),
                 NodeError::Rebuild { .. } => Fault::Rebuild(error.to_string()),
+                _ if error.is_disk_full() => Fault::DiskFull(error.to_string()),
                 other => Failure::new(other).into(),
             },
             failure = self.groups.failed() => match failure {
@@ -232,7 +235,7 @@ impl From<Failure> for Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Fault::Removed(why) | Fault::Rebuild(why) => f.write_str(why),
+            Fault::Removed(why) | Fault::Rebuild(why) | Fault::DiskFull(why) => f.write_str(why),
             Fault::Failed(failure) => failure.fmt(f),
         }
     }

@@ -116,6 +116,10 @@ impl ReplicaHandle for Store {
         Some(&self.0.traffic)
     }
 
+    fn pending_disk_bytes(&self) -> Option<u64> {
+        Some(self.0.local.engine.pending_disk_bytes())
+    }
+
     fn free_space(&self) -> Option<BoxFuture<'static, ()>> {
         let core = self.0.local.core.clone();
         Some(Box::pin(async move {

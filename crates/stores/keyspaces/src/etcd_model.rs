@@ -93,6 +93,10 @@ impl ReplicaHandle for EtcdReplica {
         false
     }
 
+    fn pending_disk_bytes(&self) -> Option<u64> {
+        Some(self.store.reader().engine().pending_disk_bytes())
+    }
+
     fn free_space(&self) -> Option<BoxFuture<'static, ()>> {
         let store = self.store.clone();
         Some(Box::pin(async move {

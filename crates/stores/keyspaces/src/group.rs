@@ -2,7 +2,6 @@
 
 use std::any::Any;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use catalog::{GroupId, Replica, SYSTEM};
@@ -31,8 +30,6 @@ pub struct RunningGroup {
     pub(crate) replica: Replica,
     model: &'static str,
     pub(crate) handle: Arc<dyn ReplicaHandle>,
-    /// How much of its log had been written when its state was last flushed to free space.
-    pub(crate) flushed_log_bytes: AtomicU64,
     /// Held while users are copied, so that waiting requests do not each propose a copy.
     copying: Mutex<()>,
 }
@@ -45,17 +42,7 @@ impl RunningGroup {
         local: LocalReplica,
     ) -> RunningGroup {
         let LocalReplica { model, keyspace, shard, handle } = local;
-        RunningGroup {
-            id,
-            keyspace,
-            shard,
-            node,
-            replica,
-            model,
-            handle,
-            flushed_log_bytes: AtomicU64::new(0),
-            copying: Mutex::new(()),
-        }
+        RunningGroup { id, keyspace, shard, node, replica, model, handle, copying: Mutex::new(()) }
     }
 
     /// The handle that its [`Model`](crate::Model) made, if that is a `T`.

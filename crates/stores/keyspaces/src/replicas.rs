@@ -37,6 +37,11 @@ pub trait ReplicaHandle: Any + Send + Sync {
         false
     }
 
+    /// The disk space that its engine needs for the writes that it has taken. By default it has no engine.
+    fn pending_disk_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// The work that shrinks its files after data was deleted, beyond the checkpoint that a group's replica takes. By default there
     /// is none.
     fn free_space(&self) -> Option<BoxFuture<'static, ()>> {

@@ -4,7 +4,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use budget::disk;
@@ -21,10 +20,7 @@ const GARBAGE_BYTES: u64 = 8 << 20;
 const URGENT_GARBAGE_BYTES: u64 = 2 << 20;
 
 /// Besides the checkpoint, the log begins a new segment.
-const SEGMENT_BYTES: u64 = 2 << 20;
-
-/// No engine buffers more.
-const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
+const SEGMENT_BYTES: u64 = 1 << 20;
 
 /// One replica since its space was last freed.
 #[derive(Default)]
@@ -46,16 +42,8 @@ struct Measured {
 impl Keyspaces {
     /// About how much the engines have accepted and not yet written to their own files.
     pub fn unwritten_bytes(&self) -> u64 {
-        self.groups().iter().filter_map(|group| unwritten_bytes(group)).sum()
+        self.replicas().iter().filter_map(|replica| replica.handle.pending_disk_bytes()).sum()
     }
-}
-
-/// `None` for a machine in memory, whose next checkpoint the memory budget leaves room for.
-fn unwritten_bytes(group: &RunningGroup) -> Option<u64> {
-    let status = group.kv()?.status();
-    let logged =
-        group.node.metrics().log_bytes.get().saturating_sub(group.flushed_log_bytes.load(Ordering::Relaxed));
-    Some(status.size_bytes.saturating_sub(status.disk_bytes).min(logged).min(UNWRITTEN_BYTES_MAX))
 }
 
 /// Runs until it is dropped.
@@ -93,12 +81,10 @@ fn measure(keyspaces: &Keyspaces) -> Vec<Measured> {
 impl History {
     fn look(&mut self, Measured { replica, group, size_bytes }: &Measured) {
         self.peak_bytes = self.peak_bytes.max(*size_bytes);
-        if let Some((group, log_bytes)) = group.as_ref().zip(self.log_bytes) {
-            group.flushed_log_bytes.store(log_bytes, Ordering::Relaxed);
-        }
         while self.work.try_join_next().is_some() {}
         let log_bytes = group.as_ref().map_or(0, |group| group.node.metrics().log_bytes.get());
-        let needed = group.as_ref().map_or(0, |group| unwritten_bytes(group).unwrap_or(*size_bytes));
+        // The checkpoint of a machine in memory is all of its data.
+        let needed = replica.handle.pending_disk_bytes().unwrap_or(*size_bytes);
         let (deleted, is_short) = (self.peak_bytes - size_bytes, disk::shortage(needed).is_some());
         let logged = self.log_bytes.map_or(u64::MAX, |before| log_bytes.saturating_sub(before));
         let is_due =

@@ -7,7 +7,7 @@ use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use catalog::{Catalog, GroupId, Member};
-use node::Notice;
+use node::{Notice, Outage};
 use types::{NodeId, Wire};
 
 use crate::cluster::Keyspaces;
@@ -174,6 +174,18 @@ impl Keyspaces {
         Status { priority, replicas: replicas.collect() }
     }
 
+    /// Whether this member should count as down although it runs, so that others take its place: its disk is full or hangs, and
+    /// the rest of group 0 goes on without it. `stalled_since` is kept between calls.
+    fn is_out_of_order(&self, stalled_since: &mut Option<Instant>) -> bool {
+        let default = &self.0.default;
+        let is_stalled = default.outage() == Some(Outage::Stalled);
+        *stalled_since = is_stalled.then(|| stalled_since.unwrap_or_else(Instant::now));
+        let is_overdue = stalled_since
+            .zip(self.replace_dead_after())
+            .is_some_and(|(since, limit)| since.elapsed() >= limit);
+        is_overdue || budget::disk::is_full() && (is_stalled || default.waiting().is_some())
+    }
+
     fn send_status(&self, status: &Status) {
         let (default, bytes) = (&self.0.default, status.to_bytes());
         for member in default.members().iter().filter(|member| member.id != default.id()) {
@@ -214,9 +226,12 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
 async fn send(keyspaces: &Keyspaces) {
     let repeat_interval = keyspaces.0.config.election_timeout / 2;
     let mut sent: Option<(Status, Instant)> = None;
+    let mut stalled_since = None;
     loop {
         let status = keyspaces.status();
-        if sent.as_ref().is_none_or(|(last, at)| *last != status || at.elapsed() >= repeat_interval) {
+        let is_due =
+            sent.as_ref().is_none_or(|(last, at)| *last != status || at.elapsed() >= repeat_interval);
+        if !keyspaces.is_out_of_order(&mut stalled_since) && is_due {
             keyspaces.send_status(&status);
             sent = Some((status, Instant::now()));
         }

@@ -16,13 +16,13 @@ use crate::handle::Handle;
 /// How often the progress of the sweep and of the merge is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// Free disk space that is left to the log while the merge runs.
+/// Free disk space that is left to the log while the merge runs: this much, or a quarter of the member's reserve if that is less.
 const RESERVE_BYTES: u64 = 64 << 20;
 
 /// Why a defragmentation did not finish.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum DefragmentError {
-    /// The merge was not started: filling the disk would end the member.
+    /// The merge was not started: it could fill the disk.
     #[error("it may need {needed_bytes} bytes of free disk space, and {free_bytes} are left")]
     NoRoom {
         /// An estimate on the safe side.
@@ -69,7 +69,9 @@ impl Handle {
         let reader = self.machine.reader();
         let engine = reader.engine();
         // The new tables are complete before the old ones go. Keys are stored twice, and charged once.
-        let needed_bytes = engine.size_bytes().min(2 * reader.usage().bytes) + RESERVE_BYTES;
+        let reserve = budget::disk::space().map(|space| space.reserve_bytes / 4).filter(|bytes| *bytes > 0);
+        let needed_bytes = engine.size_bytes().min(2 * reader.usage().bytes)
+            + reserve.unwrap_or(u64::MAX).min(RESERVE_BYTES);
         if let Some(free_bytes) = engine.free_disk_bytes().filter(|free| *free < needed_bytes) {
             return Err(DefragmentError::NoRoom { needed_bytes, free_bytes });
         }

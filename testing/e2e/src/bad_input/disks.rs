@@ -1,14 +1,15 @@
 //! Data directories that belong to others or cannot be written, full disks, flipped bits.
 
-use std::fs;
+use std::fs::{self, File};
+use std::io;
 use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use cluster::Cluster;
 use cluster::tools::{self, Althing};
+use cluster::wait::{until, until_ok};
 use consensus_dispatch::ProtocolName;
 use rustix::process::Signal;
 
@@ -87,18 +88,12 @@ fn no_permission(althing: &Althing) -> anyhow::Result<()> {
     claim("a data directory without permission is named", clear, &output)
 }
 
-/// One node's directory is a small file system of its own. When that is nearly full, writes are refused by name. When it is full, the
-/// node must end with a clear error, the others must go on, and with space again it must catch up.
+/// One node's directory is a small file system of its own, which first the cluster's data fills, and then another program.
 fn full_disk(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
     let mount = SmallDisk::mount("48m")?;
     let mut cluster = Cluster::plan(althing, althing.nodes())?;
     cluster.nodes[0].data_dir = mount.dir.path().join("data");
-    for index in 0..cluster.nodes.len() {
-        cluster.spawn(index)?;
-    }
-    for index in 0..cluster.nodes.len() {
-        cluster.wait_until_serving(index)?;
-    }
+    let mut cluster = cluster.started()?;
     let other = format!(
         "--endpoints=127.0.0.1:{},127.0.0.1:{}",
         cluster.nodes[1].client_port, cluster.nodes[2].client_port
@@ -108,49 +103,46 @@ fn full_disk(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
     let put = |number: usize| {
         let script =
             format!("'{}' {other} put full/{number} < '{}'", etcdctl.display(), value_file.display());
-        output_of(Path::new("bash"), &["-c", &script])
+        let (code, output) = output_of(Path::new("bash"), &["-c", &script])?;
+        anyhow::ensure!(code == 0, "{output}");
+        Ok(())
     };
-    let (mut written, deadline) = (0, Instant::now() + Duration::from_secs(90));
-    // More than the disk holds. After the first refusal the node is stopped, so that its report expires and the others take the rest.
-    let mut is_stopped = false;
-    while written < 56 {
-        let (code, output) = put(written)?;
-        if code == 0 {
-            written += 1;
-            continue;
-        }
-        let is_named = output.contains("the disk of member n1 is nearly full");
-        anyhow::ensure!(is_named && Instant::now() < deadline, "a write failed: {output}");
-        if !is_stopped && cluster.exit_status(0)?.is_none() {
-            cluster.stop(0, Signal::KILL)?;
-            is_stopped = true;
-        }
-        std::thread::sleep(Duration::from_millis(500));
-    }
-    if is_stopped {
-        cluster.spawn(0)?;
-    }
-    while cluster.exit_status(0)?.is_none() && Instant::now() < deadline {
-        std::thread::sleep(Duration::from_millis(100));
-    }
-    let status =
-        cluster.exit_status(0)?.context("the node with the full disk goes on as if nothing had happened")?;
-    let log = cluster.log_tail(0);
-    let clear =
-        !status.success() && log.contains("full") && log.contains(&mount.dir.path().display().to_string());
-    claim("a full disk ends the node with an error that names it", clear && !log.contains("panicked"), &log)?;
 
-    tools::run(Command::new("mount").args(["-o", "remount,size=1g"]).arg(mount.dir.path()))?;
-    cluster.spawn(0)?;
-    cluster.wait_until_serving(0)?;
+    // Under BFT, members do not tell each other about their disks.
+    if althing.consensus != ProtocolName::Pbft {
+        let refusal =
+            (0..56).find_map(|number| put(number).err()).map(|it| it.to_string()).unwrap_or_default();
+        claim(
+            "a nearly full disk stops growth, and its node stays up",
+            refusal.contains("the disk of member n1 is nearly full") && cluster.exit_status(0)?.is_none(),
+            &refusal,
+        )?;
+        let admin = cluster.althing(1);
+        let deleted = admin.run("del full/ --prefix")?;
+        let revision = deleted.split_whitespace().last().context("no revision was printed")?;
+        admin.run(&format!("compact {revision}"))?;
+        until("deleting frees the disk", || Ok(mount.free_bytes()? > 32 << 20))?;
+    }
+
+    let filler = mount.dir.path().join("filler");
+    io::copy(&mut io::repeat(1), &mut File::create(&filler)?).ok(); // until the disk is full
+    let (mut written, log) = (0, cluster.nodes[0].log.clone());
+    let waits = || fs::read_to_string(&log).is_ok_and(|text| text.contains("the disk is full"));
+    while written < 3 || !waits() && written < 12 {
+        until_ok("the others go on without the full node", || put(written))?;
+        written += 1;
+    }
+    let stays_up = waits() && cluster.exit_status(0)?.is_none();
+    claim("a node whose disk is full says so, and stays up", stays_up, &cluster.log_tail(0))?;
+
+    fs::remove_file(filler)?;
     let this = format!("--endpoints=127.0.0.1:{}", cluster.nodes[0].client_port);
-    let (_, output) =
-        output_of(etcdctl, &[&this, "get", "full/", "--prefix", "--count-only", "-w", "fields"])?;
-    claim(
-        &format!("     … and with space again it has all {written} acknowledged writes"),
-        output.contains(&format!("\"Count\" : {written}")),
-        &output,
-    )
+    until("it has every write", || {
+        let (_, output) =
+            output_of(etcdctl, &[&this, "get", "full/", "--prefix", "--count-only", "-w", "fields"])?;
+        Ok(output.contains(&format!("\"Count\" : {written}\n")))
+    })?;
+    claim(&format!("     … and with space again it has all {written} acknowledged writes"), true, "")
 }
 
 fn flipped_bits(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
@@ -190,7 +182,7 @@ pub(crate) fn flip_a_bit_in_use(segment: &Path) -> anyhow::Result<u64> {
     let starts = content.windows(6).enumerate().filter(|(_, bytes)| *bytes == b"value-");
     let values: Vec<usize> = starts.map(|(at, _)| at).collect();
     let at = *values.get(values.len() / 2).context("the log segment holds no value")?;
-    let file = fs::File::options().read(true).write(true).open(segment)?;
+    let file = File::options().read(true).write(true).open(segment)?;
     file.write_all_at(&[content[at] ^ 0x10], at as u64)?;
     Ok(at as u64)
 }
@@ -230,6 +222,11 @@ impl SmallDisk {
         )
         .context("a small file system can only be mounted by root")?;
         Ok(SmallDisk { dir })
+    }
+
+    fn free_bytes(&self) -> anyhow::Result<u64> {
+        let file_system = rustix::fs::statvfs(self.dir.path())?;
+        Ok(file_system.f_bavail * file_system.f_frsize)
     }
 }
 

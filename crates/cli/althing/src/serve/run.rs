@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   sockets bound ─▶ node started ─▶ front-end serves ─▶ it has caught up: "ready"  ─▶ signal ─▶ drained, stopped
-//!                                                                                  ├▶ damaged state: restart
+//!                                                                                  ├▶ damaged state, or no room for a checkpoint: restart
 //!                                                                                  ├▶ failed disk: exit 1
 //!                                                                                  └▶ removed: exit 3
 //! ```
@@ -10,6 +10,7 @@
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
+use std::time::Duration;
 
 use built_in::Options;
 use config::settings::{self, Settings};
@@ -32,6 +33,9 @@ use crate::{logging, output};
 const EXIT_REMOVED: u8 = 3;
 /// Threads for clients' connections, at most one per two cores: the core, the disk and the state have their own.
 const CLIENT_THREADS_MAX: usize = 8;
+
+/// Before a restart that may well fill the disk again.
+const FULL_DISK_PAUSE: Duration = Duration::from_secs(5);
 
 /// What a member needs from the process that it runs in.
 pub struct Host<F> {
@@ -131,6 +135,10 @@ async fn ended(member: Member, fault: Fault, config: &Config, restart: fn() -> i
             member.drain().await;
         }
         Fault::Rebuild(_) => tracing::warn!("restarting to rebuild the damaged state"),
+        Fault::DiskFull(_) => {
+            tracing::error!("{fault}; restarting in {FULL_DISK_PAUSE:?}");
+            tokio::join!(member.drain(), tokio::time::sleep(FULL_DISK_PAUSE));
+        }
         Fault::Failed(_) => {}
     }
     failure(fault, config, restart)
@@ -139,7 +147,7 @@ async fn ended(member: Member, fault: Fault, config: &Config, restart: fn() -> i
 fn failure(fault: Fault, config: &Config, restart: fn() -> io::Error) -> Failure {
     match fault {
         Fault::Removed(why) => removed(&why, config),
-        Fault::Rebuild(why) => {
+        Fault::Rebuild(why) | Fault::DiskFull(why) => {
             Failure::new(format_args!("{why}, but this process cannot restart itself: {}", restart()))
                 .next("start the member again")
         }
@@ -184,7 +192,7 @@ pub fn runtime() -> Result<Runtime, Failure> {
         .worker_threads((cores / 2).clamp(1, CLIENT_THREADS_MAX))
         .thread_name("clients")
         // The blocking pool uses its threads in turn. With the default, periodic jobs would keep all those of a burst alive.
-        .thread_keep_alive(std::time::Duration::from_millis(400))
+        .thread_keep_alive(Duration::from_millis(400))
         .enable_all()
         .build()
         .map_err(|error| Failure::new(format_args!("cannot start the runtime: {error}")))

@@ -13,6 +13,7 @@ mod memory;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use budget::memory::CacheShare;
 use storage::{Engine, EngineError, KEY_LEN_MAX, WriteBatch};
@@ -27,6 +28,8 @@ use memory::{EngineMemory, WANTED_BYTES, layer_bytes};
 
 /// Memory that the fresh layer takes before it is sealed, if the member has enough. There are two layers at most.
 const LAYER_BYTES: u64 = 12 << 20;
+
+const MERGE_RETRY: Duration = Duration::from_secs(1);
 
 /// The engine on disk. The last clone that is dropped ends its threads; what was not persisted is then gone.
 #[derive(Clone)]
@@ -137,6 +140,13 @@ impl Buffered {
 
     pub(super) fn free_disk_bytes(&self) -> Option<u64> {
         self.shared.lsm.free_disk_bytes()
+    }
+
+    pub(super) fn pending_disk_bytes(&self) -> u64 {
+        let view = self.view();
+        let merge_bytes = if view.base.waiting() > LOADS_FREE { view.base.merge_bytes() } else { 0 };
+        let layers = [Some(view.fresh), view.sealed];
+        merge_bytes + layers.into_iter().flatten().map(|layer| layer.data_bytes()).sum::<u64>()
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -289,7 +299,12 @@ impl Shared {
 
     /// Loads the sealed layer, once the tree has room.
     fn load(&self) -> Result<(), EngineError> {
-        let state = self.wait_until(self.lock(), |state| state.is_stopping || state.has_room())?;
+        let mut state = self.lock();
+        while state.is_running() && !state.has_room() {
+            self.merger.post(()); // the last merge may have lacked disk space
+            state = self.changed.wait_timeout(state, MERGE_RETRY).unwrap_or_else(PoisonError::into_inner).0;
+        }
+        state.check()?;
         let Some(sealed) = state.view.sealed.clone().filter(|_| !state.is_stopping) else {
             return Ok(());
         };

@@ -153,6 +153,11 @@ impl Lsm {
         }
     }
 
+    /// The most that the merge of the loads writes, if that is due.
+    pub(super) fn due_merge_bytes(&self) -> Option<u64> {
+        (self.rows.l0_table_count() >= L0_TABLES.into()).then(|| self.view().merge_bytes())
+    }
+
     /// Merges all tables into the last level, beside loads. Only there are tombstones dropped.
     pub(super) fn merge_fully(&self) -> Result<(), EngineError> {
         if self.view().tables() > 0 {

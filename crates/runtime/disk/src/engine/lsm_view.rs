@@ -32,6 +32,8 @@ struct Tables {
     /// How many of them are loads that wait for a merge.
     waiting: usize,
     bytes: u64,
+    /// The bytes of the loads and of the level that they are merged into.
+    merge_bytes: u64,
     /// The first damage that was met. All views of a tree share it.
     damage: Arc<OnceLock<EngineError>>,
 }
@@ -50,6 +52,13 @@ impl LsmView {
             runs: runs.map(|run| run.iter().map(hold).collect()).collect(),
             waiting: version.l0().run_count(),
             bytes: version.iter_levels().map(|level| level.size()).sum(),
+            merge_bytes: version.l0().size()
+                + version
+                    .iter_levels()
+                    .skip(1)
+                    .map(|level| level.size())
+                    .find(|bytes| *bytes > 0)
+                    .unwrap_or(0),
             damage: self.0.damage.clone(),
         }))
     }
@@ -86,6 +95,11 @@ impl LsmView {
     /// What the tables take on the disk.
     pub(super) fn size_bytes(&self) -> u64 {
         self.0.bytes
+    }
+
+    /// The most that a merge of the loads writes.
+    pub(super) fn merge_bytes(&self) -> u64 {
+        self.0.merge_bytes
     }
 
     /// The rows and tombstones between two keys of the tree.

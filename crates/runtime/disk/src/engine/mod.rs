@@ -145,6 +145,14 @@ impl StateEngine {
         }
     }
 
+    /// The disk space that it needs for the writes that it has taken: for rows that are still in memory, and for an overdue merge.
+    pub fn pending_disk_bytes(&self) -> u64 {
+        match self {
+            StateEngine::Disk(disk) => disk.pending_disk_bytes(),
+            StateEngine::Memory(_) => 0,
+        }
+    }
+
     /// Whether a write may have to wait: rows are on their way from memory to the disk, or merges are behind.
     pub fn is_busy(&self) -> bool {
         matches!(self, StateEngine::Disk(disk) if disk.is_busy())

@@ -15,6 +15,9 @@ use super::pace::Pace;
 use super::verify;
 use crate::conversion::{ConversionError, DirectoryState};
 
+/// About what a load writes besides its rows. Asking for too much could make it wait for room that only its checkpoint would free.
+const LOAD_OVERHEAD_BYTES: u64 = 128 << 10;
+
 /// An item of a scan: a key and its value, or `None` for a removed key that had to be passed over.
 pub(super) type RowOrTombstone = Result<Option<(Bytes, Bytes)>, EngineError>;
 pub(super) type RowsAndTombstones<'a> = Box<dyn Iterator<Item = RowOrTombstone> + Send + 'a>;
@@ -83,7 +86,12 @@ impl Tree {
         }
     }
 
+    /// A load that fails ends the engine, so this waits for room first if its directory does that.
     pub(super) fn load(&self, layer: &Layer) -> Result<(), EngineError> {
+        let needed = layer.data_bytes() + LOAD_OVERHEAD_BYTES;
+        if !self.has_room(needed) {
+            crate::full::wait(self.path(), &mut || self.has_room(needed));
+        }
         match self {
             Tree::Plain(tree) => tree.load(layer),
             Tree::Encrypted(tree) => tree.load(layer),
@@ -99,6 +107,10 @@ impl Tree {
 
     pub(super) fn merge(&self) -> Result<bool, EngineError> {
         match self {
+            // It would fail, and again after each start. The encrypted tree falls back to a smaller merge.
+            Tree::Plain(tree) if tree.due_merge_bytes().is_some_and(|bytes| !self.has_room(bytes)) => {
+                Ok(false)
+            }
             Tree::Plain(tree) => tree.merge(),
             Tree::Encrypted(tree) => tree.merge(),
         }
@@ -112,12 +124,19 @@ impl Tree {
     }
 
     pub(super) fn free_disk_bytes(&self) -> Option<u64> {
-        let path = match self {
+        let file_system = rustix::fs::statvfs(self.path()).ok().filter(|found| found.f_blocks > 0)?;
+        Some(file_system.f_bavail.saturating_mul(file_system.f_frsize))
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.free_disk_bytes().is_none_or(|free| free >= bytes)
+    }
+
+    fn path(&self) -> &Path {
+        match self {
             Tree::Plain(tree) => tree.path(),
             Tree::Encrypted(tree) => tree.path(),
-        };
-        let file_system = rustix::fs::statvfs(path).ok()?;
-        Some(file_system.f_bavail.saturating_mul(file_system.f_frsize))
+        }
     }
 
     pub(super) fn replaced_tables(&self) -> usize {
@@ -160,6 +179,14 @@ impl TreeView {
         match self {
             TreeView::Plain(view) => view.waiting(),
             TreeView::Encrypted(view) => view.run_count(),
+        }
+    }
+
+    /// The room without which the loads are never merged.
+    pub(super) fn merge_bytes(&self) -> u64 {
+        match self {
+            TreeView::Plain(view) => view.merge_bytes(),
+            TreeView::Encrypted(_) => 0,
         }
     }
 

@@ -162,7 +162,7 @@ fn disk_space(disk: &Disk) -> Finding {
         );
     }
     if *free_bytes < FREE_BYTES_MIN || (*free_bytes as f64) < *total_bytes as f64 * FREE_MIN {
-        let next = "free some space: a member exits when its disk is full";
+        let next = "free some space: a member stops serving while its disk is full";
         return Finding::wrong("space", what, next);
     }
     Finding::fine("space", what)
