@@ -160,6 +160,8 @@ pub enum Request {
     /// Disk space is wanted: compact the log up to the last durable checkpoint, without the usual tail for lagging peers. A core may
     /// ignore it.
     ReleaseLog,
+    /// The group is idle: drop the applied entries that are cached for lagging peers. A core may ignore it.
+    ReleaseCache,
     /// Answers [`Event::ReadChunk`].
     ChunkRead {
         /// The transfer it belongs to.

@@ -222,6 +222,7 @@ impl Replica {
             Request::Applied { upto } => self.on_applied(upto, out),
             Request::CheckpointDurable { at } => self.on_checkpoint_durable(at),
             Request::ReleaseLog => self.on_release_log(),
+            Request::ReleaseCache => self.evict_applied(0),
             Request::ChunkRead { transfer, at, epoch, membership, index, chunk, last } => {
                 let meta = CheckpointMeta { at, epoch, membership };
                 self.on_chunk_read(transfer, Chunk { meta, index, bytes: chunk, is_last: last }, out);

@@ -267,7 +267,7 @@ impl Pbft {
                 let meta = CheckpointMeta { at, epoch, membership };
                 self.on_chunk_read(transfer, meta, index, chunk, last, out);
             }
-            LocalRequest::ReleaseLog => {} // only a stable checkpoint ends its log
+            LocalRequest::ReleaseLog | LocalRequest::ReleaseCache => {} // only a stable checkpoint ends its log
             LocalRequest::ChunkLost { transfer } => self.on_chunk_lost(transfer, out),
             LocalRequest::ChunkStaged { transfer, index } => self.on_chunk_staged(now, transfer, index, out),
             LocalRequest::CheckpointInstalled { transfer, installed } => {

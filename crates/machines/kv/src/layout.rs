@@ -14,6 +14,7 @@
 //!   AUTH       kind ++ name            a user or a role, and what tokens are signed with              (auth/rows.rs)
 //!   BRANCHES   kind ++ id              a branch of a distributed transaction                     (branch/rows.rs)
 //!   VALUES     key' ++ ~mod_revision   a large value of a pair in LATEST or VERSIONS             (values.rs)
+//!   USAGE      revision, or "total"    this replica's account of the store's size                (usage/stored.rs)
 //! ```
 //!
 //! Numbers in keys are big-endian, so that byte order is number order; `key'` is escaped so that no key is a
@@ -39,8 +40,9 @@ pub(crate) const MEMBERS: Space = Space(7);
 pub(crate) const AUTH: Space = Space(8);
 pub(crate) const BRANCHES: Space = Space(9);
 pub(crate) const VALUES: Space = Space(10);
+pub(crate) const USAGE: Space = Space(11);
 
-/// The spaces of a checkpoint's records, ascending from 0. The engine has one more, for the large values of their pairs.
+/// The spaces of a checkpoint's records, ascending from 0. The engine also has `VALUES` and `USAGE`.
 pub const SPACES: [Space; 10] =
     [META, LATEST, VERSIONS, REVISIONS, LEASES, LEASE_KEYS, SESSIONS, MEMBERS, AUTH, BRANCHES];
 

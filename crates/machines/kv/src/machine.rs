@@ -178,7 +178,7 @@ impl<E: Engine> Machine<E> {
         sweep::sweep(&mut store, &mut self.meta, changes)?;
         store.put(META, Bytes::from_static(META_KEY), self.meta.to_bytes());
         self.reader.history().forget_upto(self.meta.compacted);
-        let (batch, _) = store.into_batch();
+        let (batch, ..) = store.into_parts();
         self.engine.write(batch)
     }
 
@@ -289,11 +289,13 @@ impl<E: Engine> StateMachine for Machine<E> {
         };
         let record = Meta { applied: self.recorded_slot(meta.applied), ..meta.clone() };
         store.put(META, Bytes::from_static(META_KEY), record.to_bytes());
-        // The disk may have the mark of the early writes, which an older release refuses. It must not stay there until the next load.
-        let must_persist = store.has_written_through && !meta.active.has(Feature::SeparateValues);
-        let (batch, arena) = store.into_batch();
+        let (mut batch, arena, view) = store.into_parts();
         self.reader.meter().update(|ledger| {
             charges.enter(ledger);
+            if meta.active.has(Feature::SeparateValues) {
+                ledger.store(&view, meta.applied, &mut batch)?;
+            }
+            drop(view); // it would keep the engine's layers from being used again
             self.reader.publish(|| self.engine.write(batch))
         })?;
         self.reader.tell_auth(meta.auth);
@@ -302,9 +304,6 @@ impl<E: Engine> StateMachine for Machine<E> {
         // After the write: a reader that sees a key released must see what the branch wrote.
         lock_changes.into_iter().for_each(|change| self.reader.locks().change(change));
         (self.meta, self.arena, self.charges, self.locks) = (meta, arena, charges, locks);
-        if must_persist {
-            self.engine.persist()?;
-        }
         Ok(output)
     }
 
@@ -351,7 +350,7 @@ impl<E: Engine> fmt::Debug for Machine<E> {
 fn open_reader<E: Engine>(engine: &E, meta: &Meta, buggify: Buggify) -> Reader<E> {
     let reader = Reader::new(engine.clone(), buggify);
     reader.tell_auth(meta.auth);
-    reader.meter().open(engine, meta.applied == Slot::ZERO);
+    reader.meter().open(engine, meta);
     reader
 }
 

@@ -174,10 +174,9 @@ impl<E: Engine> Reader<E> {
         self.lock().view(&self.shared.engine)
     }
 
-    /// Keeps readers at the current state until the next [`publish`](Reader::publish). Returns it, unless it was pinned already.
-    pub(crate) fn pin_view(&self) -> Option<E::View> {
-        let mut latest = self.lock();
-        latest.pinned.is_none().then(|| latest.pinned.insert(self.shared.engine.view()).clone())
+    /// Keeps readers at the last committed state until the next [`publish`](Reader::publish), and returns that state.
+    pub(crate) fn pin_view(&self) -> E::View {
+        self.lock().pinned.get_or_insert_with(|| self.shared.engine.view()).clone()
     }
 
     pub(crate) fn tell_auth(&self, status: AuthStatus) {

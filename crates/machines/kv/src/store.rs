@@ -27,8 +27,6 @@ pub(crate) struct Store<V> {
     write_through: Option<WriteThrough<V>>,
     /// The memory that deletions take here.
     deleted_bytes: usize,
-    /// Whether the engine already has some of the deletions.
-    pub(crate) has_written_through: bool,
     /// Whether new large values are stored apart from their pairs.
     pub(crate) separates_values: bool,
     pub(crate) bugs: Bugs,
@@ -54,7 +52,6 @@ impl<V: View> Store<V> {
             arena,
             write_through: None,
             deleted_bytes: 0,
-            has_written_through: false,
             separates_values: false,
             bugs,
             buggify: Buggify::default(),
@@ -75,11 +72,15 @@ impl<V: View> Store<V> {
             || self.changes[usize::from(LATEST.0)].contains_key(key)
     }
 
+    /// Whether early writes may remove keys. If not, they add only history, which an older release can leave in place.
+    pub(crate) fn removes_early(&self) -> bool {
+        self.separates_values
+    }
+
     /// Writes the rows of deletions to the engine now.
     pub(crate) fn write_through(&mut self, deletions: WriteBatch) -> Result<(), EngineError> {
         if let Some(engine) = self.write_through.as_ref().filter(|_| !deletions.changes.is_empty()) {
-            self.view = engine.write(deletions)?;
-            self.has_written_through = true;
+            self.view = engine.write(deletions, self.removes_early())?;
         }
         Ok(())
     }
@@ -168,13 +169,13 @@ impl<V: View> Store<V> {
         self.scan(space, (Bound::Unbounded, Bound::Unbounded))
     }
 
-    /// All changes as one atomic write, and where to go on with history.
-    pub(crate) fn into_batch(self) -> (WriteBatch, Arena) {
+    /// All changes as one atomic write, where to go on with history, and what the changes lie over.
+    pub(crate) fn into_parts(self) -> (WriteBatch, Arena, V) {
         let mut batch = self.history;
         for (space, changes) in (0..=VALUES.0).map(Space).zip(self.changes) {
             batch.changes.extend(changes.into_iter().map(|(key, value)| (space, key, value)));
         }
-        (batch, self.arena)
+        (batch, self.arena, self.view)
     }
 }
 
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!(rows(&store, "b", "e"), "b0 d1 ");
         assert_eq!(store.get(LATEST, b"f").unwrap(), None);
 
-        engine.write(store.into_batch().0).unwrap();
+        engine.write(store.into_parts().0).unwrap();
         assert_eq!(rows(&Store::new(engine.view()), "a", "z"), "a1 b0 d1 e1 ");
     }
 }

@@ -7,20 +7,25 @@
 //! Only puts and lease grants raise the size. A compaction lowers it at once, however far the sweep has come. It is never much more than
 //! the engine's size, so bytes that compression saves are not charged (`UsageWithinEngineSize`).
 //!
-//! Nothing of this is stored or replicated. After a restart the engine's size stands in until [`crate::Reader::count_usage`]
-//! has read the state once.
+//! Nothing of this is replicated. From version 3 each replica stores its own account (`usage/stored.rs`). Where it has none, as after a
+//! checkpoint from a peer, the engine's size stands in until [`crate::Reader::count_usage`] has read the state once.
+
+mod stored;
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use state_machine::Feature;
 use storage::{Engine, EngineError, View};
+use types::Slot;
 
 use crate::Revision;
 use crate::layout::{LATEST, LEASES, VERSIONS, parse_version_key};
 use crate::meta::Meta;
 use crate::record::{OldPair, Pair};
 use crate::store::Store;
+use stored::Stored;
 
 /// Charged for sessions, members, users and roles together. An empty store is not of size 0, as in etcd.
 const BASE_BYTES: u64 = 4096;
@@ -65,6 +70,8 @@ pub(crate) struct Ledger {
     ceiling: u64,
     /// Counts the times that the account began anew, so that a count of an earlier state is dropped.
     generation: u64,
+    /// `None` if the engine's rows are not of this account.
+    stored: Option<Stored>,
 }
 
 /// What a batch changes in the [`Ledger`], in order. It is entered when the batch is written.
@@ -122,6 +129,7 @@ impl Ledger {
 
     pub(crate) fn compact(&mut self, revision: Revision) {
         self.compacted = revision;
+        self.stored.iter_mut().for_each(|stored| stored.release_upto(&self.history, revision));
         let bytes = self.history.pop_upto(revision);
         self.release(bytes);
     }
@@ -156,10 +164,13 @@ pub(crate) struct Meter {
 
 impl Meter {
     /// The engine has just been opened.
-    pub(crate) fn open(&self, engine: &impl Engine, is_empty: bool) {
+    pub(crate) fn open(&self, engine: &impl Engine, meta: &Meta) {
         self.update(|ledger| {
             ledger.reset(engine.size_bytes());
-            ledger.is_counted = is_empty;
+            ledger.is_counted = meta.applied == Slot::ZERO;
+            if meta.active.has(Feature::SeparateValues) {
+                ledger.load(&engine.view(), meta.applied).ok(); // or the store is counted
+            }
         });
     }
 
@@ -229,8 +240,12 @@ impl History {
         }
     }
 
+    fn count_upto(&self, revision: Revision) -> usize {
+        self.0.partition_point(|(last, _)| *last <= revision)
+    }
+
     fn pop_upto(&mut self, revision: Revision) -> u64 {
-        let end = self.0.partition_point(|(last, _)| *last <= revision);
+        let end = self.count_upto(revision);
         self.0.drain(..end).map(|(_, bytes)| bytes).sum()
     }
 }

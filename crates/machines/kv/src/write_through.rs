@@ -10,12 +10,17 @@
 //! and the deleted pair in `VERSIONS`. Those rows are all that is needed to undo it.
 //!
 //! The mark is a bit in the format of the meta record, so a program that cannot undo refuses to open the state.
+//!
+//! Before version 3 a member must be able to go back to such a program. So only those two rows of history are written early, without a
+//! mark, and the keys are removed by the commit. A replay of the entry writes the same two rows again, so they need no undoing. The
+//! memory then grows with the number of keys, though not with their values.
 
 use std::fmt;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use state_machine::Feature;
 use storage::{Engine, EngineError, View, WriteBatch};
 
 use crate::Reader;
@@ -24,6 +29,7 @@ use crate::layout::{
     version_key,
 };
 use crate::meta::Meta;
+use crate::range::latest;
 use crate::record::{Change, OldPair, Pair};
 use crate::store::Store;
 
@@ -41,22 +47,24 @@ pub(crate) fn deletion_bytes(key: &[u8], pair: &Pair) -> usize {
 
 /// Writes deletions to the engine without showing them to readers, and returns a view that has them.
 #[derive(Clone)]
-pub(crate) struct WriteThrough<V>(Arc<dyn Fn(WriteBatch) -> Result<V, EngineError> + Send + Sync>);
+pub(crate) struct WriteThrough<V>(Arc<dyn Fn(WriteBatch, bool) -> Result<V, EngineError> + Send + Sync>);
 
 impl<V: View> WriteThrough<V> {
     pub(crate) fn new<E: Engine<View = V>>(reader: Reader<E>) -> WriteThrough<V> {
-        WriteThrough(Arc::new(move |mut batch| {
-            if let Some(view) = reader.pin_view() {
+        WriteThrough(Arc::new(move |mut batch, removes_keys| {
+            let view = reader.pin_view();
+            if removes_keys {
                 let meta = view.get(META, META_KEY)?.ok_or_else(|| undecodable("meta record"))?;
-                batch.put(META, Bytes::from_static(META_KEY), with_mark_flipped(&meta));
+                batch.put(META, Bytes::from_static(META_KEY), with_mark(&meta, true));
             }
             reader.engine().write(batch)?;
             Ok(reader.engine().view())
         }))
     }
 
-    pub(crate) fn write(&self, batch: WriteBatch) -> Result<V, EngineError> {
-        self.0(batch)
+    /// A batch that `removes_keys` also sets the mark.
+    pub(crate) fn write(&self, batch: WriteBatch, removes_keys: bool) -> Result<V, EngineError> {
+        self.0(batch, removes_keys)
     }
 }
 
@@ -68,17 +76,20 @@ impl<V> fmt::Debug for WriteThrough<V> {
 
 /// Undoes the early writes of a batch that was never committed, in steps. It can itself be interrupted and repeated.
 pub(crate) fn undo(engine: &impl Engine) -> Result<(), EngineError> {
-    let is_marked = |meta: &Bytes| meta.first().is_some_and(|format| format & MARK != 0);
-    let Some(marked) = engine.view().get(META, META_KEY)?.filter(is_marked) else { return Ok(()) };
-    let meta = with_mark_flipped(&marked);
-    let mut next = Some(revision_key(Meta::decode_record(meta.clone())?.revision.saturating_add(1), 0));
+    let Some(stored) = engine.view().get(META, META_KEY)? else { return Ok(()) };
+    let unmarked = with_mark(&stored, false);
+    let (meta, is_marked) = (Meta::decode_record(unmarked.clone())?, unmarked != stored);
+    let may_have_history = meta.complete && !meta.active.has(Feature::SeparateValues);
+    let mut next = (is_marked || may_have_history).then(|| revision_key(meta.revision.saturating_add(1), 0));
     while let Some(from) = next {
         let mut batch = WriteBatch::default();
-        next = undo_some(&Store::new(engine.view()), from, &mut batch)?;
-        if next.is_none() {
-            batch.put(META, Bytes::from_static(META_KEY), meta.clone());
+        next = undo_some(&Store::new(engine.view()), from, is_marked, &mut batch)?;
+        if next.is_none() && is_marked {
+            batch.put(META, Bytes::from_static(META_KEY), unmarked.clone());
         }
-        engine.write(batch)?;
+        if !batch.changes.is_empty() {
+            engine.write(batch)?;
+        }
     }
     Ok(())
 }
@@ -87,6 +98,7 @@ pub(crate) fn undo(engine: &impl Engine) -> Result<(), EngineError> {
 fn undo_some<V: View>(
     store: &Store<V>,
     from: Bytes,
+    is_marked: bool,
     batch: &mut WriteBatch,
 ) -> Result<Option<Bytes>, EngineError> {
     let mut bytes = 0;
@@ -96,6 +108,9 @@ fn undo_some<V: View>(
             return Ok(Some(row));
         }
         let Change { previous, key, .. } = Change::decode(change)?;
+        if !is_marked && latest(store, &key)?.is_none_or(|pair| pair.mod_revision != previous) {
+            continue; // it is no early write, whose pair would still be there
+        }
         let version = version_key(&key, previous);
         let old = store.get(VERSIONS, &version)?.ok_or_else(|| undecodable("history of a key"))?;
         let pair = OldPair::decode(old)?.pair;
@@ -110,8 +125,10 @@ fn undo_some<V: View>(
     Ok(None)
 }
 
-fn with_mark_flipped(meta: &[u8]) -> Bytes {
+fn with_mark(meta: &[u8], is_marked: bool) -> Bytes {
     let mut meta = meta.to_vec();
-    meta.iter_mut().take(1).for_each(|format| *format ^= MARK);
+    meta.iter_mut()
+        .take(1)
+        .for_each(|format| *format = if is_marked { *format | MARK } else { *format & !MARK });
     meta.into()
 }

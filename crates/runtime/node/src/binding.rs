@@ -42,6 +42,11 @@ pub trait Binding: Send + 'static {
         false
     }
 
+    /// The questions whose renewals this command may undo. They get no confirmation while it is committed and not applied.
+    fn renewals_undone_by(_command: &CommandOf<Self>) -> Vec<Bytes> {
+        Vec::new()
+    }
+
     /// The state is open, and nothing has been applied in this run.
     fn opened(&mut self, _machine: &Self::Machine, _protocol: ProtocolNumber) {}
 

@@ -26,11 +26,13 @@
 //!   written through another member.
 
 mod commit_times;
+mod log_cache;
 mod outputs;
 mod questions;
 mod requests;
 #[cfg(test)]
 mod tests;
+mod unapplied;
 mod waiting_log;
 
 use std::sync::Arc;
@@ -47,7 +49,9 @@ use transport::{Outbox, Peers};
 use types::{Epoch, Now, Slot, Time};
 
 use self::commit_times::CommitTimes;
+use self::log_cache::LogCache;
 use self::requests::Write;
+use self::unapplied::Unapplied;
 use self::waiting_log::WaitingLog;
 use crate::combining_lock::{CombiningLock, Worker};
 use crate::driven::Driven;
@@ -88,6 +92,8 @@ pub(crate) struct CoreThread<P: Driven> {
     apply_gated: GateQueue<ApplyInput>,
     apply_gate: WriteSeq,
     commit_times: CommitTimes,
+    unapplied: Unapplied,
+    log_cache: LogCache,
     /// The last applied slot.
     applied: Slot,
     /// Bytes of entries that were passed to the apply thread and are not applied yet.
@@ -153,7 +159,8 @@ pub(crate) struct CoreStart<P: Driven> {
 impl<P: Driven> CoreThread<P> {
     pub(crate) fn new(start: CoreStart<P>) -> CoreThread<P> {
         let applied = start.core.status().applied;
-        let waiting_log = Some(WaitingLog::new(start.shared.clock.mono()));
+        let now = start.shared.clock.mono();
+        let waiting_log = Some(WaitingLog::new(now));
         CoreThread {
             core: start.core,
             out: start.out,
@@ -173,6 +180,8 @@ impl<P: Driven> CoreThread<P> {
             apply_gated: GateQueue::default(),
             apply_gate: WriteSeq::NONE,
             commit_times: CommitTimes::default(),
+            unapplied: Unapplied::default(),
+            log_cache: LogCache::new(now),
             applied,
             applying_bytes: 0,
             applying_paused: false,
@@ -222,7 +231,11 @@ impl<P: Driven> CoreThread<P> {
         }
         self.submitter.timer(now.mono, &mut self.outcomes);
         if self.waiters.has_awaiting_apply() {
+            self.answer_early(now);
             self.waiters.expire(now.mono, &self.peers, &self.shared.metrics);
+        }
+        if self.log_cache.poll_release(now.mono) {
+            self.step(now, Input::Request(Request::ReleaseCache));
         }
         if self.publish_at.is_some_and(|at| at <= now.mono)
             && let Some(publication) = self.publication.clone()
@@ -273,6 +286,8 @@ impl<P: Driven> CoreThread<P> {
             self.own_outcome(now, outcome);
         }
         self.commit_times.forget(report.upto);
+        self.unapplied.forget(report.upto);
+        self.log_cache.applied(now.mono, report.bytes);
         if report.skipped {
             self.submitter.skipped_entries(&mut self.outcomes);
         }
@@ -423,7 +438,7 @@ impl<P: Driven> CoreThread<P> {
             self.restart_gate.handle_outcome(now.mono, &outcome, self.applied);
             let (ticket, refusal) = match outcome {
                 Outcome::ReadAt { ticket, at } => {
-                    self.confirm_early_answer(now, ticket);
+                    self.confirm_early_answer(ticket);
                     if let Some(reply) = self.waiters.set_read_index(ticket, at, self.applied) {
                         self.serve_read(reply);
                     }
@@ -507,6 +522,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.writes_deadline(),
             self.publish_at,
             self.restart_gate.deadline(),
+            self.log_cache.deadline(),
             awaiting_apply,
         ];
         all.into_iter().flatten().min().and_then(|time| self.shared.clock.instant(time))

@@ -45,16 +45,16 @@ pub(crate) struct AdminWaiter {
 pub(crate) enum ReadReply {
     /// A reading client.
     Client(oneshot::Sender<Result<(), ReadError>>),
-    /// A question to the timers, and their answer on its arrival if that may be given instead of waiting long.
+    /// A question to the timers, which may be answered early if it is a renewal.
     Question(Question, Option<EarlyAnswer>),
     /// The client of an admin request.
     AdminRequest(AdminReply),
 }
 
-/// The confirmation of a renewal by the leader of `epoch` (`RenewalCountsOnArrival`).
+/// Lets the leader of `epoch` confirm a renewal before its read index is applied (`RenewalCountsOnArrival`).
 pub(crate) struct EarlyAnswer {
     pub(crate) epoch: Epoch,
-    pub(crate) answer: Bytes,
+    pub(crate) not_before: Time,
 }
 
 /// What the core thread must still do after a request has ended.
@@ -110,20 +110,37 @@ impl Waiters {
         Ended::Answered
     }
 
-    /// A read round has succeeded. If it was for a renewal, that waits no longer than `until` from now on. Its early answer is dropped
-    /// unless `leads_in` still gives its epoch: the round may have been another leader's.
-    pub(crate) fn confirm_early_answer(
-        &mut self,
-        ticket: u64,
-        until: Time,
-        leads_in: impl FnOnce() -> Option<Epoch>,
-    ) {
-        if let Some(ReadWaiter { deadline, reply: ReadReply::Question(_, early) }) =
-            self.reads.get_mut(&ticket)
-        {
+    /// A read round has succeeded. A renewal gets no early answer unless `leads_in` still gives its epoch: the round may have been
+    /// another leader's.
+    pub(crate) fn confirm_early_answer(&mut self, ticket: u64, leads_in: impl FnOnce() -> Option<Epoch>) {
+        if let Some(ReadWaiter { reply: ReadReply::Question(_, early), .. }) = self.reads.get_mut(&ticket) {
             early.take_if(|early| leads_in() != Some(early.epoch));
-            if early.is_some() {
-                *deadline = until.min(*deadline);
+        }
+    }
+
+    /// Offers each renewal that is due for an early answer to `answer`, with its epoch and read index. Without an answer it waits on.
+    pub(crate) fn answer_early(
+        &mut self,
+        now: Time,
+        peers: &Peers,
+        answer: &mut dyn FnMut(&Bytes, Epoch, Slot) -> Option<Bytes>,
+    ) {
+        for (read_index, waiting) in &mut self.awaiting_apply {
+            let mut place = 0;
+            while let Some((_, reply)) = waiting.get(place) {
+                let answered = match reply {
+                    ReadReply::Question(ask, Some(early)) if early.not_before <= now => {
+                        answer(&ask.body, early.epoch, *read_index)
+                    }
+                    _ => None,
+                };
+                if let Some(answered) = answered
+                    && let (_, ReadReply::Question(ask, _)) = waiting.swap_remove(place)
+                {
+                    answer_question(ask.reply, answered, peers);
+                } else {
+                    place += 1;
+                }
             }
         }
     }
@@ -184,7 +201,7 @@ impl Waiters {
         Ended::Answered
     }
 
-    /// Ends the requests whose slot was not applied before their deadline. Only renewals succeed.
+    /// Ends the requests whose slot was not applied before their deadline.
     pub(crate) fn expire(&mut self, now: Time, peers: &Peers, metrics: &Metrics) {
         for waiting in self.awaiting_apply.values_mut() {
             let (over, rest): (Vec<_>, Vec<_>) =
@@ -192,10 +209,7 @@ impl Waiters {
             *waiting = rest;
             metrics.reads_slow.add(over.len() as u64);
             for (_, reply) in over {
-                match reply {
-                    ReadReply::Question(ask, Some(early)) => answer_question(ask.reply, early.answer, peers),
-                    other => refuse_read(other, ReadError::TimedOut, peers),
-                }
+                refuse_read(reply, ReadError::TimedOut, peers);
             }
         }
         self.awaiting_apply.retain(|_, waiting| !waiting.is_empty());

@@ -64,6 +64,10 @@ impl Binding for KvBinding {
         leases::is_renewed(question, answer)
     }
 
+    fn renewals_undone_by(proposal: &Proposal) -> Vec<Bytes> {
+        leases::renewals_undone_by(&proposal.command)
+    }
+
     fn opened(&mut self, machine: &Machine, protocol: ProtocolNumber) {
         self.shared.set_revision(machine.revision());
         if protocol.name().is_some_and(|protocol| protocol.capabilities().fault == FaultModel::Byzantine) {

@@ -56,11 +56,27 @@ impl Handle {
         timeout: Duration,
     ) -> Result<Applied, ProposeError> {
         let (proposal, started) = (proposal.into(), Instant::now());
+        if env::is_planted("delete-in-pieces")
+            && let Some(piece) = self.first_piece(&proposal)
+        {
+            Box::pin(self.propose_once(&piece, timeout)).await?;
+        }
         let applied = self.propose_once(&proposal, timeout).await?;
         if !applied.is_locked() {
             return Ok(applied);
         }
         Box::pin(self.propose_when_released(&proposal, applied, started + timeout)).await
+    }
+
+    /// For the planted bug: the deletion of the first keys of a large range.
+    fn first_piece(&self, proposal: &kv::Proposal) -> Option<Box<kv::Proposal>> {
+        const KEYS: usize = 16;
+        let kv::Command::DeleteRange(delete) = &proposal.command else { return None };
+        let (key, range_end) = (delete.key.clone(), delete.range_end.clone());
+        let keys = kv::RangeRequest { key, range_end, keys_only: true, ..kv::RangeRequest::default() };
+        let range_end = self.reader().range(&keys).ok()?.1.kvs.get(KEYS)?.key.clone();
+        let piece = kv::DeleteRangeRequest { range_end, ..delete.clone() };
+        Some(Box::new(kv::Command::DeleteRange(piece).by(proposal.caller.clone())))
     }
 
     async fn propose_once(

@@ -5,12 +5,13 @@
 //! ```
 //!
 //! The read round makes the answer linearizable: a grant that was acknowledged before is known, and a leader
-//! that was replaced without knowing it answers nothing. A renewal counts before that round, and does not wait for a slow entry.
+//! that was replaced without knowing it answers nothing. A renewal counts before that round, and waits for a slow entry
+//! only if a revoke of its lease is committed.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use kv::{LeaseId, Lessor};
+use kv::{Command, LeaseId, Lessor};
 use types::{Reader, Time, Wire, WireError};
 
 /// What is asked.
@@ -130,6 +131,16 @@ pub(crate) fn is_renewed(question: &Bytes, answer: &Bytes) -> bool {
     )
 }
 
+/// The renewals of the leases that a command may end.
+pub(crate) fn renewals_undone_by(command: &Command) -> Vec<Bytes> {
+    let ids = match command {
+        Command::LeaseRevoke { id } => std::slice::from_ref(id),
+        Command::LeaseExpire { ids } => ids,
+        _ => &[],
+    };
+    ids.iter().map(|id| LeaseQuestion::Renew(*id).to_bytes()).collect()
+}
+
 /// The node that was asked does not lead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AskElsewhere;
@@ -147,6 +158,14 @@ mod tests {
         for answer in [LeaseAnswer::NotLeader, LeaseAnswer::Unknown, LeaseAnswer::Checkpointed, lease] {
             assert_eq!(LeaseAnswer::from_bytes(answer.to_bytes()), Ok(answer));
         }
+    }
+
+    #[test]
+    fn a_revoke_and_an_expiry_undo_the_renewals_of_their_own_leases() {
+        let renew = |id| LeaseQuestion::Renew(id).to_bytes();
+        assert_eq!(renewals_undone_by(&Command::LeaseRevoke { id: 7 }), [renew(7)]);
+        assert_eq!(renewals_undone_by(&Command::LeaseExpire { ids: vec![1, 2] }), [renew(1), renew(2)]);
+        assert!(renewals_undone_by(&Command::LeaseGrant { id: 7, ttl_seconds: 1 }).is_empty());
     }
 
     #[test]

@@ -3,13 +3,15 @@
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use kv::{EventsError, KeyRange, KvError, RangeRequest, Revision, RevisionEvents};
+use kv::{EventsError, KeyRange, KvError, RangeRequest, ReadLimit, Revision, RevisionEvents};
 use kv_store::{Handle, Next, Subscription};
 
 use crate::error::StoreError;
 
 /// Events that are read from history at a time.
 const PAGE_EVENTS: usize = 1024;
+/// What the events of one revision may take in history. A batch that deletes more is not delivered by the subscription either.
+const REVISION_LIMIT: ReadLimit = ReadLimit { bytes: 16 << 20, ..ReadLimit::NONE };
 /// A watch's own handle keeps its subscription open, so it has to check whether the replica has failed.
 const FAILURE_CHECK_EVERY: Duration = Duration::from_secs(1);
 
@@ -34,7 +36,8 @@ impl Watch {
     /// The next changes: whole revisions, ascending, each once, never none. Cancel safe.
     ///
     /// # Errors
-    /// The history has been compacted, the state is being replaced, or the replica has failed. List the keys again, and watch anew.
+    /// The history has been compacted, one revision has too many events to hold, the state is being replaced, or the replica has failed.
+    /// List the keys again, and watch anew.
     #[expect(clippy::should_implement_trait, reason = "it is asynchronous")]
     pub fn next(&mut self) -> BoxFuture<'_, Result<Vec<RevisionEvents>, StoreError>> {
         Box::pin(async move {
@@ -67,7 +70,11 @@ impl Watch {
 
     fn read_history(&mut self) -> Result<Vec<RevisionEvents>, StoreError> {
         let RangeRequest { key, range_end, .. } = &self.range;
-        match self.handle.reader().events(key, range_end, self.next, self.history_upto, PAGE_EVENTS) {
+        let reader = self.handle.reader().within(REVISION_LIMIT);
+        match reader.events(key, range_end, self.next, self.history_upto, PAGE_EVENTS) {
+            Ok(page) if page.too_large_at.is_some() && page.events.is_empty() => {
+                Err(KvError::ResponseTooLarge.into())
+            }
             Ok(page) => {
                 self.next = page.next;
                 Ok(page.events)

@@ -26,6 +26,21 @@ async fn a_watch_delivers_history_and_then_new_changes_once_each() {
     assert_eq!(store.watch("a/", first).next().await, Err(StoreError::Refused(KvError::Compacted)));
 }
 
+#[tokio::test]
+async fn a_watch_ends_at_a_revision_that_is_too_large_to_hold() {
+    let cluster = TestCluster::start().await;
+    let store = cluster.host.keyspace(service_kit::DEFAULT).unwrap();
+    for number in 0..17 {
+        store.write(vec![ops::put(format!("a/{number}"), vec![0; 1 << 20])]).await.unwrap();
+    }
+    let before = store.write(vec![ops::put("a/small", "x")]).await.unwrap();
+    store.write(vec![ops::delete_prefix("a/")]).await.unwrap();
+    let mut watch = store.watch("a/", before);
+    assert_eq!(watch.next().await.unwrap().len(), 1);
+    assert_eq!(watch.next().await, Err(StoreError::Refused(KvError::ResponseTooLarge)));
+    assert_eq!(store.watch("a/small", before + 1).next().await.unwrap().len(), 1);
+}
+
 /// Each watch is opened just as a write is applied, between the publication of its events and of its revision if possible.
 #[tokio::test]
 async fn a_watch_that_begins_during_a_write_skips_no_revision() {

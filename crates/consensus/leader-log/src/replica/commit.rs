@@ -132,8 +132,13 @@ impl Replica {
         } else {
             self.config.cache_bytes_max
         };
-        self.log.evict(self.applied.min(self.writes.durable_slot()), bytes_max);
+        self.evict_applied(bytes_max);
         self.ask_for_checkpoint(out);
+    }
+
+    /// Evicts records that are applied and durable, until the cache holds at most `bytes_max`.
+    pub(crate) fn evict_applied(&mut self, bytes_max: u64) {
+        self.log.evict(self.applied.min(self.writes.durable_slot()), bytes_max);
     }
 
     /// Asks the driver for a checkpoint once enough entries or bytes have been applied since the last one.

@@ -1,4 +1,4 @@
-//! Deletes keys, ranges and the keys of leases. Any number of keys takes bounded memory (`write_through.rs`).
+//! Deletes keys, ranges and the keys of leases. Large deletions are written in steps (`write_through.rs`).
 
 use std::ops::Bound;
 
@@ -109,15 +109,18 @@ impl<V: View> Writer<'_, V> {
         let (key, revision, previous) =
             (Bytes::copy_from_slice(key), self.next_revision(), pair.mod_revision);
         let sub = self.note_change(&key, Some(&pair), None)?;
-        if pair.lease != 0 {
-            batch.remove(LEASE_KEYS, lease_key_key(pair.lease, &key));
-        }
+        let attachment = (pair.lease != 0).then(|| (LEASE_KEYS, lease_key_key(pair.lease, &key)));
         let (mut change, mut old) = (Vec::new(), Vec::new());
         Change::encode_to(EventKind::Delete, previous, &key, &mut change);
         OldPair { superseded: revision, pair }.encode_to(&mut old);
         batch.put(REVISIONS, revision_key(revision, sub), change.into());
         batch.put(VERSIONS, version_key(&key, previous), old.into());
-        batch.remove(LATEST, key);
+        for (space, row) in attachment.into_iter().chain([(LATEST, key)]) {
+            match self.store.removes_early() {
+                true => batch.remove(space, row),
+                false => self.store.remove(space, row),
+            }
+        }
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use bytes::Bytes;
 use kv::*;
 use state_machine::Version;
-use storage::{Engine, EngineError, WriteBatch};
+use storage::{Engine, EngineError, Space, WriteBatch};
 use types::Wire;
 
 use crate::harness::{always, delete, put, put_op, range, range_op};
@@ -94,7 +94,11 @@ fn a_deletion_in_steps_has_the_effect_of_one_that_is_held_in_memory_and_no_reade
 
 #[test]
 fn a_crash_at_any_step_of_a_deletion_or_of_its_undoing_loses_nothing() {
-    let start = filled(Version(2), 300, 0, 16_000);
+    crash_at_each_step(&filled(Version(2), 300, 0, 16_000));
+    crash_at_each_step(&filled(Version::SUPPORTED, 300, 5_000, 300));
+}
+
+fn crash_at_each_step(start: &Replica) {
     let before = start.kv.digest().unwrap();
     for deletion in deletions() {
         let mut whole = start.copy();
@@ -117,23 +121,39 @@ fn a_crash_at_any_step_of_a_deletion_or_of_its_undoing_loses_nothing() {
     }
 }
 
+/// An older release undoes nothing after a crash: it replays the log over whatever it finds.
 #[test]
-fn a_crash_after_a_deletion_leaves_nothing_that_an_older_release_would_have_to_undo() {
-    let mut replica = filled(Version(2), 300, 0, 16_000);
-    let disk = replica.engine.inner.clone();
-    before_write(&replica, move |_| disk.persist());
-    replica.run(Command::DeleteRange(quiet_delete())).unwrap();
-    replica.engine.inner.crash();
-    fail_after(&replica, 0);
-    replica.reopen();
-    assert_eq!(replica.row_sizes(1).len(), 0);
+fn before_version_3_early_writes_only_add_history_that_a_replay_writes_again() {
+    const HISTORY: [Space; 2] = [Space(2), Space(3)];
+    let start = filled(Version(2), 300, 0, 16_000);
+    for deletion in deletions() {
+        let (mut replica, writes) = (start.copy(), Arc::new(Mutex::new(Vec::new())));
+        let seen = writes.clone();
+        before_write(&replica, move |batch| {
+            seen.lock().unwrap().push(batch.changes.clone());
+            Ok(())
+        });
+        replica.append(entry(&deletion)).unwrap();
+        let mut writes = writes.lock().unwrap();
+        writes.pop(); // the commit
+        let early = writes.concat();
+        assert!(
+            early.len() > 400 && early.iter().all(|(space, _, row)| HISTORY.contains(space) && row.is_some())
+        );
+
+        let mut crashed = start.copy();
+        crashed.engine.write(WriteBatch { changes: early }).unwrap();
+        crashed.append(entry(&deletion)).unwrap();
+        assert_eq!(crashed.kv.digest().unwrap(), replica.kv.digest().unwrap());
+    }
 }
 
 #[test]
 fn no_write_of_a_large_deletion_is_large() {
-    for version in [Version(2), Version::SUPPORTED] {
+    // Before version 3 the commit has all the keys.
+    for (version, key_bytes) in [(Version(2), 0), (Version::SUPPORTED, 2_000)] {
         for deletion in [Command::DeleteRange(quiet_delete()), Command::LeaseRevoke { id: LEASE }] {
-            let mut replica = filled(version, 2_000, 2_000, 8_000);
+            let mut replica = filled(version, 2_000, key_bytes, 8_000);
             replica.kv.set_watched(false);
             let largest = Arc::new(Mutex::new(0));
             let seen = largest.clone();

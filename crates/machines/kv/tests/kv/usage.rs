@@ -1,11 +1,13 @@
 //! The size that a quota counts.
 
 use kv::*;
+use state_machine::Version;
 use storage::Engine;
 
 use crate::checkpoint::chunks;
 use crate::generate::Generator;
 use crate::harness::*;
+use crate::observed::Replica;
 
 const VALUE_BYTES: u64 = 100_000;
 
@@ -73,6 +75,41 @@ fn after_a_restart_a_count_finds_what_is_used_and_when_it_is_released() {
     assert_eq!((values(&store), store.reader.usage().is_counted), (3, true));
     store.compact(4).unwrap();
     assert_eq!(values(&store), 2);
+}
+
+#[test]
+fn from_version_3_a_restart_finds_the_same_account_without_a_count() {
+    for seed in 0..4 {
+        let mut rng = Generator::new(seed).rng;
+        let mut restarted = Replica::new(Version::SUPPORTED);
+        let mut running = Replica::new(Version::SUPPORTED);
+        for step in 0..100 {
+            let key = rng.below(4).to_string();
+            let command = match rng.below(8) {
+                0 => Command::Compact { revision: running.kv.revision() - rng.below(12) as Revision },
+                1 => Command::DeleteRange(delete(&key, "")),
+                _ => Command::Put(put(&key, &"v".repeat(rng.below(80_000) as usize))),
+            };
+            assert_eq!(restarted.run(command.clone()), running.run(command));
+            if rng.below(3) == 0 {
+                restarted.reopen();
+            }
+            assert_eq!(restarted.kv.reader().usage(), running.kv.reader().usage(), "seed {seed} step {step}");
+        }
+        restarted.kv.reader().count_usage(|| true).unwrap();
+        restarted.run(Command::Compact { revision: restarted.kv.revision() }).ok();
+        assert_eq!(restarted.row_sizes(11).len(), 1, "only the total is left");
+    }
+}
+
+#[test]
+fn an_account_that_has_missed_a_batch_is_void() {
+    let mut replica = Replica::new(Version::SUPPORTED);
+    replica.run(Command::Put(put("a", "1"))).unwrap();
+    replica.kv.reader().count_usage(|| false).unwrap();
+    replica.run(Command::Put(put("b", "1"))).unwrap();
+    replica.reopen();
+    assert!(!replica.kv.reader().usage().is_counted);
 }
 
 #[test]

@@ -69,6 +69,9 @@ impl<P: Driven> CoreThread<P> {
             }
             Action::Event { event: Event::Committed { first, entries }, after } => {
                 self.count_applying(&entries);
+                if self.was_leading {
+                    self.unapplied.note(first, &entries);
+                }
                 self.queue_for_apply(ApplyInput::Committed { first, entries }, after);
             }
             Action::Event { event, after } if is_for_checkpoints(&event) => {

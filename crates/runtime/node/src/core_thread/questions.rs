@@ -11,7 +11,7 @@ use crate::driven::Driven;
 use crate::inputs::{ApplyInput, NOT_LEADER, Question};
 use crate::waiters::{EarlyAnswer, ReadReply, answer_question};
 
-/// How long a renewal waits for the entries before it. After that it is confirmed without them, so it may miss a client's revocation.
+/// How long a renewal waits for the entries before it. After that it is confirmed without them, unless one of them may undo it.
 const RENEWAL_WAIT_MAX: Duration = Duration::from_millis(200);
 
 impl<P: Driven> CoreThread<P> {
@@ -25,14 +25,25 @@ impl<P: Driven> CoreThread<P> {
             self.shared.timers.get().is_some_and(|it| it.confirms_renewal(&ask.body, answer))
         };
         let early = self.ask_timers(&ask.body).filter(|(_, answer)| may_answer_early && is_renewal(answer));
-        let early = early.map(|(epoch, answer)| EarlyAnswer { epoch, answer });
+        let early = early.map(|(epoch, _)| EarlyAnswer { epoch, not_before: now.mono + RENEWAL_WAIT_MAX });
         self.read(now, ask.timeout, ReadReply::Question(ask, early));
     }
 
     /// The read round of `ticket` has succeeded.
-    pub(super) fn confirm_early_answer(&mut self, now: Now, ticket: u64) {
-        self.waiters
-            .confirm_early_answer(ticket, now.mono + RENEWAL_WAIT_MAX, || leads_in(self.core.status()));
+    pub(super) fn confirm_early_answer(&mut self, ticket: u64) {
+        self.waiters.confirm_early_answer(ticket, || leads_in(self.core.status()));
+    }
+
+    /// Confirms the renewals that have waited long enough (`NoRenewalAfterRevoke`).
+    pub(super) fn answer_early(&mut self, now: Now) {
+        let Some(timers) = self.shared.timers.get() else { return };
+        self.waiters.answer_early(now.mono, &self.peers, &mut |question, epoch, read_index| {
+            let may_answer = leads_in(self.core.status()) == Some(epoch)
+                && self.unapplied.may_overtake(question, read_index, &|payload| timers.undone_by(payload));
+            // The timers are asked again, because they may have seen a revoke since the renewal arrived.
+            let answer = may_answer.then(|| timers.answer(epoch, question)).flatten();
+            answer.filter(|answer| timers.confirms_renewal(question, answer))
+        });
     }
 
     /// Answers a question whose read index is applied. The apply thread does that only while it is about to start or stop the timers.

@@ -14,6 +14,7 @@ use crate::{Binding, Node, ReadError, Source};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RENEW: Bytes = Bytes::from_static(b"renew");
+const REVOKE: Bytes = Bytes::from_static(b"revoke");
 
 /// Counts questions, and can stall one batch between two meetings at `barrier`.
 #[derive(Clone)]
@@ -60,6 +61,10 @@ impl Binding for Stalling {
         *question == RENEW
     }
 
+    fn renewals_undone_by(command: &Append) -> Vec<Bytes> {
+        Vec::from_iter((*command == REVOKE).then_some(RENEW))
+    }
+
     fn before_apply(&mut self, _: &mut Toy) {
         if self.stalls.swap(false, Ordering::SeqCst) {
             self.barrier.wait();
@@ -68,8 +73,8 @@ impl Binding for Stalling {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewal_counts_and_is_confirmed_while_an_entry_stalls_and_other_questions_wait() {
+/// Asks each question while `command` is committed and stalls. Returns for each whether it was answered.
+async fn are_answered_during(command: Append, questions: [(Bytes, Duration); 2]) -> Vec<bool> {
     let directory = tempfile::tempdir().unwrap();
     let binding =
         Stalling { questions: Arc::default(), stalls: Arc::default(), barrier: Arc::new(Barrier::new(2)) };
@@ -80,11 +85,26 @@ async fn a_renewal_counts_and_is_confirmed_while_an_entry_stalls_and_other_quest
 
     binding.stalls.store(true, Ordering::SeqCst);
     let writer = handle.clone();
-    let slow = tokio::spawn(async move { writer.propose(&vec![2].into(), WAIT_MAX).await.is_ok() });
+    let slow = tokio::spawn(async move { writer.propose(&command, WAIT_MAX).await.is_ok() });
     tokio::task::block_in_place(|| binding.barrier.wait());
-    let before = binding.questions.load(Ordering::SeqCst);
-    let answers = (ask(RENEW, WAIT_MAX).await, ask("other".into(), Duration::from_millis(400)).await);
+    let mut answers = Vec::new();
+    for (question, timeout) in questions {
+        answers.push(ask(question, timeout).await);
+    }
     binding.barrier.wait();
-    assert_eq!(answers, (Ok(before), Err(ReadError::TimedOut)));
     assert!(slow.await.unwrap());
+    ask(RENEW, WAIT_MAX).await.unwrap();
+    answers.into_iter().map(|answer| answer != Err(ReadError::TimedOut)).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewal_counts_and_is_confirmed_while_an_entry_stalls_and_other_questions_wait() {
+    let questions = [(RENEW, WAIT_MAX), ("other".into(), Duration::from_millis(400))];
+    assert_eq!(are_answered_during(vec![2].into(), questions).await, [true, false]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_renewal_is_not_confirmed_while_a_committed_revoke_stalls() {
+    let questions = [RENEW; 2].map(|question| (question, Duration::from_millis(500)));
+    assert_eq!(are_answered_during(REVOKE, questions).await, [false, false]);
 }

@@ -2,21 +2,23 @@
 //!
 //! ```text
 //!   a question arrives ──▶ the timers count it ──▶ read round ──▶ its slot is applied ──▶ the timers answer
-//!                                  └── the answer of then, if it confirms a renewal and applying takes long ──▶
+//!                                                        └── a renewal, if applying takes long ──▶ the timers answer
 //! ```
 //!
 //! **Invariant** `RenewalCountsOnArrival`: a renewal moves its deadline when it reaches the leader's core, whatever the apply thread is
 //! doing. To move a deadline is always safe. To confirm it needs the read round, and a leader that has applied its predecessors' entries:
 //! one of them may be the expiry.
+//!
+//! **Invariant** `NoRenewalAfterRevoke`: a renewal is confirmed before its read index is applied only if no entry up to there may undo it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use state_machine::{Fatal, LeaderTimers};
-use types::Epoch;
+use types::{Batch, Epoch, Wire};
 
 use super::Clock;
-use crate::binding::Binding;
+use crate::binding::{Binding, CommandOf};
 use crate::inputs::NOT_LEADER;
 
 /// The timers as the core thread uses them, with the machine's type erased.
@@ -26,6 +28,9 @@ pub(crate) trait Answers: Send + Sync {
 
     /// See [`Binding::confirms_renewal`].
     fn confirms_renewal(&self, question: &Bytes, answer: &Bytes) -> bool;
+
+    /// [`Binding::renewals_undone_by`] of each command in an entry's payload.
+    fn undone_by(&self, payload: Bytes) -> Vec<Bytes>;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -70,5 +75,12 @@ impl<B: Binding> Answers for SharedTimers<B> {
 
     fn confirms_renewal(&self, question: &Bytes, answer: &Bytes) -> bool {
         B::confirms_renewal(question, answer)
+    }
+
+    fn undone_by(&self, payload: Bytes) -> Vec<Bytes> {
+        // What cannot be decoded changes nothing.
+        let commands = Batch::from_bytes(payload).into_iter().flat_map(|batch| batch.commands);
+        let commands = commands.filter_map(|command| CommandOf::<B>::from_bytes(command.body).ok());
+        commands.flat_map(|command| B::renewals_undone_by(&command)).collect()
     }
 }

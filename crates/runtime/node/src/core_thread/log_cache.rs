@@ -1,0 +1,62 @@
+//! Decides when an idle group gives back the memory of its cached log entries.
+
+use std::time::Duration;
+
+use types::Time;
+
+/// A group is idle if it applies fewer bytes than this in one [`PERIOD`]. A smaller cache is not worth a timer.
+const BUSY_BYTES: u64 = 256 << 10;
+const PERIOD: Duration = Duration::from_secs(10);
+
+pub(super) struct LogCache {
+    /// Applied since the last check, or since the cache was released.
+    bytes: u64,
+    /// `None` while the cache is small.
+    check_at: Option<Time>,
+}
+
+impl LogCache {
+    /// Recovery has filled the cache.
+    pub(super) fn new(now: Time) -> LogCache {
+        LogCache { bytes: 0, check_at: Some(now + PERIOD) }
+    }
+
+    pub(super) fn applied(&mut self, now: Time, bytes: u64) {
+        self.bytes += bytes;
+        if self.check_at.is_none() && self.bytes >= BUSY_BYTES {
+            *self = LogCache::new(now);
+        }
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.check_at
+    }
+
+    /// Returns whether the caller must release the cache now.
+    pub(super) fn poll_release(&mut self, now: Time) -> bool {
+        if self.check_at.is_none_or(|at| now < at) {
+            return false;
+        }
+        let is_busy = std::mem::take(&mut self.bytes) >= BUSY_BYTES;
+        self.check_at = is_busy.then(|| now + PERIOD);
+        !is_busy
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cache_is_released_once_after_each_busy_time() {
+        let at = |periods: u32| Time(0) + PERIOD * periods;
+        let mut cache = LogCache::new(at(0));
+        let released =
+            [BUSY_BYTES, BUSY_BYTES - 1, 1, BUSY_BYTES, 0, 0].into_iter().zip(1..).map(|(bytes, end)| {
+                cache.applied(at(end), bytes);
+                cache.poll_release(at(end))
+            });
+        assert_eq!(Vec::from_iter(released), [false, true, false, false, true, false]);
+        assert_eq!(cache.deadline(), None);
+    }
+}
