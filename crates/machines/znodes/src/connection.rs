@@ -11,7 +11,7 @@ use std::task::Waker;
 use bytes::Bytes;
 use types::Time;
 
-use crate::clients::{CloseReason, Link, Output, Status};
+use crate::clients::{Access, CloseReason, Link, Output, Status};
 use crate::command::{Batch, Command, Connect};
 use crate::data::{Credentials, Nodes, Rights};
 use crate::long_read::{LongRead, is_long, may_be_long};
@@ -206,7 +206,15 @@ impl Connection {
         }
         let has_session = link.info.session != 0;
         let action = match self.handshake {
-            Handshake::Received(request) => Some(self.connect(request, link, now)),
+            Handshake::Received(request) => {
+                let connect = self.connect(request, link, now);
+                if shared.clients.access == Access::ReadWrite {
+                    Some(Action::Propose(Command::Connect(connect)))
+                } else {
+                    shared.clients.greet_read_only(&shared.state, &connect, request.read_only == Some(true));
+                    self.advance(shared)
+                }
+            }
             _ if self.is_busy => {
                 if planted!(shared.clients.bugs, ReadOvertakesWrite) && has_session {
                     self.overtake(shared);
@@ -285,11 +293,11 @@ impl Connection {
         link.closed.map_or(Status::Open, Status::Closed)
     }
 
-    fn connect(&mut self, request: ConnectRequest, link: &mut Link, now: Time) -> Action {
+    fn connect(&mut self, request: ConnectRequest, link: &mut Link, now: Time) -> Connect {
         self.handshake = Handshake::Proposed;
         link.has_read_only_flag = request.read_only.is_some();
         (link.lease.renewed, link.info.activity.established) = (now, now);
-        Action::Propose(Command::Connect(Connect {
+        Connect {
             connection: self.id,
             session: request.session,
             // The random password is that of no existing session.
@@ -300,11 +308,12 @@ impl Connection {
                 .min(link.settings.timeout_ms_max)
                 .cast_unsigned(),
             last_zxid: request.last_zxid,
-        }))
+        }
     }
 
     /// Answers requests from the front of the queue until one needs an action.
     fn advance(&mut self, shared: &mut Shared) -> Option<Action> {
+        let is_read_only = shared.clients.access != Access::ReadWrite;
         loop {
             let link = shared
                 .clients
@@ -315,6 +324,7 @@ impl Connection {
             match next.route {
                 _ if link.is_moved => {}
                 Route::Write | Route::Scan | Route::Sync if link.lacks_sasl() => {}
+                Route::Write | Route::Close if is_read_only => {}
                 Route::Write if has_rights => {
                     let Some((xid, name)) = refused_write(&next.packet, self.quota_bytes) else {
                         return Some(self.batch(link, nodes));

@@ -1,10 +1,11 @@
 //! The state machine: applies commands, and answers those that came through this member.
 
+use state_machine::mirror::MirrorChange;
 use state_machine::{EntryContext, Fatal, Feature, Header, InstallError, Record, Records, StateMachine};
 
 use crate::clients::CloseReason;
 use crate::command::{Batch, Command, Connect};
-use crate::data::{Import, ImportError, Session, Writer};
+use crate::data::{Import, ImportError, Session, State, Writer};
 use crate::protocol::{ConnectResponse, ErrorCode, Password, Request, SessionId, Write};
 use crate::renewal::Claim;
 use crate::replica::{Replica, Shared};
@@ -56,7 +57,9 @@ impl StateMachine for Machine {
     }
 
     fn commit(&mut self, header: &Header) -> Result<Changes, Fatal> {
-        self.replica.lock().state.set_version(header.version);
+        let Shared { state, clients, .. } = &mut *self.replica.lock();
+        state.set_version(header.data_version());
+        clients.set_access(header);
         Ok(std::mem::take(&mut self.changes))
     }
 
@@ -74,15 +77,30 @@ impl StateMachine for Machine {
             chunk.iter().try_for_each(|record| loader.load(record))?;
         }
         let (header, mut state) = loader.finish()?;
-        state.is_current = header.version.has(Feature::CurrentZooKeeper);
+        state.is_current = header.data_version().has(Feature::CurrentZooKeeper);
         let mut shared = self.replica.lock();
         std::mem::swap(&mut shared.state, &mut state);
         shared.clients.abort_all(CloseReason::StateReplaced);
+        shared.clients.set_access(&header);
         Ok(header)
     }
 
     fn is_readable(record: &Record) -> bool {
         Loader::is_readable(record)
+    }
+
+    fn mirror(&mut self, change: MirrorChange<'_>) -> Result<bool, Fatal> {
+        let Shared { state, clients, .. } = &mut *self.replica.lock();
+        match change {
+            MirrorChange::Clear => {
+                *state = State::default();
+                clients.abort_all(CloseReason::StateReplaced);
+            }
+            MirrorChange::Load { records, source } => return Ok(Loader::extend(state, records, source)),
+            MirrorChange::Open { bump: Some(bump), .. } => state.zxid = bump.raise(state.zxid),
+            MirrorChange::Loaded | MirrorChange::Open { bump: None, .. } => {}
+        }
+        Ok(true)
     }
 }
 
@@ -237,6 +255,6 @@ impl Executor<'_> {
 }
 
 /// Takes the same time wherever they differ.
-fn is_same(left: &Password, right: &Password) -> bool {
+pub(crate) fn is_same(left: &Password, right: &Password) -> bool {
     u128::from_le_bytes(*left) ^ u128::from_le_bytes(*right) == 0
 }

@@ -9,7 +9,7 @@ use types::{Time, Wire};
 
 use crate::clients::{Clients, CloseReason, ConnectionInfo};
 use crate::data::{
-    Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, write_image,
+    Credentials, ImageNode, ImageSession, Lifetime, NodeView, Nodes, Sessions, State, image_chunks,
 };
 use crate::protocol::{ErrorCode, SessionId, Zxid};
 use crate::renewal::{Claim, Renewal};
@@ -199,7 +199,7 @@ impl Export {
     /// # Errors
     /// The first error of `emit`.
     pub fn write<E>(&self, emit: impl FnMut(Vec<u8>) -> Result<(), E>) -> Result<(), E> {
-        write_image(self.zxid, &self.sessions().collect::<Vec<_>>(), self.nodes(), emit)
+        image_chunks(self.zxid, &self.sessions().collect::<Vec<_>>(), self.nodes()).try_for_each(emit)
     }
 }
 

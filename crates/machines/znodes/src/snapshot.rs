@@ -3,7 +3,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use state_machine::{Fatal, Header, Record, RecordIter, Space};
+use state_machine::{Fatal, Feature, Header, Record, RecordIter, Space};
 
 use crate::data::{ImageNode, ImageSession, Session, State, Tree, Upload};
 use crate::protocol::{Decoder, Encode, Malformed, SessionId, Zxid};
@@ -164,6 +164,18 @@ impl Loader {
             Row::Part(part) => state.upload.parts.push(Bytes::copy_from_slice(&part)),
         }
         Ok(())
+    }
+
+    /// Adds the next records of a snapshot to a state that has those before them. Returns whether they all fit.
+    pub(crate) fn extend(state: &mut State, records: &[Record], header: &mut Header) -> bool {
+        let mut loader = Loader::default();
+        if !records.first().is_some_and(Header::is_record) {
+            std::mem::swap(&mut loader.state, state);
+        }
+        let is_loaded = records.iter().try_for_each(|record| loader.load(record)).is_ok();
+        loader.header.into_iter().for_each(|loaded| *header = loaded);
+        *state = State { is_current: header.version.has(Feature::CurrentZooKeeper), ..loader.state };
+        is_loaded
     }
 
     pub(crate) fn finish(self) -> Result<(Header, State), Fatal> {

@@ -112,6 +112,11 @@ pub fn parent(path: &Path) -> &Path {
 
 /// For a download whose length may be unknown.
 pub fn bytes_bar() -> ProgressBar {
-    let style = ProgressStyle::with_template("{elapsed:>4} {bytes} fetched, {bytes_per_sec}");
+    counter("fetched")
+}
+
+/// Counts the bytes that were `done`, of an unknown total.
+pub fn counter(done: &str) -> ProgressBar {
+    let style = ProgressStyle::with_template(&format!("{{elapsed:>4}} {{bytes}} {done}, {{bytes_per_sec}}"));
     ProgressBar::no_length().with_style(style.expect("the template is valid"))
 }

@@ -1,17 +1,16 @@
 //! Turns a moment into a backup directory, which `migrate` restores like any other. No cluster is touched meanwhile.
 
-use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use api_types::backup::manifest::{Entry, Manifest};
 use bytes::Bytes;
-use encryption::FileWriter;
+use encryption::{FileReader, FileWriter};
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt, TryStreamExt};
-use keyspaces::export::{Export, Request, Shards};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use keyspaces::export::{Chunks, Export, Request, Shards};
 use keyspaces::history::Capture;
 use keyspaces::{DEFAULT, Keyspace, Model, SYSTEM};
 use report::failure::{Failure, chain};
@@ -22,6 +21,8 @@ use crate::recorder::identity;
 use crate::replay::{Replayer, Shard};
 use crate::survey::{Holding, Kind};
 use crate::time;
+
+const SPOOL_CHUNK_BYTES: u64 = 1 << 20;
 
 /// A backup directory, and where it came from.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -36,16 +37,16 @@ pub struct Fetched {
     pub notes: Vec<String>,
 }
 
-/// The state of a shard, and the replay that it was captured from.
-type ReplayedShard = (Arc<dyn Capture>, Shard);
-
-/// The shards of one keyspace at a moment.
+/// The shards of one keyspace at a moment. Only one of them is replayed at a time.
 struct ReplayedShards<'a> {
     replayer: &'a Replayer,
     moment: &'a Moment,
     keyspace: Option<&'a Keyspace>,
     decisions: &'a OnceCell<Vec<Bytes>>,
-    shards: Mutex<BTreeMap<u64, ReplayedShard>>,
+    /// Where the parts of several shards wait for each other.
+    directory: &'a Path,
+    /// The replay of a sole shard, which its part is read from.
+    sole: Mutex<Option<Shard>>,
     /// An exporter takes an unreadable shard for a gap. Damage must end the restore instead.
     failure: Mutex<Option<Failure>>,
 }
@@ -115,19 +116,20 @@ impl Replayer {
                             .timeline
                             .read_file(&copy.file)
                             .map_err(|failure| io::Error::other(failure.what().to_owned()));
-                        self.write(Export::of(chunks.boxed()), &path).await?;
+                        self.write(chunks.boxed(), &path).await?;
                         Ok(copy.gaps.clone())
                     }
                     None => Err("its first copy is later".to_owned()),
                 },
                 None => {
-                    let (shards, failure) = Default::default();
+                    let (sole, failure) = Default::default();
                     let shards = ReplayedShards {
                         replayer: self,
                         moment,
                         keyspace,
                         decisions: &decisions,
-                        shards,
+                        directory,
+                        sole,
                         failure,
                     };
                     shards.save(entry, &path).await?
@@ -146,7 +148,21 @@ impl Replayer {
         Ok(notes)
     }
 
-    async fn write(&self, Export { mut data, .. }: Export, path: &Path) -> Result<(), Failure> {
+    /// Moves `data` into a file without a name, and returns it from there.
+    async fn spool(&self, data: Chunks, directory: &Path) -> Result<Chunks, Failure> {
+        let cannot = |error| unwritable(directory, &error);
+        let path = tempfile::NamedTempFile::new_in(directory).map_err(cannot)?.into_temp_path();
+        self.write(data, &path).await?;
+        let mut file = FileReader::open(&path, self.timeline.keys()).map_err(cannot)?;
+        let chunks = std::iter::from_fn(move || {
+            let mut chunk = Vec::new();
+            let read = file.by_ref().take(SPOOL_CHUNK_BYTES).read_to_end(&mut chunk);
+            read.map(|len| (len > 0).then(|| Bytes::from(chunk))).transpose()
+        });
+        Ok(stream::iter(chunks).boxed())
+    }
+
+    async fn write(&self, mut data: Chunks, path: &Path) -> Result<(), Failure> {
         let cannot = |error| unwritable(path, &error);
         let mut file = BufWriter::new(File::create(path).map_err(cannot)?);
         let mut writer = FileWriter::new(&mut file, self.timeline.keys()).map_err(cannot)?;
@@ -199,7 +215,7 @@ impl ReplayedShards<'_> {
         match assembled {
             Ok(mut export) => {
                 let gaps = std::mem::take(&mut export.gaps);
-                self.replayer.write(export, path).await.map(|()| Ok(gaps))
+                self.replayer.write(export.data, path).await.map(|()| Ok(gaps))
             }
             Err(error) => Ok(Err(chain(&error))),
         }
@@ -208,11 +224,9 @@ impl ReplayedShards<'_> {
     async fn part(&self, shard: usize, scope: Bytes) -> Result<Option<Export>, Failure> {
         let group =
             self.keyspace.and_then(|keyspace| keyspace.groups.get(shard)).map_or(0, |group| group.id.0);
-        let mut shards = self.shards.lock().await;
-        if !shards.contains_key(&group) {
-            shards.extend(self.replayer.capture(self.moment, group).await?.map(|replayed| (group, replayed)));
-        }
-        let Some(capture) = shards.get(&group).map(|(capture, _)| capture.clone()) else { return Ok(None) };
+        let Some((capture, replayed)) = self.replayer.capture(self.moment, group).await? else {
+            return Ok(None);
+        };
         let committed = match capture.has_prepared() {
             true => {
                 &self.decisions.get_or_try_init(|| self.replayer.commit_decisions(self.moment)).await?[..]
@@ -227,6 +241,11 @@ impl ReplayedShards<'_> {
             export
                 .gaps
                 .push(format!("{subject} is from before a gap in the archive, and not from this moment"));
+        }
+        if self.keyspace.is_some_and(|keyspace| keyspace.groups.len() > 1) {
+            export.data = self.replayer.spool(export.data, self.directory).await?;
+        } else {
+            *self.sole.lock().await = Some(replayed);
         }
         Ok(Some(export))
     }

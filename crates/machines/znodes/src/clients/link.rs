@@ -96,6 +96,8 @@ pub enum CloseReason {
     Unavailable,
     #[error("the state was replaced, so watches may have missed changes")]
     StateReplaced,
+    #[error("the cluster is a read-only mirror, or has just stopped being one")]
+    Mirror,
 }
 
 /// A connection, for monitoring.

@@ -3,10 +3,12 @@
 mod link;
 mod login;
 mod read;
+mod read_only;
 mod registry;
 mod watches;
 
 pub(crate) use link::Link;
 pub use link::{Activity, CloseReason, ConnectionInfo, Output, Status};
 pub(crate) use read::read_copy;
+pub(crate) use read_only::Access;
 pub(crate) use registry::Clients;

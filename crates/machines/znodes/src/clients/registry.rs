@@ -8,11 +8,12 @@ use types::Time;
 
 use super::link::{CloseReason, Link};
 use super::read::Lookup;
+use super::read_only::Access;
 use super::watches::{Kinds, Watches};
 use crate::data::{CONFIG, Change, Credentials, State};
 use crate::planted::Bugs;
 use crate::protocol::{
-    ConnectResponse, Encode, ErrorCode, EventKind, PING_XID, Read, Request, SessionId, permission,
+    ConnectResponse, Encode, ErrorCode, EventKind, PING_XID, Read, Request, SessionId, Write, permission,
 };
 use crate::renewal::{Claim, ConnectionId, Renewal};
 
@@ -34,6 +35,7 @@ pub(crate) struct Clients {
     pub(crate) events_sent: u64,
     /// What clients read in `/zookeeper/config`.
     pub(crate) ensemble: Arc<str>,
+    pub(crate) access: Access,
     pub(crate) bugs: Bugs,
     /// Empty unless a bug is planted.
     late_changes: Vec<Change>,
@@ -89,9 +91,10 @@ impl Clients {
                 _ => self.abort(old, CloseReason::SessionMoved),
             }
         }
+        let is_read_only = self.access != Access::ReadWrite;
         let Some(link) = self.open_link(connection) else { return };
         link.output.packets += 1;
-        response.encode(link.has_read_only_flag, &mut link.output.bytes);
+        response.encode(link.has_read_only_flag.then_some(is_read_only), &mut link.output.bytes);
         if response.session == 0 {
             return self.close(connection, CloseReason::UnknownSession);
         }
@@ -152,6 +155,7 @@ impl Clients {
         xid: i32,
         request: &Request<'_>,
     ) {
+        let is_read_only = self.access != Access::ReadWrite;
         let Some(link) = self.open_link(connection) else { return };
         let (name, zxid) = (request.name(), state.zxid);
         let (code, reason) = match request {
@@ -160,6 +164,13 @@ impl Clients {
                 (ErrorCode::SaslRequired, CloseReason::SaslRequired)
             }
             Request::Read(read) => return self.read(state, connection, xid, read),
+            Request::Write(Write::CloseSession) if is_read_only => {
+                link.reply(name, xid, zxid, |_| Ok(()));
+                return self.close(connection, CloseReason::SessionEnded);
+            }
+            Request::Write(_) if is_read_only => {
+                return link.reply(name, xid, zxid, |_| Err(ErrorCode::NotReadOnly));
+            }
             Request::Write(_) => return link.reply(name, xid, zxid, |_| Err(ErrorCode::NoAuth)),
             Request::Sync { path } => {
                 let login = link.credentials.rights.check_login();
@@ -239,6 +250,7 @@ impl Clients {
     pub(crate) fn hear(&mut self, connection: ConnectionId) {
         if let Some(link) = self.links.get_mut(&connection)
             && link.info.session != 0
+            && self.access == Access::ReadWrite
             && !std::mem::replace(&mut link.lease.is_heard, true)
         {
             self.heard.push(Claim { session: link.info.session, connection });

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::image::{Image, ImageError};
+use super::image_file::ImageReader;
 use super::node::Lifetime;
 use super::state::{Session, Sessions, State, Upload};
 use super::tree::Tree;
@@ -62,8 +63,11 @@ impl State {
             return Err(ImportError::NotEmpty);
         }
         let Some(part) = part else {
-            let image = Image::from_file(&std::mem::take(&mut self.upload.parts).concat())?;
-            self.load(image, quota_bytes)?;
+            // Damage is reported before anything else. The last pass frees each part once its nodes are in the tree.
+            let parts = std::mem::take(&mut self.upload.parts);
+            Image::verify_checksum(parts.iter())?;
+            ImageReader::open(parts.iter())?.try_for_each(|node| node.map(drop))?;
+            self.load(ImageReader::open(parts.into_iter())?, quota_bytes)?;
             self.upload.is_loaded = true;
             return Ok(true);
         };
@@ -75,7 +79,11 @@ impl State {
         Ok(false)
     }
 
-    fn load(&mut self, image: Image, quota_bytes: u64) -> Result<(), ImportError> {
+    fn load(
+        &mut self,
+        mut image: ImageReader<impl Iterator<Item = Bytes>>,
+        quota_bytes: u64,
+    ) -> Result<(), ImportError> {
         if !(0..ZXID_MAX).contains(&image.zxid) {
             return Err(ImageError::Zxid(image.zxid).into());
         }
@@ -88,7 +96,8 @@ impl State {
             );
         }
         let mut tree = Tree::default();
-        for node in image.nodes {
+        for node in image.by_ref() {
+            let node = node?;
             if !matches!(node.lifetime, Lifetime::Ephemeral(owner) if !sessions.contains_key(&owner)) {
                 node.load_into(&mut tree)?;
             }

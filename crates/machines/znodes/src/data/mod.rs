@@ -17,7 +17,7 @@ mod write;
 pub(crate) use acl::visible_acl;
 pub use credentials::{Credentials, Grant, Identity, Rights};
 pub use image::{Image, ImageError, ImageNode, ImageSession};
-pub(crate) use image_file::write_image;
+pub use image_file::{ImageReader, image_chunks};
 pub use import::{Import, ImportError};
 pub use node::Lifetime;
 pub use path::is_valid_path;

@@ -80,6 +80,8 @@ pub enum ErrorCode {
     AuthFailed = -115,
     /// The session belongs to a newer connection.
     SessionMoved = -118,
+    /// The server is read-only.
+    NotReadOnly = -119,
     /// There is no such watch.
     NoWatcher = -121,
     /// Members are not changed through this protocol.

@@ -71,15 +71,13 @@ impl ConnectResponse {
         Ok(ConnectResponse { timeout_ms, session, password: password.ok_or(Malformed::Truncated)? })
     }
 
-    pub(crate) fn encode(&self, has_read_only_flag: bool, out: &mut Vec<u8>) {
+    pub(crate) fn encode(&self, is_read_only: Option<bool>, out: &mut Vec<u8>) {
         out.packet(|out| {
             out.int(PROTOCOL_VERSION);
             out.int(self.timeout_ms);
             out.long(self.session);
             out.buffer(Some(&self.password));
-            if has_read_only_flag {
-                out.bool(false);
-            }
+            out.extend(is_read_only.map(u8::from));
         });
     }
 }

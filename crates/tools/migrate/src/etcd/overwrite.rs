@@ -56,30 +56,28 @@ impl Overwrite<'_> {
 
     async fn write(&self, client: &Client, is_kept: impl Fn(&[u8]) -> bool) -> Result<(), Failure> {
         let mut writer = Writer { remote: Remote::new(client.clone()), batch: pb::TxnRequest::default() };
-        // For each key of the snapshot, the revision of its value.
+        // For each key of the snapshot, the revision and the digest of its value. Digests keep this small, whatever the keys' sizes.
         let mut wanted = BTreeMap::new();
         for revision in self.0.revisions()? {
             for event in revision?.events {
                 let (is_put, kv) = (event.r#type() == EventType::Put, event.kv.unwrap_or_default());
                 match is_put && !is_kept(&kv.key) {
-                    true => wanted.insert(Bytes::copy_from_slice(&kv.key), kv.mod_revision),
-                    false => wanted.remove(&kv.key),
+                    true => wanted.insert(digest(&kv.key), (kv.mod_revision, digest(&kv.value))),
+                    false => wanted.remove(&digest(&kv.key)),
                 };
             }
         }
-        let mut current = BTreeMap::new();
         let mut request = pb::RangeRequest { count_only: false, limit: PAGE_KEYS, ..count_all(0) };
         loop {
             let page = writer.remote.range(request.clone()).await.map_err(|status| refused(&status))?.kvs;
             let Some(last) = page.last() else { break };
             request.key = [&last.key[..], b"\0"].concat().into();
             for kv in page.into_iter().filter(|kv| !is_kept(&kv.key)) {
-                let key = Bytes::copy_from_slice(&kv.key);
-                if kv.lease != 0 {
-                    wanted.remove(&key);
-                } else if wanted.contains_key(&key) {
-                    current.insert(key, Sha256::digest(&kv.value));
-                } else {
+                let id = digest(&kv.key);
+                if kv.lease != 0 || wanted.get(&id).is_some_and(|(_, value)| *value == digest(&kv.value)) {
+                    wanted.remove(&id);
+                } else if !wanted.contains_key(&id) {
+                    let key = Bytes::copy_from_slice(&kv.key);
                     writer
                         .add(Request::RequestDeleteRange(pb::DeleteRangeRequest {
                             key,
@@ -95,9 +93,11 @@ impl Overwrite<'_> {
         let bar = progress_bar(wanted.len() as u64, "keys");
         for revision in self.0.revisions()? {
             let puts = revision?.events.into_iter().filter_map(|event| event.kv);
-            for kv in puts.filter(|kv| wanted.get(&kv.key) == Some(&kv.mod_revision)) {
+            for kv in puts.filter(|kv| {
+                wanted.get(&digest(&kv.key)).is_some_and(|(revision, _)| *revision == kv.mod_revision)
+            }) {
                 bar.inc(1);
-                if leases.contains(&kv.lease) && current.get(&kv.key) != Some(&Sha256::digest(&kv.value)) {
+                if leases.contains(&kv.lease) {
                     let put = pb::PutRequest {
                         key: kv.key,
                         value: kv.value,
@@ -144,6 +144,10 @@ pub fn is_housekeeping(key: &[u8]) -> bool {
         Some(["v1", "instance", _, id]) => id.starts_with("consul:"),
         _ => is_fence(key),
     }
+}
+
+fn digest(bytes: &[u8]) -> [u8; 16] {
+    *Sha256::digest(bytes).first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 fn is_fence(key: &[u8]) -> bool {

@@ -1,19 +1,30 @@
-//! An RDB file that has been verified.
+//! An RDB file in memory that has been verified, and what is reported of any.
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use encryption::{FileReader, Keyring};
+use encryption::Keyring;
 use redis::RdbFile;
 use serde_json::json;
 
-use crate::file::{magic, unreadable};
+use crate::file::magic;
 use client::Client;
 use report::failure::{Failure, Outcome};
 use report::output;
 
-/// It is held in memory, as its data will be.
+/// The data of a running Redis.
 pub struct Dump(pub(super) RdbFile);
+
+/// What a file holds.
+#[derive(Default)]
+pub(super) struct Totals {
+    /// Including the expired ones.
+    pub(super) keys: usize,
+    pub(super) expired: usize,
+    pub(super) libraries: usize,
+    /// Whether it has a checksum.
+    pub(super) is_verified: bool,
+}
 
 impl Dump {
     /// Whether the file starts like an RDB file.
@@ -24,36 +35,37 @@ impl Dump {
         Ok(magic::<6>(path, keys)?.is_some_and(|start| RdbFile::has_magic(&start)))
     }
 
-    /// Reads and verifies a file.
-    ///
-    /// # Errors
-    /// It cannot be read, is damaged, or holds something that no keyspace takes.
-    pub fn read(path: &Path, keys: Option<&Keyring>) -> Result<Dump, Failure> {
-        let name = path.display().to_string();
-        Dump::parse(FileReader::read_all(path, keys).map_err(|error| unreadable(&name, error))?, &name)
-    }
-
     pub(super) fn parse(bytes: Vec<u8>, name: &str) -> Result<Dump, Failure> {
         RdbFile::parse(bytes.into())
             .map(Dump)
             .map_err(|error| Failure::new(format_args!("cannot use {name}: {error}")))
     }
 
-    /// Whether it has a checksum.
-    pub fn is_verified(&self) -> bool {
-        self.0.is_verified
+    pub(super) fn totals(&self) -> Totals {
+        let mut totals = Totals { is_verified: self.0.is_verified, ..Totals::default() };
+        totals.add(&self.0);
+        totals
+    }
+}
+
+impl Totals {
+    pub(super) fn add(&mut self, piece: &RdbFile) {
+        let now_ms = redis_store::unix_ms();
+        self.keys += piece.keys.len();
+        self.expired += piece.keys.iter().filter(|key| key.expires_ms.is_some_and(|ms| ms < now_ms)).count();
+        self.libraries += piece.libraries.len();
     }
 
     /// Says what it holds. `what` heads the line for people; JSON names the `keyspace` of a backup that has several.
     ///
     /// # Errors
     /// Standard output cannot be written.
-    pub fn print(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
-        let (file, now_ms) = (&self.0, redis_store::unix_ms());
-        let expired = file.keys.iter().filter(|key| key.expires_ms.is_some_and(|ms| ms < now_ms)).count();
-        let (keys, libraries) = (file.keys.len() - expired, file.libraries.len());
+    pub(super) fn print(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
+        let Totals { keys, expired, libraries, is_verified } = *self;
+        let keys = keys - expired;
         if client.json {
-            let mut fields = json!({ "keys": keys, "expired": expired, "libraries": libraries, "verified": file.is_verified });
+            let mut fields =
+                json!({ "keys": keys, "expired": expired, "libraries": libraries, "verified": is_verified });
             if let Some(keyspace) = keyspace {
                 fields["keyspace"] = keyspace.into();
             }
@@ -62,7 +74,7 @@ impl Dump {
         output::line(format_args!(
             "{what}: {keys} keys and {libraries} function libraries; {expired} more keys have expired"
         ))?;
-        if !file.is_verified {
+        if !is_verified {
             output::line("unverified: the file has no checksum, so damage to its values cannot be detected")?;
         }
         Ok(ExitCode::SUCCESS)

@@ -1,13 +1,15 @@
 //! RDB files into and out of Redis keyspaces.
 //!
 //! ```text
-//!   a file, or source.rs: redis:// ──▶ Dump (verified whole) ──▶ upload.rs ──▶ the keyspace's API ──▶ a file
+//!   a file ──────────────▶ DumpFile (verified whole) ──┬──▶ upload.rs ──▶ the keyspace's API ──▶ a file
+//!   source.rs: redis:// ──▶ Dump (in memory) ──────────┘
 //! ```
 
 mod config;
 mod dump;
 mod follow;
 mod lifetimes;
+mod pieces;
 mod replication;
 mod source;
 mod upload;
@@ -31,7 +33,8 @@ use crate::file::{chunks_of, save_chunks};
 use crate::format::{BackupFile, Format, Restore, Verified};
 use crate::target;
 use dump::Dump;
-use upload::upload;
+use pieces::DumpFile;
+use upload::{upload, upload_file, upload_uses};
 
 type Target = target::Target<Contents>;
 
@@ -70,26 +73,30 @@ impl Format for RdbFormat {
 
     async fn save(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
         let body = Target::open(client).await?.get("rdb").await?;
-        Ok(Box::new(save_chunks(chunks_of(body), path, keys, Dump::read).await?))
+        Ok(Box::new(save_chunks(chunks_of(body), path, keys, DumpFile::read).await?))
     }
 
     fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
-        Ok(Box::new(Dump::read(path, keys)?))
+        Ok(Box::new(DumpFile::read(path, keys)?))
     }
 
     async fn import(&self, client: &Client, path: &Path, options: &ImportOptions) -> Outcome {
-        import(client, async { Dump::read(path, options.keys.as_ref()) }).await
+        // The keyspace is checked first, since the source may take long to read.
+        let target = Target::empty(client).await?;
+        let dump = DumpFile::read(path, options.keys.as_ref())?;
+        upload_file(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
+        dump.totals.print(client, "imported", None)
     }
 }
 
 #[async_trait(?Send)]
-impl BackupFile for Dump {
+impl BackupFile for DumpFile {
     fn model(&self) -> &str {
         redis_store::MODEL
     }
 
     fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
-        self.print(client, what, keyspace)
+        self.totals.print(client, what, keyspace)
     }
 
     async fn check_target(&self, client: &Client) -> Result<(), Failure> {
@@ -98,15 +105,15 @@ impl BackupFile for Dump {
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
         let target = if how.resumes { Target::open(client).await? } else { Target::empty(client).await? };
-        upload(&target, self).await
+        upload_file(&target, self).await
     }
 
     fn keep_forever(&mut self) {
-        self.0.keys.iter_mut().for_each(|key| key.expires_ms = None);
+        (self.is_persistent, self.totals.expired) = (true, 0);
     }
 
     fn require_checksum(&self, name: &str) -> Result<(), Failure> {
-        match self.is_verified() {
+        match self.totals.is_verified {
             true => Ok(()),
             false => Err(Failure::new(format_args!("{name} has no checksum: it is damaged"))),
         }
@@ -118,27 +125,13 @@ impl BackupFile for Dump {
 /// # Errors
 /// The source cannot be read, the keyspace is not empty, or it refuses something.
 pub async fn import_url(client: &Client, url: &str) -> Outcome {
-    import(client, source::fetch(url)).await
+    let target = Target::empty(client).await?;
+    let dump = source::fetch(url).await?;
+    upload(&target, &dump).await.inspect_err(warn_of_incomplete_import)?;
+    upload_uses(&target, &dump.0).await;
+    dump.totals().print(client, "imported", None)
 }
 
-/// The keyspace is checked first, since the source may take long to read.
-async fn import(client: &Client, dump: impl Future<Output = Result<Dump, Failure>>) -> Outcome {
-    let target = Target::empty(client).await?;
-    let dump = dump.await?;
-    upload(&target, &dump).await.inspect_err(|_| {
-        report::output::warning("the keyspace may hold an incomplete import; start again with an empty one");
-    })?;
-    let uses = dump
-        .0
-        .keys
-        .iter()
-        .map(|key| dump.0.times(key))
-        .filter(|times| times.used_ms.is_some() || times.frequency.is_some());
-    if let Err(failure) = verify::adjust(&target, &Vec::from_iter(uses)).await {
-        report::output::warning(format_args!(
-            "the keys have lost their idle times and access frequencies: {}",
-            failure.what()
-        ));
-    }
-    dump.print(client, "imported", None)
+fn warn_of_incomplete_import(_: &Failure) {
+    report::output::warning("the keyspace may hold an incomplete import; start again with an empty one");
 }

@@ -1,29 +1,66 @@
 //! Sends a verified file to a keyspace. The member that takes it finds the shard of each key.
 
+use indicatif::ProgressBar;
 use redis::{RdbFile, RdbKey};
 use redis_store::{check_databases, import_batches, key_batches};
 use report::failure::Failure;
 use report::output;
 use types::Wire;
 
-use super::Target;
 use super::dump::Dump;
+use super::pieces::DumpFile;
+use super::{Target, verify};
 
 /// Writes the file's libraries, keys and settings.
 ///
 /// # Errors
 /// The file does not fit the keyspace, or that refuses something or does not answer.
 pub async fn upload(target: &Target, Dump(file): &Dump) -> Result<(), Failure> {
-    check_databases(file, target.contents.cluster)
-        .map_err(|why| Failure::new(why).next("use a keyspace that was created with one shard"))?;
+    check_databases(file, target.contents.cluster).map_err(unfit)?;
     let bar = output::progress_bar(file.keys.len() as u64, "keys");
+    send(target, file, &bar).await?;
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// The same for a file on disk, with the idle times and access frequencies of its keys.
+pub(super) async fn upload_file(target: &Target, dump: &DumpFile) -> Result<(), Failure> {
+    if let Some(why) = dump.unfit_for_shards.clone().filter(|_| target.contents.cluster) {
+        return Err(unfit(why));
+    }
+    let (bar, mut pieces) = (output::progress_bar(dump.totals.keys as u64, "keys"), dump.pieces());
+    let mut takes_uses = true;
+    while let Some(piece) = pieces.next_piece()? {
+        send(target, piece, &bar).await?;
+        takes_uses = takes_uses && upload_uses(target, piece).await;
+    }
+    bar.finish_and_clear();
+    Ok(())
+}
+
+/// Writes the keys' idle times and access frequencies. If that fails, it warns and returns `false`.
+pub(super) async fn upload_uses(target: &Target, file: &RdbFile) -> bool {
+    let times = file.keys.iter().map(|key| file.times(key));
+    let uses: Vec<_> = times.filter(|times| times.used_ms.is_some() || times.frequency.is_some()).collect();
+    let Err(failure) = verify::adjust(target, &uses).await else { return true };
+    output::warning(format_args!(
+        "the keys have lost their idle times and access frequencies: {}",
+        failure.what()
+    ));
+    false
+}
+
+async fn send(target: &Target, file: &RdbFile, bar: &ProgressBar) -> Result<(), Failure> {
     for batch in import_batches(file) {
         let bodies: Vec<_> = batch.iter().map(Wire::to_bytes).collect();
         target.post("import", &bodies).await.map_err(|failure| with_hint(failure.into()))?;
         bar.inc(batch.iter().flat_map(|import| &import.parts).filter(|part| part.is_last).count() as u64);
     }
-    bar.finish_and_clear();
     Ok(())
+}
+
+fn unfit(why: String) -> Failure {
+    Failure::new(why).next("use a keyspace that was created with one shard")
 }
 
 /// Writes some of the file's keys again.

@@ -7,28 +7,19 @@ use http::Method;
 use report::failure::Failure;
 use report::output;
 use znode_store::options::{MAX_PACKET_BYTES, MAX_SESSION_TIMEOUT, PACKET_BYTES_LIMIT};
-use znodes::{Image, Settings};
+use znodes::Settings;
 
-/// The xid, the opcode, two lengths and the version.
-const SET_DATA_HEADER_BYTES: usize = 20;
-
-/// The packet that sets the data of its largest node.
-pub fn packet_bytes(image: &Image) -> usize {
-    let sizes =
-        image.nodes.iter().map(|node| node.path.len() + node.data.as_ref().map_or(0, |data| data.len()));
-    SET_DATA_HEADER_BYTES + sizes.max().unwrap_or(0)
-}
+use super::Totals;
 
 /// Raises the limits that still have their defaults. It warns of any other that is too low.
 ///
 /// # Errors
 /// The cluster does not answer.
-pub async fn raise_limits(client: &Client, image: &Image) -> Result<(), Failure> {
+pub async fn raise_limits(client: &Client, totals: &Totals) -> Result<(), Failure> {
     let path = format!("{PATH}/{}", client.keyspace().unwrap_or(znode_store::MODEL));
     let client = client.in_keyspace(keyspaces::DEFAULT).with_timeout(CHANGE_TIMEOUT);
     let (KeyspaceInfo { options, .. }, defaults) = (client.api_get(&path).await?, Settings::default());
-    let timeout_ms = image.sessions.iter().map(|session| session.timeout_ms as usize).max().unwrap_or(0);
-    let bytes = packet_bytes(image);
+    let Totals { timeout_ms, packet_bytes: bytes, .. } = *totals;
     let limits = [
         (MAX_SESSION_TIMEOUT, "a session", defaults.timeout_ms_max as usize, timeout_ms, timeout_ms),
         (

@@ -1,30 +1,31 @@
 //! Backups of ZooKeeper keyspaces, and loading an image into one.
 //!
 //! ```text
-//!   a file ──▶ Image (verified whole) ──▶ upload ──▶ the keyspace's API ──▶ a file
+//!   a file ──▶ ImageFile (verified whole) ──▶ upload ──▶ the keyspace's API ──▶ a file
 //! ```
 
 mod file;
 mod limits;
+mod totals;
 
-pub use file::report;
-pub use limits::{packet_bytes, raise_limits};
+pub use limits::raise_limits;
+pub use totals::Totals;
 
 use std::path::Path;
 
-use bytes::Bytes;
+use bytes::BytesMut;
 use client::Client;
 use encryption::Keyring;
 use futures_util::TryStreamExt;
 use report::failure::{Failure, Outcome};
-use report::output;
 use tonic::async_trait;
-use znodes::{Image, Lifetime};
+use znodes::{Image, ImageNode, Lifetime, image_chunks};
 use zookeeper::{IMPORT_PART_BYTES_MAX, Summary};
 
-use crate::file::{SILENCE_MAX, bytes_bar, chunks_of, save_chunks};
+use crate::file::{SILENCE_MAX, bytes_bar, chunks_of, counter, save_chunks};
 use crate::format::{BackupFile, Format, Restore, Verified};
 use crate::target;
+use file::ImageFile;
 
 /// A restored keyspace goes on one epoch later, as an ensemble does, so that it accepts clients which have seen later writes.
 const EPOCH: i64 = 1 << 32;
@@ -66,22 +67,22 @@ impl Format for ImageFormat {
 
     async fn save(&self, client: &Client, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
         let body = Target::open(client).await?.get("image").await?;
-        Ok(Box::new(save_chunks(chunks_of(body), path, keys, file::read).await?))
+        Ok(Box::new(save_chunks(chunks_of(body), path, keys, ImageFile::read).await?))
     }
 
     fn read(&self, path: &Path, keys: Option<&Keyring>) -> Result<Verified, Failure> {
-        Ok(Box::new(file::read(path, keys)?))
+        Ok(Box::new(ImageFile::read(path, keys)?))
     }
 }
 
 #[async_trait(?Send)]
-impl BackupFile for Image {
+impl BackupFile for ImageFile {
     fn model(&self) -> &str {
         znode_store::MODEL
     }
 
     fn report(&self, client: &Client, what: &str, keyspace: Option<&str>) -> Outcome {
-        report(client, self, what, keyspace)
+        self.totals.report(client, what, keyspace)
     }
 
     async fn check_target(&self, client: &Client) -> Result<(), Failure> {
@@ -90,7 +91,7 @@ impl BackupFile for Image {
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
         let epoch = if env::is_planted("restore-keeps-zxid") { 0 } else { EPOCH };
-        let zxid = how.bump.raise(self.zxid.saturating_add(epoch));
+        let zxid = how.bump.raise(self.totals.zxid.saturating_add(epoch));
         if how.resumes {
             let found = Target::open(client).await?.contents.zxid;
             // An image is loaded whole, and nothing else takes a keyspace past the image's zxid by an epoch.
@@ -99,22 +100,24 @@ impl BackupFile for Image {
             }
         }
         let target = Target::empty(client).await?;
-        raise_limits(client, self).await?;
-        upload(&target, &Image { zxid, ..self.clone() }).await
+        raise_limits(client, &self.totals).await?;
+        let chunks = image_chunks(zxid, &self.sessions, self.nodes()?);
+        send(&target, chunks.map(|chunk| self.check_pass().map(|()| chunk))).await
     }
 
     fn keep_forever(&mut self) {
-        self.sessions.clear();
-        self.nodes.iter_mut().for_each(|node| node.lifetime = Lifetime::Persistent);
+        self.end_sessions();
+        self.edit = |node| Some(ImageNode { lifetime: Lifetime::Persistent, ..node });
     }
 
     /// A session that has ended since must not come back with its locks.
     async fn succeed(&mut self, client: &Client) -> Result<i64, Failure> {
-        self.sessions.clear();
-        self.nodes.retain(|node| !matches!(node.lifetime, Lifetime::Ephemeral(_)));
+        self.totals.nodes -= self.totals.ephemerals;
+        self.end_sessions();
+        self.edit = |node| Some(node).filter(|node| !matches!(node.lifetime, Lifetime::Ephemeral(_)));
         let current = Target::open(client).await?.contents.zxid;
         let current = i64::from_str_radix(current.trim_start_matches("0x"), 16).map_err(Failure::new)?;
-        Ok(current.saturating_sub(self.zxid).max(0))
+        Ok(current.saturating_sub(self.totals.zxid).max(0))
     }
 }
 
@@ -143,12 +146,27 @@ pub async fn download(client: &Client) -> Result<Image, Failure> {
 /// # Errors
 /// The keyspace refuses it, or does not answer.
 pub async fn upload(target: &Target, image: &Image) -> Result<(), Failure> {
-    let (file, upload) = (Bytes::from(image.to_file()), rand::random::<u64>());
-    let parts = file.chunks(IMPORT_PART_BYTES_MAX);
-    let bar = output::progress_bar(parts.len() as u64, "MiB");
-    // An empty part ends the file.
-    for (index, part) in bar.wrap_iter(parts).chain([&[][..]]).enumerate() {
-        target.post(&format!("import?upload={upload}&part={index}"), &[file.slice_ref(part)]).await?;
+    send(target, image_chunks(image.zxid, &image.sessions, image.nodes.iter()).map(Ok)).await
+}
+
+async fn send(
+    target: &Target,
+    mut chunks: impl Iterator<Item = Result<Vec<u8>, Failure>>,
+) -> Result<(), Failure> {
+    let (upload, mut pending, bar) = (rand::random::<u64>(), BytesMut::new(), counter("sent"));
+    for index in 0.. {
+        while pending.len() < IMPORT_PART_BYTES_MAX
+            && let Some(chunk) = chunks.next()
+        {
+            pending.extend_from_slice(&chunk?);
+        }
+        let part = pending.split_to(pending.len().min(IMPORT_PART_BYTES_MAX)).freeze();
+        target.post(&format!("import?upload={upload}&part={index}"), std::slice::from_ref(&part)).await?;
+        bar.inc(part.len() as u64);
+        // An empty part ends the file.
+        if part.is_empty() {
+            break;
+        }
     }
     bar.finish_and_clear();
     Ok(())

@@ -39,13 +39,13 @@ pub fn export<'a>(client: &'a Client, data_dir: &'a Path) -> LocalBoxFuture<'a, 
         if image.nodes.iter().any(|node| matches!(node.lifetime, Lifetime::Ttl(_))) {
             output::warning("there are TTL nodes: start ZooKeeper with extendedTypesEnabled=true");
         }
-        let packet_bytes = znode_image::packet_bytes(&image);
-        if packet_bytes > PACKET_BYTES_MAX {
+        let totals = znode_image::Totals::of_image(&image);
+        if totals.packet_bytes > PACKET_BYTES_MAX {
             output::warning(format_args!(
                 "there are large nodes: start ZooKeeper with -Djute.maxbuffer={}",
-                packet_bytes.next_power_of_two()
+                totals.packet_bytes.next_power_of_two()
             ));
         }
-        znode_image::report(client, &image, &path.display().to_string(), None)
+        totals.report(client, &path.display().to_string(), None)
     })
 }

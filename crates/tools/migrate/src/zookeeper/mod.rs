@@ -27,7 +27,7 @@ use std::path::Path;
 
 use znodes::Image;
 
-use crate::znode_image::{self, Target};
+use crate::znode_image::{self, Target, Totals};
 use client::Client;
 use report::failure::{Failure, Outcome};
 
@@ -44,14 +44,15 @@ pub(super) async fn import(client: &Client, data_dir: &Path, log_dir: Option<&Pa
     let target = Target::empty(client).await?;
     let mut image = read(data_dir, log_dir)?;
     image.zxid = image.zxid.saturating_add(bump);
-    znode_image::raise_limits(client, &image).await?;
+    let totals = Totals::of_image(&image);
+    znode_image::raise_limits(client, &totals).await?;
     znode_image::upload(&target, &image).await?;
-    znode_image::report(client, &image, "imported", None)
+    totals.report(client, "imported", None)
 }
 
 /// Verifies a source, and says what it holds.
 pub(super) fn status(client: &Client, source: &Path) -> Outcome {
-    znode_image::report(client, &read(source, None)?, &source.display().to_string(), None)
+    Totals::of_image(&read(source, None)?).report(client, &source.display().to_string(), None)
 }
 
 fn read(source: &Path, log_dir: Option<&Path>) -> Result<Image, Failure> {
