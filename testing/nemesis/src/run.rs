@@ -45,8 +45,8 @@ const CHANGE_LIMIT: Duration = Duration::from_secs(180);
 /// What a process ends with whose member was removed.
 const EXIT_REMOVED: i32 = 3;
 
-/// Each step of the ladder starts a process.
-const LADDER_PAUSE: Duration = Duration::from_millis(50);
+/// Between two writes that the moments of the archive are compared with.
+const LADDER_PAUSE: Duration = Duration::from_millis(20);
 
 /// How long clients go on after the last fault.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -133,8 +133,9 @@ pub fn run(options: &Options, plan: &Plan) -> anyhow::Result<Report> {
     }
     let has_archive = needs.services && options.upgrade_from.is_none();
     let ladder = has_archive
-        .then(|| Ladder::start(&arena.admin(), archive(&options.directory), LADDER_PAUSE))
-        .transpose()?;
+        .then(|| Ladder::start(&arena.cluster, &arena.admin(), archive(&options.directory), LADDER_PAUSE))
+        .transpose()?
+        .map(|ladder| ladder.with_clock_faults(needs.clocks));
     let load = runtime.block_on(Load::start(arena.endpoints(), options.load.clone()))?;
     let clients = Clients::start(runtime.handle(), &load, arena.endpoints(), &options.load);
     let mut run = Run {

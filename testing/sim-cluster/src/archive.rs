@@ -1,11 +1,9 @@
 //! Some runs keep a continuous archive through all their faults. At their end it is verified, and restored to random moments.
 
-use std::thread::sleep;
 use std::time::Duration;
 
 use operator::Machines;
-use rustix::process::Signal;
-use sim_kernel::random::millis_between;
+use sim_kernel::schedule::{Fault, Schedule};
 use workloads::ladder::Ladder;
 
 use crate::journal;
@@ -16,19 +14,21 @@ use crate::site::Site;
 pub const DIRECTORY: &str = "archive";
 
 const MOMENTS: usize = 5;
-const PAUSE: Duration = Duration::from_millis(5);
+/// Short enough that steps fall between the answers of a cut that does not hold writes.
+const PAUSE: Duration = Duration::from_millis(15);
 
-/// All workloads must have ended, and authentication must be off. A member is killed and restarted meanwhile.
-pub fn check(site: &mut Site) -> anyhow::Result<()> {
-    let ladder =
-        Ladder::start(&site.admin(), format!("{DIRECTORY} --encryption-key-file {KEY_FILE}"), PAUSE)?;
-    sleep(millis_between(&mut site.rng, 1_500, 3_000));
-    let victim = site.rng.below(site.setup.members as u64) as usize;
-    site.end(victim, Signal::KILL)?;
-    sleep(millis_between(&mut site.rng, 0, 3_000));
-    site.revive(victim)?;
-    site.cluster.wait_until_serving(victim)?;
-    sleep(millis_between(&mut site.rng, 1_500, 3_000));
+/// Starts the client whose writes the moments are compared with.
+pub fn start(site: &Site, schedule: &Schedule) -> anyhow::Result<Ladder> {
+    let has_clock_faults = schedule
+        .faults
+        .iter()
+        .any(|it| matches!(it.fault, Fault::Clock { .. } | Fault::Drift { .. } | Fault::Strobe { .. }));
+    let destination = format!("{DIRECTORY} --encryption-key-file {KEY_FILE}");
+    Ok(Ladder::start(&site.cluster, &site.admin(), destination, PAUSE)?.with_clock_faults(has_clock_faults))
+}
+
+/// All faults must have ended.
+pub fn check(site: &mut Site, ladder: Ladder) -> anyhow::Result<()> {
     let summary = ladder.check(&site.admin(), &mut site.rng, MOMENTS)?;
     journal::note(None, "checked", format!("archive: {summary}"));
     Ok(())

@@ -11,6 +11,7 @@ use operator::{Machines, doctor};
 use sim_kernel::schedule::Schedule;
 use trace::Kind;
 use types::Time;
+use workloads::ladder::Ladder;
 use workloads::services::{await_progress, start_bulk_deletes, start_probes};
 use workloads::{Running, digests, net};
 
@@ -57,6 +58,8 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
 
 fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>) -> Result<(), Failure> {
     let mut loads = check("start", start(site))?;
+    let ladder =
+        check("archive", site.setup.has_archive().then(|| archive::start(site, &schedule)).transpose())?;
     faults_began.get_or_init(sim_env::now);
     match site.setup.has_attrition {
         true => check("healing", attrition::run(site, &mut loads))?,
@@ -67,6 +70,7 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     check("the operator finishes", settle(site))?;
     check("liveness", await_progress(&mut loads, &site.cluster.running(), 1))?;
     loads.iter().for_each(Running::stop);
+    ladder.iter().for_each(Ladder::stop);
     for load in loads {
         let name = load.name();
         journal::note(None, "checked", format!("{name}: {}", check(name, load.finish())?));
@@ -78,8 +82,8 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     }
     check("doctor", doctor::finds_at_most(site, &damage::findings(site)))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
-    if site.setup.has_archive() {
-        check("archive", archive::check(site))?;
+    if let Some(ladder) = ladder {
+        check("archive", archive::check(site, ladder))?;
     }
     let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
     if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {

@@ -1,30 +1,54 @@
-//! Checks that every moment of the continuous archive is one that the cluster has been in.
+//! Checks that every moment of the continuous archive is one that the cluster has been in, at the time that it claims.
 //!
 //! One client writes step after step, each into the next of several keyspaces, and only after the last was acknowledged. So at any
 //! moment the steps that exist are those up to some number. A restore with a later step and without an earlier one is no moment.
 
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, ensure};
-use cluster::Client;
-use cluster::wait::{eventually, until};
+use cluster::wait::{PATIENCE, eventually, within};
+use cluster::{Client, Cluster, http, items};
+use serde_json::json;
 use types::Rng;
+
+use crate::{kv, net};
 
 const KEYSPACES: [&str; 3] = ["ladder-a", "ladder-b", "ladder-c"];
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Each look at the archive starts a process.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The client, while it writes.
 pub struct Ladder {
     /// What the commands take for the archive, with their flag for its key.
     destination: String,
     begun_ms: u64,
-    acknowledged: Arc<AtomicU64>,
+    /// Whether the members' clocks agree with this one throughout.
+    has_true_clocks: bool,
     is_stopped: Arc<AtomicBool>,
-    writer: JoinHandle<()>,
+    writer: JoinHandle<Vec<Step>>,
+}
+
+/// One write, by this machine's clock.
+#[derive(Clone, Copy)]
+struct Step {
+    begun_ms: u64,
+    /// `None` for a last step that never was.
+    acknowledged_ms: Option<u64>,
+}
+
+/// What a restore has given.
+#[derive(Debug)]
+struct Restored {
+    asked_ms: u64,
+    /// The time that the restore has named.
+    moment_ms: u64,
+    steps: BTreeSet<usize>,
 }
 
 /// The flags of members that archive to `directory`.
@@ -34,31 +58,36 @@ pub fn flags(directory: &str) -> Vec<String> {
 }
 
 impl Ladder {
-    /// Creates its keyspaces, and writes a step after each `pause`.
+    /// Creates its keyspaces, and writes a step after each `pause`. The members' clocks must be right until it returns.
     ///
     /// # Errors
     /// The keyspaces cannot be created, or do not reach the archive.
-    pub fn start(admin: &Client, destination: String, pause: Duration) -> anyhow::Result<Ladder> {
+    pub fn start(
+        cluster: &Cluster,
+        admin: &Client,
+        destination: String,
+        pause: Duration,
+    ) -> anyhow::Result<Ladder> {
         for keyspace in KEYSPACES {
             admin.insist(&format!("keyspace create {keyspace}"), "already exists")?;
         }
-        let created_ms = eventually(|| newest_ms(admin, &destination))?;
-        let begun_ms = await_newer(admin, &destination, await_newer(admin, &destination, created_ms)?)?;
-        let (acknowledged, is_stopped) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (admin, steps, stop) = (admin.clone(), acknowledged.clone(), is_stopped.clone());
-        let writer = std::thread::spawn(move || {
-            while !stop.load(Ordering::Relaxed) {
-                let step = steps.load(Ordering::Relaxed);
-                match admin
-                    .run(&format!("put {step} x --keyspace {}", KEYSPACES[step as usize % KEYSPACES.len()]))
-                {
-                    Ok(_) => steps.store(step + 1, Ordering::Relaxed),
-                    Err(_) => std::thread::sleep(RETRY_DELAY),
-                }
-                std::thread::sleep(pause);
-            }
-        });
-        Ok(Ladder { destination, begun_ms, acknowledged, is_stopped, writer })
+        let (begun_ms, is_stopped) =
+            (await_newer(admin, &destination, now_ms())?, Arc::new(AtomicBool::new(false)));
+        let (members, stop) =
+            (cluster.addresses("default")[..cluster.initial_count()].to_vec(), is_stopped.clone());
+        let writer = std::thread::spawn(move || climb(&members, pause, &stop));
+        Ok(Ladder { destination, begun_ms, has_true_clocks: true, is_stopped, writer })
+    }
+
+    /// If a member's clock will be wrong, moments are not compared with the times of the steps.
+    #[must_use]
+    pub fn with_clock_faults(self, has_faults: bool) -> Ladder {
+        Ladder { has_true_clocks: !has_faults, ..self }
+    }
+
+    /// Lets the client end.
+    pub fn stop(&self) {
+        self.is_stopped.store(true, Ordering::Relaxed);
     }
 
     /// Stops the client, verifies the archive, and restores its newest moment and `count` random ones. Returns a summary.
@@ -66,63 +95,157 @@ impl Ladder {
     /// # Errors
     /// The archive does not verify, lacks an acknowledged step, or has a moment that never was.
     pub fn check(self, admin: &Client, rng: &mut Rng, count: usize) -> anyhow::Result<String> {
-        self.is_stopped.store(true, Ordering::Relaxed);
-        self.writer.join().ok().context("the client panicked")?;
-        let (destination, acknowledged) = (&self.destination, self.acknowledged.load(Ordering::Relaxed));
-        let stopped_ms = eventually(|| newest_ms(admin, destination))?;
-        until("the archive has every acknowledged step", || {
-            Ok(restore(admin, destination, newest_ms(admin, destination)?)?
-                .is_some_and(|steps| steps >= acknowledged))
+        self.stop();
+        let (destination, history) =
+            (&self.destination, self.writer.join().ok().context("the client panicked")?);
+        let acknowledged = history.iter().filter(|step| step.acknowledged_ms.is_some()).count();
+        let mut newest_ms = await_newer(admin, destination, 0)?;
+        let last = within(PATIENCE, "the archive has every acknowledged step", || {
+            newest_ms = await_newer(admin, destination, newest_ms)?;
+            Ok(restore(admin, destination, newest_ms)?.filter(|last| last.steps.len() >= acknowledged))
         })?;
-        let (verified, mut restored) = (admin.run(&format!("snapshot verify {destination}"))?, Vec::new());
+        let stopped_ms =
+            history.last().filter(|_| self.has_true_clocks).map_or(newest_ms, |step| step.begun_ms);
+        let (verified, mut moments) = (admin.run(&format!("snapshot verify {destination}"))?, vec![last]);
         for _ in 0..count {
-            let time_ms = rng.between(self.begun_ms, stopped_ms);
-            restored.extend(restore(admin, destination, time_ms)?.map(|steps| (time_ms, steps)));
+            moments.extend(restore(admin, destination, rng.between(self.begun_ms, stopped_ms))?);
         }
-        restored.sort_unstable();
+        judge(&mut moments, self.has_true_clocks.then_some(&history[..]))?;
+        Ok(format!("{acknowledged} steps, {} of {count} moments outside gaps; {verified}", moments.len() - 1))
+    }
+}
+
+/// A step that fails is repeated at the next member.
+fn climb(members: &[SocketAddr], pause: Duration, stop: &AtomicBool) -> Vec<Step> {
+    let (mut history, mut failures) = (Vec::<Step>::new(), 0);
+    while !stop.load(Ordering::Relaxed) {
+        if history.last().is_none_or(|step| step.acknowledged_ms.is_some()) {
+            history.push(Step { begun_ms: now_ms(), acknowledged_ms: None });
+        }
+        let step = history.len() - 1;
+        if put(members[failures % members.len()], step).is_ok() {
+            history[step].acknowledged_ms = Some(now_ms());
+            std::thread::sleep(pause);
+        } else {
+            failures += 1;
+            std::thread::sleep(RETRY_DELAY);
+        }
+    }
+    history
+}
+
+fn put(member: SocketAddr, step: usize) -> anyhow::Result<()> {
+    let keyspace = KEYSPACES[step % KEYSPACES.len()];
+    let headers = format!("{}Grpc-Metadata-Althing-Keyspace: {keyspace}\r\n", net::authorization());
+    let request = json!({ "key": kv::encode(&step.to_string()) });
+    http::json_over(net::connect(member)?, "POST /v3/kv/put", &headers, &request).map(drop)
+}
+
+/// `history` is `None` if its times cannot be compared with the cluster's.
+fn judge(moments: &mut [Restored], history: Option<&[Step]>) -> anyhow::Result<()> {
+    moments.sort_by_key(|moment| moment.asked_ms);
+    let mut earlier = 0;
+    for Restored { asked_ms, moment_ms, steps } in &*moments {
+        let (time, count) = (format_time(*asked_ms), steps.len());
+        let missing = (0..count).find(|step| !steps.contains(step));
         ensure!(
-            restored.is_sorted_by_key(|(_, steps)| *steps),
-            "a later moment has fewer steps: {restored:?}"
+            missing.is_none(),
+            "the moment {time} has step {:?}, and lacks the earlier step {missing:?}",
+            steps.last()
         );
-        Ok(format!("{acknowledged} steps, {} of {count} moments outside gaps; {verified}", restored.len()))
-    }
-}
-
-/// The number of steps at a time; `None` if the archive says that it has a gap there.
-fn restore(admin: &Client, destination: &str, time_ms: u64) -> anyhow::Result<Option<u64>> {
-    let (mut steps, mut is_whole) = (BTreeSet::new(), true);
-    let time = humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + Duration::from_millis(time_ms));
-    for keyspace in KEYSPACES {
-        match admin.run(&format!(
-            "snapshot restore {destination} --at {time} --keyspace {keyspace} --as ladder-copy"
-        )) {
-            Err(error) if format!("{error:#}").contains("is partial") => is_whole = false,
-            outcome => drop(outcome?),
+        ensure!(
+            moment_ms <= asked_ms,
+            "a restore to {time} gave the later moment {}",
+            format_time(*moment_ms)
+        );
+        ensure!(count >= earlier, "the moment {time} has {count} steps, and an earlier one has {earlier}");
+        earlier = count;
+        if let Some(history) = history {
+            let least =
+                history.iter().filter(|step| step.acknowledged_ms.is_some_and(|ms| ms < *moment_ms)).count();
+            let most = history.iter().filter(|step| step.begun_ms <= *moment_ms).count();
+            ensure!(
+                (least..=most).contains(&count),
+                "the moment {time} has {count} steps, and not {least} to {most}"
+            );
         }
-        let keys = admin.run("get 0 --from-key --keys-only --keyspace ladder-copy");
-        admin.insist("keyspace delete ladder-copy", "does not exist")?;
-        steps.extend(keys?.split_whitespace().filter_map(|key| key.parse::<u64>().ok()));
     }
-    let count = steps.len() as u64;
-    let missing = (0..count).find(|step| !steps.contains(step)).filter(|_| is_whole);
-    ensure!(
-        missing.is_none(),
-        "the moment {time} has step {:?}, and lacks the earlier step {missing:?}",
-        steps.last()
-    );
-    Ok(is_whole.then_some(count))
+    Ok(())
 }
 
-fn newest_ms(admin: &Client, destination: &str) -> anyhow::Result<u64> {
-    let list = admin.json(&format!("snapshot list {destination} --json"))?;
-    let timeline = &list["timelines"][0];
-    timeline["from_ms"].as_u64().and(timeline["to_ms"].as_u64()).context("the archive has no moment")
+/// `None` if the archive says that it has a gap there.
+fn restore(admin: &Client, destination: &str, asked_ms: u64) -> anyhow::Result<Option<Restored>> {
+    // Side by side, because each waits for a new keyspace to elect its leader.
+    let copies = std::thread::scope(|scope| {
+        let threads =
+            KEYSPACES.map(|keyspace| scope.spawn(move || copy(admin, destination, keyspace, asked_ms)));
+        threads.map(|thread| thread.join().ok().context("a restore panicked")?)
+    });
+    let Some(copies) = copies.into_iter().collect::<anyhow::Result<Option<Vec<_>>>>()? else {
+        return Ok(None);
+    };
+    Ok(copies.into_iter().reduce(|all, one| Restored { steps: &all.steps | &one.steps, ..all }))
 }
 
+fn copy(
+    admin: &Client,
+    destination: &str,
+    keyspace: &str,
+    asked_ms: u64,
+) -> anyhow::Result<Option<Restored>> {
+    let (time, name) = (format_time(asked_ms), format!("{keyspace}-copy"));
+    let said = match admin
+        .run(&format!("snapshot restore {destination} --at {time} --keyspace {keyspace} --as {name}"))
+    {
+        Err(error) if format!("{error:#}").contains("is partial") => None,
+        outcome => Some(outcome?),
+    };
+    let keys = eventually(|| admin.run(&format!("get 0 --from-key --keys-only --keyspace {name}")))?;
+    admin.insist(&format!("keyspace delete {name}"), "does not exist")?;
+    let Some(said) = said else { return Ok(None) };
+    let moment = humantime::parse_rfc3339(said.split(' ').nth(1).context("the restore names no moment")?)?;
+    let steps = keys.split_whitespace().filter_map(|key| key.parse().ok()).collect();
+    Ok(Some(Restored { asked_ms, moment_ms: millis(moment), steps }))
+}
+
+/// The archive's newest moment, once that is later than `time_ms`.
 fn await_newer(admin: &Client, destination: &str, time_ms: u64) -> anyhow::Result<u64> {
     eventually(|| {
-        Some(newest_ms(admin, destination)?)
-            .filter(|newest| *newest > time_ms)
-            .context("the archive does not go on")
+        std::thread::sleep(POLL_INTERVAL);
+        let list = admin.json(&format!("snapshot list {destination} --json"))?;
+        let ends =
+            items(&list["timelines"]).filter_map(|it| it["from_ms"].as_u64().and(it["to_ms"].as_u64()));
+        ends.max().filter(|newest_ms| *newest_ms > time_ms).context("the archive does not go on")
     })
+}
+
+fn now_ms() -> u64 {
+    millis(SystemTime::now())
+}
+
+fn millis(time: SystemTime) -> u64 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+fn format_time(time_ms: u64) -> String {
+    humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms)).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_moment_has_the_steps_of_its_time_and_no_hole() {
+        let history = [10, 20, 30].map(|begun_ms| Step { begun_ms, acknowledged_ms: Some(begun_ms + 5) });
+        let holds = |moment_ms, steps: &[usize]| {
+            judge(
+                &mut [Restored { asked_ms: 28, moment_ms, steps: steps.iter().copied().collect() }],
+                Some(&history),
+            )
+            .is_ok()
+        };
+        assert!(holds(22, &[0]) && holds(22, &[0, 1]) && holds(26, &[0, 1]));
+        assert!(!holds(22, &[1]) && !holds(26, &[0]) && !holds(26, &[0, 1, 2]) && !holds(29, &[0, 1]));
+    }
 }

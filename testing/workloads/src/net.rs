@@ -49,6 +49,6 @@ pub fn json(address: SocketAddr, target: &str, body: &Value) -> anyhow::Result<V
     http::json_over(connect(address)?, target, &authorization(), body)
 }
 
-fn authorization() -> String {
+pub(crate) fn authorization() -> String {
     token().map(|token| format!("Authorization: Bearer {token}\r\n")).unwrap_or_default()
 }

@@ -6,19 +6,21 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use cluster::tools::Althing;
 use cluster::wait::eventually;
-use cluster::{Cluster, items};
+use cluster::{Client, Cluster, items};
 use rustix::process::Signal;
 use types::Rng;
 use workloads::ladder::{self, Ladder};
 
 const MOMENTS: usize = 5;
+/// What a restore adds a day after the loss. One that does not know the last revision adds far more.
+const REVISION_MAX: u64 = 86_400_000_000;
 
 pub fn run(althing: &Althing) -> anyhow::Result<()> {
     let scratch = tempfile::tempdir()?;
     let location = scratch.path().join("archive").display().to_string();
     let mut cluster = Cluster::plan(althing, 3)?.with_flags(&ladder::flags(&location)).started()?;
     let admin = cluster.admin();
-    let ladder = Ladder::start(&admin, location.clone(), Duration::ZERO)?;
+    let ladder = Ladder::start(&cluster, &admin, location.clone(), Duration::from_millis(5))?;
     for member in 0..3 {
         cluster.stop(member, Signal::KILL)?;
         eventually(|| admin.run(&format!("put /app/{member} old")))?;
@@ -43,17 +45,67 @@ pub fn run(althing: &Althing) -> anyhow::Result<()> {
     admin.prints("get --prefix /app/ --count-only", "3")?;
     println!("a deleted range is back, with the write just before the deletion");
 
-    admin.run("put final yes")?;
+    undelete_a_keyspace(&admin, &location)?;
+
+    let lost = put(&admin, "final yes")?;
     eventually(|| admin.mentions(&format!("snapshot events {location} --of-key final"), "put at revision"))?;
     cluster.kill(&[0, 1, 2])?;
     let cluster = Cluster::plan(althing, 3)?.with_flags(&["--restore-from", &location]).started()?;
     eventually(|| cluster.admin().prints("get final", "yes"))?;
+    check_raised(lost, eventually(|| put(&cluster.admin(), "next yes"))?)?;
     println!("a new cluster starts from the archive");
 
-    let timeline = fs::read_dir(&location)?.next().context("there is no timeline")??.path();
-    let segments = fs::read_dir(timeline.join("log"))?
-        .map(|file| Ok(file?.path()))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    fs::remove_file(segments.iter().min().context("there is no segment")?)?;
-    admin.is_refused(&format!("snapshot verify {location}"), "is missing")
+    damage_files(&admin, &location)
+}
+
+/// No time passes between the last write and the deletion.
+fn undelete_a_keyspace(admin: &Client, location: &str) -> anyhow::Result<()> {
+    admin.run("keyspace create orders")?;
+    let lost = put(admin, "order last --keyspace orders")?;
+    admin.run("keyspace delete orders")?;
+    eventually(|| {
+        admin.mentions(&format!("snapshot events {location} --keyspace orders"), "keyspace deleted")
+    })?;
+    admin.run(&format!("snapshot restore {location} --keyspace orders"))?;
+    admin.prints("get order --keyspace orders", "last")?;
+    ensure!(put(admin, "order next --keyspace orders")? > lost, "the keyspace's revision has gone back");
+    println!("a deleted keyspace is back, with its last write");
+    Ok(())
+}
+
+fn damage_files(admin: &Client, location: &str) -> anyhow::Result<()> {
+    let timeline = fs::read_dir(location)?.next().context("there is no timeline")??.path();
+    let verify = format!("snapshot verify {location}");
+    for (kind, when_missing) in [("log", "is missing"), ("index", "has no index")] {
+        let files = fs::read_dir(timeline.join(kind))?
+            .map(|file| Ok(file?.path()))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let file = files.iter().min().with_context(|| format!("there is no file in {kind}"))?;
+        let whole = fs::read(file)?;
+        let mut altered = whole.clone();
+        altered[whole.len() / 2] ^= 1;
+        for damaged in [&altered[..], &whole[..whole.len() - 1]] {
+            fs::write(file, damaged)?;
+            admin.is_refused(&verify, "is damaged")?;
+        }
+        fs::remove_file(file)?;
+        admin.is_refused(&verify, when_missing)?;
+        fs::write(file, whole)?;
+    }
+    admin.mentions(&verify, "is sound")?;
+    println!("an altered, cut or missing file is noticed");
+    Ok(())
+}
+
+/// Returns the revision of the write.
+fn put(admin: &Client, arguments: &str) -> anyhow::Result<u64> {
+    admin.json(&format!("put {arguments} --json"))?["revision"].as_u64().context("there is no revision")
+}
+
+fn check_raised(lost: u64, restored: u64) -> anyhow::Result<()> {
+    ensure!(
+        (lost + 1..REVISION_MAX).contains(&restored),
+        "the revision was {lost}, and is {restored} after the restore"
+    );
+    Ok(())
 }
