@@ -21,6 +21,9 @@
 {{- if and .Values.ports.gossip (not .Values.gossip.secretName) }}
   {{- fail "ports.gossip needs gossip.secretName" }}
 {{- end }}
+{{- if and (.Values.backup).continuous (not (.Values.backup).to) (not (index (default dict .Values.flags) "backup-to")) }}
+  {{- fail "backup.continuous needs backup.to" }}
+{{- end }}
 {{- range $label := list "app.kubernetes.io/name" "app.kubernetes.io/instance" }}
   {{- if hasKey $.Values.podLabels $label }}
     {{- fail (printf "podLabels cannot set %s: the chart selects its pods by it" $label) }}

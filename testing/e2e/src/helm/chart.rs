@@ -12,7 +12,7 @@ use super::control_plane::Kubernetes;
 const VARIANTS: [&str; 3] = ["secure.yaml", "five.yaml", "scheduling.yaml"];
 
 /// An argument of `--set`, and a part of the refusal.
-const REFUSALS: [(&str, &str); 17] = [
+const REFUSALS: [(&str, &str); 18] = [
     ("image.repository=", "image.repository is required"),
     ("replica=3", "replica"),
     ("replicas=0", "replicas"),
@@ -28,6 +28,7 @@ const REFUSALS: [(&str, &str); 17] = [
     ("ports.redis.port=6379,ports.redis.tls=true", "ports.redis.tls needs tls.client.secretName"),
     ("ports.dns.port=8600,ports.dns.tls=true", "ports.dns cannot use TLS"),
     ("ports.gossip.port=8301", "needs gossip.secretName"),
+    ("backup.continuous=true", "backup.continuous needs backup.to"),
     ("flags.data-dir=/tmp", "flags.data-dir: the chart sets this flag itself"),
     (r"podLabels.app\.kubernetes\.io/name=x", "podLabels cannot set"),
 ];

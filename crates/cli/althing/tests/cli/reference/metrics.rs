@@ -11,6 +11,7 @@ use crate::process::{PATIENCE, Server, free_port};
 /// Headings, with the prefixes of their metrics. The longest prefix wins.
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Member", &["althing_"]),
+    ("Backups", &["althing_backup_", "althing_archive_"]),
     ("Groups", &["althing_group_"]),
     ("Redis and memcached", &["althing_redis_", "althing_memcached_"]),
     ("ZooKeeper", &["althing_zookeeper_"]),
@@ -64,12 +65,23 @@ fn the_page_is_current() {
     server.client(&["route", "add", "web", "--service=web"]);
     server.client(&["members", "add", "learner", "--learner", "--peer-urls", &learner_url]);
 
+    // The continuous archive takes the place of scheduled backups, and of their metrics.
+    let archive = tempfile::tempdir().unwrap();
+    let archiving =
+        Server::start_with(&[&format!("--backup-to={}", archive.path().display()), "--backup-continuous"]);
+    let scrape_both = || {
+        let mut families = scrape(&server);
+        families
+            .extend(scrape(&archiving).into_iter().filter(|(name, _)| name.starts_with("althing_archive_")));
+        families
+    };
+
     let page = Page::read("metrics.md");
     let deadline = Instant::now() + if is_updating() { SETTLING_TIME } else { PATIENCE };
-    let mut families = scrape(&server);
+    let mut families = scrape_both();
     while Instant::now() < deadline && (is_updating() || !page.is_current(&blocks(&families))) {
         std::thread::sleep(Duration::from_millis(500));
-        families = scrape(&server);
+        families = scrape_both();
     }
     page.check_or_update(&blocks(&families));
 
