@@ -215,6 +215,7 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         log_dir: log_dir.clone(),
         keys: key_file.keys()?,
         bump_revision: *bump_revision,
+        known_revisions: Vec::new(),
         source_credentials: login.credentials(source)?.into(),
     };
     migrate::import(client, source, &options).await

@@ -2,14 +2,15 @@
 //!
 //! So the next leader of group 0 can store the cuts of one that has crashed, and a restore to those seconds is still exact.
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use api_types::backup::archive::ArchiveStatus;
 use backup::Cut;
 use keyspaces::GroupId;
+use keyspaces::history::Deletion;
 use rpc::{Codec, Method};
-use timeline::Index;
+use timeline::{Index, time};
 use tokio::sync::Notify;
 use types::{NodeId, Slot};
 
@@ -20,11 +21,15 @@ const NOTICE: Method<Notice, bool> = Method::new("archive.notice", Codec::WIRE, 
 
 /// While the destination is away, every second cut is dropped whenever there are this many.
 const CUTS_MAX: usize = 512;
+/// How many deletions a member remembers the users of.
+const DELETIONS_MAX: usize = 256;
 
 #[derive(Default)]
 pub(crate) struct Board {
     state: Mutex<State>,
     pub(crate) has_cut: Notify,
+    /// Asks for a cut before its time.
+    pub(crate) wants_cut: Notify,
 }
 
 #[derive(Default)]
@@ -33,6 +38,17 @@ struct State {
     progress: Option<Progress>,
     /// As this member has last stored it.
     status: Option<ArchiveStatus>,
+    /// From the same index: when each keyspace without a log was last compared with its copy.
+    checked_ms: BTreeMap<String, i64>,
+    /// Newest first, each with the time at which it was announced.
+    deletions: VecDeque<(i64, Deletion)>,
+    drains: Vec<Weak<Drain>>,
+}
+
+/// A deletion that waits until all writes of its keyspace up to a time are stored.
+pub(crate) struct Drain {
+    keyspace: String,
+    until_ms: i64,
 }
 
 /// What the stored index says.
@@ -94,6 +110,52 @@ impl Board {
         };
         let mut state = self.state();
         (state.progress, state.status) = (Some(progress), Some(index.status(location)));
+        let copied = index.copied.values().filter(|it| it.ended_ms.is_none());
+        state.checked_ms = copied.map(|it| (it.keyspace.clone(), it.checked_ms.unwrap_or(0))).collect();
+    }
+
+    pub(crate) fn note_deletion(&self, deletion: Deletion) {
+        let mut state = self.state();
+        state.deletions.truncate(DELETIONS_MAX - 1);
+        state.deletions.push_front((time::now_ms(), deletion));
+    }
+
+    /// Who has deleted a keyspace that the cut at `time_ms` lacks.
+    pub(crate) fn deleter(&self, keyspace: &str, time_ms: i64) -> Option<String> {
+        let state = self.state();
+        state
+            .deletions
+            .iter()
+            .find(|(noted_ms, it)| it.keyspace == keyspace && *noted_ms <= time_ms)?
+            .1
+            .user
+            .clone()
+    }
+
+    /// The shipper hurries for as long as the result is kept.
+    pub(crate) fn begin_drain(&self, keyspace: String) -> Arc<Drain> {
+        // A cut that is under way may be given the time right after the latest.
+        let drain = Arc::new(Drain { keyspace, until_ms: (time::now_ms() + 1).max(self.latest_ms() + 2) });
+        let mut state = self.state();
+        state.drains.retain(|drain| drain.strong_count() > 0);
+        state.drains.push(Arc::downgrade(&drain));
+        drain
+    }
+
+    /// The latest time that a deletion waits for: of one keyspace, or of any.
+    pub(crate) fn awaited_ms(&self, keyspace: Option<&str>) -> Option<i64> {
+        let state = self.state();
+        let drains = state.drains.iter().filter_map(Weak::upgrade);
+        drains.filter(|it| keyspace.is_none_or(|name| name == it.keyspace)).map(|it| it.until_ms).max()
+    }
+
+    /// `None` until its time is stored. Then it says whether the keyspace is without a gap.
+    pub(crate) fn drained(&self, Drain { keyspace, until_ms }: &Drain) -> Option<bool> {
+        let state = self.state();
+        let progress = state.progress.as_ref().filter(|progress| progress.end_ms >= *until_ms)?;
+        // A moment has only the copies that were complete by then.
+        let is_copied = |checked_ms: &i64| (*until_ms..=progress.end_ms).contains(checked_ms);
+        state.checked_ms.get(keyspace).is_none_or(is_copied).then(|| !progress.lacking.contains(keyspace))
     }
 
     fn latest_ms(&self) -> i64 {

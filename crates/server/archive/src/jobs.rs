@@ -11,7 +11,7 @@ use keyspaces::GroupId;
 use keyspaces::export::Export;
 use report::failure::Failure;
 use sha2::{Digest, Sha256};
-use timeline::index::{Base, Copy, StateDigest, Stream};
+use timeline::index::{Base, Copied, Copy, Revision, StateDigest, Stream};
 use timeline::{Depth, Index, Replayer, Timeline, Writer, time};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -124,6 +124,8 @@ impl Shipper {
                 _ if stream.slot < slot => self.jobs.waiting.push(measurement),
                 Value::Count(count) => {
                     stream.size_bytes = count.size_bytes;
+                    stream.revision =
+                        count.revision.map(|value| Revision { value, slot: since.0, time_ms: since.1 });
                     self.is_urgent |=
                         stream.keys == 0 && count.keys > 0 && !self.jobs.counted.contains_key(&group);
                     self.recorder.set_keys(group, count.keys, self.jobs.counted.insert(group, since));
@@ -225,11 +227,11 @@ impl Shipper {
                 due.push((stream.base().map(|base| base.taken_ms), point.group, slot));
             }
         }
-        let is_unchecked = |checked_ms: Option<i64>| {
-            checked_ms.is_none_or(|checked_ms| now_ms - checked_ms >= base_interval_ms)
+        let is_unchecked = |copied: &Copied| {
+            copied.checked_ms.is_none_or(|checked_ms| now_ms - checked_ms >= base_interval_ms)
+                || copied.checked_ms < archive.board.awaited_ms(Some(&copied.keyspace))
         };
-        let copied =
-            index.copied.iter().filter(|(_, it)| it.ended_ms.is_none() && is_unchecked(it.checked_ms));
+        let copied = index.copied.iter().filter(|(_, it)| it.ended_ms.is_none() && is_unchecked(it));
         let (copied, base) = (copied.min_by_key(|(_, it)| it.checked_ms), due.into_iter().min());
         if let Some((None, ..)) = base {
             // A gap lasts until this base is stored, so it comes first.

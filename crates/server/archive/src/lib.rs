@@ -13,6 +13,7 @@
 //! Not here: the format and its replay (`timeline`), and how a cut is taken (`backup`).
 
 mod board;
+mod deletions;
 mod jobs;
 mod shipper;
 mod sources;
@@ -71,6 +72,7 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<(), Failure> {
         failures: Counter::default(),
     });
     archive.serve_board();
+    archive.serve_deletions();
     archive.serve_status();
     setup.add(vec![status::route(Some(archive.clone()))], archive.clone());
     context.host.spawn(serving::supervise("writes the continuous archive", archive, Archive::run));
@@ -105,7 +107,7 @@ impl Archive {
         let mut ticks = tokio::time::interval(self.cut_period());
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            ticks.tick().await;
+            tokio::select! { _ = ticks.tick() => {}, () = self.board.wants_cut.notified() => {} }
             let patience = if is_whole { 4 * keyspaces.config().election_timeout } else { Duration::ZERO };
             let cut = if keyspaces.is_restoring() { None } else { self.cluster.cut(patience, None).await };
             if let Some(cut) = &cut {

@@ -108,7 +108,8 @@ impl Shipper {
             .recorder
             .follow(cut.time_ms, &cut.catalog, |keyspace| cluster.history_of(Some(keyspace)).is_some())
         {
-            self.recorder.add_deletion(cut.time_ms, keyspace, keys, None);
+            let user = self.archive.board.deleter(&keyspace, cut.time_ms);
+            self.recorder.add_deletion(cut.time_ms, keyspace, keys, user);
         }
         let slots: BTreeMap<_, _> = cut.points.iter().map(|point| (point.group.0, point.slot.0)).collect();
         for (&group, &slot) in &slots {
@@ -163,6 +164,7 @@ impl Shipper {
         }
         self.recorder.add_cut((cut.time_ms, cut.time_ms), cut.catalog.to_bytes(), &slots);
         self.sources.retain(|group, _| slots.contains_key(&group.0));
+        self.is_urgent |= self.archive.board.awaited_ms(None).is_some_and(|until_ms| until_ms <= cut.time_ms);
         self.last_cut = Some(cut);
     }
 

@@ -43,6 +43,8 @@ pub struct Count {
     pub keys: u64,
     /// Its data, as the quota counts it.
     pub size_bytes: u64,
+    /// Its revision or zxid, if its model has one.
+    pub revision: Option<i64>,
     /// No later entry is counted.
     pub applied: Slot,
 }
@@ -67,7 +69,7 @@ pub(crate) struct CapturedPart {
 }
 
 types::wire_fields! {
-    Count { keys, size_bytes, applied }
+    Count { keys, size_bytes, revision, applied }
     Keep { cut, is_needed }
     Subject { cut, group }
     CapturedPart { cut, group, request, committed }
@@ -90,8 +92,9 @@ impl Cluster {
                 (cluster.replicas.keyspaces.group(subject.group)?, cluster.state_of(&subject).await?);
             let (size_bytes, applied, name) =
                 (group.usage().size_bytes, group.node.replication().applied, group.keyspace.clone());
+            let revision = capture.revision();
             let keys = tokio::task::spawn_blocking(move || capture.keys(&name)).await.ok()?.ok()?;
-            Some(Count { keys, size_bytes, applied })
+            Some(Count { keys, size_bytes, revision, applied })
         });
         self.serve(&DECISIONS, |cluster, subject| async move {
             let capture = cluster.state_of(&subject).await?;

@@ -9,7 +9,7 @@
 //! before that write began. Neither clocks nor the hold's time limit matter for this: they only decide whether an attempt succeeds.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use consensus::Membership;
@@ -82,6 +82,22 @@ types::wire_fields! {
     Look { group, member, replica, end, is_committed, membership }
 }
 
+/// Until when groups are held for another reason than a cut. A cut's release must not end that.
+#[derive(Default)]
+pub(crate) struct Holds(Mutex<BTreeMap<GroupId, Instant>>);
+
+impl Holds {
+    fn current(&self) -> MutexGuard<'_, BTreeMap<GroupId, Instant>> {
+        let mut holds = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        holds.retain(|_, until| *until > Instant::now());
+        holds
+    }
+
+    fn left(&self, group: GroupId) -> Duration {
+        self.current().get(&group).map_or(Duration::ZERO, |until| *until - Instant::now())
+    }
+}
+
 type Leaders = BTreeMap<GroupId, Look>;
 
 impl Cluster {
@@ -97,6 +113,14 @@ impl Cluster {
     pub fn can_cut(&self) -> bool {
         self.replicas.keyspaces.has(Feature::Timelines)
             && self.replicas.keyspaces.default_store().trusts_peers()
+    }
+
+    /// Delays new writes to the shards of `keyspace` that this member leads. One that it begins to lead is held from the next cut on.
+    pub async fn hold_writes(&self, keyspace: &str, duration: Duration) {
+        for group in self.replicas.keyspaces.groups().into_iter().filter(|group| group.keyspace == keyspace) {
+            self.holds.current().insert(group.id, Instant::now() + duration);
+            group.node.log_end(Some(duration)).await;
+        }
     }
 
     /// Takes a cut. A group that has no leader after `patience` is left out; there is no cut without group 0.
@@ -227,7 +251,8 @@ impl Cluster {
     async fn look(&self, group: &Arc<RunningGroup>, probe: &Probe) -> Option<Look> {
         let deadline = Instant::now() + self.replicas.keyspaces.config().election_timeout / 2;
         let hold = probe.groups.contains(&group.id).then(|| Duration::from_micros(probe.hold_us));
-        let end = tokio::time::timeout_at(deadline, group.node.log_end(hold)).await.ok()??;
+        let longest = hold.map(|hold| hold.max(self.holds.left(group.id)));
+        let end = tokio::time::timeout_at(deadline, group.node.log_end(longest)).await.ok()??;
         if let Some(id) = probe.capture {
             self.capture(id, group, end.last);
         }

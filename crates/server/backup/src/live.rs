@@ -22,6 +22,7 @@ use serving::routes::Pending;
 use types::NodeId;
 
 use crate::captures::{CapturedPart, Captures};
+use crate::cut::Holds;
 use crate::file::with_checksum;
 use crate::moment::{Basis, Offers};
 use crate::replicas::Replicas;
@@ -37,6 +38,7 @@ const NOT_CAUGHT_UP: &str =
 pub struct Cluster {
     pub(crate) replicas: Replicas,
     pub(crate) captures: Captures,
+    pub(crate) holds: Holds,
     pub(crate) offers: Offers,
     /// By the name of the model.
     exporters: BTreeMap<&'static str, Arc<dyn Exporter>>,
@@ -83,6 +85,7 @@ impl Cluster {
         let cluster = Arc::new(Cluster {
             replicas,
             captures: Captures::default(),
+            holds: Holds::default(),
             offers: Offers::default(),
             exporters: context.keyspaces.models().iter().filter_map(exporter).collect(),
         });

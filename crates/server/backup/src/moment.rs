@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use types::NodeId;
 
-use crate::captures::LEASE;
+use crate::captures::{Count, LEASE};
 use crate::cut::Cut;
 use crate::live::Cluster;
 
@@ -106,26 +106,35 @@ impl Cluster {
             catalog = moment.cut.catalog.clone();
             manifest = Manifest { moment_ms: Some(moment.cut.time_ms), ..self.list(&catalog, Vec::new()) };
         }
-        let counts: Vec<_> =
-            manifest.keyspaces.iter().map(|entry| self.keys_of(&entry.name, &catalog, &basis)).collect();
+        let counts: Vec<_> = manifest
+            .keyspaces
+            .iter()
+            .map(|entry| self.count_keyspace(&entry.name, &catalog, &basis))
+            .collect();
         let counts = join_all(counts).await;
-        manifest.keyspaces.iter_mut().zip(counts).for_each(|(entry, keys)| entry.keys = keys);
+        for (entry, counts) in manifest.keyspaces.iter_mut().zip(counts) {
+            let counts = counts.unwrap_or_default();
+            entry.keys = counts.iter().map(|count| count.keys).reduce(u64::saturating_add);
+            // Outside a cut the replica may be behind.
+            entry.revision = manifest.moment_ms.and(counts.iter().filter_map(|count| count.revision).max());
+        }
         Ok((manifest, basis))
     }
 
-    async fn keys_of(&self, name: &str, catalog: &Catalog, basis: &Basis) -> Option<u64> {
+    /// `None` unless every shard is counted.
+    async fn count_keyspace(&self, name: &str, catalog: &Catalog, basis: &Basis) -> Option<Vec<Count>> {
         let groups = catalog
             .keyspace(name)
             .map_or(vec![GroupId(0)], |keyspace| keyspace.groups.iter().map(|group| group.id).collect());
-        let mut keys = None;
+        let mut counts = Vec::new();
         for group in groups {
             let (member, cut) = match basis {
                 Basis::Moment(moment) => (moment.leader_of(group)?, Some(moment.id)),
                 Basis::Latest | Basis::Lost => (self.replicas.me(), None),
             };
-            *keys.get_or_insert(0) += self.count(member, group, cut, COUNT_TIMEOUT).await?.keys;
+            counts.push(self.count(member, group, cut, COUNT_TIMEOUT).await?);
         }
-        keys
+        Some(counts)
     }
 
     /// Keeps a moment until a client has asked for each keyspace of `manifest`. Returns the name that it must ask with.

@@ -11,7 +11,7 @@ use futures_util::TryStreamExt;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use keyspaces::{Feature, KeyspaceError, SYSTEM};
+use keyspaces::{Catalog, Feature, KeyspaceError, SYSTEM};
 use kv::{Caller, ClusterChange, Command, Need};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use service_kit::{ApiError, Identity, Route, StoreError, json};
@@ -188,7 +188,7 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
     if !cluster.keyspaces().has(Feature::Timelines) {
         return Err(not_upgraded("a keyspace can be replaced after `althing upgrade finalize`"));
     }
-    let replaced = cluster.keyspaces().update_catalog(|catalog, _| {
+    let exchange = |catalog: &Catalog| {
         let model_of = |name: &str| {
             catalog.keyspace(name).filter(|it| it.ring.is_none() && it.name != SYSTEM).map(|it| &it.model)
         };
@@ -198,8 +198,11 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
             ));
         }
         Ok(catalog.replace(&name, &with)?)
-    });
-    replaced.await.map_err(refusal)?;
+    };
+    let keyspaces = cluster.keyspaces();
+    exchange(&keyspaces.current_catalog().await.map_err(refusal)?).map_err(refusal)?;
+    keyspaces.announce_deletion(&name, caller.name()).await;
+    keyspaces.update_catalog(|catalog, _| exchange(catalog)).await.map_err(refusal)?;
     caller.audit(format_args!("replaced the keyspace {name} with {with}"));
     Ok(json::ok(&serde_json::json!({})))
 }

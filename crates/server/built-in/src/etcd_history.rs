@@ -85,6 +85,10 @@ impl Capture for EtcdCapture {
         )
     }
 
+    fn revision(&self) -> Option<i64> {
+        Some(self.state.revision())
+    }
+
     fn export(&self, _: &Request, committed: &[Bytes]) -> io::Result<Export> {
         let is_committed = |id: &&BranchId| committed.iter().any(|prefix| id.starts_with(prefix));
         let ids: Vec<_> = self.prepared.iter().filter(is_committed).cloned().collect();

@@ -33,13 +33,17 @@ pub(crate) fn served(etcd_options: ServerConfig, inspector: Inspector) -> Vec<Se
 }
 
 fn start_etcd(options: ServerConfig, inspector: Inspector, context: &Context, setup: &mut Setup) -> Frontend {
+    let unready = match context.config.awaits_restore {
+        true => tokio::sync::watch::channel(Some("--restore-from has not finished".to_owned())).1,
+        false => context.unready(),
+    };
     let config = ServerConfig {
         election_timeout: context.config.election_timeout,
         max_request_bytes: context.config.api.max_request_bytes,
         quota_bytes: context.config.api.quota_bytes,
         certificates: context.certificates.clone(),
         collectors: context.collectors.clone(),
-        unready: Some(context.unready()),
+        unready: Some(unready),
         keyspaces: Some(context.keyspaces.clone()),
         forwarder: Some(context.forwarder.clone()),
         users: Some(context.host.users().clone()),

@@ -8,12 +8,38 @@ use std::io;
 use std::path::Path;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use node::{Keyring, ReplayedMachine, Summarizers, Summary};
+use rpc::{Codec, Method};
 use state_machine::Content;
 use types::Epoch;
 
+use crate::cluster::Keyspaces;
 use crate::export::{Export, Request};
 use crate::group::RunningGroup;
+
+/// What a member's archive is told before a deletion. The answer says whether it has all of the keyspace's writes.
+pub const DELETING: Method<Deletion, bool> = Method::new("keyspaces.deleting", Codec::WIRE, Codec::WIRE);
+
+/// A keyspace that is about to be deleted.
+#[derive(Clone, Debug)]
+pub struct Deletion {
+    /// Its name.
+    pub keyspace: String,
+    /// Who has asked for that.
+    pub user: Option<String>,
+}
+
+types::wire_fields! { Deletion { keyspace, user } }
+
+impl Keyspaces {
+    /// Lets the continuous archive, if there is one, store the last writes of a keyspace that is about to be deleted. It waits for a
+    /// few seconds at most. From now on the keyspace's writes wait, too.
+    pub fn announce_deletion(&self, keyspace: &str, user: Option<&str>) -> BoxFuture<'_, ()> {
+        let deletion = Deletion { keyspace: keyspace.to_owned(), user: user.map(str::to_owned) };
+        Box::pin(async move { _ = self.rpc().call_self(&DELETING, &deletion).await })
+    }
+}
 
 /// The past states of a model whose shards are consensus groups.
 pub trait History: Send + Sync {
@@ -48,6 +74,11 @@ pub trait Capture: Send + Sync {
     /// # Errors
     /// The state cannot be read; likewise below.
     fn keys(&self, keyspace: &str) -> io::Result<u64>;
+
+    /// Its revision or zxid, if the model has a number that a restore must not take back.
+    fn revision(&self) -> Option<i64> {
+        None
+    }
 
     /// Its part of a backup file, as [`Exporter::running`](crate::export::Exporter::running) gives it. Of its prepared transactions,
     /// those in `committed` take effect, and the others are left out.

@@ -25,6 +25,7 @@ struct ZnodesCapture {
     state: znodes::Export,
     /// Without ZooKeeper's own.
     nodes: u64,
+    zxid: i64,
     has_secrets: bool,
 }
 
@@ -48,6 +49,10 @@ impl History for ZnodesHistory {
 impl Capture for ZnodesCapture {
     fn keys(&self, _: &str) -> io::Result<u64> {
         Ok(self.nodes)
+    }
+
+    fn revision(&self) -> Option<i64> {
+        Some(self.zxid)
     }
 
     fn export(&self, request: &Request, _: &[Bytes]) -> io::Result<Export> {
@@ -84,8 +89,9 @@ impl Replay for ZnodesReplay {
 }
 
 fn capture(replica: &Replica, has_secrets: bool) -> Box<dyn Capture> {
-    let nodes = replica.statistics().nodes.saturating_sub(Replica::default().statistics().nodes) as u64;
-    Box::new(ZnodesCapture { state: replica.export(), nodes, has_secrets })
+    let statistics = replica.statistics();
+    let nodes = statistics.nodes.saturating_sub(Replica::default().statistics().nodes) as u64;
+    Box::new(ZnodesCapture { state: replica.export(), nodes, zxid: statistics.zxid, has_secrets })
 }
 
 fn stat(replica: &Replica, path: &str) -> Option<Stat> {

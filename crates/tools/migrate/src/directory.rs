@@ -18,7 +18,7 @@ use serde_json::json;
 use sha2::{Digest, Sha256};
 
 use crate::ImportOptions;
-use crate::bump::Bump;
+use crate::bump::Bumps;
 use crate::file::{parent, unreadable, unwritable};
 use crate::format::{self, Verified};
 use crate::restore;
@@ -54,10 +54,11 @@ impl Chosen<'_> {
         Chosen { directory, origin: path, moment_ms: recorded.unwrap_or(written), adapts_placement: false }
     }
 
-    pub(crate) fn bump(&self, options: &ImportOptions) -> Bump {
+    pub(crate) fn bumps<'a>(&self, options: &'a ImportOptions) -> Bumps<'a> {
+        let (known, now_ms) = (&options.known_revisions, millis(SystemTime::now()));
         match options.bump_revision {
-            0 => Bump::since(self.moment_ms, millis(SystemTime::now())),
-            given => Bump::given(given),
+            0 => Bumps::Estimated { known, moment_ms: self.moment_ms, now_ms },
+            given => Bumps::Given(given),
         }
     }
 }
@@ -151,7 +152,7 @@ pub(super) async fn restore(client: &Client, directory: &Path, options: &ImportO
         digest.update(tail(&path, options.keys.as_ref()).map_err(|error| unreadable(path.display(), error))?);
     }
     let fingerprint: String = digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect();
-    restore::run(client, &files, &fingerprint, Bump::given(options.bump_revision)).await?;
+    restore::run(client, &files, &fingerprint, Bumps::Given(options.bump_revision)).await?;
     report(client, &manifest, &files, "the backup was restored, but is partial")
 }
 
@@ -177,7 +178,7 @@ pub fn restore_chosen<'a>(
         }
         // A second replay gives the same data, but not the same bytes.
         let name = chosen.origin.rsplit('/').next().unwrap_or_default();
-        restore::run(client, &files, &format!("{name}@{}", chosen.moment_ms), chosen.bump(options)).await?;
+        restore::run(client, &files, &format!("{name}@{}", chosen.moment_ms), chosen.bumps(options)).await?;
         report(client, &manifest, &files, "the backup was restored, but is partial")
     })
 }

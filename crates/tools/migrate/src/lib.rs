@@ -26,6 +26,7 @@ mod znode_image;
 mod zookeeper;
 
 pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
+pub use bump::KnownRevision;
 pub use directory::{Chosen, file_name, is_backup, restore_chosen, save as save_all_from};
 pub use etcd::{RESTORE_USER_PREFIX, is_housekeeping};
 pub use file::private_directory;
@@ -62,6 +63,8 @@ pub struct ImportOptions {
     pub keys: Option<Keyring>,
     /// Added to the revisions and zxids of a backup, so that they exceed all that clients have seen since.
     pub bump_revision: i64,
+    /// How far the keyspaces of the source's destination have come. A chosen moment is restored above these.
+    pub known_revisions: Vec<KnownRevision>,
     /// For a running source. Those of the target are never sent there.
     pub source_credentials: Arc<client::Credentials>,
 }

@@ -44,7 +44,8 @@ pub fn restore_keyspace<'a>(
         let cluster = client.in_keyspace(DEFAULT).with_timeout(CHANGE_TIMEOUT);
         let existing = cluster.api_get::<KeyspaceList>(PATH).await?.keyspaces;
         let find = |name: &str| existing.iter().find(|keyspace| keyspace.name == name);
-        let ((mut entry, mut file), bump) = (read(chosen, name, find(name), options)?, chosen.bump(options));
+        let ((mut entry, mut file), bump) =
+            (read(chosen, name, find(name), options)?, chosen.bumps(options).of(name));
         match (place, find(name)) {
             (Place::Copy(other), _) if find(other).is_some() || other == SYSTEM => {
                 return Err(
@@ -74,12 +75,14 @@ pub fn restore_keyspace<'a>(
                 let mut saved = prefix.clone();
                 saved.as_mut_os_string().push(directory::file_name(&entry)?);
                 crate::save(&client.in_keyspace(name), &saved, options.keys.as_ref()).await?;
-                replace(&cluster, &entry, found, &mut file, bump).await.inspect_err(|_| {
-                    output::warning(format_args!(
-                        "the restore is not finished: run it again. {} has the earlier state",
-                        saved.display()
-                    ));
-                })?;
+                replace(&cluster, &entry, found, &mut file, options.bump_revision).await.inspect_err(
+                    |_| {
+                        output::warning(format_args!(
+                            "the restore is not finished: run it again. {} has the earlier state",
+                            saved.display()
+                        ));
+                    },
+                )?;
             }
             (_, None) => create_and_fill(&cluster, &entry, &file, bump).await?,
         }
@@ -122,12 +125,13 @@ fn read(
     Ok((entry, file))
 }
 
+/// The keyspace itself says how far it has come, so nothing is estimated: `bump` is only what the operator adds.
 async fn replace(
     cluster: &Client,
     entry: &Entry,
     found: &KeyspaceInfo,
     file: &mut Verified,
-    bump: Bump,
+    bump: i64,
 ) -> Result<(), Failure> {
     let (name, client) = (&entry.name, cluster.in_keyspace(&entry.name));
     if let Some(overwrite) = file.in_place() {
@@ -142,14 +146,14 @@ async fn replace(
     let entry = Entry { replicas: found.replicas, leader_zone: found.leader_zone.clone(), ..entry.clone() };
     if found.groups.is_empty() {
         delete(cluster, name).await?;
-        return create_and_fill(cluster, &entry, file, bump).await;
+        return create_and_fill(cluster, &entry, file, Bump::given(bump)).await;
     }
     let staged = Entry {
         name: format!("restoring-{:08x}", rand::random::<u32>()),
         shards: found.groups.len() as u32,
         ..entry
     };
-    let bump = Bump::given(bump.by.saturating_add(file.succeed(&client).await?));
+    let bump = Bump::given(bump.saturating_add(file.succeed(&client).await?));
     create_and_fill(cluster, &staged, file, bump).await?;
     let (path, replacement) =
         (format!("{RESTORE_KEYSPACE_PATH}{name}"), Replacement { with: staged.name.clone() });

@@ -16,7 +16,7 @@ use report::failure::Failure;
 use report::output;
 use serde_json::Value;
 
-use crate::bump::Bump;
+use crate::bump::Bumps;
 use crate::etcd::{self, Auth, Session};
 use crate::format::{Restore, Verified};
 
@@ -31,13 +31,13 @@ pub async fn run(
     client: &Client,
     backup: &[(Entry, Verified)],
     fingerprint: &str,
-    bump: Bump,
+    bumps: Bumps<'_>,
 ) -> Result<(), Failure> {
     let (session, prefix) = (Session::find(client).await?, format!("backup {fingerprint}+"));
-    let bump =
-        session.after(&prefix).and_then(|earlier| earlier.parse().ok()).map_or(bump, |by| bump.resumed(by));
-    let (how, subject) = (Restore { resumes: session.is_begun(), bump }, format!("{prefix}{}", bump.by));
-    if how.resumes && !session.has(&subject) {
+    let earlier = session.after(&prefix).and_then(|record| record.parse().ok());
+    let bumps = earlier.map_or(bumps, |record| bumps.resumed(record));
+    let (resumes, subject) = (session.is_begun(), format!("{prefix}{}", bumps.record()));
+    if resumes && !session.has(&subject) {
         return Err(Failure::new(
             "the cluster holds an unfinished restore of another backup, or with another --bump-revision",
         )
@@ -56,7 +56,7 @@ pub async fn run(
     for (entry, file) in backup {
         match existing.iter().find(|keyspace| keyspace.name == entry.name) {
             None if entry.name != DEFAULT => missing.push(entry),
-            _ if how.resumes => {}
+            _ if resumes => {}
             None => file.check_target(client).await?,
             Some(found) => check_target(client, entry, file, found)
                 .await
@@ -66,7 +66,8 @@ pub async fn run(
     check_placement(client, &missing).await?;
     session.record(&subject).await?;
     let login = if auth.is_some_and(|auth| auth.is_enabled) { ", with --user root" } else { "" };
-    write(session, backup, &missing, auth.unwrap_or(&Auth::default()), how).await.inspect_err(|_| {
+    let how = |entry: &Entry| Restore { resumes, bump: bumps.of(&entry.name) };
+    write(session, backup, &missing, auth.unwrap_or(&Auth::default()), &how).await.inspect_err(|_| {
         output::warning(format_args!(
             "the restore is not finished; to resume it, run this command again{login}"
         ));
@@ -78,7 +79,7 @@ async fn write(
     backup: &[(Entry, Verified)],
     missing: &[&Entry],
     auth: &Auth,
-    how: Restore,
+    how: &dyn Fn(&Entry) -> Restore,
 ) -> Result<(), Failure> {
     session.lock(auth).await?;
     let client = session.client.with_timeout(CHANGE_TIMEOUT);
@@ -108,15 +109,17 @@ async fn write(
     for (entry, file) in &ordered {
         let done = format!("done {}", entry.name);
         if !session.has(&done) || missing.iter().any(|created| created.name == entry.name) {
-            file.restore(&client_of(entry), how).await.map_err(|failure| of_keyspace(entry, &failure))?;
+            file.restore(&client_of(entry), how(entry))
+                .await
+                .map_err(|failure| of_keyspace(entry, &failure))?;
             session.record(&done).await?;
         }
     }
-    for overwrite in adopted.iter().filter_map(|(_, file)| file.in_place()) {
-        overwrite.adopt(&client.in_keyspace(SYSTEM), how.bump).await?;
+    for (entry, overwrite) in adopted.iter().filter_map(|(entry, file)| Some((entry, file.in_place()?))) {
+        overwrite.adopt(&client.in_keyspace(SYSTEM), how(entry).bump).await?;
     }
     for (entry, file) in &ordered {
-        file.finish(&client_of(entry), how).await.map_err(|failure| of_keyspace(entry, &failure))?;
+        file.finish(&client_of(entry), how(entry)).await.map_err(|failure| of_keyspace(entry, &failure))?;
     }
     if backup.iter().any(|(entry, _)| entry.name == SYSTEM) {
         release_system(&client).await?;

@@ -22,6 +22,7 @@ const FALL: &str = "many keys were deleted, or expired";
 
 /// The action of the event that ends a keyspace.
 pub(crate) const DELETION: &str = "keyspace deleted";
+const REPLACEMENT: &str = "keyspace replaced";
 
 impl Recorder {
     /// Records what a replica has said about an entry that was just appended.
@@ -47,10 +48,11 @@ impl Recorder {
         self.add_event(Located { event, before_ms: self.index.end_ms, after_ms: None, entries: vec![place] });
     }
 
-    /// Records that the next cut, at `time_ms`, lacks a keyspace.
+    /// Records that the next cut, at `time_ms`, lacks a keyspace. Another one may have taken its name.
     pub fn add_deletion(&mut self, time_ms: i64, keyspace: String, keys: u64, user: Option<String>) {
-        let event =
-            Event { id: format!("d-{time_ms}"), time_ms, keyspace, action: DELETION.to_owned(), keys, user };
+        let is_replaced = self.index.live_streams().any(|(_, stream)| stream.keyspace == keyspace);
+        let action = if is_replaced { REPLACEMENT } else { DELETION }.to_owned();
+        let event = Event { id: format!("d-{time_ms}"), time_ms, keyspace, action, keys, user };
         self.add_event(Located { event, before_ms: self.index.end_ms, after_ms: None, entries: Vec::new() });
         self.is_urgent = true;
     }

@@ -87,8 +87,21 @@ pub struct Stream {
     pub keys: u64,
     /// The size of its data, as last measured.
     pub size_bytes: u64,
+    /// As last measured, if its model has one.
+    pub revision: Option<Revision>,
     /// The time of the first cut without the group.
     pub ended_ms: Option<i64>,
+}
+
+/// The revision or zxid that a group has reached. A restore goes on above it.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Revision {
+    /// The number.
+    pub value: i64,
+    /// It includes the entries up to this slot.
+    pub slot: u64,
+    /// The last moment at which the log ended there.
+    pub time_ms: i64,
 }
 
 /// A checkpoint that entries are replayed on.

@@ -215,6 +215,9 @@ impl Recorder {
             let current = covered(group, stream);
             if let Some(slot) = current {
                 stream.restorable = Some((stream.lineage, slot));
+                if let Some(revision) = stream.revision.as_mut().filter(|revision| revision.slot == slot) {
+                    revision.time_ms = until_ms;
+                }
                 for base in
                     stream.bases.iter_mut().filter(|base| base.lineage == stream.lineage && base.slot <= slot)
                 {

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use encryption::Keyring;
+use migrate::KnownRevision;
 use migrate::destination::{Destination, Stored};
 use report::failure::Failure;
 
@@ -122,6 +123,26 @@ impl Survey {
         holdings.sort_by_key(|holding| (holding.end_ms == 0, holding.end_ms));
         name_clusters(&mut holdings);
         Ok(Survey { location, holdings, unreadable })
+    }
+
+    /// The revisions that the keyspaces of all its clusters have reached. Empty if a timeline cannot be read, and may have higher ones.
+    pub fn revisions(&self) -> Vec<KnownRevision> {
+        let mut known = Vec::new();
+        for holding in self.holdings.iter().filter(|_| self.unreadable.is_empty()) {
+            match &holding.kind {
+                Kind::Timeline(_, index) => known.extend(index.streams.values().filter_map(|stream| {
+                    let (keyspace, found) = (stream.keyspace.clone(), stream.revision?);
+                    Some(KnownRevision { keyspace, revision: found.value, time_ms: found.time_ms })
+                })),
+                Kind::Backup(_, stored) => {
+                    known.extend(stored.manifest.iter().flat_map(|it| &it.keyspaces).filter_map(|entry| {
+                        let (keyspace, revision) = (entry.name.clone(), entry.revision?);
+                        Some(KnownRevision { keyspace, revision, time_ms: holding.end_ms })
+                    }));
+                }
+            }
+        }
+        known
     }
 
     /// The timeline or backup that has the wanted moment.

@@ -7,7 +7,7 @@ use clap::Args;
 use client::Client;
 use encryption::Keyring;
 use migrate::destination::{is_remote, new_name};
-use migrate::{Chosen, ImportOptions, Place};
+use migrate::{Chosen, ImportOptions, KnownRevision, Place};
 use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::json;
@@ -78,6 +78,7 @@ pub async fn run(
         )?,
         false => output::line(format_args!("restoring {moment} from {}", fetched.location))?,
     };
+    let options = ImportOptions { known_revisions: known_revisions(source, keys.as_ref()).await, ..options };
     match client.keyspace() {
         Some(name) => migrate::restore_keyspace(client, &chosen(&fetched), (name, &place), &options).await,
         None => migrate::restore_chosen(client, &chosen(&fetched), &options).await,
@@ -109,6 +110,11 @@ pub async fn fetch(
             _ => return timeline::fetch(holding, wanted, &built_in::models(), scratch).await,
         }
     }
+}
+
+/// What all clusters in the destination of `source` have reached. If that cannot be listed, a restore raises revisions by the clock.
+pub async fn known_revisions(source: &str, keys: Option<&Keyring>) -> Vec<KnownRevision> {
+    survey(Survey::split(source).0, keys).await.map(|survey| survey.revisions()).unwrap_or_default()
 }
 
 pub fn chosen(fetched: &Fetched) -> Chosen<'_> {

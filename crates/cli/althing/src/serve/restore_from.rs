@@ -60,6 +60,7 @@ impl Pending {
             ListenerKind::Everything,
         ));
         (config.ports, config.backup, config.jwt) = Default::default();
+        config.awaits_restore = true;
         tracing::info!(source, "clients are served once the cluster is restored");
         Ok(Some(pending))
     }
@@ -93,7 +94,7 @@ impl Pending {
 
     async fn restore(&self, context: &Context) -> Result<(), Failure> {
         let (keys, scratch) = (context.config.encryption.clone(), self.directory.join("moment"));
-        let (options, mut fetched) = (ImportOptions { keys, ..ImportOptions::default() }, None);
+        let (mut options, mut fetched) = (ImportOptions { keys, ..ImportOptions::default() }, None);
         loop {
             match (is_restored(context).await, &fetched) {
                 (Some(true), _) if remove_temporary_users(context).await.is_some() => return Ok(()),
@@ -110,6 +111,8 @@ impl Pending {
                         moment = time::format(found.moment_ms),
                         "restoring the cluster"
                     );
+                    options.known_revisions =
+                        restore::known_revisions(&self.source, options.keys.as_ref()).await;
                     fetched = Some(found);
                 }
                 (Some(false), Some(fetched)) => {

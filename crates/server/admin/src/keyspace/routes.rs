@@ -109,6 +109,7 @@ impl KeyspaceRoutes {
 
     async fn delete(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = path_parameter(&request, "name");
+        self.keyspaces.announce_deletion(name, caller.name()).await;
         self.keyspaces.delete(name).await.map_err(refusal)?;
         caller.audit(format_args!("deleted the keyspace {name}"));
         Ok(json::ok(&serde_json::json!({ "deleted": name })))

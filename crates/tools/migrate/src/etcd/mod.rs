@@ -37,7 +37,7 @@ use report::failure::{Failure, Outcome};
 use report::output;
 use tonic::async_trait;
 
-use crate::bump::Bump;
+use crate::bump::{Bump, Bumps};
 use crate::file::replace;
 use crate::format::{BackupFile, Format, Restore, Verified};
 use crate::{ImportOptions, restore};
@@ -223,7 +223,7 @@ async fn import_snapshot(
             ..Entry::default()
         };
         let fingerprint = format!("{}-{}", summary.revision, summary.changes);
-        restore::run(client, &[(entry, Box::new(snapshot))], &fingerprint, Bump::given(bump)).await?;
+        restore::run(client, &[(entry, Box::new(snapshot))], &fingerprint, Bumps::Given(bump)).await?;
         return Ok(summary);
     }
     let mut target = Target::empty(client).await?;

@@ -73,6 +73,9 @@ pub struct Entry {
     /// How many keys it has, if they were counted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keys: Option<u64>,
+    /// Its revision or zxid at the backup's moment, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<i64>,
 }
 
 impl Manifest {
