@@ -83,7 +83,7 @@ pub fn usage() -> Option<Usage> {
     })
 }
 
-/// The size of a cache that each replica has and that cannot be resized: its log's recent entries, and its engine's blocks.
+/// The size of a cache that a replica has in full while it is busy: its log's recent entries, or its encrypted engine's blocks.
 pub fn fixed_cache_bytes() -> u64 {
     (cache_pool_bytes() / 32).clamp(1 << 20, 8 << 20)
 }

@@ -15,6 +15,7 @@ use fjall::config::{
 use fjall::{AbstractTree, CompressionType, Database, Keyspace, KeyspaceCreateOptions, SeqNo, Slice};
 use storage::{EngineError, Space};
 
+use super::block_cache;
 use super::creation::{Creation, JOURNAL};
 use super::failure::failed;
 use super::layer::Layer;
@@ -69,13 +70,13 @@ impl Lsm {
         crate::hard_links::unshare(&path.join(JOURNAL)).ok(); // there is none at first
         let pace = Arc::<Pace>::default();
         let merges = Arc::new(Merges(pace.clone()));
-        let database = Database::builder(path)
-            .cache_size(budget::memory::fixed_cache_bytes())
+        let mut config = Database::builder(path)
             .max_cached_files(Some(OPEN_FILES_MAX))
             .worker_threads_unchecked(0)
             .with_compaction_filter_factories(Arc::new(move |_| Some(merges.clone())))
-            .open()
-            .map_err(|error| verify::at(path, failed("open")(error)))?;
+            .into_config();
+        config.cache = block_cache::shared();
+        let database = Database::open(config).map_err(|error| verify::at(path, failed("open")(error)))?;
         let rows = database.keyspace(KEYSPACE, options).map_err(failed("open"))?;
         creation.map(Creation::finish).transpose().map_err(not_created)?;
         pace.set_tables(rows.path().join("tables"));

@@ -1,5 +1,6 @@
 //! The state engines that a node can run on: on disk, or in memory.
 
+mod block_cache;
 mod buffered;
 mod buffered_view;
 mod creation;

@@ -139,6 +139,13 @@ impl Tree {
         }
     }
 
+    /// Frees the cached blocks of an encrypted tree. A plain one has no cache of its own.
+    pub(super) fn release_cache(&self) {
+        if let Tree::Encrypted(tree) = self {
+            tree.release_cache();
+        }
+    }
+
     pub(super) fn replaced_tables(&self) -> usize {
         match self {
             Tree::Plain(tree) => tree.replaced_tables(),

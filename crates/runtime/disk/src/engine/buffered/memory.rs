@@ -1,4 +1,4 @@
-//! Keeps an engine's layers and row cache within its share of the member's memory.
+//! Keeps an engine's layers and caches within its share of the member's memory.
 
 use std::sync::Arc;
 
@@ -34,6 +34,9 @@ impl Cache for EngineMemory {
         let (cache, fresh) = (state.view.cache.clone(), state.view.fresh.clone());
         drop((state, spare));
         cache.resize(bytes * CACHE_BYTES / WANTED_BYTES);
+        if bytes == 0 {
+            shared.lsm.release_cache();
+        }
         if has_shrunk {
             fresh.shrink();
         }

@@ -140,6 +140,10 @@ impl EncryptedTree {
     }
 
     /// How much views keep on the disk that merges have replaced, in tables.
+    pub(super) fn release_cache(&self) {
+        self.files.release_cache();
+    }
+
     pub(super) fn replaced_tables(&self) -> usize {
         self.files.replaced_bytes.load(Ordering::Relaxed).div_ceil(TABLE_BYTES) as usize
     }

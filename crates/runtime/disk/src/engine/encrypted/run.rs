@@ -106,6 +106,12 @@ impl RunFiles {
         }
     }
 
+    pub(super) fn release_cache(&self) {
+        if !self.cache.is_empty() {
+            self.cache.clear();
+        }
+    }
+
     pub(super) fn path(&self, id: u128) -> PathBuf {
         self.directory.join(RUNS).join(format!("{id:032x}"))
     }
