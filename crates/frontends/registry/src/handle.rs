@@ -214,6 +214,25 @@ impl Registry {
         Ok(result)
     }
 
+    /// As [`update`](Registry::update), for a write that restarts a timer. A member first plans it on its local copy, so it enters the
+    /// log on arrival, however slowly entries are applied. An expiry reads the latest rows, and so finds it.
+    pub(crate) async fn renew<T>(
+        &self,
+        plan: impl Fn(&mut Transaction<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        if let Some(state) = self.loaded().filter(|_| !self.is_agent()) {
+            let mut txn = Transaction::new(&state);
+            let planned = plan(&mut txn).ok().zip(txn.finish());
+            if let Some((result, writes)) = planned
+                && let Some(revision) = self.backend.commit(writes).await?
+            {
+                self.reach(revision).await.ok();
+                return Ok(result);
+            }
+        }
+        self.update(plan).await
+    }
+
     /// Plans a change on the latest rows and commits it, planning again after a conflict. When it returns, the change is
     /// durable, and visible in the local copy unless that lags far behind.
     pub(crate) async fn update<T>(

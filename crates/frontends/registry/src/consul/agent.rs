@@ -168,7 +168,10 @@ async fn heartbeat(call: &Call<'_>, id: &str, status: Status, output: &str) -> R
         catalog::set_status(txn, check, status, output);
         Ok(empty())
     };
-    call.registry.update_node(call.registry.node_name(), plan).await
+    match call.registry.is_agent() {
+        true => call.registry.update_node(call.registry.node_name(), plan).await,
+        false => call.registry.renew(plan).await,
+    }
 }
 
 fn require_own_node(call: &Call<'_>, txn: &mut Transaction<'_>) -> Result<(), ApiError> {

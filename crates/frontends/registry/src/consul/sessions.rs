@@ -42,12 +42,11 @@ pub(super) async fn renew(call: &Call<'_>, id: &str) -> Reply {
     let plan = |txn: &mut Transaction<'_>| {
         call.rights.write_session(txn.state(), id)?;
         let session = txn
-            .session(id)
+            .renew_session(id)
             .ok_or_else(|| ApiError::not_found(format_args!("Session id '{id}' not found")))?;
-        txn.set_session(id, Some(session));
         Ok(records::session(session))
     };
-    Ok(call.json(&[call.registry.update(plan).await?]))
+    Ok(call.json(&[call.registry.renew(plan).await?]))
 }
 
 pub(super) async fn info(call: &Call<'_>, id: &str) -> Reply {

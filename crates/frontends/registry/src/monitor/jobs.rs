@@ -18,8 +18,6 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const TAKEOVER_SPREAD_MS: u64 = 2000;
 /// Consul ends a session after twice its TTL, and its clients count on that margin.
 const SESSION_TTL_FACTOR: u32 = 2;
-/// How long an expiry lets waiting renewals pass.
-const RENEWAL_GRACE: Duration = Duration::from_millis(250);
 
 /// A task of the monitor. It keeps running while its row calls for an equal job.
 #[derive(Clone, Debug, PartialEq)]
@@ -104,11 +102,6 @@ impl Job {
 
     async fn fire(&self, registry: &Registry) -> Result<(), ApiError> {
         if let Job::EndSession { id, written, .. } = self {
-            if *written != Revision::MAX {
-                // Renewals that came in time may have waited for the same slow entry as this read. They go first.
-                registry.latest().await?;
-                sleep(RENEWAL_GRACE).await;
-            }
             return registry.end_session(id, *written).await;
         }
         registry

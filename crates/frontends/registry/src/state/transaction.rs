@@ -4,7 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use kv::{DeleteRangeRequest, Event, EventKind, KeyValue, RequestOp, Revision, TxnRequest};
+use kv::{
+    CompareResult, CompareTarget, DeleteRangeRequest, Event, EventKind, KeyValue, RequestOp, Revision,
+    TxnRequest,
+};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use service_catalog::{Check, Instance, Key, Node, Row, RowKey, Stored};
@@ -29,6 +32,9 @@ pub(crate) struct Transaction<'s> {
 pub(crate) struct WriteSet {
     /// The `mod_revision` that each key must have; 0 if it must not exist.
     guards: BTreeMap<String, Revision>,
+    /// Keys that must exist, at any revision. Only a member plans with them.
+    #[serde(skip)]
+    existing: BTreeSet<String>,
     deleted_prefixes: BTreeSet<String>,
     /// New values; `None` deletes. They take precedence over `deleted_prefixes`.
     rows: BTreeMap<String, Option<String>>,
@@ -148,6 +154,14 @@ impl<'s> Transaction<'s> {
         self.write(format!("{SESSIONS}{id}"), session);
     }
 
+    /// Writes a session's row again. The row never changes, so this does not conflict with another renewal.
+    pub fn renew_session(&mut self, id: &str) -> Option<&'s Stored<Session>> {
+        let session = self.state.sessions.get(id)?;
+        self.writes.existing.insert(format!("{SESSIONS}{id}"));
+        self.set_session(id, Some(session));
+        Some(session)
+    }
+
     pub fn lock_delay(&mut self, key: &str) -> Option<&'s Stored<LockDelay>> {
         self.guard(format!("{LOCK_DELAYS}{key}"), self.state.lock_delays.get(key))
     }
@@ -170,7 +184,9 @@ impl WriteSet {
             Some(value) => ops::put(key, value),
             None => ops::delete(key),
         }));
-        let compare = self.guards.into_iter().map(|(key, revision)| ops::unchanged(key, revision)).collect();
+        let unchanged = self.guards.into_iter().map(|(key, revision)| ops::unchanged(key, revision));
+        let exists = |key: String| ops::compare(key, CompareResult::Greater, CompareTarget::Version(0));
+        let compare = unchanged.chain(self.existing.into_iter().map(exists)).collect();
         TxnRequest { compare, success, failure: Vec::new() }
     }
 

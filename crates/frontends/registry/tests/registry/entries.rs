@@ -53,6 +53,19 @@ async fn a_failing_check_ends_its_session_and_delays_the_lock() {
     assert!(!acquire(&api, "lock", &rival).await);
 }
 
+/// A member whose copy lags plans all its renewals on the same rows. Each must count, so none may depend on the one before.
+#[tokio::test]
+async fn renewals_that_are_planned_together_all_restart_the_timer() {
+    let (cluster, api) = start().await;
+    let session = api.session(json!({ "TTL": "1h" })).await;
+    let (system, path) = (cluster.host.system().unwrap(), format!("/v1/session/renew/{session}"));
+    join_all((0..8).map(|_| api.put(&path, json!(null)))).await;
+    let row = system.get(format!("registry/kv/v1/session/{session}")).await.unwrap();
+    assert_eq!(row.unwrap().version, 9);
+    api.put(&format!("/v1/session/destroy/{session}"), json!(null)).await;
+    assert_eq!(api.send("PUT", &path, "").await.status, 404);
+}
+
 #[tokio::test]
 async fn a_lock_is_free_again_after_its_delay() {
     let (_cluster, api) = start().await;
