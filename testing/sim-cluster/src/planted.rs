@@ -19,6 +19,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A restarted member serves its old state before it has caught up",
     },
     Bug {
+        name: "delete-in-pieces",
+        crates: "kv-store",
+        effect: "A large range is deleted by two entries, so it is half there at one revision",
+    },
+    Bug {
         name: "empty-replica-counts",
         crates: "eventual-store",
         effect: "A new, empty replica of an eventual keyspace counts towards quorums",

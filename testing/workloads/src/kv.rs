@@ -16,8 +16,17 @@ pub(crate) fn encode(text: &str) -> String {
 
 /// The keys below `directory/`, without that prefix, and their values. The read is linearizable.
 pub(crate) fn list(member: SocketAddr, directory: &str) -> anyhow::Result<BTreeMap<String, String>> {
-    let range =
-        json!({ "key": encode(&format!("{directory}/")), "range_end": encode(&format!("{directory}0")) });
+    list_at(member, directory, 0)
+}
+
+/// The same at a revision; 0 is the latest.
+pub(crate) fn list_at(
+    member: SocketAddr,
+    directory: &str,
+    revision: i64,
+) -> anyhow::Result<BTreeMap<String, String>> {
+    let (key, range_end) = (encode(&format!("{directory}/")), encode(&format!("{directory}0")));
+    let range = json!({ "key": key, "range_end": range_end, "revision": revision });
     let decode = |text: &Value| {
         anyhow::Ok(String::from_utf8(BASE64_STANDARD.decode(text.as_str().unwrap_or_default())?)?)
     };

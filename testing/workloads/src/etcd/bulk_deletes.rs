@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
 use crate::{Target, Workload, kv, net};
@@ -20,8 +20,13 @@ const GENERATIONS: usize = 6;
 /// A client of `default` that writes a directory in one transaction, and deletes it in one request.
 pub struct BulkDeletes;
 
-/// The values of the directory at one moment.
-type Listing = Vec<String>;
+/// The values of the directory at one revision.
+#[derive(Clone, Debug)]
+pub struct Listing {
+    values: Vec<String>,
+    /// Whether it must have its keys: yes just before an acknowledged deletion, and no at its revision.
+    is_full: Option<bool>,
+}
 
 impl Workload for BulkDeletes {
     type History = Vec<Listing>;
@@ -33,13 +38,13 @@ impl Workload for BulkDeletes {
                 return count(member).map(drop);
             }
             let listing = list(member)?;
-            let is_empty = listing.is_empty();
+            let is_empty = listing.values.is_empty();
             history.push(listing);
             if is_empty {
                 generation += 1;
                 net::json(member, "POST /v3/kv/txn", &json!({ "success": puts(generation) })).map(drop)
             } else {
-                net::json(member, "POST /v3/kv/deleterange", &directory()).map(drop)
+                delete(member, &mut history)
             }
         });
         history.extend(cluster.read_everywhere("default", list)?);
@@ -47,7 +52,11 @@ impl Workload for BulkDeletes {
     }
 
     fn check(history: &Vec<Listing>) -> anyhow::Result<String> {
-        for listing in history.iter().filter(|listing| !listing.is_empty()) {
+        for Listing { values: listing, is_full } in history {
+            if !is_full.unwrap_or(!listing.is_empty()) {
+                ensure!(listing.is_empty(), "a deletion has left {} keys", listing.len());
+                continue;
+            }
             ensure!(listing.len() == KEYS, "a directory of {KEYS} keys was listed with {}", listing.len());
             let is_whole = |value: &String| listing.iter().all(|other| other == value);
             ensure!(
@@ -74,7 +83,21 @@ fn directory() -> Value {
 }
 
 fn list(member: SocketAddr) -> anyhow::Result<Listing> {
-    Ok(kv::list(member, "bulk")?.into_values().collect())
+    Ok(Listing { values: kv::list(member, "bulk")?.into_values().collect(), is_full: None })
+}
+
+/// Deletes the directory, and lists it as it was just before and just after.
+fn delete(member: SocketAddr, history: &mut Vec<Listing>) -> anyhow::Result<()> {
+    let reply = net::json(member, "POST /v3/kv/deleterange", &directory())?;
+    let revision: i64 = reply["header"]["revision"].as_str().context("no revision")?.parse()?;
+    // An earlier attempt that timed out may have deleted it.
+    if reply["deleted"].is_string() {
+        for (revision, is_full) in [(revision - 1, true), (revision, false)] {
+            let values = kv::list_at(member, "bulk", revision)?.into_values().collect();
+            history.push(Listing { values, is_full: Some(is_full) });
+        }
+    }
+    Ok(())
 }
 
 /// Keeps the client busy at little cost.
@@ -89,8 +112,13 @@ mod tests {
     #[test]
     fn half_a_deletion_and_a_value_of_another_generation_are_rejected() {
         let whole = vec![value(2); KEYS];
-        assert!(BulkDeletes::check(&vec![whole.clone(), Vec::new()]).is_ok());
-        assert!(BulkDeletes::check(&vec![whole[1..].to_vec()]).is_err());
-        assert!(BulkDeletes::check(&vec![[&whole[1..], &[value(1)]].concat()]).is_err());
+        let holds = |values: &[String], is_full| {
+            BulkDeletes::check(&vec![Listing { values: values.to_vec(), is_full }]).is_ok()
+        };
+        assert!(
+            holds(&whole, None) && holds(&[], None) && holds(&whole, Some(true)) && holds(&[], Some(false))
+        );
+        assert!(!holds(&whole[1..], None) && !holds(&[&whole[1..], &[value(1)]].concat(), None));
+        assert!(!holds(&whole, Some(false)) && !holds(&[], Some(true)));
     }
 }
