@@ -56,6 +56,12 @@ impl Record {
         self.entries.is_empty()
     }
 
+    /// The record that deletes this one's values, and no later ones.
+    #[must_use]
+    pub fn tombstone(&self) -> Record {
+        Record { clock: self.clock.clone(), entries: Vec::new() }
+    }
+
     /// Takes in another replica's record. Commutative, associative and idempotent.
     ///
     /// An entry stays if both sides have it, or if the side that lacks it has not seen it.

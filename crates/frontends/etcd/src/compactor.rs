@@ -69,6 +69,9 @@ fn latest_before(noted: &mut VecDeque<(Instant, Revision)>, then: Instant) -> Op
 }
 
 async fn compact(context: &ServerContext, revision: Revision) {
+    if context.handle.is_read_only() {
+        return; // a mirror follows its source's compactions
+    }
     let command = Command::Compact { revision }.by(Caller::Server);
     match context.handle.propose(command, TIMEOUT).await {
         Ok(applied) if applied.result.is_ok() => tracing::info!(revision, "compacted history by itself"),

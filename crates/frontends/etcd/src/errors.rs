@@ -218,6 +218,8 @@ pub(crate) fn of_propose(error: node::ProposeError) -> Status {
         ProposeError::Busy => TOO_MANY_REQUESTS,
         ProposeError::Unknown => TIMED_OUT,
         ProposeError::Stopped => STOPPED,
+        // The only refusal of a write that makes etcd's Go client try its next endpoint.
+        ProposeError::ReadOnly => NOT_FOR_LEARNER,
     };
     refusal.into()
 }
@@ -255,6 +257,7 @@ pub(crate) fn of_barrier(error: node::ReadError) -> Status {
         ReadError::NoLeader => NO_LEADER,
         ReadError::TimedOut => TIMED_OUT,
         ReadError::Stopped => STOPPED,
+        ReadError::ReadOnly => NOT_FOR_LEARNER,
     };
     refusal.into()
 }

@@ -17,7 +17,9 @@ pub(crate) fn of_request(error: Error) -> ApiError {
         Error::Stopped | Error::Request(RequestError::Unknown { .. }) => {
             (StatusCode::GATEWAY_TIMEOUT, "unknown_outcome")
         }
-        Error::Unreachable(_) | Error::Request(RequestError::Busy | RequestError::Unavailable { .. }) => {
+        Error::ReadOnly
+        | Error::Unreachable(_)
+        | Error::Request(RequestError::Busy | RequestError::Unavailable { .. }) => {
             return ApiError::unavailable(error);
         }
         Error::NoSpace(_) | Error::Shortage(_) => (StatusCode::INSUFFICIENT_STORAGE, "no_space"),

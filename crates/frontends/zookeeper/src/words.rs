@@ -40,6 +40,7 @@ impl Word {
             ("envi", _) => {
                 format!("Environment:\nzookeeper.version={VERSION}\nos.name={}\n", std::env::consts::OS)
             }
+            ("isro", Some(service)) if service.store.node().is_read_only() => "ro".to_owned(),
             ("isro", Some(_)) => "rw".to_owned(),
             ("isro", None) => "null".to_owned(),
             ("conf" | "cons" | "dump" | "mntr" | "srvr" | "stat" | "wchc" | "wchp" | "wchs", None) => {

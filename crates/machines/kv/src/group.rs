@@ -7,7 +7,7 @@ use bytes::Bytes;
 use state_machine::Feature;
 use state_machine::ReplyBudget;
 use storage::{EngineError, View};
-use types::{Slot, Wire};
+use types::{Slot, WallTime, Wire};
 
 use crate::alarm;
 use crate::api::RevisionEvents;
@@ -223,14 +223,18 @@ impl<V: View> Group<V> {
     /// have outrun.
     fn raise_term(&mut self) -> Result<(), EngineError> {
         if self.meta.active.has(Feature::SeparateValues) && self.store.get(META, TERM_KEY)?.is_none() {
-            let offset = (self.meta.wall.0 / 1000 - TERM_ORIGIN_SECONDS).max(0).cast_unsigned();
-            self.store.put(META, Bytes::from_static(TERM_KEY), offset.to_bytes());
-            self.term_offset = Some(offset);
+            self.store_term(self.meta.wall);
         }
         Ok(())
     }
 
-    fn compact(&mut self, revision: Revision) -> Result<Response, KvError> {
+    pub(crate) fn store_term(&mut self, wall: WallTime) {
+        let offset = (wall.0 / 1000 - TERM_ORIGIN_SECONDS).max(0).cast_unsigned();
+        self.store.put(META, Bytes::from_static(TERM_KEY), offset.to_bytes());
+        self.term_offset = Some(offset);
+    }
+
+    pub(crate) fn compact(&mut self, revision: Revision) -> Result<Response, KvError> {
         if revision <= self.meta.compacted {
             return Err(KvError::Compacted);
         }

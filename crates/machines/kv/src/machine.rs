@@ -12,9 +12,12 @@
 //! - `TotalApply`: no command makes `apply` panic or fail; only the engine can make it fail.
 //! - `NoPartialRestore`: a partly restored state is never served.
 
+pub(crate) mod mirror;
+
 use std::fmt;
 
 use bytes::Bytes;
+use state_machine::mirror::MirrorChange;
 use state_machine::{
     Applier, EntryContext, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine, Version,
 };
@@ -34,7 +37,7 @@ use crate::record::Pair;
 use crate::store::Store;
 use crate::usage::Charges;
 use crate::write_through::{self, WriteThrough};
-use crate::{Proposal, Reader, Revision, session, sweep};
+use crate::{ClusterChange, Command, Proposal, Reader, Revision, session, sweep};
 
 /// The replicated store on an engine.
 pub struct Machine<E: Engine> {
@@ -56,6 +59,7 @@ pub struct Machine<E: Engine> {
     charges: Charges,
     is_watched: bool,
     replies: ReplyBudget,
+    mirror: mirror::MirrorState,
     bugs: Bugs,
     pub(crate) buggify: Buggify,
 }
@@ -70,6 +74,7 @@ impl<E: Engine> Machine<E> {
     }
 
     pub(crate) fn open_with(engine: E, bugs: Bugs) -> Result<Applier<Machine<E>>, EngineError> {
+        mirror::finish_clearing(&engine)?;
         write_through::undo(&engine)?;
         let view = engine.view();
         let mut meta = match Meta::load(&view)? {
@@ -99,6 +104,7 @@ impl<E: Engine> Machine<E> {
             charges: Charges::default(),
             is_watched: true,
             replies: ReplyBudget::default(),
+            mirror: Default::default(),
             bugs,
             buggify: Buggify::default(),
         };
@@ -123,6 +129,7 @@ impl<E: Engine> Machine<E> {
             version,
             membership: self.membership.clone(),
             sessions: session::load(&store)?,
+            mirror: self.load_mirroring(&store)?,
         })
     }
 
@@ -274,6 +281,9 @@ impl<E: Engine> StateMachine for Machine<E> {
             ..
         } = self.group.take().expect("a batch has begun");
         session::write(&header.sessions, &mut store);
+        if let Some(mirroring) = &header.mirror {
+            self.store_mirroring(mirroring, &mut store);
+        }
         if let Some(membership) = &header.membership
             && header.membership != self.membership
         {
@@ -304,6 +314,7 @@ impl<E: Engine> StateMachine for Machine<E> {
         // After the write: a reader that sees a key released must see what the branch wrote.
         lock_changes.into_iter().for_each(|change| self.reader.locks().change(change));
         (self.meta, self.arena, self.charges, self.locks) = (meta, arena, charges, locks);
+        self.publish_mirroring()?;
         Ok(output)
     }
 
@@ -334,6 +345,17 @@ impl<E: Engine> StateMachine for Machine<E> {
 
     fn is_readable(record: &Record) -> bool {
         checkpoint::is_readable(record)
+    }
+
+    fn is_local(proposal: &Proposal) -> bool {
+        matches!(
+            proposal.command,
+            Command::PublishMember(_) | Command::Cluster(ClusterChange::SetCatalog { .. })
+        )
+    }
+
+    fn mirror(&mut self, change: MirrorChange<'_>) -> Result<bool, EngineError> {
+        self.take_step(change)
     }
 
     fn is_incomplete(&self) -> bool {

@@ -13,7 +13,7 @@ pub enum ReadError {
     /// The engine failed.
     #[error("cannot read the state")]
     Engine(#[from] EngineError),
-    /// A crash interrupted the installation of a checkpoint, and another is awaited.
+    /// A crash interrupted the installation of a checkpoint, and another is awaited. Or a mirror is still copying its source's keys.
     #[error("the state is incomplete and waits for a checkpoint")]
     Incomplete,
 }

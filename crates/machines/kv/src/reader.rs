@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -45,6 +45,8 @@ struct Shared<E: Engine> {
     latest: Mutex<Latest<E::View>>,
     history: HistoryIndex,
     term_offset: AtomicU64,
+    /// Whether the engine holds only a part of the checkpoint of a mirror's source.
+    is_copying: AtomicBool,
     rights: RightsCache,
     /// [`AuthStatus`] in one number: twice the revision, and one more if it is enabled.
     auth: AtomicU64,
@@ -65,6 +67,10 @@ impl<V: Clone> Latest<V> {
     }
 }
 
+fn check_complete(meta: &Meta) -> Result<(), ReadError> {
+    if meta.complete { Ok(()) } else { Err(ReadError::Incomplete) }
+}
+
 impl<E: Engine> fmt::Debug for Reader<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Reader").finish_non_exhaustive()
@@ -78,6 +84,7 @@ impl<E: Engine> Reader<E> {
             latest: Mutex::new(Latest { snapshot: None, pinned: None }),
             history: HistoryIndex::default(),
             term_offset: AtomicU64::new(0),
+            is_copying: AtomicBool::new(false),
             rights: RightsCache::default(),
             auth: AtomicU64::new(0),
             meter: Meter::default(),
@@ -123,6 +130,13 @@ impl<E: Engine> Reader<E> {
 
     pub(crate) fn set_term_offset(&self, offset: u64) {
         self.shared.term_offset.store(offset, Ordering::Release);
+    }
+
+    /// Call it before the engine is emptied, and after the copy's last write.
+    pub(crate) fn set_copying(&self, is_copying: bool) {
+        let mut latest = self.lock();
+        self.shared.is_copying.store(is_copying, Ordering::Relaxed);
+        latest.snapshot = None;
     }
 
     pub(crate) fn rights(&self) -> &RightsCache {
@@ -274,6 +288,7 @@ impl<E: Engine> Reader<E> {
     ) -> Result<EventsPage, EventsError> {
         let snapshot = self.snapshot()?;
         let meta = &snapshot.meta;
+        check_complete(meta)?;
         if from < meta.compacted {
             return Err(EventsError::Compacted { asked: from, compacted: meta.compacted });
         }
@@ -331,7 +346,9 @@ impl<E: Engine> Reader<E> {
 
     /// The state as it is now, to be read as a whole.
     pub fn backup(&self) -> Result<Backup<E>, ReadError> {
-        Ok(Backup::new(self.permitted(|| vec![Need::BuiltIn(BACKUP_ROLE)])?))
+        let snapshot = self.permitted(|| vec![Need::BuiltIn(BACKUP_ROLE)])?;
+        check_complete(&snapshot.meta)?;
+        Ok(Backup::new(snapshot))
     }
 
     /// A lease and its keys, or `None` if there is no such lease.
@@ -476,6 +493,7 @@ impl<E: Engine> Reader<E> {
         needs: impl FnOnce() -> Vec<Need<'a>>,
     ) -> Result<(), ReadError> {
         self.check(snapshot, needs)?;
+        check_complete(&snapshot.meta)?;
         Ok(snapshot.meta.raised.permit_keys()?)
     }
 
@@ -499,10 +517,10 @@ impl<E: Engine> Reader<E> {
             return Ok(snapshot.clone());
         }
         let view = latest.view(&self.shared.engine);
-        let meta = Meta::load(&view)?.unwrap_or_else(Meta::fresh);
-        if !meta.complete {
-            return Err(ReadError::Incomplete);
-        }
+        let mut meta = Meta::load(&view)?.unwrap_or_else(Meta::fresh);
+        check_complete(&meta)?;
+        // Members, users and the catalog can still be read.
+        meta.complete = !self.shared.is_copying.load(Ordering::Relaxed);
         let snapshot =
             Arc::new(Snapshot { meta, store: Store::new(view).with_buggify(&self.shared.buggify) });
         latest.snapshot = Some(snapshot.clone());

@@ -96,6 +96,15 @@ impl<V: View> Store<V> {
         Store { buggify: buggify.clone(), ..self }
     }
 
+    /// Goes on over `view`, with only the changes to the spaces that are kept.
+    pub(crate) fn start_over(&mut self, view: V, is_kept: impl Fn(Space) -> bool) {
+        self.view = view;
+        self.history.changes.clear();
+        for (space, changes) in (0..).map(Space).zip(&mut self.changes) {
+            changes.retain(|_, _| is_kept(space));
+        }
+    }
+
     /// What the changes lie over.
     pub(crate) fn view(&self) -> &V {
         &self.view

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub use credentials::{CredentialChange, CredentialError, OldPassword, TOKENS_MAX, Token};
-pub use policy::{ANONYMOUS_ROLE, BACKUP_ROLE, BUILT_IN_ROLES, MONITORING_ROLE, Policy, Rule, Verb};
+pub use policy::{
+    ANONYMOUS_ROLE, BACKUP_ROLE, BUILT_IN_ROLES, MIRROR_ROLE, MONITORING_ROLE, Policy, Rule, Verb,
+};
 pub(crate) use scope::OWN_KEYSPACE;
 pub use scope::{COMMAND_CATEGORIES, COMMAND_PREFIX, Grant, GrantError, Scope, host_covers};
 

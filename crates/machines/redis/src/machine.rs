@@ -1,5 +1,6 @@
 //! The state machine: applies requests, and takes and restores snapshots.
 
+use state_machine::mirror::MirrorChange;
 use state_machine::{
     EntryContext, Fatal, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine,
 };
@@ -127,8 +128,8 @@ impl StateMachine for Machine {
 
     fn commit(&mut self, header: &Header) -> Result<Vec<Event>, Fatal> {
         // Reads must see a raise that no command has followed yet.
-        if self.shared.lock().0.version() != header.version {
-            self.shared.write().set_version(header.version);
+        if self.shared.lock().0.version() != header.data_version() {
+            self.shared.write().set_version(header.data_version());
         }
         Ok(self.effects.outbox.take())
     }
@@ -155,6 +156,21 @@ impl StateMachine for Machine {
 
     fn is_readable(record: &Record) -> bool {
         Loader::is_readable(record)
+    }
+
+    /// No counter needs a bump: stream ids and memcached's CAS values follow the clock.
+    fn mirror(&mut self, change: MirrorChange<'_>) -> Result<bool, Fatal> {
+        let mut state = self.shared.write();
+        let is_taken = match change {
+            MirrorChange::Clear => {
+                *state = State::default();
+                true
+            }
+            MirrorChange::Load { records, source } => Loader::extend(&mut state, records, source),
+            MirrorChange::Loaded | MirrorChange::Open { .. } => true,
+        };
+        self.shared.publish_used_memory(&state);
+        Ok(is_taken)
     }
 }
 

@@ -10,12 +10,17 @@
 //! - `OneReplyPerCommand`: the machine replies exactly once to each command that it is given.
 //! - `RestoreReadsAll`: a machine that restores a checkpoint reads all of its records.
 
+mod steps;
+
+use std::sync::Arc;
+
 use bytes::Bytes;
 use types::{Batch, Epoch, SessionId, Slot, WallTime, Wire, WireError, assert_invariant};
 
 use crate::checkpoint::{self, CheckpointWriter, InstallError, Records, StagedChunks};
 use crate::header::Header;
-use crate::machine::{EntryContext, Fatal, Snapshot, StateMachine};
+use crate::machine::{Fatal, Snapshot, StateMachine};
+use crate::mirror::{MirrorCommand, Mirroring};
 use crate::session::Admission;
 use crate::version::{Feature, Version};
 
@@ -37,6 +42,8 @@ pub struct Applier<M> {
     machine: M,
     header: Header,
     is_version_fixed: bool,
+    /// Whether `header` is that of a mirror's source for the moment, because its entries are being executed.
+    is_in_source: bool,
     /// A planted bug; never set without the feature `planted`.
     expires_per_batch: bool,
 }
@@ -64,6 +71,21 @@ pub struct Output<M: StateMachine> {
     pub membership_changed: bool,
     /// Slots whose payload was not a batch; they changed nothing.
     pub undecodable: Vec<Slot>,
+    /// The positions in `replies` of the commands that changed nothing because the group is read-only, ascending.
+    pub refused: Vec<usize>,
+}
+
+impl<M: StateMachine> Output<M> {
+    fn empty() -> Output<M> {
+        Output {
+            executed: Vec::new(),
+            replies: Vec::new(),
+            changes: M::Changes::default(),
+            membership_changed: false,
+            undecodable: Vec::new(),
+            refused: Vec::new(),
+        }
+    }
 }
 
 /// What became of one command.
@@ -95,7 +117,7 @@ pub enum Outcome {
 impl<M: StateMachine> Applier<M> {
     /// An applier for a machine whose state stands at `header`: [`Header::default`] for an empty one.
     pub fn new(machine: M, header: Header) -> Applier<M> {
-        Applier { machine, header, is_version_fixed: false, expires_per_batch: false }
+        Applier { machine, header, is_version_fixed: false, is_in_source: false, expires_per_batch: false }
     }
 
     /// Makes commands that raise the version change nothing. For a group with Byzantine members: one of them could otherwise stop the
@@ -135,6 +157,11 @@ impl<M: StateMachine> Applier<M> {
         self.header.wall
     }
 
+    /// What the group stores for a mirror. It is replaced by every change, so [`Arc::ptr_eq`] tells whether there was one.
+    pub fn mirror(&self) -> Option<&Arc<Mirroring>> {
+        self.header.mirror.as_ref()
+    }
+
     /// The payload of the latest membership entry.
     pub fn membership(&self) -> Option<Bytes> {
         self.header.membership.clone()
@@ -154,13 +181,7 @@ impl<M: StateMachine> Applier<M> {
             ApplyInOrder,
             "applying slot {first} after slot {applied}"
         );
-        let mut output = Output {
-            executed: Vec::new(),
-            replies: Vec::new(),
-            changes: M::Changes::default(),
-            membership_changed: false,
-            undecodable: Vec::new(),
-        };
+        let mut output = Output::empty();
         if entries.is_empty() {
             return Ok(output);
         }
@@ -218,7 +239,8 @@ impl<M: StateMachine> Applier<M> {
             self.header.sessions.expire(wall);
         }
         let mut next_version = version;
-        let mut resets_time = false;
+        let (mut resets_time, mut mirror_commands) = (false, Vec::new());
+        let is_writable = self.header.is_writable();
         let mut admitted = Vec::with_capacity(batch.commands.len());
         let first = output.executed.len();
         output.executed.reserve(batch.commands.len());
@@ -237,17 +259,33 @@ impl<M: StateMachine> Applier<M> {
             if outcome == Outcome::Done && body == RESET_TIME && version.has(Feature::TimeReset) {
                 resets_time = true;
                 admitted.push(None);
+            } else if outcome == Outcome::Done
+                && version.has(Feature::Mirrors)
+                && let Some(command) = MirrorCommand::of_command(&body)
+            {
+                mirror_commands
+                    .push(command.map_err(|error| self.unknown(format!("cannot be decoded: {error}")))?);
+                admitted.push(None);
             } else if outcome == Outcome::Done {
-                admitted.push(self.decode(body, &mut next_version)?);
+                let mut command = self.decode(body, &mut next_version)?;
+                // Each cluster executes only its own local commands, and only a writable one any others.
+                let is_left_out = |command: &mut M::Command| {
+                    if M::is_local(command) { self.is_in_source } else { !is_writable }
+                };
+                if (self.is_in_source || !is_writable) && command.take_if(is_left_out).is_some() {
+                    output.refused.push(output.replies.len() + admitted.len());
+                }
+                admitted.push(command);
             }
             output.executed.push(Executed { slot, session, number, outcome });
         }
         if resets_time {
             self.header.wall = batch.wall;
-            self.machine.reset_time(batch.wall);
+            if is_writable {
+                self.machine.reset_time(batch.wall);
+            }
         }
-        let wall = self.header.wall;
-        let at = EntryContext { slot, wall, seed: slot.0 ^ wall.0.cast_unsigned().rotate_left(32), version };
+        let at = self.header.entry_context();
         let replies_due = output.replies.len() + admitted.len();
         output.replies.reserve(admitted.len());
         if let Some(budget) = self.machine.reply_budget() {
@@ -262,6 +300,9 @@ impl<M: StateMachine> Applier<M> {
             "{replies} replies to {replies_due} commands, up to slot {slot}"
         );
         self.header.version = next_version;
+        for command in mirror_commands {
+            self.mirror_command(command)?;
+        }
         Ok(resets_time)
     }
 

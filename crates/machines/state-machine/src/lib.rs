@@ -14,6 +14,7 @@ mod applier;
 mod checkpoint;
 mod header;
 mod machine;
+pub mod mirror;
 mod read_lease;
 mod reply_budget;
 mod session;

@@ -6,6 +6,7 @@ use types::{Epoch, Slot, WallTime, Wire};
 
 use crate::checkpoint::{InstallError, Records, Tally};
 use crate::header::Header;
+use crate::mirror::MirrorChange;
 use crate::reply_budget::ReplyBudget;
 use crate::version::{Feature, Version};
 
@@ -74,6 +75,20 @@ pub trait StateMachine: Send + 'static {
     /// state is touched.
     fn is_readable(record: &Record) -> bool;
 
+    /// Whether a command is about the cluster that runs the group, and not about its data. A mirror executes its own such commands,
+    /// and leaves out those of its source.
+    fn is_local(_command: &Self::Command) -> bool {
+        false
+    }
+
+    /// Takes a step of a mirror. `false` refuses it, and must be the answer of every replica. By default a machine cannot be copied.
+    ///
+    /// # Errors
+    /// [`Fatal`].
+    fn mirror(&mut self, change: MirrorChange<'_>) -> Result<bool, Fatal> {
+        Ok(matches!(change, MirrorChange::Open { .. }))
+    }
+
     /// Whether a crash interrupted `restore`: the state is empty, is not served, and waits for a checkpoint or the whole log.
     fn is_incomplete(&self) -> bool {
         false
@@ -123,6 +138,11 @@ pub trait Snapshot: Send + 'static {
     /// [`Fatal`] if the state cannot be read.
     fn records(&self, after: Option<(Space, Bytes)>) -> Result<RecordIter<'_>, Fatal>;
 
+    /// What a mirror and its source have in common of one of the records. By default that is every record but the header.
+    fn mirrored_part(&self, record: Record) -> Option<Record> {
+        Some(record).filter(|record| !Header::is_record(record))
+    }
+
     /// The digest that replicas compare. It leaves out the header's epoch: where a protocol agrees on a slot again, equal states
     /// may come from different epochs. `goes_on` is told the size of each record read, and may cancel: the result is then `None`.
     ///
@@ -147,6 +167,10 @@ pub trait Snapshot: Send + 'static {
 impl Snapshot for Box<dyn Snapshot> {
     fn records(&self, after: Option<(Space, Bytes)>) -> Result<RecordIter<'_>, Fatal> {
         (**self).records(after)
+    }
+
+    fn mirrored_part(&self, record: Record) -> Option<Record> {
+        (**self).mirrored_part(record)
     }
 
     fn digest(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Option<u128>, Fatal> {

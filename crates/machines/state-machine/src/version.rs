@@ -71,6 +71,8 @@ pub enum Feature {
     OwnedTransactions,
     /// The gateway's rows may hold static files, regular expressions, buffering, logins, error pages and bindings to listeners.
     GatewayWebServer,
+    /// A group can be frozen, and can copy and follow a group of another cluster. The role `althing:mirror` is built in.
+    Mirrors,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -144,7 +146,8 @@ impl Feature {
             | Feature::Redis74
             | Feature::Outbox
             | Feature::OwnedTransactions
-            | Feature::GatewayWebServer => Version(3),
+            | Feature::GatewayWebServer
+            | Feature::Mirrors => Version(3),
         }
     }
 }

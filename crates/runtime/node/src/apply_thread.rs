@@ -16,6 +16,7 @@
 //! - `CheckpointsOnOwnThread`: no combiner handles a checkpoint. A peer reader that installed one would read nothing for minutes; the
 //!   leader would drop the log that it kept for this member, and would have to send the state again.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -23,6 +24,7 @@ use std::time::{Duration, Instant};
 use consensus::{CommittedEntry, FaultModel};
 use disk::{OnDemandThread, StateEngine};
 use spans::WriteTiming;
+use state_machine::mirror::Mode;
 use state_machine::{Applier, Content, Executed, Fatal, Outcome, StateMachine, is_unknown_entry};
 use transport::Peers;
 use types::{Epoch, SessionId, Slot, Time, assert_invariant};
@@ -38,7 +40,7 @@ use crate::inputs::{
 use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::member::{self, AppliedMembers};
 use crate::metrics::SLOW_APPLY;
-use crate::replies::Applied;
+use crate::replies::{Applied, ProposeError};
 use crate::shared::{Answers, Shared, SharedTimers};
 use crate::state_store::Checkpoint;
 use crate::summaries::Summarizer;
@@ -52,6 +54,8 @@ pub(crate) struct ApplyThread<B: Binding> {
     timers: Arc<SharedTimers<B>>,
     /// The epoch in which this node leads, as last reported by the core thread.
     leads_in: Option<Epoch>,
+    /// The same, unless the group is read-only.
+    timers_run_in: Option<Epoch>,
     pending: ApplyBatch,
     visits: Visits,
     summarizer: Option<Box<dyn Summarizer<B::Machine>>>,
@@ -109,6 +113,7 @@ impl<B: Binding> ApplyThread<B> {
         node.checkpoints.report_version(applier.version());
         binding.opened(applier.machine(), node.shared.protocol());
         node.shared.tap.summaries().skip_to(applier.applied().0);
+        node.shared.tap.publish_mirroring(applier.mirror(), node.shared.keyspace.is_none());
         let timers = Arc::new(SharedTimers::new(&binding, node.shared.clock));
         node.shared.timers.get_or_init(|| timers.clone());
         ApplyThread {
@@ -118,6 +123,7 @@ impl<B: Binding> ApplyThread<B> {
             binding,
             applier,
             leads_in: None,
+            timers_run_in: None,
             builds_all_replies: fault_model == Some(FaultModel::Byzantine),
             pending: ApplyBatch::default(),
             node,
@@ -258,7 +264,8 @@ impl<B: Binding> ApplyThread<B> {
         for undecodable in &output.undecodable {
             tracing::error!(slot = %undecodable, "a committed entry cannot be decoded and changed nothing");
         }
-        if self.leads_in.is_some() {
+        let has_new_mode = self.applier.mirror().is_some() && self.publish_mirroring();
+        if self.timers_run_in.is_some() {
             self.timers.lock().observe(self.node.shared.clock.now(), self.applier.machine(), &output.changes);
         }
         let members_changed = output.membership_changed || B::has_published(&output.changes);
@@ -269,9 +276,13 @@ impl<B: Binding> ApplyThread<B> {
             self.node.shared.tap.summaries().extend(summaries);
         }
         self.binding.committed(self.applier.machine(), &pending.entries, &mut output);
+        if has_new_mode {
+            self.binding.restored(self.applier.machine());
+            self.lead(self.leads_in)?;
+        }
         self.node.shared.read_lease.set_applied(self.applier.applied().0);
 
-        let own = own_outcomes(self.node.session, output.executed, output.replies);
+        let own = own_outcomes(self.node.session, output.executed, output.replies, &output.refused);
         let report =
             AppliedReport { upto: self.applier.applied().0, bytes: pending.bytes, own, skipped: false };
         self.node.core.applied(report, self.budget);
@@ -290,6 +301,7 @@ impl<B: Binding> ApplyThread<B> {
         self.node.shared.set_version(self.applier.version());
         self.node.checkpoints.report_version(self.applier.version());
         let is_removed = self.publish_members()?;
+        self.publish_mirroring();
         self.binding.restored(self.applier.machine());
         self.node.shared.tap.summaries().skip_to(self.applier.applied().0);
         self.run_visits();
@@ -311,23 +323,31 @@ impl<B: Binding> ApplyThread<B> {
         Ok(self.node.peers.apply(&members.membership, members.started()))
     }
 
+    /// Returns whether the group's mode has changed.
+    fn publish_mirroring(&self) -> bool {
+        self.node.shared.tap.publish_mirroring(self.applier.mirror(), self.node.shared.keyspace.is_none())
+    }
+
+    /// A read-only group runs no timers, so it expires nothing by its own clock.
     fn lead(&mut self, epoch: Option<Epoch>) -> Result<(), NodeError> {
         self.leads_in = epoch;
-        self.timers.lead(epoch, self.applier.machine()).map_err(|error| self.failed(&error))
+        self.timers_run_in =
+            epoch.filter(|_| self.applier.mirror().is_none_or(|mirror| mirror.mode == Mode::Writable));
+        self.timers.lead(self.timers_run_in, self.applier.machine()).map_err(|error| self.failed(&error))
     }
 
     fn answer(&mut self, Question { body, reply, .. }: Question) {
-        let answer = self.leads_in.and_then(|epoch| self.timers.answer(epoch, &body));
+        let answer = self.timers_run_in.and_then(|epoch| self.timers.answer(epoch, &body));
         answer_question(reply, answer.unwrap_or(NOT_LEADER.into()), &self.node.peers);
     }
 
     fn timers_due(&self) -> Option<Time> {
-        self.leads_in.and_then(|_| self.timers.lock().deadline())
+        self.timers_run_in.and_then(|_| self.timers.lock().deadline())
     }
 
     /// Proposes the command of the leader's timers, if one is due.
     fn fire_timers(&mut self, now: Time) {
-        let Some(epoch) = self.leads_in else { return };
+        let Some(epoch) = self.timers_run_in else { return };
         let mut timers = self.timers.lock();
         let is_due = timers.deadline().is_some_and(|due| due <= now);
         let command =
@@ -400,19 +420,25 @@ fn own_outcomes<R: Send + 'static>(
     first_session: SessionId,
     executed: Vec<Executed>,
     replies: Vec<R>,
+    refused: &[usize],
 ) -> Vec<OwnOutcome> {
-    let mut replies = replies.into_iter();
+    let mut replies = replies.into_iter().enumerate();
+    let erased = |(position, reply): (usize, R)| -> Box<dyn Any + Send> {
+        if refused.binary_search(&position).is_ok() {
+            Box::new(ProposeError::ReadOnly)
+        } else {
+            Box::new(reply)
+        }
+    };
     let own = |Executed { slot, session, number, outcome }| {
         let reply = if outcome == Outcome::Done { replies.next() } else { None };
         if session.0.wrapping_sub(first_session.0) >= SESSIONS_OF_A_RUN {
             return None;
         }
         let outcome = match outcome {
-            Outcome::Done => CommandOutcome::Done(Applied {
-                slot,
-                reply: Box::new(reply?),
-                timing: WriteTiming::default(),
-            }),
+            Outcome::Done => {
+                CommandOutcome::Done(Applied { slot, reply: erased(reply?), timing: WriteTiming::default() })
+            }
             Outcome::Duplicate => CommandOutcome::Duplicate,
             Outcome::SessionMissing => CommandOutcome::SessionMissing,
             Outcome::SessionOpened => CommandOutcome::SessionOpened,

@@ -1,4 +1,4 @@
-//! Keeps committed entries in the log until they are archived, although the core has compacted them.
+//! Keeps committed entries in the log until they are archived or mirrored, although the core has compacted them.
 //!
 //! The core does not know of this. Only the `CompactTo` that reaches the disk is lowered, and made up for later.
 //!

@@ -44,6 +44,8 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
     /// `None` if every write is synced.
     unsynced: Option<UnsyncedLog>,
     backlog: Backlog,
+    /// Apart from the archive's, so that either can overflow alone. `None` until a mirror has asked.
+    mirror_backlog: Option<Backlog>,
     gates: GateQueue<HeldFrame>,
     outbox: Outbox,
     mailboxes: Mailboxes<P>,
@@ -72,7 +74,20 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         let syncs = spans::recorder().is_enabled().then(|| SyncLog::register(shared.cluster_id(), keyspace));
         let backlog =
             Backlog::new(shared.tap.settings.backlog_bytes, log.stored().last(), log.stored().size_bytes());
-        DiskThread { log, unsynced, backlog, gates, outbox, mailboxes, shared, scrubber, syncs, path, inputs }
+        DiskThread {
+            log,
+            unsynced,
+            backlog,
+            mirror_backlog: None,
+            gates,
+            outbox,
+            mailboxes,
+            shared,
+            scrubber,
+            syncs,
+            path,
+            inputs,
+        }
     }
 
     /// Scrubs the next piece of the log, if one is due. Damage stops the node, and the next start has peers repair it.
@@ -108,6 +123,11 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                     }
                 }
                 DiskInput::Tap(LogRequest::Archived(slot)) => self.backlog.set_archived(slot),
+                DiskInput::Tap(LogRequest::Mirrored { slot, bytes_max }) => {
+                    let stored = self.log.stored();
+                    let backlog = || Backlog::new(bytes_max, stored.last(), stored.size_bytes());
+                    self.mirror_backlog.get_or_insert_with(backlog).set_archived(slot);
+                }
                 DiskInput::Tap(LogRequest::Read { first, last, bytes_max, reply }) => {
                     archive_reads.push((first, last, bytes_max, reply));
                 }
@@ -117,9 +137,11 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         self.outbox.flush();
         // Recovery compacts in the first write, to drop records that are damaged or outdated.
         let is_first_write = self.gates.durable() == WriteSeq::NONE;
-        self.backlog.adjust(&mut ops, self.log.stored().first(), || {
-            is_first_write || budget::disk::shortage(0).is_some()
-        });
+        for backlog in [&mut self.backlog].into_iter().chain(&mut self.mirror_backlog) {
+            backlog.adjust(&mut ops, self.log.stored().first(), || {
+                is_first_write || budget::disk::shortage(0).is_some()
+            });
+        }
         self.shared.tap.is_deferring.store(self.backlog.is_deferring(), Ordering::Relaxed);
         // The backlog may have added a compaction where the core has written nothing.
         if written.is_some() || !ops.is_empty() {

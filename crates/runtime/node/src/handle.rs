@@ -2,6 +2,7 @@
 
 mod health;
 mod machine;
+mod mirror;
 mod notices;
 mod reconfigure;
 mod service_calls;

@@ -6,7 +6,7 @@ use consensus::Refusal;
 use spans::WriteTiming;
 use types::Slot;
 
-/// An applied command: its slot, the machine's reply with its type erased, and timings that the core thread fills in.
+/// An applied command: its slot, the machine's reply or [`ProposeError::ReadOnly`] with its type erased, and timings that the core thread fills in.
 pub(crate) struct Applied {
     pub(crate) slot: Slot,
     pub(crate) reply: Box<dyn Any + Send>,
@@ -33,6 +33,9 @@ pub enum ProposeError {
     /// The node is shutting down; it may or may not be executed.
     #[error("server stopped")]
     Stopped,
+    /// It had no effect, because the cluster is a mirror or has stopped writing for one.
+    #[error("this cluster is a read-only mirror; write to the primary")]
+    ReadOnly,
 }
 
 /// Why a linearizable read could not be served.
@@ -47,6 +50,9 @@ pub enum ReadError {
     /// The node is shutting down.
     #[error("server stopped")]
     Stopped,
+    /// A renewal is refused, as a write would be.
+    #[error("{}", ProposeError::ReadOnly)]
+    ReadOnly,
 }
 
 /// Why a change of membership or a transfer of leadership did not happen, or is not known to have happened.

@@ -1,14 +1,15 @@
 //! What backups read of a running replica: the end of its log, its committed entries, and its state at a given slot.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use bytes::Bytes;
 use consensus::{Entry, EntryKind};
 use leader_log::Record;
+use state_machine::mirror::{Mirroring, Mode};
 use state_machine::{Content, Fatal};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use types::{Epoch, Slot, Wire};
 
 use crate::inputs::ApplyInput;
@@ -16,13 +17,15 @@ use crate::mailbox::Mailbox;
 use crate::state_store::Checkpoint;
 use crate::summaries::{RecentSummaries, Summarizers, Summary};
 
-/// What a member's replicas do for its archive. By default they do nothing.
+/// What a member's replicas do for its archive, and as part of a mirror. By default they do nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Archiving {
     /// How many bytes of unarchived entries each log keeps past its compaction.
     pub backlog_bytes: u64,
     /// What describes mass changes.
     pub summarizers: Summarizers,
+    /// Shared by the groups of a member. Group 0 sets it while it is read-only, and then the others refuse writes too.
+    pub is_cluster_read_only: Arc<AtomicBool>,
 }
 
 /// Where a replica's log stands, as its core sees it.
@@ -71,6 +74,8 @@ pub(crate) enum LogRequest {
     Read { first: Slot, last: Slot, bytes_max: u64, reply: oneshot::Sender<Vec<Bytes>> },
     /// The archive has the entries up to this slot.
     Archived(Slot),
+    /// A mirror has the entries up to this slot. So many bytes of later ones are kept for it.
+    Mirrored { slot: Slot, bytes_max: u64 },
 }
 
 /// Runs on the apply thread between two entries. Its argument takes a checkpoint.
@@ -106,6 +111,10 @@ pub(crate) struct Tap {
     /// Whether a compaction waits for the archive.
     pub(crate) is_deferring: AtomicBool,
     summaries: Mutex<RecentSummaries>,
+    pub(crate) mirroring: watch::Sender<Option<Arc<Mirroring>>>,
+    /// What `mirroring` says, to be read without a lock.
+    pub(crate) is_read_only: AtomicBool,
+    pub(crate) is_copying: AtomicBool,
 }
 
 pub(crate) struct Inboxes {
@@ -114,6 +123,22 @@ pub(crate) struct Inboxes {
 }
 
 impl Tap {
+    /// Publishes what a group stores for a mirror. Returns whether its mode has changed.
+    pub(crate) fn publish_mirroring(&self, mirroring: Option<&Arc<Mirroring>>, is_group_0: bool) -> bool {
+        let known = self.mirroring.borrow().clone();
+        if known.as_ref().map(Arc::as_ptr) == mirroring.map(Arc::as_ptr) {
+            return false;
+        }
+        let [before, mode] = [known.as_ref(), mirroring].map(|it| it.map(|it| it.mode).unwrap_or_default());
+        self.is_read_only.store(mode != Mode::Writable, Ordering::Release);
+        self.is_copying.store(matches!(mode, Mode::Copying(_)), Ordering::Release);
+        if is_group_0 {
+            self.settings.is_cluster_read_only.store(mode != Mode::Writable, Ordering::Release);
+        }
+        self.mirroring.send_replace(mirroring.cloned());
+        std::mem::discriminant(&before) != std::mem::discriminant(&mode)
+    }
+
     pub(crate) fn summaries(&self) -> MutexGuard<'_, RecentSummaries> {
         self.summaries.lock().unwrap_or_else(PoisonError::into_inner)
     }

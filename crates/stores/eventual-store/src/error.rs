@@ -37,6 +37,9 @@ pub enum Error {
     /// The request needs members that do not answer.
     #[error("no answer from {}", .0.join(", "))]
     Unreachable(Vec<String>),
+    /// It is an update, and the cluster is a mirror.
+    #[error("{}", node::ProposeError::ReadOnly)]
+    ReadOnly,
     /// The replica stopped before it answered.
     #[error("the keyspace is stopping on this member; a write may still take effect")]
     Stopped,

@@ -129,6 +129,8 @@ impl Replica {
             requests: Default::default(),
             traffic: Default::default(),
             quorum_failures: Default::default(),
+            updating: Default::default(),
+            ring: definition.id,
         }));
         Ok(Replica { store, config, thread, drain: JoinSet::new(), questions })
     }

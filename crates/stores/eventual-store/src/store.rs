@@ -31,6 +31,7 @@ pub struct Store(pub(crate) Arc<Shared>);
 
 pub(crate) struct Shared {
     pub(crate) name: String,
+    pub(crate) ring: keyspaces::GroupId,
     pub(crate) options: watch::Sender<Options>,
     /// For a keyspace without a quota of its own; 0 is none.
     pub(crate) default_quota_bytes: u64,
@@ -45,6 +46,8 @@ pub(crate) struct Shared {
     pub(crate) requests: Counter,
     pub(crate) traffic: node::Traffic,
     pub(crate) quorum_failures: Counter,
+    /// Each update of a client shares it.
+    pub(crate) updating: tokio::sync::RwLock<()>,
 }
 
 /// What this member holds and knows of a keyspace.
@@ -91,6 +94,11 @@ impl Store {
         &self.0.name
     }
 
+    /// The id of its ring, which tells it from an earlier keyspace of the same name.
+    pub fn ring(&self) -> keyspaces::GroupId {
+        self.0.ring
+    }
+
     /// Where this member keeps its files.
     pub fn directory(&self) -> &Path {
         &self.0.local.fault.path
@@ -115,9 +123,18 @@ impl Store {
     /// # Errors
     /// [`Error`].
     pub async fn request(&self, request: Request) -> Result<Response, Error> {
-        if request.update.as_ref().is_some_and(adds_data) {
+        let Some(update) = &request.update else { return self.submit(request).await };
+        let _updating = self.0.updating.read().await;
+        if self.0.cluster.is_read_only() {
+            return Err(Error::ReadOnly);
+        }
+        if adds_data(update) {
             self.check_quota()?;
         }
+        self.submit(request).await
+    }
+
+    pub(crate) async fn submit(&self, request: Request) -> Result<Response, Error> {
         self.0.requests.add(1);
         self.0.traffic.record(&request.key);
         let (reply, answer) = oneshot::channel();

@@ -325,7 +325,7 @@ impl Keyspaces {
 
     /// The data model called `name`.
     pub fn model(&self, name: &str) -> Option<&Arc<dyn Model>> {
-        self.0.settings.models.iter().find(|model| model.name() == name)
+        self.0.settings.models.iter().chain([&*crate::mirror::RELAY_MODEL]).find(|model| model.name() == name)
     }
 
     pub(crate) fn timeout(&self) -> Duration {
@@ -355,6 +355,11 @@ impl Keyspaces {
         generation: u64,
         next: &Catalog,
     ) -> Result<bool, KeyspaceError> {
+        self.check_mirror_allows(generation, next)?;
+        self.store_catalog(generation, next).await
+    }
+
+    pub(crate) async fn store_catalog(&self, generation: u64, next: &Catalog) -> Result<bool, KeyspaceError> {
         let catalog = StoredCatalog { generation: generation + 1, bytes: next.to_bytes() };
         let command = Command::Cluster(ClusterChange::SetCatalog { version: Version::BASE.0, catalog });
         let applied = self.0.default.propose(command.by(Caller::Server), self.timeout()).await;

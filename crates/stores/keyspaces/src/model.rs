@@ -90,6 +90,11 @@ pub trait Model: Send + Sync + 'static {
         &[]
     }
 
+    /// Whether rules of its own, such as ZooKeeper's ACLs, can hide keys from clients while authentication is off. By default they cannot.
+    fn can_hide_keys(&self) -> bool {
+        false
+    }
+
     /// Whether a member's data directory has files of a ring. By default it has none, for a model that has groups.
     fn holds_ring(&self, _data_dir: &Path, _ring: GroupId) -> bool {
         false

@@ -49,7 +49,7 @@ impl Handle {
     /// waits and tries again; [`kv::KvError::Locked`] means that the time ran out first.
     ///
     /// # Errors
-    /// [`ProposeError`]; only `NoLeader` and `Busy` mean that it had no effect.
+    /// [`ProposeError`]; only `NoLeader`, `Busy` and `ReadOnly` mean that it had no effect.
     pub async fn propose(
         &self,
         proposal: impl Into<kv::Proposal>,
@@ -131,6 +131,9 @@ impl Handle {
             _ => LeaseAnswer::times(answer).ok().map(Some),
         };
         loop {
+            if self.is_read_only() {
+                return Err(ReadError::ReadOnly);
+            }
             if let Some(times) = self.ask_leader(question.clone(), left(), read).await? {
                 self.shared.metrics.leases_renewed.add(u64::from(times.is_some()));
                 return Ok(times);
@@ -154,6 +157,15 @@ impl Handle {
     /// # Errors
     /// [`ReadError`] if no leader answered in time.
     pub async fn lease_times(&self, id: LeaseId, timeout: Duration) -> Result<Option<LeaseTimes>, ReadError> {
+        // No timer runs here, and a promotion gives every lease its full time.
+        if self.is_read_only() {
+            let lease = self.reader().lease(id).map_err(|_| ReadError::TimedOut)?;
+            let full = |seconds: i64| LeaseTimes {
+                granted_seconds: seconds,
+                remaining: Duration::from_secs(seconds.unsigned_abs()),
+            };
+            return Ok(lease.map(|lease| full(lease.ttl_seconds)));
+        }
         self.ask_leader(LeaseQuestion::Remaining(id).to_bytes(), timeout, |answer| {
             LeaseAnswer::times(answer).ok()
         })

@@ -59,16 +59,22 @@ impl Reads {
         let seed = self.seed.fetch_add(1, Ordering::Relaxed);
         let reply_bytes = QUICK_REPLY_BYTES.min(buffer_bytes_max());
         let quick = ReadLimit { reply_bytes, scanned_bytes: Some(QUICK_SCANNED_BYTES), refuse };
-        let read =
-            |state: &redis::StateGuard<'_>| match state.read_within(batch, unix_ms(), seed, quick, None) {
-                None if batch.commands.cursor().has_script() => {
-                    let mut interpreter = lock(&self.interpreters).pop().unwrap_or_else(Interpreter::quick);
-                    let outcome = state.read_within(batch, unix_ms(), seed, quick, Some(&mut interpreter));
-                    lock(&self.interpreters).push(interpreter);
-                    outcome
-                }
-                outcome => outcome,
-            };
+        let read = |state: &redis::StateGuard<'_>| match state.read_within(
+            batch,
+            shard.read_time_ms(),
+            seed,
+            quick,
+            None,
+        ) {
+            None if batch.commands.cursor().has_script() => {
+                let mut interpreter = lock(&self.interpreters).pop().unwrap_or_else(Interpreter::quick);
+                let outcome =
+                    state.read_within(batch, shard.read_time_ms(), seed, quick, Some(&mut interpreter));
+                lock(&self.interpreters).push(interpreter);
+                outcome
+            }
+            outcome => outcome,
+        };
         match shard.inspect(read).await? {
             Ok(outcome) => Some(outcome),
             Err(TooLong) => Box::pin(self.run_long(shard, batch.clone(), seed)).await,
@@ -79,11 +85,11 @@ impl Reads {
     async fn run_long(&self, shard: &Shard, batch: Batch, seed: u64) -> Option<Outcome> {
         let (reader, stop, has_script) =
             (shard.reader().clone(), StopFlag(Arc::default()), batch.commands.cursor().has_script());
-        let mut interpreter = Interpreter::until(stop.0.clone());
+        let (mut interpreter, now_ms) = (Interpreter::until(stop.0.clone()), shard.read_time_ms());
         let read = move || {
             let limit = ReadLimit { reply_bytes: buffer_bytes_max(), scanned_bytes: None, refuse };
             let (reserved, copy) = (Buffer::of(limit.reply_bytes.min(RESERVED_BYTES_MAX)), reader.detached());
-            let outcome = copy.lock().read_within(&batch, unix_ms(), seed, limit, Some(&mut interpreter));
+            let outcome = copy.lock().read_within(&batch, now_ms, seed, limit, Some(&mut interpreter));
             (outcome, reserved)
         };
         if !has_script {

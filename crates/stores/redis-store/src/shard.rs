@@ -1,6 +1,7 @@
 //! This member's replica of one shard.
 
 mod long_script;
+mod mirror;
 mod quota;
 mod traffic;
 
@@ -236,10 +237,18 @@ impl Shard {
             .min(self.0.account.bytes_max())
     }
 
+    /// The time at which reads see the keys. A mirror adds none to its source's, so it expires nothing by its own clock.
+    pub(crate) fn read_time_ms(&self) -> i64 {
+        if self.node().is_read_only() { 0 } else { unix_ms() }
+    }
+
     async fn read(&self, request: &Request) -> Option<Outcome> {
         match request {
+            _ if self.node().is_copying() => None,
             Request::Batch(batch) => self.0.reads.run(self, batch).await,
-            Request::Memcached(batch) => self.inspect(|state| state.read_memcached(batch, unix_ms())).await,
+            Request::Memcached(batch) => {
+                self.inspect(|state| state.read_memcached(batch, self.read_time_ms())).await
+            }
             _ => None,
         }
     }
@@ -271,6 +280,7 @@ impl Shard {
                 Err(error @ (ProposeError::NoLeader | ProposeError::Busy)) => {
                     return Err(RunError::Unavailable(error.to_string()));
                 }
+                Err(ProposeError::ReadOnly) => return Box::pin(mirror::answer(self, request)).await,
                 Err(ProposeError::Unknown | ProposeError::Stopped)
                 | Ok((_, Outcome { is_discarded: true, .. })) => {
                     return Err(RunError::Unknown);

@@ -39,7 +39,7 @@ impl From<budget::Shortage> for StoreError {
 impl From<node::ProposeError> for StoreError {
     fn from(error: node::ProposeError) -> StoreError {
         match error {
-            node::ProposeError::NoLeader | node::ProposeError::Busy => {
+            node::ProposeError::NoLeader | node::ProposeError::Busy | node::ProposeError::ReadOnly => {
                 StoreError::Unavailable(error.to_string())
             }
             node::ProposeError::Unknown | node::ProposeError::Stopped => StoreError::Unknown,

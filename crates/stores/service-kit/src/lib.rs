@@ -38,7 +38,7 @@ pub use compactor::compact_system;
 pub use error::{ApiError, StoreError};
 pub use go_duration::go_duration;
 pub use host::{DEFAULT, Directory, Host, HostSettings, SYSTEM};
-pub use kv::{BACKUP_ROLE, MONITORING_ROLE};
+pub use kv::{BACKUP_ROLE, MIRROR_ROLE, MONITORING_ROLE};
 pub use kv_store::{LeaseTimes, MemberInfo};
 pub use node::Feature;
 pub use node::cluster_time;

@@ -227,14 +227,16 @@ impl Store {
         leads.then(|| self.handle.epoch())
     }
 
-    /// Runs `work` once for each epoch in which this member leads, and drops it when the epoch ends. Never returns.
+    /// Runs `work` once for each epoch in which this member leads, and drops it when the epoch ends. Never returns. All background work
+    /// of the services runs in here, so none runs on a mirror.
     ///
     /// A deposed leader learns of it late, so two members may work at once for a moment: fence writes with a comparison.
     pub async fn while_leading<F: Future<Output = ()>>(&self, mut work: impl FnMut(u64) -> F) {
+        let working_epoch = || self.leading_epoch().filter(|_| !self.is_read_only());
         loop {
-            let epoch = self.leading_epoch();
+            let epoch = working_epoch();
             let changed = async {
-                while self.leading_epoch() == epoch {
+                while working_epoch() == epoch {
                     tokio::time::sleep(LEADER_CHECK_EVERY).await;
                 }
             };
@@ -247,6 +249,16 @@ impl Store {
             }
             changed.await;
         }
+    }
+
+    /// Whether the cluster is a mirror, or has stopped writing for one.
+    pub fn is_read_only(&self) -> bool {
+        self.handle.is_read_only()
+    }
+
+    /// Whether it has ever been. Its rows may then have been written by another cluster, without any being lost.
+    pub fn was_mirrored(&self) -> bool {
+        self.handle.mirroring().borrow().is_some()
     }
 
     /// Waits until this member has applied all that it may have served before its restart (CaughtUp).

@@ -56,6 +56,10 @@ impl Model for ZookeeperModel {
         spec.options.keys().any(|name| name != keyspaces::QUOTA_OPTION).then_some(Feature::CurrentZooKeeper)
     }
 
+    fn can_hide_keys(&self) -> bool {
+        true
+    }
+
     fn start_group(
         &self,
         config: Config,

@@ -69,7 +69,7 @@ pub(super) fn of_open(error: OpenError) -> Error {
 }
 
 pub(super) fn of_request(error: eventual_store::Error) -> Error {
-    use eventual_store::Error::{NoSpace, Request, Shortage, Stopped, Unreachable};
+    use eventual_store::Error::{NoSpace, ReadOnly, Request, Shortage, Stopped, Unreachable};
     match error {
         Request(RequestError::Update(UpdateError::WrongType)) => WRONG_TYPE,
         Request(RequestError::Update(UpdateError::NotAnInteger)) => {
@@ -82,6 +82,7 @@ pub(super) fn of_request(error: eventual_store::Error) -> Error {
         Request(RequestError::Unknown { .. }) | Stopped => Error::with_code("TIMEOUT", error),
         Request(RequestError::Busy) => Error::with_code("TRYAGAIN", error),
         NoSpace(_) | Shortage(_) => Error::with_code("OOM", error),
+        ReadOnly => Error::with_code("READONLY", error),
         Request(_) => Error::new(error),
     }
 }

@@ -8,7 +8,8 @@ use super::rows::{grants, put_role, put_user, role, user, users};
 use crate::layout::{AUTH, GRANTS, ROLE, TOKEN_SECRET_KEY, USER, named_key};
 use crate::store::Store;
 use crate::users::{
-    ANONYMOUS_ROLE, AuthChange, AuthError, AuthStatus, BUILT_IN_ROLES, Grant, Permission, ROOT, User,
+    ANONYMOUS_ROLE, AuthChange, AuthError, AuthStatus, BUILT_IN_ROLES, Grant, MIRROR_ROLE, Permission, ROOT,
+    User,
 };
 use crate::write::Fallible;
 
@@ -183,7 +184,8 @@ fn grant_role<V: View>(
     name: &str,
     granted: String,
 ) -> Result<Done, EngineError> {
-    let is_built_in = version.has(Feature::ScopedPermissions) && BUILT_IN_ROLES.contains(&granted.as_str());
+    let feature = if granted == MIRROR_ROLE { Feature::Mirrors } else { Feature::ScopedPermissions };
+    let is_built_in = version.has(feature) && BUILT_IN_ROLES.contains(&granted.as_str());
     let exists = is_built_in || granted == ROOT || role(store, &granted)?.is_some();
     with_user(store, name, |store, mut user| match user.roles.binary_search(&granted) {
         _ if !exists => Err(AuthError::RoleNotFound),

@@ -73,6 +73,11 @@ impl RightsCache {
         Ok(known.anonymous.insert(Arc::new(Rights::new(User::default(), policy))).clone())
     }
 
+    /// The users were replaced by another cluster's, whose revision may be the same.
+    pub(crate) fn clear(&self) {
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Known::default();
+    }
+
     fn at(&self, status: AuthStatus) -> MutexGuard<'_, Known> {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         if known.revision != status.revision {

@@ -14,6 +14,7 @@ use crate::layout::{
     parse_version_key,
 };
 use crate::lease::LeaseRow;
+use crate::machine::mirror::is_mirror_row;
 use crate::meta::Meta;
 use crate::record::{Change, OldPair, Pair};
 
@@ -24,7 +25,7 @@ pub(crate) fn is_readable(Record { space, key, value }: &Record) -> bool {
         META if key == META_KEY => Meta::decode_record(value).is_ok(),
         META if key == CATALOG_KEY => StoredCatalog::from_bytes(value).is_ok(),
         META if key == TERM_KEY => u64::from_bytes(value).is_ok(),
-        META => key == MEMBERSHIP_KEY || is_alarm_row(key, &value),
+        META => key == MEMBERSHIP_KEY || is_alarm_row(key, &value) || is_mirror_row(key, value),
         LATEST => Pair::decode(value).is_ok_and(|pair| !pair.value.is_separate()),
         VERSIONS => {
             parse_version_key(key).is_ok()

@@ -51,6 +51,10 @@ impl<V: View> Snapshot for StoreSnapshot<V> {
         ))
     }
 
+    fn mirrored_part(&self, record: Record) -> Option<Record> {
+        crate::machine::mirror::mirrored_part(record)
+    }
+
     fn digest(&self, goes_on: &mut dyn FnMut(u64) -> bool) -> Result<Option<u128>, EngineError> {
         digest_while(self.store.view(), goes_on)
     }

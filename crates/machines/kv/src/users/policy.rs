@@ -11,10 +11,12 @@ use crate::intervals::Intervals;
 pub const MONITORING_ROLE: &str = "althing:monitoring";
 /// The built-in role that takes backups.
 pub const BACKUP_ROLE: &str = "althing:backup";
+/// The built-in role with which a mirror reads everything, and takes the cluster's place in a switchover.
+pub const MIRROR_ROLE: &str = "althing:mirror";
 /// The built-in role whose grants apply to callers who have not logged in.
 pub const ANONYMOUS_ROLE: &str = "althing:anonymous";
 /// The roles that exist without being added. A stored role of the same name hides one, and so keeps its meaning.
-pub const BUILT_IN_ROLES: [&str; 3] = [ANONYMOUS_ROLE, BACKUP_ROLE, MONITORING_ROLE];
+pub const BUILT_IN_ROLES: [&str; 4] = [ANONYMOUS_ROLE, BACKUP_ROLE, MIRROR_ROLE, MONITORING_ROLE];
 
 /// Reading or writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

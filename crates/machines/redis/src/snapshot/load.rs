@@ -70,14 +70,45 @@ impl Loader {
     }
 
     pub(crate) fn finish(mut self) -> Result<(Header, State), Fatal> {
+        let header = self.header.take().ok_or_else(|| unreadable(MISPLACED))?;
+        self.state.set_version(header.data_version());
+        Ok((header, self.into_state()))
+    }
+
+    /// Adds the next records of a snapshot to a state that has those before them. Returns whether they all fit.
+    pub(crate) fn extend(state: &mut State, records: &[Record], header: &mut Header) -> bool {
+        let (libraries, staged) = (
+            Libraries::clone(state.libraries()),
+            state.hold.iter().flat_map(|hold| hold.staged.clone()).collect(),
+        );
+        let mut loader = Loader { state: std::mem::take(state), libraries, staged, ..Loader::default() };
+        if let Some(db) =
+            records.first().filter(|first| first.space == KEYS).and_then(|first| database_of(first).ok())
+        {
+            loader.reopen_last_key(db);
+        }
+        let is_loaded = records.iter().try_for_each(|record| loader.load(record)).is_ok();
+        loader.header.take().into_iter().for_each(|loaded| *header = loaded);
+        *state = loader.into_state();
+        is_loaded
+    }
+
+    /// Keys are saved in the order of their ranks, so only the last one can have pieces left.
+    fn reopen_last_key(&mut self, db: usize) {
+        let database = self.state.databases.get_mut(db).unwrap_or(&mut self.state.staged);
+        let last = database.entries().len().checked_sub(1).and_then(|rank| database.entries().at(rank));
+        self.open_key = last
+            .map(|(key, _)| Blob::new(key))
+            .and_then(|key| database.remove(&key).map(|entry| (db, key, entry)));
+    }
+
+    fn into_state(mut self) -> State {
         self.close_key();
         self.state.set_libraries(self.libraries);
         if let Some(hold) = &mut self.state.hold {
             hold.staged = self.staged;
         }
-        let header = self.header.ok_or_else(|| unreadable(MISPLACED))?;
-        self.state.set_version(header.version);
-        Ok((header, self.state))
+        self.state
     }
 
     fn load_server(&mut self, input: &mut Reader) -> Result<(), WireError> {

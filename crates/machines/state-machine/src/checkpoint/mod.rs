@@ -28,6 +28,7 @@ mod write;
 
 pub use install::{InstallError, Records, StagedChunks, verify};
 pub use tally::Tally;
+pub(crate) use verify::lone_chunk;
 pub use verify::{CheckpointError, CheckpointSummary, ChunkVerifier};
 pub use write::CheckpointWriter;
 

@@ -192,6 +192,14 @@ impl ChunkVerifier {
     }
 }
 
+/// The records of chunk `index`, and whether it is the last. `None` unless it is intact and `M` can read it. Unlike a [`ChunkVerifier`],
+/// this keeps nothing between chunks.
+pub(crate) fn lone_chunk<M: StateMachine>(index: u64, chunk: &Bytes) -> Option<(Vec<Record>, bool)> {
+    let Chunk { index: found, rows, total } = Chunk::from_bytes(checked_body(index, chunk).ok()?).ok()?;
+    let has_header = index > 0 || rows.first().and_then(M::position).is_some();
+    (found == index && has_header && rows.iter().all(M::is_readable)).then_some((rows, total.is_some()))
+}
+
 /// Checks the checksum and cuts it off.
 fn checked_body(index: u64, chunk: &Bytes) -> Result<Bytes, CheckpointError> {
     let Some((body, crc)) = chunk.split_last_chunk::<4>() else {

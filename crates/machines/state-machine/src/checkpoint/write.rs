@@ -75,6 +75,18 @@ impl<S: Snapshot> CheckpointWriter<S> {
         self.snapshot.digest(&mut goes_on)
     }
 
+    /// The digest that a mirror and its source compare: see [`Snapshot::mirrored_part`].
+    ///
+    /// # Errors
+    /// [`Fatal`] if the state cannot be read.
+    pub fn mirrored_digest(&self) -> Result<u128, Fatal> {
+        let mut tally = Tally::default();
+        for record in self.snapshot.records(None)? {
+            self.snapshot.mirrored_part(record?).iter().for_each(|part| tally.add(part));
+        }
+        Ok(tally.digest())
+    }
+
     /// Returns chunk `index` and whether it is the last. The first time chunks must be asked for in order;
     /// any earlier chunk may be asked for again. `None` if `index` is out of that order.
     ///

@@ -25,16 +25,23 @@ impl<M: StateMachine> MachineHandle<M> {
     /// Replicates a command and waits until this node has applied it. Returns the slot of its entry, and its reply.
     ///
     /// # Errors
-    /// [`ProposeError`]; only `NoLeader` and `Busy` mean that it had no effect.
+    /// [`ProposeError`]; only `NoLeader`, `Busy` and `ReadOnly` mean that it had no effect.
     pub fn propose<'a>(
         &'a self,
         command: &M::Command,
         timeout: Duration,
     ) -> impl Future<Output = Result<(Slot, M::Reply), ProposeError>> + use<'a, M> {
         let (node, body) = (&self.node, encode_checked(command));
+        let is_refused = node.is_read_only() && !M::is_local(command);
         async move {
+            if is_refused {
+                return Err(ProposeError::ReadOnly);
+            }
             let Applied { slot, reply, .. } = node.propose_encoded(body, timeout).await?;
-            Ok((slot, *reply.downcast().expect("a node runs the machine of its handle")))
+            match reply.downcast() {
+                Ok(reply) => Ok((slot, *reply)),
+                Err(refusal) => Err(*refusal.downcast().expect("a node runs the machine of its handle")),
+            }
         }
     }
 

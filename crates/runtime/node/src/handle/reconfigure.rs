@@ -67,7 +67,7 @@ impl Handle {
     async fn has_happened(&self, changes: &[Change], timeout: Duration) -> Result<bool, AdminError> {
         self.read_barrier(timeout).await.map_err(|error| match error {
             ReadError::Stopped => AdminError::Stopped,
-            ReadError::NoLeader | ReadError::TimedOut => AdminError::Unknown,
+            ReadError::NoLeader | ReadError::TimedOut | ReadError::ReadOnly => AdminError::Unknown,
         })?;
         let is_applied = |members: Vec<MemberInfo>| changes.iter().all(|change| shows(&members, change));
         Ok(self.applied_replicas().is_ok_and(is_applied))

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use futures_util::stream::{BoxStream, StreamExt, TryStreamExt};
 use http::{Request, Response, Uri};
 use http_body_util::{BodyExt, Full};
 use hyper_util::client::legacy::Client;
@@ -27,6 +28,8 @@ use dialer::{Dialer, target};
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// How long an unused HTTP connection is kept. Many servers close theirs after five seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(4);
+
+type StreamedBody = BoxStream<'static, Result<Bytes, OutboundError>>;
 
 /// Connects to what `--allow-outbound` allows, and to nothing else (OutboundChecked). Cheap to clone.
 #[derive(Clone)]
@@ -139,6 +142,22 @@ impl Outbound {
         timeout: Duration,
     ) -> BoxFuture<'_, Result<Response<Bytes>, OutboundError>> {
         self.exchange(request, timeout, true)
+    }
+
+    /// Sends a request as [`http`](Outbound::http) does, and returns a response of any length as it arrives. The caller sets the time-outs.
+    ///
+    /// # Errors
+    /// As [`http`](Outbound::http).
+    pub fn http_streamed(
+        &self,
+        request: Request<Bytes>,
+    ) -> BoxFuture<'_, Result<Response<StreamedBody>, OutboundError>> {
+        Box::pin(async move {
+            let response = self.client.request(request.map(Full::new)).await.map_err(of_client)?;
+            Ok(response.map(|body| {
+                body.into_data_stream().map_err(|error| OutboundError::Exchange(error.to_string())).boxed()
+            }))
+        })
     }
 
     fn exchange(
