@@ -37,8 +37,12 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A replay may take this long, and this many times as long as writing a checkpoint. Those checkpoints therefore add at most a quarter to the
 /// time of applying entries.
-const REPLAY_TIME_MIN: Duration = Duration::from_secs(1);
+const REPLAY_TIME_MIN: Duration = Duration::from_secs(2);
 const REPLAY_TIME_FACTOR: u32 = 4;
+
+/// Only the time of entries beyond this much for each of their bytes counts. Plain writes are left to the rule for the log's size: loading
+/// their keys would take as long as replaying them, and a checkpoint during a bulk load copies most of the state.
+const PLAIN_NANOS_PER_BYTE: u64 = 100;
 
 /// For a checkpoint whose time has not been measured.
 const SAVED_BYTES_PER_MICROSECOND: u64 = 100;
@@ -62,7 +66,8 @@ pub(crate) struct Checkpoints {
     receiving: Option<(NodeId, Instant)>,
     /// Bytes of entries applied since the last checkpoint.
     log_bytes: u64,
-    apply_time_at_checkpoint: Duration,
+    /// The time spent on entries at the last checkpoint, and what plain writes would have taken since.
+    apply_time_allowed: Duration,
     /// How many microseconds the last checkpoint took, or [`SAVING`].
     save_micros: Arc<AtomicU64>,
     /// Batches and their bytes since the last [`AppliedMark`].
@@ -127,7 +132,7 @@ impl Checkpoints {
             staged,
             receiving: None,
             log_bytes: 0,
-            apply_time_at_checkpoint: Duration::ZERO,
+            apply_time_allowed: Duration::ZERO,
             save_micros,
             unmarked: (0, 0),
             shared,
@@ -196,7 +201,8 @@ impl Checkpoints {
             AppliedMark::of(applier).write(member);
             self.unmarked = (0, 0);
         }
-        let replay_time = self.apply_time().saturating_sub(self.apply_time_at_checkpoint);
+        self.apply_time_allowed += Duration::from_nanos(bytes * PLAIN_NANOS_PER_BYTE);
+        let replay_time = self.apply_time().saturating_sub(self.apply_time_allowed);
         let save_micros =
             self.save_micros.load(Ordering::Relaxed).max(file.size_bytes() / SAVED_BYTES_PER_MICROSECOND);
         if replay_time >= REPLAY_TIME_MIN.max(Duration::from_micros(save_micros) * REPLAY_TIME_FACTOR) {
@@ -205,7 +211,7 @@ impl Checkpoints {
                 file: file.clone(),
                 writer: Box::new(applier.checkpoint()?.boxed()),
             });
-            self.apply_time_at_checkpoint = self.apply_time();
+            self.apply_time_allowed = self.apply_time();
         }
         Ok(())
     }
@@ -231,7 +237,7 @@ impl Checkpoints {
             StateStore::Engine(_) | StateStore::Nowhere => Job::Persist { at },
         });
         self.report_version(applier.version());
-        (self.due, self.log_bytes, self.apply_time_at_checkpoint) = (None, 0, self.apply_time());
+        (self.due, self.log_bytes, self.apply_time_allowed) = (None, 0, self.apply_time());
         Ok(())
     }
 

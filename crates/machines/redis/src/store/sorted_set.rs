@@ -232,7 +232,17 @@ impl SortedSet {
     }
 
     pub(crate) fn remove(&mut self, member: &[u8]) -> bool {
-        self.rank(member).map(|rank| self.remove_range(rank..rank + 1)).is_some()
+        let Some(index) = self.index() else {
+            return self.walk_to(member).map(|(rank, _)| self.remove_range(rank..rank + 1)).is_some();
+        };
+        let rank_of = |score: f64| self.ranking().rank_of(score, member).ok();
+        let Some((row, score)) = index.find(member, |score| rank_of(score).is_some()) else { return false };
+        let Some(rank) = rank_of(score) else { return false };
+        self.edit(|Large { ranking, index, .. }| {
+            index.iter_mut().for_each(|index| index.remove(row..row + 1));
+            ranking.remove(rank..rank + 1);
+        });
+        true
     }
 
     /// Removes the members with these ranks, which must exist.
