@@ -82,6 +82,12 @@ test("a transaction has a lane for each branch", async () => {
   await checkLooks("transactions");
 });
 
+test("a saga is compensated when its payment is declined", async () => {
+  await goTo(page, "Sagas");
+  await page.getByRole("row", { name: "demo-rental" }).getByText("failed").first().waitFor({ timeout: OUTAGE_DEADLINE_MS });
+  await checkLooks("sagas");
+});
+
 test("a trace runs from the gateway into the store, with its critical path", async () => {
   await goTo(page, "Traces");
   await page.getByRole("link", { name: "Requested" }).click();

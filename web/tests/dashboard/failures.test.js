@@ -70,7 +70,9 @@ test("without a quorum the page still loads, and says so", async () => {
   other.child.kill("SIGKILL");
   await page.reload();
   await see(page.getByRole("status"), "No leader");
-  await page.getByRole("list", { name: "Problems" }).getByText("1 of 3 voters are up, 2 are needed: nothing can be written").waitFor();
+  const worst = page.getByRole("list", { name: "Problems" }).locator("li.bad").first();
+  await worst.getByRole("link", { name: /^n\d and n\d do not answer$/ }).waitFor();
+  await worst.getByText("1 of 3 voters are up, 2 are needed: nothing can be written").waitFor();
   await screenshot(page, "no-quorum", { fullPage: true });
 });
 

@@ -12,15 +12,36 @@ export interface Finding {
   verdict: "ok" | "wrong" | "unknown";
   finding: string;
   remedy: string | null;
+  severity: Severity | null;
+}
+
+type Severity = "warning" | "critical";
+
+/** The findings that have one cause. */
+export interface Diagnosis {
+  about: string;
+  severity: Severity;
+  cause: string;
+  effects: string[];
+  remedy: string | null;
+  subject: { kind: string; id: string } | null;
+}
+
+export interface Examination {
+  findings: Finding[];
+  /** The worst first. */
+  problems: Diagnosis[];
 }
 
 const LOOKS = {
-  wrong: { order: 0, icon: "warning", tone: "warning" },
-  ok: { order: 1, icon: "good", tone: "good" },
-  unknown: { order: 2, icon: "unknown", tone: "neutral" },
+  critical: { order: 0, icon: "warning", tone: "bad" },
+  warning: { order: 1, icon: "warning", tone: "warning" },
+  wrong: { order: 1, icon: "warning", tone: "warning" },
+  ok: { order: 2, icon: "good", tone: "good" },
+  unknown: { order: 3, icon: "unknown", tone: "neutral" },
 } as const;
 
-export function useFindings(): Polled<{ findings: Finding[] }> {
+export function useFindings(): Polled<Examination> {
   return usePoll("doctor", INTERVAL_MS);
 }
 
@@ -28,18 +49,19 @@ export function showFindings(): void {
   document.querySelector(".findings")?.closest(".card")?.scrollIntoView();
 }
 
-export function Findings({ polled }: { polled: Polled<{ findings: Finding[] }> }) {
+export function Findings({ polled }: { polled: Polled<Examination> }) {
   return (
     <Card title="Findings" aside={<code>althing doctor</code>}>
       <Loaded polled={polled}>
         {({ findings }) => (
           <ul class="findings" aria-label="Findings">
             {findings
-              .toSorted((a, b) => LOOKS[a.verdict].order - LOOKS[b.verdict].order)
-              .map(({ about, verdict, finding, remedy }, index) => (
-                <li key={index} class={LOOKS[verdict].tone}>
+              .map((finding) => ({ ...finding, look: LOOKS[finding.severity ?? finding.verdict] }))
+              .toSorted((a, b) => a.look.order - b.look.order)
+              .map(({ about, verdict, finding, remedy, look }, index) => (
+                <li key={index} class={look.tone}>
                   <span role="img" aria-label={verdict}>
-                    <Icon name={LOOKS[verdict].icon} />
+                    <Icon name={look.icon} />
                   </span>
                   <b>{about}</b>
                   <div>

@@ -48,7 +48,7 @@ function Summary({ overview, history, findings, problems }: { overview: Overview
   const errors = recent(history, (step) => step.errors);
   return (
     <dl class="tiles">
-      <Tile name="Health" tone={problems.length > 0 ? "bad" : undefined} note={problemTopics(problems, findings)}>
+      <Tile name="Health" tone={problems[0]?.tone} note={problemTopics(problems, findings)}>
         <button class="text-button" onClick={showFindings} title="Show the findings">
           {problems.length > 0 ? plural(problems.length, "problem") : findings ? "All clear" : NONE}
         </button>

@@ -10,40 +10,60 @@ import { type Polled, usePoll } from "../../lib/poll";
 import type { EventList } from "../anomalies/model";
 import { isDown, useServices } from "../services/summary";
 import { errorShare, useTraffic } from "../services/traffic";
-import type { Finding } from "./findings";
+import type { Diagnosis, Examination } from "./findings";
 
 const INTERVAL_MS = 3000;
 const SHOWN_MAX = 6;
+const EFFECTS_SHOWN_MAX = 3;
 /** A route with this share of errors is failing. */
 const ROUTE_ERRORS_MIN = 0.25;
 
 export interface Problem {
   about: string;
   text: string;
+  effects?: string[];
   detail?: string | null;
   href?: string;
   tone: "bad" | "warning";
 }
 
-export function useProblems(session: Session, doctor: Polled<{ findings: Finding[] }>): Problem[] {
-  const services = useServices().data ?? [];
+/** Outages come first. A route that fails because its service is down is an effect of that, and no entry of its own. */
+export function useProblems(session: Session, doctor: Polled<Examination>): Problem[] {
+  const down = (useServices().data ?? []).filter(isDown);
   const traffic = useTraffic();
   const anomalies = usePoll<EventList>(session.may_monitor ? "anomalies" : null, INTERVAL_MS).data;
   const problems: Problem[] = [];
   if (doctor.error) {
     problems.push({ about: "doctor", text: `the checks cannot run: ${doctor.error.message}`, tone: "warning" });
   }
-  for (const { about, finding, remedy } of doctor.data?.findings.filter(({ verdict }) => verdict === "wrong") ?? []) {
-    problems.push({ about, text: finding, detail: remedy && `What to do: ${remedy}`, tone: "warning" });
-  }
-  for (const { name, critical, output } of services.filter(isDown)) {
+  const services = new Map<string, Problem>();
+  for (const { name, critical, output } of down) {
     const text = `${name} is down: 0 of ${plural(critical, "instance")} healthy`;
-    problems.push({ about: "service", text, detail: output, href: link("services", { service: name }), tone: "bad" });
+    services.set(name, { about: "service", text, detail: output, href: link("services", { service: name }), tone: "bad" });
   }
+  for (const diagnosis of doctor.data?.problems ?? []) {
+    const { about, severity, cause, effects, remedy, subject } = diagnosis;
+    const service = subject?.kind === "service" ? services.get(subject.id) : undefined;
+    if (service) {
+      service.effects = [cause, ...effects];
+    } else {
+      const detail = remedy && `What to do: ${remedy}`;
+      const topic = about === "condition" && subject ? subject.kind : about;
+      problems.push({ about: topic, text: cause, effects, detail, href: linkTo(diagnosis), tone: severity === "critical" ? "bad" : "warning" });
+    }
+  }
+  problems.push(...services.values());
   for (const name of traffic.names) {
     const share = errorShare(traffic.of(name)) ?? 0;
-    if (share >= ROUTE_ERRORS_MIN) {
-      problems.push({ about: "route", text: `${name}: ${percent(share)} of requests fail`, href: link("services", { filter: name }), tone: "bad" });
+    if (share < ROUTE_ERRORS_MIN) {
+      continue;
+    }
+    const text = `${name}: ${percent(share)} of requests fail`;
+    const cause = problems.find((problem) => namesRoute(problem, name));
+    if (cause) {
+      cause.effects = [...(cause.effects ?? []), text];
+    } else {
+      problems.push({ about: "route", text, href: link("services", { filter: name }), tone: "bad" });
     }
   }
   for (const { id, kind, summary, ended_ms } of anomalies?.events ?? []) {
@@ -51,7 +71,29 @@ export function useProblems(session: Session, doctor: Polled<{ findings: Finding
       problems.push({ about: kind, text: summary, href: link("anomalies"), tone: "warning" });
     }
   }
-  return problems;
+  return problems.toSorted((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
+}
+
+function namesRoute({ text, effects = [] }: Problem, route: string): boolean {
+  return [text, ...effects].some((line) => line.includes(`the route ${route} `));
+}
+
+function linkTo({ subject }: Diagnosis): string | undefined {
+  const id = subject?.id || null;
+  switch (subject?.kind) {
+    case "member":
+      return link("cluster", { member: id });
+    case "keyspace":
+      return link("keys", { keyspace: id });
+    case "service":
+      return link("services", { service: id });
+    case "saga":
+      return link("sagas", { gid: id });
+    case "transaction":
+      return link("transactions", { open: "true", id });
+    default:
+      return undefined;
+  }
 }
 
 /** Until the list is expanded, a long one shows the first of each topic, so that one topic cannot hide another. */
@@ -67,12 +109,23 @@ export function Problems({ problems }: { problems: Problem[] }) {
   return (
     <Card title="Needs attention" aside={shown.length < problems.length && more}>
       <ul class="findings" aria-label="Problems">
-        {shown.map(({ about, text, detail, href, tone }, index) => (
+        {shown.map(({ about, text, effects = [], detail, href, tone }, index) => (
           <li key={index} class={tone}>
             <Icon name="warning" />
             <b>{about}</b>
             <div>
               {href ? <a href={href}>{text}</a> : text}
+              {effects.slice(0, EFFECTS_SHOWN_MAX).map((effect, position) => (
+                <p key={position}>↳ {effect}</p>
+              ))}
+              {effects.length > EFFECTS_SHOWN_MAX && (
+                <details>
+                  <summary class="muted">{plural(effects.length - EFFECTS_SHOWN_MAX, "more effect")}</summary>
+                  {effects.slice(EFFECTS_SHOWN_MAX).map((effect, position) => (
+                    <p key={position}>↳ {effect}</p>
+                  ))}
+                </details>
+              )}
               {detail && <p class="muted">{detail}</p>}
             </div>
           </li>
