@@ -13,18 +13,21 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use bytes::Bytes;
 
 const MEMORY_BYTES_MAX: usize = 256 << 10;
+/// Of all spools together, so that many slow clients fill the disk and not the memory.
+const SHARED_MEMORY_BYTES_MAX: u64 = 16 << 20;
 /// A piece keeps its connection's read buffer alive, so few are kept however small they are.
 const PIECES_MAX: usize = 32;
 const READ_BYTES_MAX: u64 = 128 << 10;
 /// One body takes at most this share of the space.
 const SHARE_DIVISOR: u64 = 4;
 
-/// The disk space of all spools of a gateway.
+/// The memory and disk space of all spools of a gateway.
 #[derive(Debug)]
 pub(crate) struct SpoolSpace {
     directory: PathBuf,
     bytes_max: u64,
     pub(crate) used: AtomicU64,
+    memory_used: AtomicU64,
     /// Whether the latest write failed, so that a full disk is logged once.
     has_failed: AtomicBool,
 }
@@ -44,14 +47,18 @@ pub(crate) struct Spool {
 
 impl SpoolSpace {
     pub(crate) fn new(directory: PathBuf, bytes_max: u64) -> SpoolSpace {
-        SpoolSpace { directory, bytes_max, used: AtomicU64::new(0), has_failed: AtomicBool::new(false) }
+        SpoolSpace {
+            directory,
+            bytes_max,
+            used: AtomicU64::new(0),
+            memory_used: AtomicU64::new(0),
+            has_failed: AtomicBool::new(false),
+        }
     }
+}
 
-    fn reserve(&self, bytes: u64) -> bool {
-        self.used
-            .fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= self.bytes_max))
-            .is_ok()
-    }
+fn reserve(used: &AtomicU64, bytes: u64, bytes_max: u64) -> bool {
+    used.fetch_update(Relaxed, Relaxed, |used| Some(used + bytes).filter(|sum| *sum <= bytes_max)).is_ok()
 }
 
 impl Spool {
@@ -81,6 +88,7 @@ impl Spool {
         if self.written == 0
             && self.memory.len() < PIECES_MAX
             && self.memory_bytes + data.len() <= MEMORY_BYTES_MAX
+            && reserve(&self.space.memory_used, data.len() as u64, SHARED_MEMORY_BYTES_MAX)
         {
             self.memory_bytes += data.len();
             self.memory.push_back(data);
@@ -93,6 +101,7 @@ impl Spool {
     pub(crate) fn pop(&mut self) -> Option<io::Result<Bytes>> {
         if let Some(data) = self.memory.pop_front() {
             self.memory_bytes -= data.len();
+            self.space.memory_used.fetch_sub(data.len() as u64, Relaxed);
             return Some(Ok(data));
         }
         let Some(file) = self.file.as_ref().filter(|_| self.read < self.written) else {
@@ -109,7 +118,9 @@ impl Spool {
 
     fn spill(&mut self, data: &[u8]) -> bool {
         let bytes = data.len() as u64;
-        if self.written + bytes > self.space.bytes_max / SHARE_DIVISOR || !self.space.reserve(bytes) {
+        if self.written + bytes > self.space.bytes_max / SHARE_DIVISOR
+            || !reserve(&self.space.used, bytes, self.space.bytes_max)
+        {
             return false;
         }
         let result = self.write(data);
@@ -145,6 +156,7 @@ impl Spool {
 
 impl Drop for Spool {
     fn drop(&mut self) {
+        self.space.memory_used.fetch_sub(self.memory_bytes as u64, Relaxed);
         self.release();
     }
 }
@@ -154,6 +166,20 @@ mod tests {
     use types::Rng;
 
     use super::*;
+
+    #[test]
+    fn many_spools_share_a_bounded_memory() {
+        let directory = tempfile::tempdir().unwrap();
+        let space = Arc::new(SpoolSpace::new(directory.path().into(), 1 << 30));
+        let piece = Bytes::from(vec![1; MEMORY_BYTES_MAX]);
+        let mut spools: Vec<_> = (0..70).map(|_| Spool::new(space.clone())).collect();
+        spools.iter_mut().for_each(|spool| spool.push(piece.clone()));
+        let usage = || [&space.memory_used, &space.used].map(|used| used.load(Relaxed));
+        assert_eq!(usage(), [SHARED_MEMORY_BYTES_MAX, 6 * MEMORY_BYTES_MAX as u64]);
+        assert_eq!(spools[0].pop().unwrap().unwrap(), piece);
+        drop(spools);
+        assert_eq!(usage(), [0, 0]);
+    }
 
     #[test]
     fn bytes_keep_their_order_and_stay_within_the_space() {

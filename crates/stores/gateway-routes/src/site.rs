@@ -13,7 +13,7 @@ use crate::is_hop_by_hop;
 use crate::media::MediaTypes;
 use crate::reader::Reader;
 use crate::rules::{ErrorPage, Pattern, Replacement, Rule};
-use crate::template::Template;
+use crate::template::{Part, Template};
 use crate::{InvalidRoute, Matching, PathMatch, values};
 
 const HEADERS_MAX: usize = 64;
@@ -79,6 +79,8 @@ pub enum Expires {
 pub struct HeaderRule {
     pub name: HeaderName,
     pub value: Template,
+    /// The value, if it has no variable.
+    pub constant: Option<HeaderValue>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -277,7 +279,10 @@ fn location(text: &str) -> Result<Template, String> {
 
 fn header_rule(text: &str) -> Result<HeaderRule, String> {
     let (name, value) = text.split_once(':').ok_or_else(|| format!("{text:?} is not NAME: VALUE"))?;
-    Ok(HeaderRule { name: header_name(name.trim())?, value: Template::parse(value.trim())? })
+    let (name, value) = (header_name(name.trim())?, Template::parse(value.trim())?);
+    let is_constant = matches!(value.parts[..], [] | [Part::Text(_)]);
+    let constant = HeaderValue::from_str(value.constant_start()).ok().filter(|_| is_constant);
+    Ok(HeaderRule { name, value, constant })
 }
 
 fn header_name(text: &str) -> Result<HeaderName, String> {

@@ -124,11 +124,15 @@ pub(crate) fn prepare_request(
 
 /// The same for a `transparent` route, which leaves the forwarding headers to its own rules.
 pub(crate) fn prepare_transparently(head: &mut request::Parts, target: &Target) -> Result<(), Refusal> {
-    end_hop(&mut head.headers, |name| name == header::EXPECT)?;
+    if head.headers.keys().any(|name| is_hop_by_hop(name) || name == header::EXPECT || name == header::VIA) {
+        end_hop(&mut head.headers, |name| name == header::EXPECT)?;
+    }
     if head.version == Version::HTTP_2 {
         join(&mut head.headers, header::COOKIE, b"; ", None);
     }
-    head.headers.insert(header::HOST, target.authority.clone());
+    if head.headers.get(header::HOST) != Some(&target.authority) {
+        head.headers.insert(header::HOST, target.authority.clone());
+    }
     Ok(())
 }
 

@@ -20,6 +20,8 @@ use crate::util::{instant, lock, now};
 const PROGRESS_BYTES: usize = 4096;
 /// The time-out while a body is read into memory.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// The time-out for a route that buffers requests, whose uploads can be long. It is nginx's `client_body_timeout`.
+const SPOOL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a refused body is still read. Closing at once would reset the connection before the client has read the refusal.
 const LINGER: Duration = Duration::from_secs(5);
 /// A unary gRPC call has no length, but rarely more frames than this.
@@ -91,12 +93,16 @@ impl RequestBody {
 
     /// Reads the body into memory, until it ends or exceeds `bytes_max`.
     pub(crate) async fn buffer(&mut self, bytes_max: usize) -> Result<(), Refusal> {
+        self.buffer_within(bytes_max, READ_TIMEOUT).await
+    }
+
+    async fn buffer_within(&mut self, bytes_max: usize, timeout: Duration) -> Result<(), Refusal> {
         if self.size_hint().lower() > bytes_max as u64 || self.spool.is_some() {
             return Ok(());
         }
         let mut buffer = BytesMut::from(std::mem::take(&mut self.buffered));
         while buffer.len() <= bytes_max
-            && let Some(data) = self.read().await?
+            && let Some(data) = self.read(timeout).await?
         {
             buffer.extend_from_slice(&data);
         }
@@ -110,9 +116,9 @@ impl RequestBody {
         memory_bytes_max: usize,
         space: &Arc<SpoolSpace>,
     ) -> Result<(), Refusal> {
-        self.buffer(memory_bytes_max).await?;
+        self.buffer_within(memory_bytes_max, SPOOL_TIMEOUT).await?;
         while self.spool.as_ref().is_none_or(|spool| spool.has_room())
-            && let Some(data) = self.read().await?
+            && let Some(data) = self.read(SPOOL_TIMEOUT).await?
         {
             self.spool.get_or_insert_with(|| Box::new(Spool::new(space.clone()))).push(data);
         }
@@ -121,9 +127,9 @@ impl RequestBody {
     }
 
     /// The client's next bytes; `None` at the end.
-    async fn read(&mut self) -> Result<Option<Bytes>, Refusal> {
+    async fn read(&mut self, timeout: Duration) -> Result<Option<Bytes>, Refusal> {
         let Some((incoming, upload)) = &mut self.rest else { return Ok(None) };
-        let deadline = instant(lock(upload).progressed_at + READ_TIMEOUT);
+        let deadline = instant(lock(upload).progressed_at + timeout);
         let frame =
             tokio::time::timeout_at(deadline, incoming.frame()).await.map_err(|_| Refusal::RequestTimeout)?;
         let frame = frame.transpose().map_err(|_| MALFORMED)?;

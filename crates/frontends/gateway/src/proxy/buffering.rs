@@ -35,12 +35,15 @@ struct Buffered {
     pump: AbortHandle,
 }
 
+/// Whether enough is left at the backend for a slow client to hold it.
+pub(super) fn is_long(content: &Content) -> bool {
+    content.backend.as_deref().is_some_and(|(body, _)| {
+        !body.is_end_stream() && body.size_hint().exact().is_none_or(|bytes| bytes > UNBUFFERED_BYTES_MAX)
+    })
+}
+
 pub(super) fn buffer(content: &mut Content, space: &Arc<SpoolSpace>) {
-    let is_long = |backend: &mut Box<(BackendBody, RouteSlot)>| {
-        !backend.0.is_end_stream()
-            && backend.0.size_hint().exact().is_none_or(|bytes| bytes > UNBUFFERED_BYTES_MAX)
-    };
-    let Some(backend) = content.backend.take_if(is_long) else { return };
+    let Some(backend) = content.backend.take() else { return };
     let queue = Queue { spool: Spool::new(space.clone()), has_ended: false, last: None, waiting: None };
     let (queue, bytes_left) = (Arc::new(Mutex::new(queue)), backend.0.size_hint().exact());
     let pump = tokio::spawn(pump(backend, queue.clone())).abort_handle();

@@ -135,7 +135,7 @@ async fn dispatch(
     client: &Arc<Client>,
     route: &Arc<ActiveRoute>,
     request: &mut Outgoing,
-    edits: Option<Box<RequestEdits>>,
+    edits: Option<&mut RequestEdits>,
     trail: &mut Trail,
 ) -> Result<Response<Content>, Refusal> {
     request.upgrade.take_if(|offer| !allows_upgrade(&route.settings, offer));

@@ -6,6 +6,7 @@
 //! 4. The longest prefix.
 
 use std::cmp::Reverse;
+use std::ops::Range;
 use std::sync::Arc;
 
 use gateway_routes::path::{decode_path, lenient_readings, normalize_path};
@@ -15,13 +16,17 @@ use super::active::ActiveRoute;
 use crate::message::Refusal;
 
 pub(crate) const DOT_SEGMENT: Refusal = Refusal::BadRequest("the path has a '.' or '..' segment");
+/// So few routes are compared one by one.
+const SCANNED_MAX: usize = 2;
 
 #[derive(Default)]
 pub(crate) struct HostRoutes {
     /// Its rules run before another route is chosen.
     pub(crate) first: Option<Arc<ActiveRoute>>,
-    /// Exact paths, and then prefixes from the longest.
+    /// From the longest path, then in alphabetical order without case, and an exact path before the same prefix.
     by_path: Vec<Arc<ActiveRoute>>,
+    /// Each length of a path, with its part of `by_path`. A binary search in each keeps a host with thousands of paths fast.
+    lengths: Vec<(usize, Range<usize>)>,
     by_regex: Vec<Arc<ActiveRoute>>,
     /// Those that only a name leads to.
     unmatched: Vec<Arc<ActiveRoute>>,
@@ -40,12 +45,10 @@ enum Reading {
 
 impl HostRoutes {
     pub(super) fn new(mut routes: Vec<Arc<ActiveRoute>>, fallback: Option<Arc<HostRoutes>>) -> HostRoutes {
-        routes.sort_by_key(|route| {
-            let Route { matching, decoded_path, path, .. } = &route.settings;
-            // The root is the same prefix with or without its slash.
-            let length = if decoded_path == "/" { 0 } else { decoded_path.len() };
-            let by_path = (matching.kind != PathMatch::Exact, Reverse(length), matching.regex.is_none());
-            (by_path, matching.order, Reverse(matching.bindings()), path.len())
+        routes.sort_by_cached_key(|route| {
+            let (Route { matching, path, .. }, key) = (&route.settings, sort_key(route));
+            let by_path = (Reverse(key.len()), key.to_ascii_lowercase(), matching.kind != PathMatch::Exact);
+            (by_path, matching.regex.is_none(), matching.order, Reverse(matching.bindings()), path.len())
         });
         let has_restricted_routes = routes.iter().any(|route| route.settings.is_restricted())
             || fallback.as_ref().is_some_and(|fallback| fallback.has_restricted_routes);
@@ -58,6 +61,10 @@ impl HostRoutes {
                 _ if matching.regex.is_some() && path.is_empty() => host.by_regex.push(route),
                 _ => host.by_path.push(route),
             }
+        }
+        for group in host.by_path.chunk_by(|a, b| sort_key(a).len() == sort_key(b).len()) {
+            let start = host.lengths.last().map_or(0, |(_, earlier)| earlier.end);
+            host.lengths.push((sort_key(&group[0]).len(), start..start + group.len()));
         }
         host
     }
@@ -101,10 +108,20 @@ impl HostRoutes {
         let fits_regex = |route: &Route| {
             route.matching.regex.as_ref().is_none_or(|regex| regex.0.is_match(path.as_bytes()))
         };
-        let longest = self
-            .by_path
-            .iter()
-            .find(|route| fits_path(&route.settings, path, reading) && fits_regex(&route.settings));
+        let fits = |route: &&Arc<ActiveRoute>| {
+            fits_path(&route.settings, path, reading) && fits_regex(&route.settings)
+        };
+        let longest = self.lengths.iter().find_map(|(length, range)| {
+            let group = &self.by_path[range.clone()];
+            let start = path.as_bytes().get(..*length)?;
+            if group.len() <= SCANNED_MAX || matches!(reading, Reading::Undecoded) {
+                return group.iter().find(fits);
+            }
+            let lower = u8::to_ascii_lowercase;
+            let first =
+                group.partition_point(|route| sort_key(route).iter().map(lower).lt(start.iter().map(lower)));
+            group[first..].iter().take_while(|route| sort_key(route).eq_ignore_ascii_case(start)).find(fits)
+        });
         let is_final = |route: &&Arc<ActiveRoute>| {
             let matching = &route.settings.matching;
             matches!(matching.kind, PathMatch::Exact | PathMatch::FinalPrefix) || matching.regex.is_some()
@@ -115,6 +132,14 @@ impl HostRoutes {
             .or_else(by_regex)
             .or(longest)
             .or_else(|| self.fallback.as_ref()?.choose(path, reading))
+    }
+}
+
+/// The root is the same prefix with or without its slash.
+fn sort_key(route: &ActiveRoute) -> &[u8] {
+    match route.settings.decoded_path.as_bytes() {
+        b"/" => b"",
+        path => path,
     }
 }
 

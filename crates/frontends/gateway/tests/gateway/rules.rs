@@ -32,6 +32,24 @@ async fn exact_paths_win_over_final_prefixes_expressions_and_prefixes() {
 }
 
 #[tokio::test]
+async fn each_of_many_paths_of_one_length_finds_its_own_route() {
+    let fixture = Fixture::start().await;
+    let paths = ["/cc", "/Bb", "/aa", "/bb", "/_b", "/Zz", "/b", "/"];
+    for (number, path) in paths.iter().enumerate() {
+        for kind in ["prefix", "exact"] {
+            let (name, rule) = (format!("{kind}{number}"), format!("return 200 {kind}{path}"));
+            fixture.route(json!({ "name": name, "path": path, "match": kind, "rules": rule })).await;
+        }
+    }
+    for path in paths {
+        assert_eq!(*fixture.get(path).await.body(), format!("exact{path}"));
+        assert_eq!(*fixture.get(&format!("{path}x")).await.body(), format!("prefix{path}"));
+    }
+    fixture.route(json!({ "name": "staff", "path": "/dd", "allow": "192.0.2.1" })).await;
+    assert_eq!([fixture.get("/dd").await.status(), fixture.get("/DD").await.status()], [403, 400]);
+}
+
+#[tokio::test]
 async fn rules_rewrite_redirect_and_answer() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
@@ -128,7 +146,7 @@ async fn the_status_444_closes_the_connection_without_a_response() {
 async fn a_rewrite_that_loses_the_first_slash_reaches_no_backend() {
     let (fixture, backend) = (Fixture::start().await, Backend::named("app").await);
     fixture.register(backend.port).await;
-    fixture.route(json!({ "path": "/app", "match": "prefix", "rules": "rewrite ^/app(.*) $1 break" })).await;
+    fixture.route(json!({ "path": "/app", "match": "prefix", "service": "web", "rules": "rewrite ^/app(.*) $1 break" })).await;
     assert_eq!(
         [fixture.get("/app/open").await.status(), fixture.get("/appadmin").await.status()],
         [200, 404]

@@ -51,7 +51,7 @@ impl Walk<'_> {
     ) -> Result<Step, Refusal> {
         let (client, settings) = (self.client, &route.settings);
         self.prepare(settings, site)?;
-        let edits = RequestEdits {
+        let mut edits = RequestEdits {
             headers: self.render_headers(&site.request_headers)?,
             uri: self.backend_uri(settings, site)?,
         };
@@ -62,8 +62,11 @@ impl Walk<'_> {
             |name| u64::from_str_radix(str::from_utf8(cookies(self.headers(), name).next()?).ok()?, 16).ok();
         self.request.affinity = site.affinity_cookie.as_deref().and_then(token);
         let request = &mut *self.request;
-        (request.head.method, request.head.uri, request.upgrade) =
-            (self.method.clone(), self.uri.clone(), self.upgrade.clone());
+        // Until an internal redirect, they are still the client's.
+        if self.is_internal {
+            (request.head.method, request.head.uri, request.upgrade) =
+                (self.method.clone(), self.uri.clone(), self.upgrade.clone());
+        }
         // A request with an `Idempotency-Key` is read whole anyway.
         let is_keyed = settings.idempotency.is_some() && request.head.headers.contains_key("idempotency-key");
         let is_unread = |body: &&mut message::RequestBody| body.bytes().is_none();
@@ -74,7 +77,7 @@ impl Walk<'_> {
             body.spool(REPLAY_BYTES_MAX, &client.shared.spool_space).await?;
         }
         (self.trail.token, self.trail.was_sent) = (None, false);
-        let mut response = dispatch(client, route, request, Some(Box::new(edits)), self.trail).await?;
+        let mut response = dispatch(client, route, request, Some(&mut edits), self.trail).await?;
         self.set_affinity_cookie(site);
         let status = response.status();
         if site.intercept_errors
@@ -83,14 +86,15 @@ impl Walk<'_> {
         {
             return Ok(Step::Fail(response));
         }
-        if site.accel_redirect && response.headers().contains_key(&ACCEL_REDIRECT) {
+        let has_accel = site.accel_redirect && response.headers().keys().any(|name| is_accel(name.as_str()));
+        if has_accel && response.headers().contains_key(&ACCEL_REDIRECT) {
             return self.follow_accel_redirect(response.headers());
         }
-        if site.buffer_responses && !is_stream(response.headers()) {
+        if site.buffer_responses && buffering::is_long(response.body()) && !is_stream(response.headers()) {
             buffering::buffer(response.body_mut(), &client.shared.spool_space);
         }
-        if site.accel_redirect {
-            remove_where(response.headers_mut(), |name| name.starts_with("x-accel-"));
+        if has_accel {
+            remove_where(response.headers_mut(), is_accel);
         }
         self.rewrite_locations(site, response.headers_mut());
         Ok(if status == StatusCode::SWITCHING_PROTOCOLS {
@@ -145,6 +149,10 @@ impl Walk<'_> {
             None => self.set_uri(target).map(|()| Step::Go(Next::Start)),
         }
     }
+}
+
+fn is_accel(name: &str) -> bool {
+    name.starts_with("x-accel-")
 }
 
 fn remove_where(headers: &mut HeaderMap, is_doomed: fn(&str) -> bool) {

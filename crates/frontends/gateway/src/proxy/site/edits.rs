@@ -46,6 +46,14 @@ impl Walk<'_> {
         let kept = std::mem::take(&mut self.extra_headers);
         let Some(route) = self.route.as_ref().filter(|_| self.has_edits) else { return Ok(None) };
         let site = route.settings.site.as_deref().unwrap_or(&self.client.shared.blank_site);
+        let has_rules = [&site.response_headers, &site.add_headers, &site.add_headers_always]
+            .iter()
+            .any(|it| !it.is_empty());
+        if kept.is_empty()
+            && !(has_rules || site.charset.is_some() || site.expires.is_some() || site.compress)
+        {
+            return Ok(None);
+        }
         Ok(Some(Box::new(ResponseEdits {
             kept,
             replaced: self.render_headers(&site.response_headers)?,
@@ -58,14 +66,17 @@ impl Walk<'_> {
     /// A decoded path can hold a line break, and is refused here.
     pub(super) fn render_headers(&self, rules: &[HeaderRule]) -> Result<Headers, Refusal> {
         let render = |rule: &HeaderRule| {
-            Some((rule.name.clone(), self.render(&rule.value, Escaping::None).try_into().ok()?))
+            let rendered = || self.render(&rule.value, Escaping::None).try_into().ok();
+            Some((rule.name.clone(), rule.constant.clone().or_else(rendered)?))
         };
         rules.iter().map(render).collect::<Option<_>>().ok_or(MALFORMED)
     }
 
     /// Applies `location_rewrites`, `cookie_paths` and `cookie_domains` to a backend's response.
     pub(super) fn rewrite_locations(&mut self, site: &Site, headers: &mut HeaderMap) {
-        if !site.location_rewrites.is_empty() {
+        if !site.location_rewrites.is_empty()
+            && headers.keys().any(|name| name == header::LOCATION || name == header::REFRESH)
+        {
             edit_each(headers, header::LOCATION, |url| self.replace_start(&site.location_rewrites, url));
             edit_each(headers, header::REFRESH, |line| {
                 let start = line.windows(4).position(|key| key.eq_ignore_ascii_case(b"url="))? + 4;
@@ -124,9 +135,9 @@ impl Walk<'_> {
 }
 
 impl RequestEdits {
-    pub(in crate::proxy) fn apply(self, request: &mut Outgoing) {
-        replace(&mut request.head.headers, self.headers);
-        if let Some(uri) = self.uri {
+    pub(in crate::proxy) fn apply(&mut self, request: &mut Outgoing) {
+        replace(&mut request.head.headers, std::mem::take(&mut self.headers));
+        if let Some(uri) = self.uri.take() {
             request.head.uri = uri;
         }
     }

@@ -18,6 +18,7 @@ mod login;
 mod rules;
 mod variables;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use gateway_routes::path::normalize_path;
@@ -124,8 +125,8 @@ impl<'a> Walk<'a> {
         route: &'a mut Option<Arc<ActiveRoute>>,
     ) -> Result<Walk<'a>, Refusal> {
         let uri = request.head.uri.clone();
-        let mut path: Vec<u8> =
-            percent_encoding::percent_decode_str(&normalize_path(uri.path()).ok_or(DOT_SEGMENT)?).collect();
+        let normal = normalize_path(uri.path()).ok_or(DOT_SEGMENT)?;
+        let mut path = Cow::from(percent_encoding::percent_decode_str(&normal)).into_owned();
         path.dedup_by(|a, b| (*a, *b) == (b'/', b'/'));
         Ok(Walk {
             admitted_by: None,
