@@ -216,7 +216,10 @@ impl Shipper {
             let (age_ms, file) = (now_ms - base.taken_ms, base.file.as_ref());
             let saves_replay =
                 age_ms >= base_interval_ms && stream.entry_bytes >= file.map_or(0, |file| file.bytes);
+            // If this base or an entry after it is damaged, only a new one makes the next moments restorable.
+            let is_suspect = index.verification.has_failed && age_ms >= base_interval_ms;
             stream.slot > base.slot && (saves_replay || age_ms >= retention_ms / 4)
+                || is_suspect
                 || file.is_some_and(|file| file.key != key)
         };
         let mut due = Vec::new();

@@ -31,6 +31,8 @@ pub(crate) struct Shipper {
     pub(crate) last_cut: Option<Cut>,
     /// Whether the index has a change that should not wait for the end of the interval.
     pub(crate) is_urgent: bool,
+    /// Whether the timeline is gone from the destination, so that another must be opened.
+    has_vanished: bool,
     epoch: u64,
     /// The member that last gave each group's entries.
     sources: BTreeMap<GroupId, NodeId>,
@@ -68,12 +70,14 @@ impl Shipper {
             stored: None,
             last_cut: None,
             is_urgent: true,
+            has_vanished: false,
             epoch,
             sources,
             flushed,
         })
     }
 
+    /// Returns only if the timeline has vanished.
     pub(crate) async fn run(mut self) {
         let archive = self.archive.clone();
         // The next cut comes within a period, and is stored within another.
@@ -85,7 +89,7 @@ impl Shipper {
             {
                 self.ship(cut).await;
                 self.collect_jobs();
-                if self.flushed.elapsed() >= flush_period {
+                if self.has_vanished || self.flushed.elapsed() >= flush_period {
                     break;
                 }
             }
@@ -93,6 +97,10 @@ impl Shipper {
                 && (self.is_urgent || self.recorder.is_urgent() || self.flushed.elapsed() >= flush_period)
             {
                 self.flush().await;
+            }
+            if self.has_vanished {
+                let failure = Failure::new(format_args!("{} has been removed", self.timeline.location()));
+                return archive.fail("write the continuous archive", &failure);
             }
             self.start_jobs().await;
             tokio::select! {
@@ -127,7 +135,7 @@ impl Shipper {
                 streams.get(group).is_some_and(|stream| stream.broken.is_none() && stream.slot < slots[group])
             });
             let groups: Vec<_> = behind.drain(..behind.len().min(READS_IN_FLIGHT)).collect();
-            if groups.is_empty() {
+            if groups.is_empty() || self.has_vanished {
                 break;
             }
             let mut reads = Vec::new();
@@ -179,9 +187,15 @@ impl Shipper {
     async fn flush(&mut self) {
         let (archive, timeline) = (self.archive.clone(), self.timeline.clone());
         (self.flushed, self.is_urgent) = (Instant::now(), false);
+        let last_writer = persist(&archive, || timeline.last_writer()).await;
+        // Somebody has deleted it, or unmounted its file system. A new index would promise files that are gone.
+        self.has_vanished |=
+            last_writer.is_none() && (self.stored.is_some() || self.recorder.index.next_segment > 0);
+        if self.has_vanished {
+            return;
+        }
         // A deposed leader may have begun to write after this one. Readers would follow its index.
-        if let Some(rival) =
-            persist(&archive, || timeline.last_writer()).await.filter(|rival| rival > self.recorder.writer())
+        if let Some(rival) = last_writer.filter(|rival| rival > self.recorder.writer())
             && leads(&archive, self.epoch).await
         {
             self.recorder.outrank(&rival);

@@ -11,7 +11,7 @@ use std::path::Path;
 use bytes::Bytes;
 use encryption::{Cipher, Key, KeyId, Keyring};
 use report::failure::Failure;
-use sha2::{Digest, Sha256};
+use xxhash_rust::xxh3::Xxh3Default;
 
 /// The version of the archive's format.
 const FORMAT: u8 = 1;
@@ -107,8 +107,12 @@ impl Frames {
     }
 }
 
-fn checksum(place: &[u8], compressed: &[u8]) -> [u8; 32] {
-    Sha256::new().chain_update(place).chain_update(compressed).finalize().into()
+/// Without a key anybody could forge any checksum, so a cryptographic one would only be slower.
+fn checksum(place: &[u8], compressed: &[u8]) -> [u8; 16] {
+    let mut hasher = Xxh3Default::new();
+    hasher.update(place);
+    hasher.update(compressed);
+    hasher.digest128().to_le_bytes()
 }
 
 #[cfg(test)]
@@ -145,16 +149,16 @@ mod tests {
         }
     }
 
-    /// The checksum was computed with Python's `hashlib`, from `docs/internals/archive-format.md`.
+    /// The checksum was computed with the reference implementation of XXH3, from `docs/internals/archive-format.md`.
     #[test]
     fn a_frame_has_the_specified_bytes() {
         let hex: String =
             frames("t/log/1", None).seal(2, b"abc").iter().map(|byte| format!("{byte:02x}")).collect();
         assert_eq!(
             hex,
-            "2e000000010000000000000000\
+            "1e000000010000000000000000\
                          0308616263\
-                         15f349a73a30d801b109e3022e1a5502ea853ad08440aa2d92da875f09364e2d"
+                         55c0c6075eeb7469fe6540e0ea98d9f2"
         );
     }
 }

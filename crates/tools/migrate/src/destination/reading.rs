@@ -83,14 +83,17 @@ impl Destination {
         let read = move |start: u64| {
             let (destination, path, place) = (destination.clone(), path.clone(), place.clone());
             async move {
-                destination.store.get_range(&path, start..end.min(start + READ_BYTES)).await.map_err(
-                    |error| match error {
-                        object_store::Error::NotFound { .. } => {
-                            Failure::new(format_args!("{place} is missing"))
-                        }
-                        error => destination.failure(&error),
-                    },
-                )
+                match destination.store.get_range(&path, start..end.min(start + READ_BYTES)).await {
+                    Ok(part) => Ok(part),
+                    Err(object_store::Error::NotFound { .. }) => {
+                        Err(Failure::new(format_args!("{place} is missing")))
+                    }
+                    // Each kind of store has its own words for a range past the end.
+                    Err(_) if destination.store.head(&path).await.is_ok_and(|found| found.size <= start) => {
+                        Err(Failure::new(format_args!("{place} is damaged: it is cut short")))
+                    }
+                    Err(error) => Err(destination.failure(&error)),
+                }
             }
         };
         stream::iter(range.step_by(READ_BYTES as usize)).map(read).buffered(READS_IN_FLIGHT).boxed()
