@@ -91,6 +91,9 @@ pub enum Command {
     Keyspace(keyspace::KeyspaceCommand),
     /// Show, pause or turn on automatic repair and balancing
     Automation(crate::automation::AutomationArgs),
+    /// Follow another cluster, and take its place
+    #[command(subcommand)]
+    Mirror(crate::mirror::MirrorCommand),
     /// Show the versions in use, and finalize an upgrade
     #[command(subcommand)]
     Upgrade(crate::upgrade::UpgradeCommand),
@@ -199,6 +202,7 @@ pub fn refuse_ignored_limits(matches: &ArgMatches) -> Result<(), Failure> {
         | ("resource", "grant" | "revoke")
         | ("members", "add" | "remove" | "promote" | "update" | "drain" | "undrain" | "maintenance")
         | ("upgrade", "finalize")
+        | ("mirror", "start" | "promote")
         | ("repair-quorum", _)
             if !is_empty =>
         {
@@ -239,7 +243,7 @@ fn uses(command: &str, option: &Arg) -> bool {
         "route" | "saga" | "trace" | "anomaly" => option != "keyspace",
         "proxy" => option == "endpoints",
         "bench" => matches!(option, "endpoints" | "json"),
-        "keyspace" | "automation" | "upgrade" | "resource" | "user" | "token" | "service" => {
+        "keyspace" | "automation" | "mirror" | "upgrade" | "resource" | "user" | "token" | "service" => {
             option != "keyspace"
         }
         _ => true,

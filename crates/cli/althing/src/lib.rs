@@ -20,6 +20,7 @@ mod key_file;
 mod keyspace;
 mod logging;
 mod man;
+mod mirror;
 mod pages;
 mod protocol;
 mod proxy;
@@ -97,6 +98,7 @@ fn run(cli: Cli) -> Outcome {
         Command::Members(args) => client.run(async |c| client::members::run(c, &args).await),
         Command::Keyspace(command) => client.run(async |c| keyspace::run(c, &command).await),
         Command::Automation(args) => client.run(async |c| automation::run(c, &args).await),
+        Command::Mirror(command) => client.run(async |c| mirror::run(c, &command).await),
         Command::Upgrade(command) => client.run(async |c| upgrade::run(c, &command).await),
         Command::Service(command) => client.run(async |c| service::run(c, &command).await),
         Command::MoveLeader(args) => client.run(async |c| client::move_leader::run(c, &args).await),

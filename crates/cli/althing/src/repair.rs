@@ -171,7 +171,8 @@ fn repair<'a>(
 
 /// Opens every group but group 0.
 fn open_groups(stored: &[StoredGroup], keys: Option<&Keyring>) -> Result<Vec<OfflineMember>, Failure> {
-    let models = built_in::models();
+    let mut models = built_in::models();
+    models.push(std::sync::Arc::new(keyspaces::RelayModel));
     let open = |StoredGroup { path, keyspace, model, .. }: &StoredGroup| {
         let refusal = |why: String| {
             Failure::new(format_args!("keyspace {keyspace} cannot be repaired: {why}")).next(format_args!(

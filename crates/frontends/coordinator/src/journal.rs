@@ -58,7 +58,8 @@ impl Fence {
         match row.as_ref().map(rows::decode::<Fence>) {
             Some(Ok(last)) => {
                 (fence.epoch, fence.former_origins) = (last.epoch + 1, last.former_origins);
-                if last.cluster == cluster
+                // A switchover changes the cluster's id, and loses nothing. A forced promotion is marked like a restore.
+                if (last.cluster == cluster || store.was_mirrored())
                     && (last.restored == fence.restored || env::is_planted("restore-presumes-abort"))
                 {
                     fence.origin = last.origin;

@@ -16,7 +16,7 @@ mod board;
 mod deletions;
 mod jobs;
 mod shipper;
-mod sources;
+pub mod sources;
 mod status;
 
 use std::path::PathBuf;
@@ -49,22 +49,22 @@ struct Archive {
     failures: Counter,
 }
 
-/// Starts the member's backups, and its continuous archive if `--backup-continuous` asks for one.
+/// Starts the member's backups, and its continuous archive if `--backup-continuous` asks for one. Returns what takes cuts.
 ///
 /// # Errors
 /// The settings for S3 are not usable.
-pub fn start(context: &Context, setup: &mut Setup) -> Result<(), Failure> {
+pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failure> {
     let cluster = backup::start(context, setup)?;
     sources::serve(&cluster);
     let Some((backups, settings)) =
         context.config.backup.as_ref().and_then(|backups| Some((backups, backups.archive?)))
     else {
         setup.routes.push(status::route(None));
-        return Ok(());
+        return Ok(cluster);
     };
     let archive = Arc::new(Archive {
         destination: Arc::new(backup::open_destination(&cluster, backups)?),
-        cluster,
+        cluster: cluster.clone(),
         settings,
         scratch: context.config.data_dir.join("verify"),
         board: Board::default(),
@@ -76,7 +76,7 @@ pub fn start(context: &Context, setup: &mut Setup) -> Result<(), Failure> {
     archive.serve_status();
     setup.add(vec![status::route(Some(archive.clone()))], archive.clone());
     context.host.spawn(serving::supervise("writes the continuous archive", archive, Archive::run));
-    Ok(())
+    Ok(cluster)
 }
 
 impl Archive {

@@ -1,4 +1,6 @@
 //! Reads entries, checkpoints and digests from whichever replica has them. Followers are asked first, to spare the leader.
+//!
+//! The archive and the mirrors both read through this.
 
 use std::io;
 use std::sync::Arc;
@@ -31,13 +33,19 @@ const SILENCE_MAX: Duration = Duration::from_secs(120);
 const CHUNK_BYTES_MAX: u32 = 1 << 30;
 const PIPE_BYTES: usize = 256 << 10;
 
-/// The entries after `after`, up to `last`.
-pub(crate) struct Wanted {
-    pub(crate) group: GroupId,
-    pub(crate) after: Slot,
-    /// Of the entry that the archive has at `after`.
-    pub(crate) fingerprint: Option<u64>,
-    pub(crate) last: Slot,
+/// The reason of [`Read::Lost`] if the log has another entry than the reader.
+pub const REPLACED: &str = "a repair has replaced entries that were archived";
+
+/// Some entries of one group.
+pub struct Wanted {
+    /// The group.
+    pub group: GroupId,
+    /// The slot before the first.
+    pub after: Slot,
+    /// Of the entry that the reader has at `after`.
+    pub fingerprint: Option<u64>,
+    /// The slot of the last.
+    pub last: Slot,
 }
 
 /// One slot of one group.
@@ -64,11 +72,13 @@ types::wire_fields! {
     Connection { group, client }
 }
 
-pub(crate) enum Read {
+/// The result of [`entries`].
+pub enum Read {
     /// The first of the wanted entries, and the member that had them.
     Entries(CommittedEntries, NodeId),
     /// They will never be had, for this reason.
     Lost(&'static str),
+    /// No replica has answered.
     Unavailable,
 }
 
@@ -106,7 +116,7 @@ pub(crate) fn serve(cluster: &Arc<Cluster>) {
 }
 
 /// The members with a replica of `group`: `preferred`, this one, the other followers, and the leader.
-pub(crate) fn hosts(cluster: &Cluster, cut: &Cut, group: GroupId, preferred: Option<NodeId>) -> Vec<NodeId> {
+pub fn hosts(cluster: &Cluster, cut: &Cut, group: GroupId, preferred: Option<NodeId>) -> Vec<NodeId> {
     let mut hosts: Vec<_> = match cut.catalog.group(group) {
         Some((_, group)) => group.all_replicas().map(|replica| replica.member).collect(),
         None => cluster.host().members().iter().map(|member| member.id).collect(),
@@ -120,11 +130,11 @@ pub(crate) fn hosts(cluster: &Cluster, cut: &Cut, group: GroupId, preferred: Opt
 
 /// Prefers a replica that has executed the entries since its start, because only that can describe them.
 /// Entries count as lost only if the leader lacks them too: a replica that is silent may still have them.
-pub(crate) async fn entries(cluster: &Cluster, cut: &Cut, preferred: Option<NodeId>, wanted: Wanted) -> Read {
+pub async fn entries(cluster: &Cluster, cut: &Cut, preferred: Option<NodeId>, wanted: Wanted) -> Read {
     let mut best = Read::Unavailable;
     for host in hosts(cluster, cut, wanted.group, preferred) {
         match cluster.call(host, &ENTRIES, &wanted, CALL_TIMEOUT).await {
-            Some(None) => return Read::Lost("a repair has replaced entries that were archived"),
+            Some(None) => return Read::Lost(REPLACED),
             Some(Some(found)) if !found.records.is_empty() && found.is_summarized => {
                 return Read::Entries(found, host);
             }
@@ -165,7 +175,7 @@ pub(crate) async fn digest(
 }
 
 /// A checkpoint at `slot` or later, and its slot.
-pub(crate) async fn checkpoint(
+pub async fn checkpoint(
     cluster: &Arc<Cluster>,
     hosts: Vec<NodeId>,
     group: GroupId,

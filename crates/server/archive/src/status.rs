@@ -73,7 +73,7 @@ impl Archive {
 
 impl Collector for Archive {
     fn write_metrics(&self, text: &mut Text) {
-        if !self.cluster.can_cut() {
+        if !self.cluster.can_cut() || self.cluster.keyspaces().is_read_only() {
             return;
         }
         let progress = self.board.progress().unwrap_or_default();
@@ -109,6 +109,9 @@ impl Collector for Archive {
 
     /// Any user can read a condition, so the errors of the destination stay in the log.
     fn report_health(&self, report: &mut Report) {
+        if self.cluster.keyspaces().is_read_only() {
+            return; // a mirror archives nothing
+        }
         if !self.cluster.can_cut() {
             if self.age(None) > BEHIND_MIN {
                 let cause = "--backup-continuous has no effect yet, so only scheduled backups are taken";

@@ -34,7 +34,7 @@ pub use captures::Count;
 pub use cut::{Cut, Point};
 pub use file::with_checksum;
 pub use live::Cluster;
-pub use schedule::open_destination;
+pub use schedule::{open_destination, open_location};
 pub use stopped::StoppedMembers;
 
 /// Serves the routes and the other members' calls, and takes backups if `--backup-to` asks for them.

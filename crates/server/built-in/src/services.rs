@@ -22,7 +22,12 @@ const IN_SYSTEM: NeededKeyspace = NeededKeyspace { name: SYSTEM, model: ETCD };
 
 const SERVICES: [(&str, Start); 13] = [
     ("admin", Start::Always(admin)),
-    ("backup", Start::Fallible(|_, context, setup| archive::start(context, setup))),
+    (
+        "backup",
+        Start::Fallible(|_, context, setup| {
+            archive::start(context, setup).map(|cluster| mirror::start(context, setup, cluster))
+        }),
+    ),
     (
         "traces",
         Start::Always(|shared, Context { host, .. }, setup| {

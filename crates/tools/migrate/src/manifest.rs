@@ -14,7 +14,11 @@ pub fn manifest_of(catalog: &Catalog, consensus: String, gaps: Vec<String>) -> M
         gaps,
         ..Entry::default()
     };
-    let others = catalog.keyspaces().iter().filter(|keyspace| keyspace.is_ready()).map(entry);
+    let others = catalog
+        .keyspaces()
+        .iter()
+        .filter(|keyspace| keyspace.is_ready() && keyspace.model != keyspaces::RELAY)
+        .map(entry);
     Manifest {
         format: Manifest::COMPLETE,
         keyspaces: [default].into_iter().chain(others).collect(),

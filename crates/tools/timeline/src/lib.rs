@@ -18,6 +18,7 @@
 mod events;
 mod export;
 mod files;
+mod follow;
 mod frame;
 pub mod index;
 mod moment;

@@ -101,7 +101,11 @@ impl Recorder {
         has_log: impl Fn(&Keyspace) -> bool,
     ) -> BTreeMap<String, u64> {
         let (mut logged, mut copied) = (BTreeMap::from([(0, (DEFAULT, ETCD))]), BTreeMap::new());
-        for keyspace in catalog.keyspaces().iter().filter(|keyspace| keyspace.is_ready()) {
+        for keyspace in catalog
+            .keyspaces()
+            .iter()
+            .filter(|keyspace| keyspace.is_ready() && keyspace.model != keyspaces::RELAY)
+        {
             if has_log(keyspace) {
                 let ready = keyspace.groups.iter().filter(|group| group.is_ready());
                 logged.extend(ready.map(|group| (group.id.0, (&*keyspace.name, &*keyspace.model))));

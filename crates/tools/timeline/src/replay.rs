@@ -48,9 +48,9 @@ pub struct Replayer {
 }
 
 #[derive(Clone, Copy)]
-struct StoredBlock {
-    block: Block,
-    segment: u64,
+pub(crate) struct StoredBlock {
+    pub(crate) block: Block,
+    pub(crate) segment: u64,
     frame: u64,
     offset: u64,
 }
@@ -268,16 +268,21 @@ impl Replayer {
 
     fn decode(&self, stored: StoredBlock, frame: &[u8]) -> Result<Vec<(Epoch, Content)>, Failure> {
         let frames = self.timeline.frames(LOG, &self.segment_name(stored.segment)?);
-        let records = Vec::<Bytes>::from_bytes(frames.open(stored.frame, frame)?).ok();
         let entries: Option<Vec<_>> =
-            records.and_then(|records| records.into_iter().map(node::decode_entry).collect());
-        entries
-            .filter(|entries| entries.len() as u64 == stored.block.count)
+            self.records(stored, frame)?.into_iter().map(node::decode_entry).collect();
+        entries.ok_or_else(|| frames.damaged("an entry cannot be decoded"))
+    }
+
+    pub(crate) fn records(&self, stored: StoredBlock, frame: &[u8]) -> Result<Vec<Bytes>, Failure> {
+        let frames = self.timeline.frames(LOG, &self.segment_name(stored.segment)?);
+        let records = Vec::<Bytes>::from_bytes(frames.open(stored.frame, frame)?).ok();
+        records
+            .filter(|records| records.len() as u64 == stored.block.count)
             .ok_or_else(|| frames.damaged("an entry cannot be decoded"))
     }
 
     /// The blocks that have entries from `first` up to slot `last`, in order, each with its frame.
-    fn frames(
+    pub(crate) fn frames(
         &self,
         first: Place,
         last: u64,
@@ -348,7 +353,7 @@ impl Replayer {
             .ok_or_else(|| Failure::new(format_args!("{location} lacks group {group}")))
     }
 
-    fn lacks(&self, keyspace: &str, what: impl std::fmt::Display) -> Failure {
+    pub(crate) fn lacks(&self, keyspace: &str, what: impl std::fmt::Display) -> Failure {
         Failure::new(format_args!(
             "{} is damaged: keyspace {keyspace} lacks {what}",
             self.timeline.location()

@@ -14,7 +14,10 @@ pub const GROUPS: &[(&str, &[&str])] = &[
     ("Distributed transactions", &["tx", "saga", "resource"]),
     ("Services and routes", &["service", "route"]),
     ("Monitoring", &["status", "doctor", "trace", "anomaly", "alarm"]),
-    ("Cluster", &["members", "keyspace", "automation", "move-leader", "upgrade", "compact", "defrag"]),
+    (
+        "Cluster",
+        &["members", "keyspace", "automation", "mirror", "move-leader", "upgrade", "compact", "defrag"],
+    ),
     ("Backup and migration", &["snapshot", "import", "repair-quorum"]),
     ("Access control", &["user", "role", "token", "auth"]),
     ("Simulation and benchmarks", &["sim", "lab", "bench"]),

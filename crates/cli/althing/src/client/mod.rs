@@ -11,7 +11,7 @@ pub mod lock;
 pub mod maintenance;
 pub mod members;
 pub mod move_leader;
-mod password;
+pub mod password;
 pub mod put;
 mod range;
 pub mod role;

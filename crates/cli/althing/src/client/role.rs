@@ -171,6 +171,7 @@ async fn get(client: &Client, name: &str) -> Outcome {
     let may = match name {
         ROOT => "may do everything",
         _ if policy.has_built_in(kv::BACKUP_ROLE) => "may take backups",
+        _ if policy.has_built_in(kv::MIRROR_ROLE) => "may mirror the cluster, and take its place",
         _ => "has no permissions",
     };
     confirm(client, fields, format_args!("role {name} {may}"))

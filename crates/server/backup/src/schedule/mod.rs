@@ -52,7 +52,15 @@ struct State {
 /// # Errors
 /// The settings for S3 are not usable.
 pub fn open_destination(cluster: &Cluster, settings: &BackupSettings) -> Result<Destination, Failure> {
-    Destination::open_with(&settings.destination, Connector(cluster.host().outbound().clone()))
+    open_location(cluster, &settings.destination)
+}
+
+/// The same for any destination.
+///
+/// # Errors
+/// The settings for S3 are not usable.
+pub fn open_location(cluster: &Cluster, location: &str) -> Result<Destination, Failure> {
+    Destination::open_with(location, Connector(cluster.host().outbound().clone()))
 }
 
 pub(crate) fn start(cluster: Arc<Cluster>, settings: &BackupSettings) -> Result<Arc<Schedule>, Failure> {

@@ -1,0 +1,274 @@
+//! Reaches this cluster's groups on whichever members host them.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use keyspaces::{Catalog, GroupId};
+use rpc::{Codec, Method};
+use service_kit::ApiError;
+use state_machine::mirror::{Action, MirrorCommand, Mode, StepNumber};
+use tokio::sync::watch;
+use tokio::time::Instant;
+use types::{NodeId, Slot, Wire};
+
+use crate::role::{Role, Shard, rings_of, shards_of};
+use crate::{Mirror, Result, lock, unavailable};
+
+/// The answer is empty, or says why the step was not taken.
+const STEP: Method<Step, String> = Method::new("mirror.step", Codec::WIRE, Codec::WIRE);
+const HANDBACK: Method<GroupId, Option<Handback>> = Method::new("mirror.handback", Codec::WIRE, Codec::WIRE);
+const BEGIN_DIGEST: Method<Digest, Slot> = Method::new("mirror.begin-digest", Codec::WIRE, Codec::WIRE);
+const END_DIGEST: Method<Digest, Option<u128>> = Method::new("mirror.end-digest", Codec::WIRE, Codec::WIRE);
+const SETTLE: Method<bool, bool> = Method::new("mirror.settle", Codec::WIRE, Codec::WIRE);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// How long one call waits for a digest.
+const DIGEST_WAIT: Duration = Duration::from_secs(3);
+
+struct Step {
+    group: GroupId,
+    number: StepNumber,
+    action: Action,
+}
+
+/// Where a group stood when it was opened.
+pub(crate) struct Handback {
+    pub(crate) slot: Slot,
+    /// An [`Action::Attach`].
+    pub(crate) action: Bytes,
+}
+
+/// A digest that one member computes.
+#[derive(Clone, Copy)]
+pub(crate) struct Digest {
+    host: NodeId,
+    group: GroupId,
+    /// On a mirror, it is the source's slot.
+    pub(crate) slot: Slot,
+}
+
+types::wire_fields! {
+    Step { group, number, action }
+    Handback { slot, action }
+    Digest { host, group, slot }
+}
+
+/// The latest digest of each group on this member, with its slot.
+#[derive(Default)]
+pub(crate) struct Digests(Mutex<BTreeMap<GroupId, (Slot, watch::Receiver<Option<u128>>)>>);
+
+impl Mirror {
+    pub(crate) fn serve_groups(self: &Arc<Self>) {
+        let (first, second, third, fourth) = (self.clone(), self.clone(), self.clone(), self.clone());
+        self.cluster.serve(&STEP, move |_, step| first.clone().step_here(step));
+        self.cluster.serve(&BEGIN_DIGEST, move |_, digest| second.clone().begin_digest_here(digest));
+        self.cluster.serve(&END_DIGEST, move |_, Digest { group, slot, .. }| {
+            let known = lock(&third.digests.0)
+                .get(&group)
+                .filter(|(at, _)| *at == slot)
+                .map(|(_, value)| value.clone());
+            async move {
+                match tokio::time::timeout(DIGEST_WAIT, known?.wait_for(Option::is_some)).await {
+                    Ok(value) => value.ok().map(|value| *value),
+                    Err(_) => Some(None),
+                }
+            }
+        });
+        self.cluster.serve(&SETTLE, move |_, _| fourth.clone().settle_here());
+        self.cluster.serve(&HANDBACK, |cluster, group| async move {
+            let node = cluster.keyspaces().group(group)?.node.clone();
+            node.read_barrier(DIGEST_WAIT).await.ok()?;
+            let mirroring = node.mirroring().borrow().clone();
+            let opened = mirroring
+                .filter(|it| matches!(it.mode, Mode::Writable | Mode::Frozen))
+                .and_then(|it| it.source.clone());
+            Some(opened.map(|header| Handback {
+                slot: header.applied,
+                action: Action::Attach(Box::new(header)).to_bytes(),
+            }))
+        });
+    }
+
+    /// The catalog that this member has applied.
+    pub(crate) fn catalog(&self) -> Result<Catalog> {
+        Ok(self.keyspaces().stored_catalog().map_err(unavailable)?.1)
+    }
+
+    /// This member first, if it is one.
+    pub(crate) fn hosts(&self, catalog: &Catalog, group: GroupId) -> Vec<NodeId> {
+        let me = NodeId(self.cluster.host().member_id());
+        let mut hosts = catalog.group(group).map_or(vec![me], |(_, group)| group.hosts());
+        hosts.sort_by_key(|host| (*host != me, !self.keyspaces().is_responsive(*host)));
+        hosts
+    }
+
+    async fn ask<Q, R>(&self, group: GroupId, method: &Method<Q, R>, request: &Q) -> Option<(NodeId, R)> {
+        for host in self.hosts(&self.catalog().ok()?, group) {
+            if let Some(answer) = self.cluster.call(host, method, request, self.timeout()).await {
+                return Some((host, answer));
+            }
+        }
+        None
+    }
+
+    /// Returns once the shard has taken this step, or a later one. It waits a while for a new group to start.
+    pub(crate) async fn step(
+        &self,
+        role: &Role,
+        shard: &Shard,
+        number: StepNumber,
+        action: Action,
+    ) -> Result<()> {
+        let (deadline, mut step) =
+            (Instant::now() + self.timeout(), Step { group: GroupId(0), number, action });
+        loop {
+            let group = shard.group_in(&self.catalog()?);
+            // After the catalog: a keyspace that was created under a later role must get no step of this one.
+            if self.role().generation != role.generation {
+                return Err(unavailable("the cluster's role has changed"));
+            }
+            if let Some(group) = group {
+                step.group = group;
+                match self.ask(group, &STEP, &step).await {
+                    Some((_, refusal)) if refusal.is_empty() => return Ok(()),
+                    Some((_, refusal)) => return Err(unavailable(format_args!("shard {shard} {refusal}"))),
+                    None => {}
+                }
+            }
+            if Instant::now() >= deadline {
+                return Err(unavailable(format_args!("shard {shard} has no leader")));
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn step_here(self: Arc<Self>, Step { group, number, action }: Step) -> Option<String> {
+        let group = self.keyspaces().group(group)?;
+        let is_taken =
+            || group.node.mirroring().borrow().as_ref().is_some_and(|mirroring| mirroring.step >= number);
+        if !is_taken() {
+            // Entries are never refused, since they may be what frees the space.
+            if matches!(action, Action::Load(_))
+                && let Err(shortage) =
+                    budget::disk::admit(0).and_then(|()| budget::memory::admit_write(&group.keyspace))
+            {
+                return Some(format!("has no room for the source's data: {}", shortage.cause));
+            }
+            let version = self.keyspaces().default_store().version();
+            group
+                .node
+                .propose_mirror(&MirrorCommand::Step(number, action), version, self.timeout())
+                .await
+                .ok()?;
+        }
+        let refusal = "cannot apply what the source has sent: upgrade this cluster if the source is newer, or else start the mirror again";
+        Some(if is_taken() { String::new() } else { refusal.to_owned() })
+    }
+
+    /// The role's one step, in group 0.
+    pub(crate) async fn step_default(&self, role: &Role, action: Action) -> Result<()> {
+        self.step(role, &Shard::of_default(), role.step(), action).await
+    }
+
+    /// The same in all other groups. One that fails does not keep the others waiting.
+    pub(crate) async fn step_others(&self, role: &Role, action: impl Fn(&Shard) -> Action) -> Result<()> {
+        let parts = shards_of(&self.catalog()?);
+        let steps: Vec<_> = parts[1..]
+            .iter()
+            .map(|part| self.step(role, &part.shard, role.step(), action(&part.shard)))
+            .collect();
+        join_all(steps).await.into_iter().collect()
+    }
+
+    /// After this, no write is acknowledged anywhere that a later cut or listing lacks.
+    pub(crate) async fn freeze_all(&self, role: &Role) -> Result<()> {
+        self.step_default(role, Action::Freeze).await?;
+        let catalog = self
+            .keyspaces()
+            .update_catalog_for_mirror(&|catalog, _| Ok(catalog.clone()))
+            .await
+            .map_err(unavailable)?;
+        if !env::is_planted("switchover-without-freeze") {
+            self.step_others(role, |_| Action::Freeze).await?;
+        }
+        if rings_of(&catalog).is_empty() {
+            return Ok(());
+        }
+        // An eventual keyspace takes writes on any member that has not heard of the freeze.
+        let members = self.cluster.host().members();
+        let calls: Vec<_> = members
+            .iter()
+            .map(|member| self.cluster.call(member.id, &SETTLE, &true, self.timeout()))
+            .collect();
+        match members.iter().zip(join_all(calls).await).find(|(_, answer)| *answer != Some(true)) {
+            Some((member, _)) => Err(unavailable(format_args!(
+                "member {} does not answer, and may take writes to eventual keyspaces",
+                member.name
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    async fn settle_here(self: Arc<Self>) -> Option<bool> {
+        self.current_role().await.ok()?;
+        let is_read_only = self.keyspaces().is_read_only();
+        for store in self.ring_stores() {
+            store.finish_updates().await;
+        }
+        Some(is_read_only)
+    }
+
+    fn ring_stores(&self) -> Vec<eventual_store::Store> {
+        self.keyspaces()
+            .replicas()
+            .iter()
+            .filter_map(|replica| (&*replica.handle as &dyn Any).downcast_ref().cloned())
+            .collect()
+    }
+
+    /// This member's replica of an eventual keyspace, which reaches the others.
+    pub(crate) fn ring_store(&self, name: &str) -> Result<eventual_store::Store> {
+        let ring = self.catalog()?.keyspace(name).and_then(|keyspace| Some(keyspace.ring.as_ref()?.id));
+        let store =
+            self.ring_stores().into_iter().find(|store| store.name() == name && Some(store.ring()) == ring);
+        store.ok_or_else(|| unavailable(format_args!("keyspace {name} has not started")))
+    }
+
+    /// `None` if the group did not follow a source before it was opened.
+    pub(crate) async fn handback(&self, group: GroupId) -> Result<Option<Handback>> {
+        self.ask(group, &HANDBACK, &group).await.map(|(_, handback)| handback).ok_or_else(|| no_leader(group))
+    }
+
+    /// Has a replica begin the digest of its data at `slot` or later.
+    pub(crate) async fn begin_digest(&self, group: GroupId, slot: Slot) -> Result<Digest> {
+        let begun = self.ask(group, &BEGIN_DIGEST, &Digest { host: NodeId(0), group, slot }).await;
+        begun.map(|(host, slot)| Digest { host, group, slot }).ok_or_else(|| no_leader(group))
+    }
+
+    /// `None` if it is not ready after a short wait.
+    pub(crate) async fn poll_digest(&self, digest: Digest) -> Result<Option<u128>> {
+        let answer = self.cluster.call(digest.host, &END_DIGEST, &digest, 2 * DIGEST_WAIT).await;
+        answer.ok_or_else(|| unavailable("the member that computed a digest has lost it"))
+    }
+
+    async fn begin_digest_here(self: Arc<Self>, Digest { group, slot: least, .. }: Digest) -> Option<Slot> {
+        let node = self.keyspaces().group(group)?.node.clone();
+        let followed = || node.mirroring().borrow().as_ref().and_then(|mirroring| mirroring.followed_slot());
+        node.read_barrier(DIGEST_WAIT).await.ok()?;
+        let (before, checkpoint) = (followed(), node.checkpoint().await?);
+        let slot = Some(before.unwrap_or(checkpoint.at().0))
+            .filter(|slot| *slot >= least && before == followed())?;
+        let (sender, value) = watch::channel(None);
+        lock(&self.digests.0).insert(group, (slot, value));
+        tokio::task::spawn_blocking(move || sender.send_replace(checkpoint.mirrored_digest().ok()));
+        Some(slot)
+    }
+}
+
+fn no_leader(group: GroupId) -> ApiError {
+    unavailable(format_args!("group {group} has no leader"))
+}

@@ -1,0 +1,86 @@
+//! What a mirror follows: a running cluster, or its archive.
+
+use std::time::Duration;
+
+use futures_util::TryStreamExt;
+use keyspaces::GroupId;
+use types::{Slot, Wire};
+
+use crate::archived::Archived;
+use crate::live::Live;
+use crate::protocol::{self, Cursor, Fetch, Fetched, Messages, RingRequest, decode};
+use crate::role::{Part, Role};
+use crate::{Mirror, Result};
+
+pub(crate) enum Source {
+    Live(Live),
+    Archived(Archived),
+}
+
+/// A checkpoint of one group.
+pub(crate) struct Base {
+    pub(crate) cursor: Cursor,
+    /// `None` stands for the empty state.
+    pub(crate) chunks: Option<Messages>,
+}
+
+impl Mirror {
+    /// The other cluster of `role`, with the stored login.
+    pub(crate) async fn peer(&self, role: &Role) -> Result<Live> {
+        Ok(Live::new(self, &role.peer, self.relay()?.login().await?))
+    }
+
+    pub(crate) async fn source(&self, role: &Role) -> Result<Source> {
+        Ok(match role.has_live_peer() {
+            true => Source::Live(self.peer(role).await?),
+            false => Source::Archived(Archived::open(self, &role.peer.concat()).await?),
+        })
+    }
+}
+
+impl Source {
+    /// Between two cuts. Each cut of a running cluster delays its writes for a round trip between its members.
+    pub(crate) fn cut_period(&self) -> Duration {
+        match self {
+            Source::Live(_) => Duration::from_millis(400),
+            Source::Archived(_) => Duration::from_secs(2),
+        }
+    }
+
+    pub(crate) async fn fetch(&self, request: &Fetch) -> Result<Fetched> {
+        match self {
+            Source::Live(live) => live.call(protocol::FETCH, request).await,
+            Source::Archived(archived) => archived.fetch(request).await,
+        }
+    }
+
+    /// A running cluster's checkpoint is at `slot` or later. An archive's is at or before its newest cut.
+    pub(crate) async fn base(&self, mut request: Fetch, group: GroupId, slot: Slot) -> Result<Base> {
+        let live = match self {
+            Source::Live(live) => live,
+            Source::Archived(archived) => return archived.base(group),
+        };
+        request.cursors.push(Cursor { group, slot, fingerprint: None });
+        let mut chunks = live.stream(protocol::BASE, request.to_bytes()).await?;
+        let slot = decode(chunks.try_next().await?.unwrap_or_default())?;
+        Ok(Base { cursor: Cursor { group, slot, fingerprint: None }, chunks: Some(chunks) })
+    }
+
+    /// Each `MirroredPage` of an eventual keyspace.
+    pub(crate) async fn pages(&self, timeline: u64, ring: &Part) -> Result<Messages> {
+        match self {
+            Source::Live(live) => {
+                live.stream(protocol::PAGES, RingRequest { timeline, ring: ring.clone() }.to_bytes()).await
+            }
+            Source::Archived(archived) => archived.pages(ring),
+        }
+    }
+
+    /// Changes whenever the pages do. `None` if that is not known without reading them.
+    pub(crate) fn pages_version(&self, ring: &Part) -> Option<i64> {
+        match self {
+            Source::Live(_) => None,
+            Source::Archived(archived) => archived.copy_time(ring),
+        }
+    }
+}
