@@ -77,6 +77,9 @@ pub struct Options {
     /// Run seven members, and instead of the usual faults let three die one after the other
     #[arg(long)]
     pub attrition: bool,
+    /// Add a mirror cluster: switch over and back under faults, then lose the source and promote by force
+    #[arg(long, conflicts_with_all = ["attrition", "all_dialogues"])]
+    pub mirror: bool,
     /// Run only this service; repeatable
     #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(DIALOGUES).map(|it| it.name)))]
     pub service: Vec<String>,
@@ -103,6 +106,7 @@ impl Options {
         let attrition = self.attrition.then(|| " --attrition".to_owned());
         all.into_iter()
             .chain(attrition)
+            .chain(self.mirror.then(|| " --mirror".to_owned()))
             .chain(dialogues)
             .chain(services)
             .chain(protocol)

@@ -1,5 +1,5 @@
 //! The search for planted bugs. Every bug gets the same runs: each long fault at each member, the deaths of `--attrition`,
-//! then ordinary seeds.
+//! then ordinary seeds. The bugs of the crate `mirror` get seeds of `--mirror` instead.
 
 use std::process::ExitCode;
 
@@ -26,9 +26,12 @@ pub fn run(args: &Args, first: &Job) -> anyhow::Result<ExitCode> {
         println!("| bug | crates | effect | caught by | run |\n|---|---|---|---|---|");
     }
     let (mut runs, mut code) = (plan(args, first)?, ExitCode::SUCCESS);
+    let mut mirror_runs: Vec<_> = seeds(args, first).collect();
+    mirror_runs.iter_mut().for_each(|run| run.job.options.mirror = true);
     let is_wanted = |bug: &&Bug| first.options.plant.as_ref().is_none_or(|name| name == bug.name);
     for Bug { name, crates, effect } in BUGS.iter().filter(is_wanted) {
-        let (job, failure) = search(args, &mut runs, name)?.unzip();
+        let (job, failure) =
+            search(args, if *crates == "mirror" { &mut mirror_runs } else { &mut runs }, name)?.unzip();
         if job.is_none() {
             code = ExitCode::FAILURE;
         }
@@ -51,9 +54,17 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
         .map(|fault| Job { schedule: Some(fault.to_string()), ..whole.clone() });
     let mut attrition = whole.clone();
     attrition.options.attrition = true;
-    let seeds = (0..args.seeds.unwrap_or(DEFAULT_SEEDS))
-        .map(|number| Job { seed: first.seed.wrapping_add(number), ..first.clone() });
-    Ok(faults.chain([attrition]).chain(seeds).map(|job| Run { job, holds_without_bug: None }).collect())
+    Ok(faults
+        .chain([attrition])
+        .map(|job| Run { job, holds_without_bug: None })
+        .chain(seeds(args, &first))
+        .collect())
+}
+
+fn seeds(args: &Args, first: &Job) -> impl Iterator<Item = Run> {
+    let first = Job { options: Options { plant: None, ..first.options.clone() }, ..first.clone() };
+    let job = move |number| Job { seed: first.seed.wrapping_add(number), ..first.clone() };
+    (0..args.seeds.unwrap_or(DEFAULT_SEEDS)).map(job).map(|job| Run { job, holds_without_bug: None })
 }
 
 /// The first run that fails with the bug and holds without it. It moves to the front, since it is likely to catch other bugs.
@@ -84,6 +95,7 @@ fn describe(job: &Job) -> String {
     match &job.schedule {
         Some(schedule) => format!("`{}`", schedule.trim()),
         None if job.options.attrition => format!("seed {} of `--attrition`", job.seed),
+        None if job.options.mirror => format!("seed {} of `--mirror`", job.seed),
         None => format!("seed {}", job.seed),
     }
 }

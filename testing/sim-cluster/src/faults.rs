@@ -120,7 +120,7 @@ fn crash(site: &mut Site, node: usize, point: CrashPoint, rot: u32, lasts: Durat
 
 fn lose_power(site: &mut Site, node: usize, rot: u32, lasts: Duration) -> anyhow::Result<()> {
     site.lose_power(node, lasts)?;
-    if rot > 0 && actions::can_remove(&site.setup) {
+    if rot > 0 && actions::can_remove(&site.setup) && !site.setup.has_mirror {
         damage::flip_bits(site, node, "member/log", rot, lasts)?;
     }
     Ok(())

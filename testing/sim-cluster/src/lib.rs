@@ -19,6 +19,8 @@ mod dialogues;
 mod faults;
 mod first_start;
 mod journal;
+mod mirror;
+mod mirror_loss;
 mod planted;
 mod processes;
 mod restore;

@@ -79,6 +79,36 @@ pub const BUGS: &[Bug] = &[
         effect: "A cut asks the leaders one after the other, so it has writes without those that came before them",
     },
     Bug {
+        name: "switchover-without-freeze",
+        crates: "mirror",
+        effect: "The source of a switchover says that it has stopped writing, and goes on",
+    },
+    Bug {
+        name: "switchover-without-last-cut",
+        crates: "mirror",
+        effect: "A switchover does not fetch what the source wrote just before it stopped",
+    },
+    Bug {
+        name: "frozen-source-gives-up",
+        crates: "mirror",
+        effect: "The source of a switchover takes writes again before the mirror has decided",
+    },
+    Bug {
+        name: "mirror-drops-entry",
+        crates: "mirror",
+        effect: "A source leaves an entry out of each long answer to its mirror",
+    },
+    Bug {
+        name: "promotion-skips-relay-log",
+        crates: "mirror",
+        effect: "A promotion opens the keyspaces without applying the cut that it names",
+    },
+    Bug {
+        name: "promotion-without-bump",
+        crates: "mirror",
+        effect: "A forced promotion does not raise revisions, so fences and zxids repeat",
+    },
+    Bug {
         name: "backup-needs-every-member",
         crates: "eventual-store",
         effect: "With an eventual keyspace, no backup can be taken while a member is down",

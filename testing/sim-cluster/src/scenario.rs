@@ -20,7 +20,7 @@ use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
-use crate::{archive, attrition, damage, faults, first_start, journal, restore};
+use crate::{archive, attrition, damage, faults, first_start, journal, mirror, mirror_loss, restore};
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
 const DETECTION_LIMIT: Duration = Duration::from_secs(9);
@@ -28,7 +28,7 @@ const DETECTION_LIMIT: Duration = Duration::from_secs(9);
 const RESTORE_EVERY: u64 = 3;
 const POLL: Duration = Duration::from_millis(100);
 const KEY: &str = "c2ltdWxhdGVkLWNsdXN0ZXItZGF0YS1rZXktMDAwMDE=";
-const ROOT: &str = "root:simulated";
+pub const ROOT: &str = "root:simulated";
 
 /// Runs in the simulation's controller, and returns at the first failure of any thread, or when faults have run for `stop_after`.
 pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Result<(), Failure> {
@@ -36,7 +36,8 @@ pub fn run(setup: Setup, schedule: Schedule, stop_after: Option<Duration>) -> Re
     let faults_began = &*Box::leak(Box::new(OnceLock::<Duration>::new()));
     let has_stopped =
         || faults_began.get().zip(stop_after).is_some_and(|(began, limit)| sim_env::now() - *began >= limit);
-    let limit = schedule.end().since(Time(0)) + PATIENCE * if setup.has_attrition { 6 } else { 3 };
+    let limit = schedule.end().since(Time(0))
+        + PATIENCE * if setup.has_attrition || setup.has_mirror { 6 } else { 3 };
     let scenario = std::thread::spawn(move || match Site::new(setup) {
         Ok(mut site) => {
             let outcome = phases(&mut site, schedule, faults_began);
@@ -61,7 +62,9 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     let ladder =
         check("archive", site.setup.has_archive().then(|| archive::start(site, &schedule)).transpose())?;
     faults_began.get_or_init(sim_env::now);
+    let mut pair = None;
     match site.setup.has_attrition {
+        _ if site.setup.has_mirror => pair = Some(check("switchover", mirror::run(site, schedule))?),
         true => check("healing", attrition::run(site, &mut loads))?,
         false => check("harness", inject(site, schedule))?,
     }
@@ -84,6 +87,10 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
     check("replicas are equal", digests::compare(&site.cluster))?;
     if let Some(ladder) = ladder {
         check("archive", archive::check(site, ladder))?;
+    }
+    if let Some(mut pair) = pair {
+        check("the mirror is equal", mirror::compare(&pair.mirror.admin()))?;
+        return check("forced promotion", mirror_loss::check(site, &mut pair));
     }
     let has_keyspaces = site.setup.protocol.capabilities().fault == consensus::FaultModel::Crash;
     if has_keyspaces && site.setup.seed.is_multiple_of(RESTORE_EVERY) {
@@ -110,7 +117,10 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     }
     let loads = site.setup.services.iter().map(|service| (service.start)(&site.cluster));
     let mut loads = loads.collect::<anyhow::Result<Vec<_>>>()?;
-    loads.extend(start_probes(&site.cluster, DETECTION_LIMIT));
+    // Probes stay with one member, and judge it by its own cluster's faults.
+    if !site.setup.has_mirror {
+        loads.extend(start_probes(&site.cluster, DETECTION_LIMIT));
+    }
     if site.setup.services.iter().any(|service| service.name == "etcd") {
         loads.push(start_bulk_deletes(&site.cluster));
     }
@@ -135,7 +145,7 @@ fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
 }
 
 /// `can-stop` agrees once the replicas of every keyspace are in sync.
-fn await_replicas(admin: &Client) -> anyhow::Result<()> {
+pub fn await_replicas(admin: &Client) -> anyhow::Result<()> {
     eventually(|| {
         std::thread::sleep(Duration::from_millis(500));
         admin.run("members can-stop n1").map(drop)
@@ -158,19 +168,25 @@ fn enable_authentication(site: &Site) -> anyhow::Result<()> {
 }
 
 fn inject(site: &mut Site, schedule: Schedule) -> anyhow::Result<()> {
-    site.set_network(schedule.net);
-    let end = sim_env::now() + schedule.end().since(Time(0)).max(FAULT_PHASE);
-    for timed in schedule.faults {
-        site.try_after(timed.at.since(Time(0)), move |site| faults::begin(site, &timed));
-    }
+    let end = arm(site, schedule);
     while site.has_timers() || sim_env::now() < end {
         site.step()?;
     }
     Ok(())
 }
 
+/// Sets the timers of the faults, and returns the earliest end of the fault phase.
+pub fn arm(site: &mut Site, schedule: Schedule) -> Duration {
+    site.set_network(schedule.net);
+    let end = sim_env::now() + schedule.end().since(Time(0)).max(FAULT_PHASE);
+    for timed in schedule.faults {
+        site.try_after(timed.at.since(Time(0)), move |site| faults::begin(site, &timed));
+    }
+    end
+}
+
 /// Waits for the operator's work, and for members that a last disk fault is still ending.
-fn settle(site: &mut Site) -> anyhow::Result<()> {
+pub fn settle(site: &mut Site) -> anyhow::Result<()> {
     let healed = sim_env::now();
     while !site.unfinished().is_empty() || sim_env::now() < healed + Duration::from_secs(1) {
         ensure!(

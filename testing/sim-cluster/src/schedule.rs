@@ -12,8 +12,8 @@ use storage::{Act, DiskFault};
 use types::{NodeId, Rng, Time};
 
 use crate::actions::ACTIONS;
-use crate::faults;
 use crate::setup::{ELECTION_TIMEOUT, Setup, pick};
+use crate::{faults, mirror};
 
 /// No generated fault begins later, and clients run at least this long.
 pub const FAULT_PHASE: Duration = Duration::from_secs(12);
@@ -55,7 +55,9 @@ pub fn draw(setup: &Setup) -> Schedule {
     let mut schedule = generate(setup.seed, &parameters);
     schedule.faults.retain(|timed| timed.at < Time(0) + FAULT_PHASE && faults::is_supported(&timed.fault));
     schedule.faults.iter_mut().for_each(|timed| timed.lasts = timed.lasts.min(parameters.profile.fault_max));
-    let fitting = ACTIONS.iter().filter(|action| (action.fits)(setup));
+    let fitting = ACTIONS.iter().filter(|action| {
+        (action.fits)(setup) && (!setup.has_mirror || mirror::ACTIONS.contains(&action.name))
+    });
     let actions: Vec<_> =
         fitting.flat_map(|action| std::iter::repeat_n(action.name, action.weight)).collect();
     for _ in 0..rng.between(1, 5) {

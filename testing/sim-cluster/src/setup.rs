@@ -52,6 +52,8 @@ pub struct Setup {
     pub has_zones: bool,
     /// Whether members die one after the other, in place of the faults.
     pub has_attrition: bool,
+    /// Whether a second cluster mirrors this one.
+    pub has_mirror: bool,
     /// How long a sync takes on a healthy disk.
     pub sync_time: Duration,
 }
@@ -63,7 +65,8 @@ impl Setup {
         let drawn = pick(&mut rng, &[ProtocolName::default(), other]);
         // A BFT cluster has only the keyspace `default`, and no scoped permissions.
         let is_bft = |protocol: ProtocolName| protocol.capabilities().fault == FaultModel::Byzantine;
-        let names_services = options.attrition || options.all_services || !options.service.is_empty();
+        let names_services =
+            options.attrition || options.mirror || options.all_services || !options.service.is_empty();
         let drawn = if is_bft(drawn) && names_services { ProtocolName::default() } else { drawn };
         let protocol = options.protocol.as_ref().map_or(Ok(drawn), |name| name.parse())?;
         let members = match protocol.capabilities().fault {
@@ -87,13 +90,17 @@ impl Setup {
             // Shorter than the long faults.
             flags.push("--replace-dead-after=5s".to_owned());
         }
-        if seed.is_multiple_of(ARCHIVE_EVERY) && !is_bft(protocol) && !options.attrition {
+        if seed.is_multiple_of(ARCHIVE_EVERY) && !is_bft(protocol) && !options.attrition && !options.mirror {
             flags.extend(workloads::ladder::flags(archive::DIRECTORY));
         }
         let (wants_authentication, has_zones) = (rng.below(4) == 0 && !is_bft(protocol), rng.below(3) == 0);
         let sync_time = random::pick_micros(&mut rng, &[100, 1_000, 5_000]);
         let mut services = choose_services(&mut rng, options, wants_authentication);
-        services.extend(choose_dialogues(seed, options, wants_authentication));
+        if options.mirror {
+            flags.push("--allow-anonymous-backups".to_owned());
+        } else {
+            services.extend(choose_dialogues(seed, options, wants_authentication));
+        }
         if is_bft(protocol) && !names_services {
             services = SERVICES.iter().filter(|service| service.name == "etcd").collect();
         }
@@ -111,7 +118,9 @@ impl Setup {
         }
         let has_authentication = wants_authentication && services.iter().all(|it| it.allows_authentication());
         anyhow::ensure!(!(is_bft(protocol) && options.attrition), "{protocol} replaces no members");
+        anyhow::ensure!(!(is_bft(protocol) && options.mirror), "{protocol} has no mirrors");
         Ok(Setup {
+            has_mirror: options.mirror,
             seed,
             has_attrition: options.attrition,
             members,

@@ -93,6 +93,25 @@ pub fn place(cluster: &mut Cluster, subnet: u8) -> anyhow::Result<()> {
 impl Site {
     /// Lays the cluster out on a reliable network, without starting it.
     pub fn new(setup: Setup) -> anyhow::Result<Site> {
+        let site = Site::in_subnet(setup, 0)?;
+        sim_env::set_network(site.delays());
+        Ok(site)
+    }
+
+    /// What the site's network does to a packet from or to one of its machines.
+    pub fn delays(&self) -> impl Fn(Duration, Ipv4Addr, Ipv4Addr) -> Option<Duration> + Send + use<> {
+        let network = self.network.clone();
+        move |now, from, to| {
+            let (now, [from, to]) = (
+                Time(0) + now,
+                [from, to].map(|ip| NodeId(journal::node_at(ip).map_or(0, |node| node.0 & 0xf))),
+            );
+            locked(&network).send(now, (from, to)).arrives.map(|arrives| arrives.since(now))
+        }
+    }
+
+    /// Like [`Site::new`], but the caller gives [`Site::delays`] to the simulation.
+    pub fn in_subnet(setup: Setup, subnet: u8) -> anyhow::Result<Site> {
         let althing = Althing { binary: "althing".into(), consensus: setup.protocol };
         let ports: Vec<_> = setup.services.iter().map(|it| it.port).filter(|port| !port.is_empty()).collect();
         let mut cluster = Cluster::plan_at(&althing, &vec![PORTS; setup.members])?
@@ -103,14 +122,8 @@ impl Site {
             // No zone has half of the initial members, which doctor would report.
             cluster = cluster.with_zones(&["a", "b", "c", "d", "a", "b", "c", "d"]);
         }
-        place(&mut cluster, 0)?;
+        place(&mut cluster, subnet)?;
         let network = Arc::new(Mutex::new(Network::new(setup.seed, NetworkProfile::RELIABLE)));
-        let shared = network.clone();
-        sim_env::set_network(move |now, from, to| {
-            let (now, [from, to]) =
-                (Time(0) + now, [from, to].map(|ip| journal::node_at(ip).unwrap_or(NodeId(0))));
-            locked(&shared).send(now, (from, to)).arrives.map(|arrives| arrives.since(now))
-        });
         Ok(Site {
             states: (0..=setup.members)
                 .map(|node| State { is_member: node < setup.members, ..State::default() })

@@ -67,6 +67,12 @@ pub fn set_network(delay: impl FnMut(Duration, Ipv4Addr, Ipv4Addr) -> Option<Dur
     with(|kernel| kernel.net.links.delay = Some(Box::new(delay)));
 }
 
+/// Leads the later connections of `from` to `address` to the machine `to`, as a changed name or load balancer does.
+pub fn set_alias(from: Machine, address: Ipv4Addr, to: Machine) {
+    let (from, to) = (from.ip(), to.ip());
+    with(|kernel| kernel.net.aliases.insert((from, address), to));
+}
+
 /// Resets both ends of every connection between two machines.
 pub fn reset_connections(a: Machine, b: Machine) {
     let (a, b) = (a.ip(), b.ip());

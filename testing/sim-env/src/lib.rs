@@ -24,7 +24,7 @@ mod scheduler;
 
 pub use calls::disable_address_randomization;
 pub use control::{
-    CONTROLLER_IP, Machine, Process, exit, fingerprint, now, reset_connections, run, set_network,
+    CONTROLLER_IP, Machine, Process, exit, fingerprint, now, reset_connections, run, set_alias, set_network,
     with_capture,
 };
 pub use disk::DiskFaults;

@@ -65,6 +65,8 @@ enum Event {
 #[derive(Default)]
 pub(crate) struct Net {
     pub(crate) links: Links,
+    /// Where a machine's connections to an address really go.
+    pub(crate) aliases: BTreeMap<(Ipv4Addr, Ipv4Addr), Ipv4Addr>,
     /// Objects whose waiting threads must look again.
     pub(crate) changed: Vec<u64>,
     now: Duration,
@@ -141,7 +143,9 @@ impl Net {
         }
     }
 
-    pub(crate) fn connect(&mut self, id: u64, remote: SocketAddrV4) -> Result<(), Errno> {
+    pub(crate) fn connect(&mut self, id: u64, mut remote: SocketAddrV4) -> Result<(), Errno> {
+        let host = self.object(id)?.host;
+        remote.set_ip(*self.aliases.get(&(host, *remote.ip())).unwrap_or(remote.ip()));
         let local = self.source(id, remote)?;
         let object = self.object(id)?;
         (object.local, object.remote) = (local, Some(remote));
