@@ -12,7 +12,7 @@ use std::time::Duration;
 const UNDECIDED_MIN: usize = 3;
 /// Larger groups save almost nothing.
 const GROUP_MAX: usize = 32;
-pub const DELAY_MAX: Duration = Duration::from_millis(10);
+pub const DELAY_MAX: Duration = Duration::from_millis(20);
 const SKIPS_MAX: u32 = 64;
 
 /// Counts the transactions that will write a decision.

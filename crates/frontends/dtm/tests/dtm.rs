@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use dtm::Dtm;
+use dtm::{Dtm, TopicOutlet};
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
+use service_kit::outbox::{Destination, Message, Outlet, Queued};
 use service_kit::testing::{TestCluster, call};
 use service_kit::{Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
@@ -117,6 +118,27 @@ async fn a_message_fans_out_to_a_topic_after_its_check_back() {
 
     assert_eq!(call(test.table(), Method::DELETE, "/api/dtmsvr/topic/t", &Value::Null).await.0, 200);
     assert_eq!(test.get("queryKV?cat=topics&key=t").await["kv"], json!([]));
+}
+
+#[tokio::test]
+async fn an_outbox_message_is_not_taken_until_its_topic_has_a_subscriber() {
+    let test = Test::start().await;
+    let (outlet, destination) = (TopicOutlet(test.cluster.host.clone()), Destination::Topic("t".to_owned()));
+    let message = Message {
+        id: "t.1".to_owned(),
+        destination: destination.clone(),
+        body: "{}".to_owned(),
+        owner: None,
+    };
+    let batch = [Queued { origin: 1, position: "1".to_owned(), message }];
+    assert!(outlet.deliver(&destination, &batch).await.unwrap_err().message.contains("has no subscribers"));
+
+    test.get(&format!("subscribe?topic=t&url={}", test.url("ok"))).await;
+    for _ in 0..2 {
+        outlet.deliver(&destination, &batch).await.unwrap();
+        test.until("t.1", "succeed").await;
+    }
+    assert_eq!(test.operations().len(), 1);
 }
 
 #[tokio::test]
