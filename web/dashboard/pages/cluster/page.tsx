@@ -11,6 +11,7 @@ import { Keyspaces } from "./keyspaces";
 import { Histograms, latencyOver } from "./load";
 import { MemberPage } from "./member";
 import { Members } from "./members";
+import { Mirror } from "./mirror";
 import { type Problem, Problems, useProblems } from "./problems";
 import { Traffic } from "./traffic";
 
@@ -26,6 +27,7 @@ function WholeCluster({ overview, history, session, parameters }: PageProps) {
     <>
       <Summary overview={overview} history={history} findings={findings.data?.findings} problems={problems} />
       <Problems problems={problems} />
+      {session.is_root && <Mirror />}
       <Traffic overview={overview} history={history} />
       <Members overview={overview} history={history} />
       <HistoryCharts range={parameters.get("range")} />
