@@ -15,6 +15,9 @@ const HEARD_FOR: Duration = Duration::from_secs(4);
 /// The reserve is a tenth of the file system, up to this much.
 const RESERVE_BYTES_MAX: u64 = 512 << 20;
 
+/// The least reserve, unless that is more than a third. It must hold what is written until the other members hear of a shortage.
+const RESERVE_BYTES_MIN: u64 = 16 << 20;
+
 /// A disk with less counts as full.
 const FULL_BYTES: u64 = 256 << 10;
 
@@ -71,7 +74,9 @@ pub fn is_full() -> bool {
 pub fn measure(data_dir: &Path, reserve_bytes: Option<u64>) {
     if let Some(found) = rustix::fs::statvfs(data_dir).ok().filter(|found| found.f_blocks > 0) {
         let bytes = |blocks: u64| blocks.saturating_mul(found.f_frsize);
-        RESERVE.store(reserve_bytes.unwrap_or(RESERVE_BYTES_MAX.min(bytes(found.f_blocks) / 10)), Relaxed);
+        let total = bytes(found.f_blocks);
+        let automatic = (total / 10).clamp(RESERVE_BYTES_MIN.min(total / 3), RESERVE_BYTES_MAX);
+        RESERVE.store(reserve_bytes.unwrap_or(automatic), Relaxed);
         FREE.store(bytes(found.f_bavail), Relaxed);
     }
 }

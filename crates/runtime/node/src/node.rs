@@ -119,6 +119,11 @@ impl Node {
         }
     }
 
+    /// From now on a full disk fails the node, also in a write that waits for room. Whatever waits for that write then ends.
+    pub fn stop_waiting_for_room(&mut self) {
+        self.waits_for_room = None;
+    }
+
     /// Stops cleanly: clients get their outcomes (within two seconds), and everything is written and synced. A machine in memory
     /// writes a checkpoint if there is time and room, so that the next start, perhaps of another version, has nothing to replay.
     pub async fn stop(self) {
@@ -147,7 +152,7 @@ impl Node {
     }
 
     fn end(&mut self) {
-        self.waits_for_room = None;
+        self.stop_waiting_for_room();
         for stage in self.stages.drain(..) {
             (stage.close)();
             for thread in stage.threads {

@@ -156,7 +156,8 @@ impl Member {
     }
 
     /// Hands its leaderships over, finishes the requests in flight, and stops every replica.
-    pub async fn stop(self) -> Stopped {
+    pub async fn stop(mut self) -> Stopped {
+        self.node.stop_waiting_for_room();
         self.groups.hand_over().await;
         self.tasks.stop(DRAIN_TIMEOUT).await;
         self.groups.hand_over().await; // it may have been elected again while it drained

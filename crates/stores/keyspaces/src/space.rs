@@ -29,7 +29,9 @@ struct History {
     peak_bytes: u64,
     /// How much its log had been written by then. `None` if this process has never freed it.
     log_bytes: Option<u64>,
+    /// The model's own work, and whether it must run once more.
     work: JoinSet<()>,
+    is_work_due: bool,
 }
 
 /// One replica now.
@@ -63,6 +65,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
             };
             let mut history = earlier.remove(&key).unwrap_or_else(first);
             history.look(&now);
+            history.start_work(&now.replica);
             histories.insert(key, history);
         }
     }
@@ -81,7 +84,6 @@ fn measure(keyspaces: &Keyspaces) -> Vec<Measured> {
 impl History {
     fn look(&mut self, Measured { replica, group, size_bytes }: &Measured) {
         self.peak_bytes = self.peak_bytes.max(*size_bytes);
-        while self.work.try_join_next().is_some() {}
         let log_bytes = group.as_ref().map_or(0, |group| group.node.metrics().log_bytes.get());
         // The checkpoint of a machine in memory is all of its data.
         let needed = replica.handle.pending_disk_bytes().unwrap_or(*size_bytes);
@@ -99,7 +101,13 @@ impl History {
         if let Some(group) = group {
             group.node.free_space();
         }
+        self.is_work_due = true;
+    }
+
+    fn start_work(&mut self, replica: &LocalReplica) {
+        while self.work.try_join_next().is_some() {}
         if self.work.is_empty()
+            && std::mem::take(&mut self.is_work_due)
             && let Some(work) = replica.handle.free_space()
         {
             self.work.spawn(work);

@@ -16,7 +16,7 @@ use crate::handle::Handle;
 /// How often the progress of the sweep and of the merge is checked.
 const POLL_EVERY: Duration = Duration::from_millis(10);
 
-/// Free disk space that is left to the log while the merge runs: this much, or a quarter of the member's reserve if that is less.
+/// Free disk space that is left to the log while the merge runs: this much, or an eighth of the member's reserve if that is less.
 const RESERVE_BYTES: u64 = 64 << 20;
 
 /// Why a defragmentation did not finish.
@@ -69,7 +69,7 @@ impl Handle {
         let reader = self.machine.reader();
         let engine = reader.engine();
         // The new tables are complete before the old ones go. Keys are stored twice, and charged once.
-        let reserve = budget::disk::space().map(|space| space.reserve_bytes / 4).filter(|bytes| *bytes > 0);
+        let reserve = budget::disk::space().map(|space| space.reserve_bytes / 8).filter(|bytes| *bytes > 0);
         let needed_bytes = engine.size_bytes().min(2 * reader.usage().bytes)
             + reserve.unwrap_or(u64::MAX).min(RESERVE_BYTES);
         if let Some(free_bytes) = engine.free_disk_bytes().filter(|free| *free < needed_bytes) {

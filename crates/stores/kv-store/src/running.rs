@@ -34,6 +34,11 @@ impl Node {
         self.node.failed().await
     }
 
+    /// See [`node::Node::stop_waiting_for_room`].
+    pub fn stop_waiting_for_room(&mut self) {
+        self.node.stop_waiting_for_room();
+    }
+
     /// See [`node::Node::stop`].
     pub async fn stop(self) {
         node::Node::from(self).stop().await;

@@ -23,7 +23,7 @@ pub(super) fn nearly_full(althing: &Althing) -> anyhow::Result<()> {
     let admin = cluster.admin();
     answers(&cluster, 0, "set a 1", "OK")?;
 
-    fill(&disk, 8 << 20)?;
+    fill(&disk, 14 << 20)?;
     answers(&cluster, 0, "set b 1", FULL)?;
     admin.is_refused("keyspace create late", FULL)?;
     eventually(|| admin.run("put a 1"))?;

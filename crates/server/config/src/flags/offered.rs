@@ -242,7 +242,7 @@ const BUDGETS: &[Flag] = &[
     flag(
         "disk-reserve",
         "auto",
-        "Althing only: disk space that writes leave free; auto is 10%, at most 512MiB; 0 is none",
+        "Althing only: disk space that writes leave free; auto is 10%, from 16MiB to 512MiB; 0 is none",
     ),
 ];
 
