@@ -202,9 +202,11 @@ impl Mirror {
                         .map(|count| count.keys),
                 );
             }
+            // The coordinator stores its epoch as soon as it starts.
+            let own = u64::from(part.shard.keyspace == keyspaces::SYSTEM);
             if count
                 .ok_or_else(|| unavailable(format_args!("cannot count the keys of shard {}", part.shard)))?
-                > 0
+                > own
             {
                 return Ok(Some(part.shard.keyspace));
             }
