@@ -1,6 +1,7 @@
 //! A trace in one line, and the filter of a search.
 
 use std::cmp::Reverse;
+use std::collections::HashSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -49,7 +50,7 @@ impl Summary {
             name: outermost.name.to_string(),
             start_unix_us,
             duration_us: end_unix_us.saturating_sub(start_unix_us),
-            span_count: part.spans.len(),
+            span_count: part.spans.iter().map(|span| span.span_id).collect::<HashSet<_>>().len(),
             reason: part.reason,
             error: failed.and_then(|span| span.error.clone()),
             request_id: part.spans.iter().find_map(|span| span.attribute(REQUEST_ID_KEY)).map(str::to_owned),

@@ -75,6 +75,9 @@ impl Trace {
     /// Joins the parts of one trace; `None` if they have no span. It accepts any spans: duplicates, orphans and cycles too.
     pub fn assemble(parts: Vec<TracePart>) -> Option<Trace> {
         let mut whole = parts.into_iter().reduce(join)?;
+        // Of a span that was sent again, the state that ends last counts, and then the one that arrived last.
+        whole.spans.reverse();
+        whole.spans.sort_by_key(|span| Reverse(span.end_unix_ns));
         let mut seen = HashSet::new();
         whole.spans.retain(|span| seen.insert(span.span_id));
         whole.spans.iter_mut().for_each(SpanRecord::truncate);
@@ -187,6 +190,13 @@ mod tests {
         // 3 and 4 run side by side after 2. The clock of 5 is ahead of its parent's.
         let trace = trace(&[(5, 4, 70, 95), (1, 0, 0, 100), (2, 1, 10, 30), (3, 1, 40, 60), (4, 1, 41, 90)]);
         assert_eq!(rows(&trace), [("1", 0, 31), ("2", 1, 20), ("3", 1, 0), ("4", 1, 29), ("5", 2, 20)]);
+    }
+
+    #[test]
+    fn a_span_that_is_sent_again_has_its_latest_state_in_either_order() {
+        for spans in [[(1, 0, 10, 10), (1, 0, 10, 50)], [(1, 0, 10, 50), (1, 0, 10, 10)]] {
+            assert_eq!(rows(&trace(&spans)), [("1", 0, 40)]);
+        }
     }
 
     #[test]
