@@ -89,7 +89,7 @@ impl Backend {
             (Role::Cart, _) => self.add_to_cart(traceparent).await,
             (Role::Search, _) if self.is_in_outage() => after(5..20, StatusCode::INTERNAL_SERVER_ERROR).await,
             (Role::Search, _) => after(15..60, StatusCode::OK).await,
-            (Role::Payments, "/prepare") if rand::random_bool(DECLINED) => {
+            (Role::Payments, "/prepare" | "/charge") if rand::random_bool(DECLINED) => {
                 after(30..60, StatusCode::CONFLICT).await
             }
             (Role::Payments, "/prepare") => after(30..90, StatusCode::OK).await,

@@ -34,6 +34,10 @@ impl DemoClient {
         self.ask_any_node(Request::builder().method(method), &format!("/althing/v1/{path}"), body).await
     }
 
+    pub(super) async fn submit_saga(&self, saga: Value) -> Result<()> {
+        self.ask_any_node(Request::builder().method(Method::POST), "/api/dtmsvr/submit", saga).await
+    }
+
     /// Writes a key, as a part of the trace that `traceparent` names.
     pub(super) async fn put(&self, key: &str, value: &str, traceparent: Option<&HeaderValue>) -> Result<()> {
         let mut head = Request::builder().method(Method::POST);

@@ -1,4 +1,4 @@
-//! Workers that queue for locks, and orders that are transactions over a keyspace and two services.
+//! Workers that queue for locks, orders that are transactions over a keyspace and two services, and rentals that are sagas.
 
 use std::io;
 
@@ -52,6 +52,8 @@ pub(super) fn start_orders(demo: &mut Demo) -> io::Result<()> {
         0 => add_resources(client, &resources).await,
         _ => place_order(client).await,
     });
+    let [(_, payments), (_, shipping)] = resources;
+    demo.repeat("sagas", 0.3, async move |client, _| rent(client, payments, shipping).await);
     Ok(())
 }
 
@@ -67,6 +69,22 @@ async fn add_resources(client: &DemoClient, resources: &[(&str, u16)]) -> Result
         client.call(Method::POST, "resources", resource).await?;
     }
     Ok(())
+}
+
+/// If the payment is declined, the reservation is compensated.
+async fn rent(client: &DemoClient, payments: u16, shipping: u16) -> Result<()> {
+    let step = |port: u16, action: &str, compensate: &str| {
+        let url = |path: &str| format!("http://127.0.0.1:{port}/{path}");
+        json!({ "action": url(action), "compensate": url(compensate) })
+    };
+    let payload = json!({ "item": any_item() }).to_string();
+    let saga = json!({
+        "gid": format!("demo-rental-{}", rand::random_range(10_000_000..100_000_000_u64)),
+        "trans_type": "saga",
+        "steps": [step(shipping, "reserve", "release"), step(payments, "charge", "refund")],
+        "payloads": [&payload, &payload],
+    });
+    client.submit_saga(saga).await
 }
 
 async fn place_order(client: &DemoClient) -> Result<()> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   keys          etcd, Redis and ZooKeeper clients ─────────────────────────────▶ the cluster
-//!   coordination  workers that queue for locks; orders as transactions ──────────▶ the cluster ──▶ backends
+//!   coordination  workers that queue for locks; transactions and sagas ──────────▶ the cluster ──▶ backends
 //!   services      shoppers ──▶ gateway ──▶ backends (in this process) ───────────▶ the cluster
 //! ```
 //!
