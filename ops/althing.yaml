@@ -30,11 +30,12 @@ initial-advertise-peer-urls: http://127.0.0.1:2380
 #   trusted-ca-file: /etc/althing/ca.pem
 #   client-cert-auth: true
 
-# TLS between members; the peer URLs then begin with https://.
+# TLS between members; the peer URLs then begin with https://. Use a CA that signs no client certificates:
+# otherwise any client can pose as a member.
 # peer-transport-security:
-#   cert-file: /etc/althing/member.pem
-#   key-file: /etc/althing/member.key
-#   trusted-ca-file: /etc/althing/ca.pem
+#   cert-file: /etc/althing/peer.pem
+#   key-file: /etc/althing/peer.key
+#   trusted-ca-file: /etc/althing/peer-ca.pem
 #   client-cert-auth: true
 
 # In milliseconds. Raise both if the round trip between members exceeds half the heartbeat interval.

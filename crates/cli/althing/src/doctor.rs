@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use admin::doctor::{Finding, Timing, Verdict, examine};
+use admin::doctor::{Finding, Timing, Verdict, examine, problems};
 use clap::Args;
 use client::Client;
 use report::failure::{Failure, Outcome};
@@ -25,7 +25,7 @@ pub struct DoctorArgs {
     election_timeout: Option<Duration>,
 }
 
-/// Prints a row for each finding. Succeeds only if nothing is wrong.
+/// Prints a row for each finding, the worst problem first. Succeeds only if nothing is wrong.
 ///
 /// # Errors
 /// The data directory cannot be measured, or standard output not written.
@@ -43,12 +43,26 @@ fn print(findings: &[Finding], as_json: bool) -> Result<(), Failure> {
         return findings.iter().try_for_each(|finding| output::json(&finding.to_json()).map(drop));
     }
     let mut rows = Table::new(&["", "about", "finding", "what to do"]);
-    for Finding { about, verdict, what, remedy } in findings {
-        let mark = match verdict {
-            Verdict::Unknown => Cell::faint(verdict.word()),
-            _ => Cell::verdict(verdict.word(), *verdict == Verdict::Fine),
-        };
-        rows.add_row([mark, Cell::new(about), Cell::new(what), Cell::new(remedy.as_deref().unwrap_or(""))]);
+    for problem in problems(findings) {
+        // The advice for the cause also covers its effects.
+        for (position, cause) in problem.causes.iter().enumerate() {
+            let is_new = position == 0 || cause.remedy != problem.causes[position - 1].remedy;
+            rows.add_row(row(cause, "", cause.remedy.as_deref().filter(|_| is_new)));
+        }
+        problem.effects.iter().for_each(|effect| rows.add_row(row(effect, "↳ ", None)));
+    }
+    for finding in findings.iter().filter(|finding| finding.severity.is_none()) {
+        rows.add_row(row(finding, "", finding.remedy.as_deref()));
     }
     output::line(rows).map(drop)
+}
+
+fn row(finding: &Finding, indent: &str, remedy: Option<&str>) -> [Cell; 4] {
+    let mark = match finding.verdict {
+        Verdict::Unknown => Cell::faint(finding.verdict.word()),
+        Verdict::Fine if finding.severity.is_some() => Cell::verdict("warning", false),
+        verdict => Cell::verdict(verdict.word(), verdict == Verdict::Fine),
+    };
+    let what = Cell::new(format_args!("{indent}{}", finding.what));
+    [mark, Cell::new(finding.about), what, Cell::new(remedy.unwrap_or(""))]
 }

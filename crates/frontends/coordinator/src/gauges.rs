@@ -67,13 +67,27 @@ pub fn report_health(term: &Term, report: &mut Report) {
         );
         report.add(Condition::warning("outbox_stalled", cause, "althing tx outbox list"));
     }
-    let stuck = oldest_prepared(term).into_values().filter(|age| *age > PREPARED_AGE_MAX).count();
-    if stuck > 0 {
-        let cause = format!(
-            "participants with a branch that has been prepared for over {PREPARED_AGE_MAX:?}: {stuck}"
-        );
-        report.add(Condition::warning("branch_stays_prepared", cause, "althing tx list --open"));
+    for (target, age) in oldest_prepared(term).into_iter().filter(|(_, age)| *age > PREPARED_AGE_MAX) {
+        report.add(stays_prepared(term, &target, age));
     }
+}
+
+/// It names the oldest such transaction that belongs to no user.
+fn stays_prepared(term: &Term, target: &Target, age: Duration) -> Condition {
+    let open = term.open_transactions();
+    let unowned = open.iter().filter_map(|live| {
+        let record = live.record();
+        let waits = record.user.is_none() && record.pending().any(|branch| branch.target == *target);
+        Some((record.prepared_at_ms.filter(|_| waits)?, record.id.to_string()))
+    });
+    let oldest = unowned.min().map(|(_, id)| id);
+    let (which, advice) = match &oldest {
+        Some(id) => (format!("transaction {id}"), format!("althing tx show {id}")),
+        None => ("a transaction".to_owned(), "althing tx list --open".to_owned()),
+    };
+    let cause = format!("{which} is stuck: {target} has kept its branch prepared for {} s", age.as_secs());
+    Condition::warning("branch_stays_prepared", cause, advice)
+        .about("transaction", &oldest.unwrap_or_default())
 }
 
 /// From the scans, and from the records for participants that cannot be listed or reached.

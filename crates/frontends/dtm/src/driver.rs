@@ -108,6 +108,7 @@ impl Driver {
 
     async fn drive(self: Arc<Self>, gid: String, changed: Arc<Notify>) {
         let _open = Counted::new(&self.stats.open);
+        let failures = self.stats.failing.track(&gid);
         let mut answers = Vec::new();
         loop {
             let transaction = match self.advance(&gid, &answers).await {
@@ -120,6 +121,7 @@ impl Driver {
                 }
             };
             answers.clear();
+            failures.update(&transaction);
             let now = records::now();
             match transaction.next_step(now) {
                 Step::Finished => return,

@@ -14,6 +14,7 @@ mod commands;
 mod delivery;
 mod driver;
 mod error;
+mod failing;
 mod lanes;
 mod outlet;
 mod parents;

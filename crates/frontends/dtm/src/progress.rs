@@ -85,6 +85,13 @@ impl Transaction {
         self.pending().into_iter().any(|target| self.callback(target).retry.is_some())
     }
 
+    /// The error of a call that failed and will be made again. A branch that says it is still running has not failed.
+    pub(crate) fn last_failure(&self) -> Option<&str> {
+        let mut retries =
+            self.pending().into_iter().filter_map(|target| self.callback(target).retry.as_ref());
+        retries.find(|retry| retry.doublings > 0).map(|retry| retry.last_error.as_str())
+    }
+
     pub(crate) fn callback(&self, target: Target) -> &Callback {
         match target {
             Target::CheckBack => &self.check_back,

@@ -10,6 +10,7 @@ use kv::{KeyRange, Need, Scope, Verb};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
 use service_kit::{ApiError, Host, Identity, Route, json};
+use serving::health::Report;
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
 use serving::routes::{Access, Methods, handler, path_parameter};
@@ -347,5 +348,9 @@ fn error_response(error: DtmError) -> Response<Body> {
 impl Collector for Dtm {
     fn write_metrics(&self, text: &mut Text) {
         self.stats.write(text);
+    }
+
+    fn report_health(&self, report: &mut Report) {
+        report.conditions.extend(self.stats.failing.condition(std::time::Instant::now()));
     }
 }

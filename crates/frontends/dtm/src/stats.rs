@@ -3,6 +3,7 @@
 use metrics::Counter;
 use serving::prometheus::Text;
 
+use crate::failing::Failing;
 use crate::progress::Answer;
 use crate::transaction::{Status, TransType, Transaction};
 
@@ -14,6 +15,7 @@ pub(crate) struct Stats {
     pub is_leader: Counter,
     pub open: Counter,
     pub retrying: Counter,
+    pub failing: Failing,
     finished: [[Counter; OUTCOMES.len()]; TransType::ALL.len()],
     calls: [Counter; RESULTS.len()],
 }

@@ -73,8 +73,12 @@ pub(crate) fn files(options: &Options) -> impl Iterator<Item = &PathBuf> {
 /// Until when everything that is shown is good, and so are the authorities that it depends on; `None` if nothing is shown.
 pub(crate) fn expiry(options: &Options) -> Option<SystemTime> {
     let chain = files::certificates(options.cert_file.as_ref()?).ok()?;
-    let authorities = options.trusted_ca_file.as_ref().and_then(|path| files::certificates(path).ok());
-    chain_expires_at(&chain, &authorities.unwrap_or_default())
+    chain_expires_at(&chain, &authorities(options))
+}
+
+/// The certificates of the named file of authorities; none if there is no such file.
+pub(crate) fn authorities(options: &Options) -> Vec<CertificateDer<'static>> {
+    options.trusted_ca_file.as_ref().and_then(|path| files::certificates(path).ok()).unwrap_or_default()
 }
 
 fn protocols(options: &Options) -> Vec<Vec<u8>> {

@@ -4,9 +4,10 @@ use std::fs;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::load::{client, expiry, files, server};
+use crate::load::{authorities, client, expiry, files, server};
 use crate::{Options, TlsError};
 
 /// How often the files are looked at, at most.
@@ -25,6 +26,7 @@ struct State<C> {
     latest: Arc<C>,
     /// Until when that is good.
     expires_at: Option<SystemTime>,
+    authorities: Vec<CertificateDer<'static>>,
     looked_at: Instant,
     /// Why the files as they are now cannot be used.
     failure: Option<String>,
@@ -39,6 +41,15 @@ impl Tls<ServerConfig> {
     /// [`TlsError`] names the file.
     pub fn accepting(options: Options) -> Result<Tls<ServerConfig>, TlsError> {
         Tls::open(options, server)
+    }
+
+    /// Whether this port accepts certificates of any name from an authority that `other` trusts too.
+    pub fn accepts_clients_of(&self, other: &Tls<ServerConfig>) -> bool {
+        let checks_names =
+            !self.options.allowed_common_names.is_empty() || !self.options.allowed_hostnames.is_empty();
+        let theirs = other.look(Instant::now()).authorities.clone();
+        !checks_names
+            && self.look(Instant::now()).authorities.iter().any(|authority| theirs.contains(authority))
     }
 }
 
@@ -57,8 +68,9 @@ impl<C> Tls<C> {
         let options = Arc::new(options);
         let stamps = stamps(&options);
         let latest = Arc::new(load(&options)?);
-        let expires_at = expiry(&options);
-        let state = State { latest, expires_at, failure: None, looked_at: Instant::now(), stamps };
+        let (expires_at, authorities) = (expiry(&options), authorities(&options));
+        let state =
+            State { latest, expires_at, authorities, failure: None, looked_at: Instant::now(), stamps };
         Ok(Tls { options, load, state: Mutex::new(state) })
     }
 
@@ -99,7 +111,7 @@ impl<C> Tls<C> {
         match (self.load)(&self.options) {
             Ok(latest) => {
                 (state.latest, state.failure) = (Arc::new(latest), None);
-                state.expires_at = expiry(&self.options);
+                (state.expires_at, state.authorities) = (expiry(&self.options), authorities(&self.options));
                 tracing::info!(cert = ?self.options.cert_file, "certificates changed: the new ones are in use");
             }
             Err(error) => {

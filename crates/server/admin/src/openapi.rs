@@ -166,7 +166,26 @@ pub(crate) fn doctor() -> Operation {
                                 "about": {"type": "string"},
                                 "verdict": {"enum": ["ok", "wrong", "unknown"]},
                                 "finding": {"type": "string"},
-                                "remedy": {"type": ["string", "null"]}
+                                "remedy": {"type": ["string", "null"]},
+                                "severity": {"type": ["string", "null"], "description": "warning or critical, if it needs attention."}
+                            }
+                        }
+                    },
+                    "problems": {
+                        "type": "array",
+                        "description": "The findings that need attention, merged by their cause. Outages come first.",
+                        "items": {
+                            "type": "object",
+                            "properties": {
+                                "about": {"type": "string"},
+                                "severity": {"enum": ["warning", "critical"]},
+                                "cause": {"type": "string"},
+                                "effects": {"type": "array", "items": {"type": "string"}},
+                                "remedy": {"type": ["string", "null"]},
+                                "subject": {
+                                    "type": ["object", "null"],
+                                    "properties": {"kind": {"type": "string"}, "id": {"type": "string"}}
+                                }
                             }
                         }
                     }

@@ -55,6 +55,7 @@ impl Context {
             files_open: process.open_fds,
             files_max: process.max_fds,
             certificates: certificates.map(|(port, end)| (port.to_owned(), unix_seconds(end))).collect(),
+            peer_port_accepts_clients: self.peer_port_accepts_clients(),
             has_no_vote: !default.voters().0.contains(&default.id()),
             is_recovering: default.is_recovering(),
             is_stalled: default.outage() == Some(Outage::Stalled),
@@ -73,6 +74,11 @@ impl Context {
         };
         replicas.iter().for_each(|replica| replica.handle.describe(&mut status));
         status
+    }
+
+    fn peer_port_accepts_clients(&self) -> bool {
+        let of = |port| self.certificates.iter().find(|(name, _)| *name == port).map(|(_, tls)| tls);
+        of("peer").zip(of("client")).is_some_and(|(peer, client)| peer.accepts_clients_of(client))
     }
 
     /// What a running member does without, and a start would fail for.

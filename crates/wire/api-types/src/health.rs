@@ -13,10 +13,22 @@ pub struct Condition {
     /// The keyspace that it concerns, if it concerns one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub keyspace: Option<String>,
+    /// The service, saga or transaction that it concerns, if it concerns one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<ConditionSubject>,
     /// What is wrong. Every user may read it. Readers add the member's name.
     pub cause: String,
     /// What to do about it.
     pub advice: String,
+}
+
+/// The thing that a condition concerns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ConditionSubject {
+    /// `service`, `saga` or `transaction`.
+    pub kind: String,
+    /// Its name or id. It is empty if the thing belongs to a user, because every user may read a condition.
+    pub id: String,
 }
 
 /// How urgent a condition is.
@@ -46,7 +58,14 @@ impl Condition {
     /// Clients are served, but may not be for long.
     pub fn warning(name: &'static str, cause: impl ToString, advice: impl ToString) -> Condition {
         let (cause, advice) = (cause.to_string(), advice.to_string());
-        Condition { name: name.to_owned(), severity: Severity::Warning, keyspace: None, cause, advice }
+        Condition {
+            name: name.to_owned(),
+            severity: Severity::Warning,
+            keyspace: None,
+            subject: None,
+            cause,
+            advice,
+        }
     }
 
     /// Clients are refused, or data is at risk.
@@ -58,6 +77,12 @@ impl Condition {
     #[must_use]
     pub fn in_keyspace(self, keyspace: &str) -> Condition {
         Condition { keyspace: Some(keyspace.to_owned()), ..self }
+    }
+
+    /// Says which service, saga or transaction it concerns, so that the dashboard can link to it.
+    #[must_use]
+    pub fn about(self, kind: &'static str, id: &str) -> Condition {
+        Condition { subject: Some(ConditionSubject { kind: kind.to_owned(), id: id.to_owned() }), ..self }
     }
 }
 

@@ -46,6 +46,8 @@ pub struct MemberStatus {
     pub files_max: u64,
     /// The port of each certificate, and when it expires.
     pub certificates: Vec<(String, f64)>,
+    /// Its peer port accepts the certificates that clients use on its client port.
+    pub peer_port_accepts_clients: bool,
     /// In `default` it has no vote, or none yet.
     pub has_no_vote: bool,
     /// In `default` it may not vote, because its disk has lost something.

@@ -96,6 +96,9 @@ impl Collector for Monitor {
             let advice = "renew its file, or check --gateway-acme-directory, --allow-outbound, the host's DNS record and port 80";
             report.add(Condition::warning("gateway_certificate", cause, advice));
         }
+        report
+            .conditions
+            .extend(table.by_name.iter().filter_map(|(name, route)| without_instance(name, route)));
     }
 
     fn write_metrics(&self, text: &mut Text) {
@@ -256,6 +259,18 @@ impl Monitor {
             plain(StatusCode::OK, "ok\n")
         }
     }
+}
+
+/// Ejected instances count as healthy, because the gateway still tries them. Fixed backends have no service and no checks.
+fn without_instance(name: &str, route: &ActiveRoute) -> Option<Condition> {
+    let service = &route.pools.first().filter(|pool| !pool.service.is_empty())?.service;
+    let mut censuses = route.pools.iter().map(|pool| pool.status().0);
+    censuses.all(|census| census.available + census.ejected == 0).then(|| {
+        let cause = format!("the route {name} has no healthy instance of {service}, and answers 503");
+        let advice =
+            format!("start or register an instance; althing service list {service} shows their checks");
+        Condition::critical("route_without_instance", cause, advice).about("service", service)
+    })
 }
 
 fn write_requests(text: &mut Text, routes: &[(String, &ActiveRoute)]) {

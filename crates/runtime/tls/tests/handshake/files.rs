@@ -10,6 +10,28 @@ use crate::chains::handshake;
 use crate::pki::*;
 
 #[test]
+fn a_port_accepts_the_clients_of_another_if_they_share_a_ca_and_it_checks_no_names() {
+    let (one, other, files) = (ca("one").self_signed(), ca("other").self_signed(), Files::new());
+    let member = leaf("member").by(&one);
+    let both = files.write(bundle(&[&member]) + &member.draft.key.serialize_pem());
+    let port = |trusted: String, allowed_common_names: Vec<String>| {
+        let (cert_file, key_file, trusted_ca_file) = (both.clone(), both.clone(), files.write(trusted));
+        Tls::accepting(Options {
+            cert_file,
+            key_file,
+            trusted_ca_file,
+            allowed_common_names,
+            ..Options::default()
+        })
+        .unwrap()
+    };
+    let clients = port(bundle(&[&one]), Vec::new());
+    assert!(port(bundle(&[&other, &one]), Vec::new()).accepts_clients_of(&clients));
+    assert!(!port(bundle(&[&other]), Vec::new()).accepts_clients_of(&clients));
+    assert!(!port(bundle(&[&one]), vec!["member".to_owned()]).accepts_clients_of(&clients));
+}
+
+#[test]
 fn pem_is_read_however_it_was_saved() {
     let (root, files) = (ca("root").self_signed(), Files::new());
     let middle = ca("middle").by(&root);

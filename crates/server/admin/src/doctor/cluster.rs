@@ -2,7 +2,8 @@
 
 use consensus_dispatch::ProtocolName;
 
-use super::facts::{Facts, Finding, Member};
+use super::facts::{Facts, Finding, Member, Origin};
+use super::problems::MEMBERS_DOWN;
 use client::{CallError, Cause};
 use report::output::size;
 use serving::health::Condition;
@@ -24,7 +25,7 @@ const REPLACE_DIVERGED: &str =
 pub fn findings(facts: &Facts) -> Vec<Finding> {
     let members = match &facts.members {
         Ok(members) => members,
-        Err(error) => return vec![unasked(error)],
+        Err(error) => return vec![unasked(error).critical()],
     };
     let mut findings = vec![quorum(facts, members)];
     let is_any_answering = facts.answering().next().is_some();
@@ -83,9 +84,12 @@ fn quorum(facts: &Facts, members: &[Member]) -> Finding {
             );
             Finding::unknown("quorum", what, "see the findings about each member")
         }
-        None => Finding::wrong("quorum", format_args!("{what}: nothing can be written"), start),
+        None => Finding::wrong("quorum", format_args!("{what}: nothing can be written"), start)
+            .critical()
+            .follows_unreachable(),
         Some(0) if up < all => {
             Finding::wrong("quorum", format_args!("{what}: one more failure stops the cluster"), start)
+                .follows_unreachable()
         }
         Some(0) if all == 1 => Finding::fine("quorum", "a single-member cluster: it tolerates no failure"),
         Some(0) => {
@@ -105,7 +109,7 @@ fn leader(facts: &Facts) -> Finding {
             "leader",
             "no leader: writes and linearizable reads are unavailable",
             "see quorum; if enough members are up, they cannot reach each other's peer URLs (althing members)",
-        ),
+        ).critical().follows_unreachable(),
         [leader] => {
             let is_leader = |(member, _): &(&Member, _)| member.id == leader;
             let name = facts.answering().find(is_leader).map(|(member, _)| member.name.clone());
@@ -115,14 +119,14 @@ fn leader(facts: &Facts) -> Finding {
             "leader",
             "the members disagree about the leader",
             "run again in a few seconds; if this persists, some members cannot reach each other",
-        ),
+        ).follows_unreachable(),
     }
 }
 
 fn silent(member: &Member) -> Option<Finding> {
     let CallError { cause, detail, advice, .. } = member.state.as_ref().err()?;
     let name = &member.name;
-    Some(match cause {
+    let finding = match cause {
         _ if !member.has_started => {
             let next = format!(
                 "start it with the command from althing members add, or run althing members remove {name}"
@@ -133,9 +137,11 @@ fn silent(member: &Member) -> Option<Finding> {
             let next =
                 "on its machine, check the process (journalctl), the port, and the URL (althing members)";
             Finding::wrong("member", format_args!("{name} does not answer: {detail}"), next)
+                .merged_as(MEMBERS_DOWN)
         }
         _ => Finding::wrong("member", format_args!("{name}: {detail}"), advice.unwrap_or("see its log")),
-    })
+    };
+    Some(finding.concerning_member(member))
 }
 
 fn progress(facts: &Facts) -> Vec<Finding> {
@@ -172,11 +178,10 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
                 }
                 _ => "see its log: journalctl".to_owned(),
             };
-            findings.push(Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next));
+            let alarm = Finding::wrong("alarm", format_args!("{name}: {}", error.trim()), next);
+            findings.push(alarm.critical().merged_as(error).concerning_member(member));
         }
-        for Condition { cause, advice, .. } in &state.told.conditions {
-            findings.push(Finding::wrong("condition", format_args!("{name}: {cause}"), advice));
-        }
+        findings.extend(state.told.conditions.iter().map(|condition| of_condition(member, condition)));
         if state.told.is_recovering {
             let what = format!("{name} cannot vote: its disk lost data or was replaced");
             let next = "wait for the repair; if it does not finish, use althing members remove, then add";
@@ -199,10 +204,26 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
         }
         if state.told.mismatches > 0 {
             let what = format!("{name} found that another member's state has diverged");
-            findings.push(Finding::wrong("data", what, REPLACE_DIVERGED));
+            findings.push(Finding::wrong("data", what, REPLACE_DIVERGED).critical().merged_as("diverged"));
         }
     }
     findings
+}
+
+fn of_condition(member: &Member, condition: &Condition) -> Finding {
+    let Condition { name, severity, keyspace, subject, cause, advice } = condition;
+    let finding = Finding::wrong("condition", format_args!("{}: {cause}", member.name), advice);
+    let (finding, thing) = match (subject, keyspace) {
+        (Some(subject), _) => (finding.concerning(&subject.kind, &subject.id), subject.id.as_str()),
+        (None, Some(keyspace)) => (finding.concerning("keyspace", keyspace), keyspace.as_str()),
+        (None, None) => (finding.concerning_member(member), ""),
+    };
+    let origin = match name.as_str() {
+        "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
+        "requests_failing" => Origin::AnyOutage,
+        _ => Origin::Shared(format!("{name} {thing}")),
+    };
+    Finding { severity: Some(*severity), origin, ..finding }
 }
 
 fn quota(facts: &Facts) -> Finding {

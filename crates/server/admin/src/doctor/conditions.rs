@@ -42,6 +42,7 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
     }
     findings.extend(clock_source(facts));
     findings.extend(certificates(facts));
+    findings.extend(shared_authority(facts));
     match &facts.machine.disk {
         Some(disk) => findings.extend([disk_syncs(disk, facts.election_timeout), disk_space(disk)]),
         None => {
@@ -205,9 +206,22 @@ fn certificates(facts: &Facts) -> Vec<Finding> {
         let what =
             if left <= 0.0 { "has expired".to_owned() } else { format!("expires in {:.1} days", left / DAY) };
         let next = "renew it and replace the file: members reload it without a restart; the date may be that of its CA";
-        Finding::wrong("certificates", format_args!("{which} {what}"), next)
+        let finding = Finding::wrong("certificates", format_args!("{which} {what}"), next);
+        if left <= 0.0 { finding.critical().merged_as("expired") } else { finding.merged_as("expiring") }
     };
     short.map(finding).collect()
+}
+
+fn shared_authority(facts: &Facts) -> Option<Finding> {
+    let members = facts.answering().filter(|(_, state)| state.told.peer_port_accepts_clients);
+    let names: Vec<&str> = members.map(|(member, _)| member.name.as_str()).collect();
+    (!names.is_empty()).then(|| {
+        let what = format!(
+            "one CA signs both clients and peers, so a client can pose as a member to {}",
+            names.join(", ")
+        );
+        Finding::risk("certificates", what, "give the peers a CA of their own, or set --peer-cert-allowed-cn")
+    })
 }
 
 #[cfg(test)]
@@ -218,6 +232,16 @@ mod tests {
     #[test]
     fn good_conditions_are_no_news() {
         assert_eq!(wrongs(&findings(&healthy())), "");
+    }
+
+    #[test]
+    fn one_ca_for_clients_and_peers_is_a_warning_that_leaves_the_exit_code_alone() {
+        let mut facts = healthy();
+        assert_eq!(shared_authority(&facts), None);
+        change(&mut facts, 2, |state| state.told.peer_port_accepts_clients = true);
+        let finding = shared_authority(&facts).unwrap();
+        assert!(finding.what.ends_with("pose as a member to n2") && finding.severity.is_some());
+        assert_eq!(wrongs(&findings(&facts)), "");
     }
 
     #[test]

@@ -30,33 +30,47 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
 
 fn of_keyspace(name: &str, views: &[View<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    let mut wrong =
-        |what: String, remedy: &str| findings.push(Finding::wrong(ABOUT, format!("{name}: {what}"), remedy));
+    let wrong = |what: String, remedy: &str| {
+        Finding::wrong(ABOUT, format!("{name}: {what}"), remedy).concerning("keyspace", name)
+    };
     if let Some((member, ring)) = worst(views, 0, |ring| ring.partitions_unavailable) {
         let percent = (100 * ring.partitions_unavailable).div_ceil(PARTITIONS as u64);
         let what =
             format!("{} reaches too few replicas to read or write {percent} % of the keys", member.name);
-        wrong(what, "start or reconnect the members that are down, or add members");
+        findings.push(
+            wrong(what, "start or reconnect the members that are down, or add members")
+                .critical()
+                .follows_unreachable(),
+        );
     }
     if let Some((member, ring)) = worst(views, 0, |ring| ring.members_down) {
         let what = format!("{} cannot reach {} of {} members", member.name, ring.members_down, ring.members);
-        wrong(what, "start, reconnect or remove them; deleted keys take up room until then");
+        findings.push(
+            wrong(what, "start, reconnect or remove them; deleted keys take up room until then")
+                .follows_unreachable(),
+        );
     }
     if let Some((_, ring)) = worst(views, 0, |ring| ring.replicas.saturating_sub(ring.members)) {
         let what = format!("each key has only {} of {} replicas", ring.members, ring.replicas);
-        wrong(what, "althing members add, or undrain a member");
+        findings.push(wrong(what, "althing members add, or undrain a member"));
     }
     if let Some((member, _)) = worst(views, 0, |ring| ring.is_joining.into()) {
         let what = format!("the replica on {} is not filled, and counts for no quorum", member.name);
-        wrong(what, "stop no other member until it is; the member's condition says what it waits for");
+        findings.push(wrong(
+            what,
+            "stop no other member until it is; the member's condition says what it waits for",
+        ));
     }
     if let Some((member, ring)) = worst(views, HINTS_MAX, |ring| ring.hints) {
         let what = format!("{} holds {} hints: writes that another replica lacks", member.name, ring.hints);
-        wrong(what, "start the members that are down; if all are up, check their disks and the network");
+        findings.push(
+            wrong(what, "start the members that are down; if all are up, check their disks and the network")
+                .follows_unreachable(),
+        );
     }
     if let Some((member, ring)) = worst(views, (100.0 * QUOTA_USED_MAX) as u64, percent_of_quota) {
         let what = format!("{} uses {} of {}", member.name, size(ring.size_bytes), size(ring.quota_bytes));
-        wrong(what, "delete keys, or add members");
+        findings.push(wrong(what, "delete keys, or add members"));
     }
     if findings.is_empty() {
         findings.push(Finding::fine(ABOUT, format_args!("{name}: {} members up, eventual", views.len())));

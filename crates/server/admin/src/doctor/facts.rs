@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use api_types::member_status::MemberStatus;
 use api_types::placement::Placement;
 use client::CallError;
+use serving::health::Severity;
 
 /// Everything that findings follow from.
 #[derive(Clone, Debug)]
@@ -106,6 +107,34 @@ pub struct Finding {
     pub what: String,
     /// What to do about it.
     pub remedy: Option<String>,
+    /// How urgent it is; `None` if it needs no attention.
+    pub severity: Option<Severity>,
+    pub(super) origin: Origin,
+    pub(super) subject: Option<Subject>,
+}
+
+/// How a finding is related to the others.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// It is a problem of its own.
+    Own,
+    /// All findings with this key state the same cause.
+    Shared(String),
+    /// It follows from members that are down, or from broken links, if there are any.
+    Unreachable,
+    /// Any outage can cause it.
+    AnyOutage,
+}
+
+/// The thing that a finding is about, for a link to it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    /// Such as `member`, `keyspace` or `saga`.
+    pub kind: String,
+    /// As the API names it.
+    pub id: String,
+    /// As people name it.
+    pub name: String,
 }
 
 /// See [`Finding`].
@@ -133,18 +162,55 @@ impl Verdict {
 impl Finding {
     /// All is well.
     pub fn fine(about: &'static str, what: impl ToString) -> Finding {
-        Finding { about, verdict: Verdict::Fine, what: what.to_string(), remedy: None }
+        let (verdict, what) = (Verdict::Fine, what.to_string());
+        Finding { about, verdict, what, remedy: None, severity: None, origin: Origin::Own, subject: None }
     }
 
     /// Something is to be done.
     pub fn wrong(about: &'static str, what: impl ToString, remedy: impl ToString) -> Finding {
-        let remedy = Some(remedy.to_string());
-        Finding { about, verdict: Verdict::Wrong, what: what.to_string(), remedy }
+        Finding { verdict: Verdict::Wrong, ..Finding::risk(about, what, remedy) }
+    }
+
+    /// Everything works, but is set up unsafely. It does not change the exit code.
+    pub(super) fn risk(about: &'static str, what: impl ToString, remedy: impl ToString) -> Finding {
+        Finding {
+            remedy: Some(remedy.to_string()),
+            severity: Some(Severity::Warning),
+            ..Finding::fine(about, what)
+        }
     }
 
     /// This would have to be done to know.
     pub fn unknown(about: &'static str, what: impl ToString, remedy: impl ToString) -> Finding {
-        Finding { verdict: Verdict::Unknown, ..Finding::wrong(about, what, remedy) }
+        Finding { verdict: Verdict::Unknown, severity: None, ..Finding::wrong(about, what, remedy) }
+    }
+
+    /// Clients are refused, or data is at risk.
+    pub(super) fn critical(self) -> Finding {
+        Finding { severity: Some(Severity::Critical), ..self }
+    }
+
+    /// See [`Origin::Shared`].
+    pub(super) fn merged_as(self, key: impl ToString) -> Finding {
+        Finding { origin: Origin::Shared(key.to_string()), ..self }
+    }
+
+    /// See [`Origin::Unreachable`].
+    pub(super) fn follows_unreachable(self) -> Finding {
+        Finding { origin: Origin::Unreachable, ..self }
+    }
+
+    pub(super) fn concerning(self, kind: &str, id: &str) -> Finding {
+        Finding {
+            subject: Some(Subject { kind: kind.to_owned(), id: id.to_owned(), name: id.to_owned() }),
+            ..self
+        }
+    }
+
+    pub(super) fn concerning_member(self, member: &Member) -> Finding {
+        let subject =
+            Subject { kind: "member".to_owned(), id: format!("{:x}", member.id), name: member.name.clone() };
+        Finding { subject: Some(subject), ..self }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Broken links between members that are up, and whatever keeps the cluster from healing itself.
 
 use super::facts::{Facts, Finding};
+use super::problems::LINKS_BROKEN;
 
 /// The others may not have noticed yet that a younger member is back.
 const UPTIME_MIN_SECONDS: u64 = 10;
@@ -24,11 +25,14 @@ fn broken_links(facts: &Facts) -> Vec<Finding> {
                 (false, true) => format!("the link from {other} to {one} is broken, although both are up"),
                 (false, false) => continue,
             };
-            findings.push(Finding::wrong(
-                "network",
-                what,
-                "check the routes, firewalls and certificates between their peer ports",
-            ));
+            findings.push(
+                Finding::wrong(
+                    "network",
+                    what,
+                    "check the routes, firewalls and certificates between their peer ports",
+                )
+                .merged_as(LINKS_BROKEN),
+            );
         }
     }
     findings
@@ -45,7 +49,8 @@ fn automation(facts: &Facts) -> Option<Finding> {
             ABOUT,
             format_args!("no member is replaced, because {outage}"),
             "start the members; if they are lost for good, use althing members drain or remove",
-        ),
+        )
+        .follows_unreachable(),
         (state, _) => Finding::fine(
             ABOUT,
             format_args!("it is {state}, so no dead member is replaced: althing automation on"),

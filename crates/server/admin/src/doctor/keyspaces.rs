@@ -28,7 +28,9 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
             GroupStatus { keyspace: keyspace.clone(), shard: *shard as u64, ..GroupStatus::default() };
         if hosts.is_empty() {
             let what = format!("{}: all of its replicas were lost in a repair-quorum", group.name());
-            findings.push(Finding::wrong(ABOUT, what, "delete the keyspace, and restore it from a backup"));
+            findings.push(
+                Finding::wrong(ABOUT, what, "delete the keyspace, and restore it from a backup").critical(),
+            );
         } else {
             groups.entry(group.name()).or_default();
         }
@@ -38,17 +40,30 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
 }
 
 fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> Vec<Finding> {
+    let keyspace = name.split_once('/').map_or(name, |(keyspace, _)| keyspace);
     let mut findings = Vec::new();
-    let mut wrong =
-        |what: String, remedy: &str| findings.push(Finding::wrong(ABOUT, format!("{name}: {what}"), remedy));
+    let wrong = |what: String, remedy: &str| {
+        Finding::wrong(ABOUT, format!("{name}: {what}"), remedy).concerning("keyspace", keyspace)
+    };
     let leader = replicas.iter().filter(|(_, group)| group.is_leader).max_by_key(|(_, group)| group.term);
     if replicas.iter().all(|(_, group)| !group.has_leader) {
-        wrong("no leader".to_owned(), "start the members that are down; a new keyspace needs all of them");
+        findings.push(
+            wrong(
+                "no leader".to_owned(),
+                "start the members that are down; a new keyspace needs all of them",
+            )
+            .critical()
+            .follows_unreachable(),
+        );
     } else if let Some(votes) = Votes::of(facts, replicas, None) {
         if votes.up < votes.needed && leader.is_none() {
-            wrong(format!("{votes}: nothing can be written"), "see the findings about its members");
+            findings.push(
+                wrong(format!("{votes}: nothing can be written"), "see the findings about its members")
+                    .critical()
+                    .follows_unreachable(),
+            );
         } else if replicas.iter().any(|(_, group)| group.is_recovering) {
-            wrong(votes.to_string(), "stop no other member until each replica votes again");
+            findings.push(wrong(votes.to_string(), "stop no other member until each replica votes again"));
         }
     }
     let hosts = facts.placement.as_ref().zip(replicas.first());
@@ -57,12 +72,18 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
     let should_run = |member: &Member| hosts.is_none_or(|hosts| hosts.iter().any(|host| host.is(member.id)));
     for (member, _) in facts.answering().filter(|(member, _)| !replicas.is_empty() && should_run(member)) {
         if replicas.iter().all(|(host, _)| host.id != member.id) {
-            wrong(format!("{} does not run it", member.name), "see that member's log");
+            findings.push(wrong(format!("{} does not run it", member.name), "see that member's log"));
         }
     }
     if let Some(hosts) = hosts.filter(|hosts| replicas.len() < hosts.len()) {
         let what = format!("{} of {} replicas are up", replicas.len(), hosts.len());
-        wrong(what, "start the members that are down, or remove them so that their replicas are replaced");
+        findings.push(
+            wrong(
+                what,
+                "start the members that are down, or remove them so that their replicas are replaced",
+            )
+            .follows_unreachable(),
+        );
     }
     let is_this = |shard: &&PlacedShard| {
         replicas
@@ -75,26 +96,32 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
         replicas.iter().map(|(_, group)| group.voters.len()).chain(hosts.map(<[_]>::len)).max().unwrap_or(0);
     if let Some(asked) = placed.and_then(|shard| shard.replicas).filter(|asked| exist < *asked) {
         let remedy = "althing keyspace plan shows whether they are being added; if not, add a member or lower --replicas";
-        wrong(format!("it has {exist} of the {asked} replicas that were asked for"), remedy);
+        findings.push(wrong(format!("it has {exist} of the {asked} replicas that were asked for"), remedy));
     }
     if let Some((_, leading)) = leader.filter(|(_, group)| !group.voters.is_empty()) {
         for host in hosts.into_iter().flatten().filter(|host| !leading.voters.contains(&host.id)) {
-            wrong(format!("{} should vote in it, and does not", host.label()), "see the log of its leader");
+            findings.push(wrong(
+                format!("{} should vote in it, and does not", host.label()),
+                "see the log of its leader",
+            ));
         }
     }
     let committed = replicas.iter().map(|(_, group)| group.index).max().unwrap_or_default();
     for (member, group) in replicas {
         let behind = committed.saturating_sub(group.applied);
         if behind > BEHIND_MAX || leader.is_some() && !group.is_serving() {
-            wrong(
+            findings.push(wrong(
                 format!("{} is {behind} entries behind ({})", member.name, group.role()),
                 "wait, then check its disk and network",
-            );
+            ));
         }
         if group.is_damaged {
-            wrong(
-                format!("{} has found damaged or diverged data", member.name),
-                "see that member's log, and check its disk",
+            findings.push(
+                wrong(
+                    format!("{} has found damaged or diverged data", member.name),
+                    "see that member's log, and check its disk",
+                )
+                .critical(),
             );
         }
     }
@@ -106,7 +133,10 @@ fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> 
             "delete keys; if its model is etcd, then althing compact REVISION --keyspace {}",
             full.keyspace
         );
-        wrong(format!("uses {} of {}", size(full.size_bytes), size(full.quota_bytes)), &remedy);
+        findings.push(
+            wrong(format!("uses {} of {}", size(full.size_bytes), size(full.quota_bytes)), &remedy)
+                .merged_as(format_args!("keyspace_full {keyspace}")),
+        );
     }
     if findings.is_empty() {
         let leader = leader.map_or("a member that does not answer", |(member, _)| &member.name);

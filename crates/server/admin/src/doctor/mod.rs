@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   this machine ──machine.rs──┐
-//!                              ├──▶ Facts ──conditions.rs, cluster.rs──▶ findings
+//!                              ├──▶ Facts ──conditions.rs, cluster.rs──▶ findings ──problems.rs──▶ problems
 //!   members ───────members.rs──┘
 //! ```
 //!
@@ -20,6 +20,7 @@ mod keyspaces;
 mod legacy;
 mod machine;
 mod members;
+mod problems;
 mod routes;
 mod upgrade;
 mod zones;
@@ -32,10 +33,12 @@ use client::Client;
 use futures_util::future::BoxFuture;
 use report::failure::Failure;
 use serde_json::json;
+use serving::health::Severity;
 
 pub use can_stop::Obstacle;
 use facts::Facts;
 pub use facts::{Finding, Verdict};
+pub use problems::{Problem, problems};
 pub use routes::DoctorRoutes;
 
 /// Assumed of etcd and of earlier releases, which do not tell their timing.
@@ -131,8 +134,9 @@ fn findings(facts: &Facts) -> Vec<Finding> {
 impl Finding {
     /// As `--json` and the route print it.
     pub fn to_json(&self) -> serde_json::Value {
-        let Finding { about, verdict, what, remedy } = self;
-        json!({ "about": about, "verdict": verdict.word(), "finding": what, "remedy": remedy })
+        let Finding { about, verdict, what, remedy, severity, .. } = self;
+        let severity = severity.map(Severity::word);
+        json!({ "about": about, "verdict": verdict.word(), "finding": what, "remedy": remedy, "severity": severity })
     }
 }
 

@@ -15,7 +15,7 @@ use serving::http::Body;
 use serving::routes::{Access, Outcome, handler};
 
 use super::facts::{Facts, Finding, Member, State};
-use super::{legacy, machine, members};
+use super::{Problem, legacy, machine, members};
 use crate::keyspace::describe_placement;
 use crate::openapi;
 use api_types::member_status::MemberStatus;
@@ -92,8 +92,10 @@ impl DoctorRoutes {
             has_quorum,
             own_certificate: None,
         };
-        let findings: Vec<_> = super::findings(&facts).iter().map(Finding::to_json).collect();
-        Ok(json::ok(&serde_json::json!({ "findings": findings })))
+        let findings = super::findings(&facts);
+        let problems: Vec<_> = super::problems(&findings).iter().map(Problem::to_json).collect();
+        let findings: Vec<_> = findings.iter().map(Finding::to_json).collect();
+        Ok(json::ok(&serde_json::json!({ "findings": findings, "problems": problems })))
     }
 
     async fn members(&self) -> Vec<Member> {

@@ -1,0 +1,176 @@
+//! Merges the findings that have one cause into one problem, and ranks the problems.
+
+use std::cmp::Reverse;
+
+use serde_json::{Value, json};
+use serving::health::Severity;
+
+use super::facts::{Finding, Origin, Subject};
+
+/// The key of the members that do not answer.
+pub const MEMBERS_DOWN: &str = "members down";
+/// The key of the broken links between members that are up.
+pub const LINKS_BROKEN: &str = "links broken";
+
+/// One cause, with everything that follows from it.
+#[derive(Debug)]
+pub struct Problem<'a> {
+    /// The findings that state the cause, such as one for each member that has it. Never empty.
+    pub causes: Vec<&'a Finding>,
+    /// What follows from it, the worst first.
+    pub effects: Vec<&'a Finding>,
+}
+
+/// Every finding that has a severity is in exactly one problem. Outages come first.
+pub fn problems(findings: &[Finding]) -> Vec<Problem<'_>> {
+    let mut waiting: Vec<&Finding> = findings.iter().filter(|finding| finding.severity.is_some()).collect();
+    // Causes come before what may follow from them.
+    waiting.sort_by_key(|finding| match finding.origin {
+        Origin::Own | Origin::Shared(_) => (0, Reverse(finding.severity)),
+        Origin::Unreachable => (1, Reverse(finding.severity)),
+        Origin::AnyOutage => (2, Reverse(finding.severity)),
+    });
+    let mut problems: Vec<Problem<'_>> = Vec::new();
+    for finding in waiting {
+        match place_of(finding, &problems) {
+            Some(place) if problems[place].causes[0].origin == finding.origin => {
+                problems[place].causes.push(finding)
+            }
+            Some(place) => problems[place].effects.push(finding),
+            None => problems.push(Problem { causes: vec![finding], effects: Vec::new() }),
+        }
+    }
+    for problem in &mut problems {
+        problem.effects.sort_by_key(|finding| Reverse(finding.severity));
+    }
+    problems.sort_by_key(|problem| (Reverse(problem.severity()), !problem.has_key(MEMBERS_DOWN)));
+    problems
+}
+
+/// The index of the problem that `finding` belongs to.
+fn place_of(finding: &Finding, problems: &[Problem<'_>]) -> Option<usize> {
+    let with_key = |key: &str| problems.iter().position(|problem| problem.has_key(key));
+    match &finding.origin {
+        Origin::Own => None,
+        Origin::Shared(key) => with_key(key),
+        Origin::Unreachable => with_key(MEMBERS_DOWN).or_else(|| with_key(LINKS_BROKEN)),
+        Origin::AnyOutage => {
+            let mut outages =
+                (0..problems.len()).filter(|place| problems[*place].severity() == Severity::Critical);
+            // With several outages, nothing says which one it follows from.
+            match (outages.next(), outages.next()) {
+                (Some(only), None) => Some(only),
+                _ => problems.iter().position(|problem| problem.causes[0].origin == Origin::AnyOutage),
+            }
+        }
+    }
+}
+
+impl Problem<'_> {
+    /// That of its worst finding.
+    pub fn severity(&self) -> Severity {
+        let findings = self.causes.iter().chain(&self.effects);
+        findings.filter_map(|finding| finding.severity).max().unwrap_or(Severity::Warning)
+    }
+
+    /// As the route returns it.
+    pub fn to_json(&self) -> Value {
+        let Finding { about, what, remedy, subject, .. } = self.causes[0];
+        let (cause, others) = match self.names_of_members_down()[..] {
+            [ref first @ .., last] if !first.is_empty() => {
+                (format!("{} and {last} do not answer", first.join(", ")), &[][..])
+            }
+            _ => (what.clone(), &self.causes[1..]),
+        };
+        let effects: Vec<&str> =
+            others.iter().chain(&self.effects).map(|finding| finding.what.as_str()).collect();
+        let subject = subject.as_ref().map(|Subject { kind, id, .. }| json!({ "kind": kind, "id": id }));
+        let severity = self.severity().word();
+        json!({ "about": about, "severity": severity, "cause": cause, "effects": effects, "remedy": remedy, "subject": subject })
+    }
+
+    fn has_key(&self, key: &str) -> bool {
+        matches!(&self.causes[0].origin, Origin::Shared(own) if own == key)
+    }
+
+    fn names_of_members_down(&self) -> Vec<&str> {
+        let causes = self.causes.iter().filter(|_| self.has_key(MEMBERS_DOWN));
+        causes.filter_map(|finding| Some(finding.subject.as_ref()?.name.as_str())).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serving::health::Condition;
+
+    use super::*;
+    use crate::doctor::facts::Facts;
+    use crate::doctor::facts::testing::{change, healthy, silence};
+
+    fn ranked(facts: &Facts) -> Vec<Value> {
+        problems(&crate::doctor::findings(facts)).iter().map(Problem::to_json).collect()
+    }
+
+    fn report(facts: &mut Facts, id: u64, condition: Condition) {
+        change(facts, id, |state| state.told.conditions.push(condition));
+    }
+
+    #[test]
+    fn dead_members_are_one_problem_which_is_an_outage_only_without_a_quorum() {
+        let mut facts = healthy();
+        assert!(ranked(&facts).is_empty());
+        silence(&mut facts, 3, "refused");
+        let [one] = &ranked(&facts)[..] else { panic!("{:?}", ranked(&facts)) };
+        assert_eq!([&one["cause"], &one["severity"]], ["n3 does not answer: refused", "warning"]);
+        assert_eq!(one["subject"], json!({ "kind": "member", "id": "3" }));
+
+        silence(&mut facts, 2, "refused");
+        facts.has_quorum = false;
+        change(&mut facts, 1, |state| state.leader = 0);
+        report(&mut facts, 1, Condition::critical("replica_cut_off", "it reaches no leader", "wait"));
+        report(&mut facts, 1, Condition::critical("requests_failing", "9 etcd requests failed", "look"));
+        let [two] = &ranked(&facts)[..] else { panic!("{:?}", ranked(&facts)) };
+        assert_eq!([&two["cause"], &two["severity"]], ["n2 and n3 do not answer", "critical"]);
+        assert_eq!(two["effects"][0], "1 of 3 voters are up, 2 are needed: nothing can be written");
+        assert_eq!(two["effects"].as_array().unwrap().len(), 4);
+    }
+
+    #[test]
+    fn an_outage_comes_before_a_warning_and_is_listed_once_for_all_members() {
+        let mut facts = healthy();
+        report(&mut facts, 1, Condition::warning("backup_failed", "the backup failed", "look"));
+        for id in 1..=3 {
+            report(
+                &mut facts,
+                id,
+                Condition::critical("requests_failing", "9 redis requests failed", "look"),
+            );
+            report(
+                &mut facts,
+                id,
+                Condition::critical("keyspace_full", "cache is full", "delete").in_keyspace("cache"),
+            );
+        }
+        let [full, backup] = &ranked(&facts)[..] else { panic!("{:?}", ranked(&facts)) };
+        assert_eq!([&full["cause"], &backup["cause"]], ["n1: cache is full", "n1: the backup failed"]);
+        assert_eq!(full["subject"], json!({ "kind": "keyspace", "id": "cache" }));
+        assert_eq!(full["effects"].as_array().unwrap().len(), 5);
+    }
+
+    #[test]
+    fn failing_requests_are_not_blamed_on_one_of_several_outages() {
+        let mut facts = healthy();
+        for service in ["cart", "search"] {
+            report(
+                &mut facts,
+                1,
+                Condition::critical("route_without_instance", service, "start it").about("service", service),
+            );
+        }
+        for id in 1..=2 {
+            report(&mut facts, id, Condition::critical("requests_failing", "9 failed", "look"));
+        }
+        let causes: Vec<Value> = ranked(&facts).iter().map(|problem| problem["cause"].clone()).collect();
+        assert_eq!(causes, ["n1: cart", "n1: search", "n1: 9 failed"]);
+    }
+}
