@@ -255,17 +255,24 @@ impl Shipper {
             return self.jobs.start(Kind::Files, job);
         }
         let Some((_, group, slot)) = base else { return };
-        let Some((slot, chunks)) =
-            sources::checkpoint(cluster, sources::hosts(cluster, cut, group, None), group, slot).await
-        else {
-            return;
-        };
-        let base = self.recorder.begin_base(group.0, slot, now_ms);
+        let (cluster, hosts) = (cluster.clone(), sources::hosts(cluster, cut, group, None));
+        // A broken stream goes on at its checkpoint, so that must be known now. Otherwise no entry waits for a replica that is slow.
+        let mut opened = None;
+        if index.streams[&group.0].broken.is_some() {
+            let Some(found) = sources::checkpoint(&cluster, hosts.clone(), group, slot).await else { return };
+            opened = Some(found);
+        }
+        let base =
+            self.recorder.begin_base(group.0, opened.as_ref().map_or(slot.0, |(slot, _)| *slot), now_ms);
         self.jobs.start(Kind::Files, async move {
-            Ok(Done::Base(
-                group.0,
-                Base { file: Some(timeline.write_file(&writer, group.0, chunks).await?), ..base },
-            ))
+            if opened.is_none() {
+                opened = sources::checkpoint(&cluster, hosts, group, slot).await;
+            }
+            let (slot, chunks) = opened.ok_or_else(|| {
+                Failure::new(format_args!("no replica of group {} has sent a checkpoint", group.0))
+            })?;
+            let file = Some(timeline.write_file(&writer, group.0, chunks).await?);
+            Ok(Done::Base(group.0, Base { slot, file, ..base }))
         });
     }
 

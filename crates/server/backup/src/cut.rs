@@ -27,7 +27,7 @@ const PROBE: Method<Probe, Vec<Look>> = Method::new("backup.probe", Codec::WIRE,
 
 /// The first attempt holds writes for at most this many round trips, and no less than the minimum. A release normally comes after one.
 const HOLD_ROUND_TRIPS: u32 = 8;
-const HOLD_MIN: Duration = Duration::from_millis(25);
+const HOLD_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
@@ -174,7 +174,7 @@ impl Cluster {
         for member in members {
             if skips_hold {
                 held.extend(self.ask(member, probe(member, Duration::from_micros(1), capture), hold).await);
-                tokio::time::sleep(HOLD_MIN).await;
+                tokio::time::sleep(HOLD_MIN / 4).await;
             } else {
                 holds.push(self.ask(member, probe(member, hold, capture), hold));
             }

@@ -226,6 +226,9 @@ impl Recorder {
                     stream.bases.iter_mut().filter(|base| base.lineage == stream.lineage && base.slot <= slot)
                 {
                     base.ready_ms.get_or_insert(time_ms);
+                    if let Some(digest) = base.digest.as_mut().filter(|digest| digest.slot >= slot) {
+                        digest.moment_ms = until_ms;
+                    }
                 }
             } else {
                 let has_base = stream.base().is_some_and(|base| base.ready_ms.is_some());

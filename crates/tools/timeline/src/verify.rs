@@ -55,7 +55,11 @@ impl Replayer {
                 .iter()
                 .filter(|(_, it)| depth == Depth::Window || it.ended_ms.is_none())
             {
-                let mut proved_ms = None;
+                // Until a group was created, there is nothing of it to prove.
+                let created_ms =
+                    stream.bases.first().filter(|base| base.file.is_none()).map(|base| base.taken_ms - 1);
+                let mut proved_ms =
+                    created_ms.filter(|ms| replayer.index.start_ms.is_some_and(|start_ms| start_ms <= *ms));
                 for (at, base) in stream.bases.iter().enumerate().skip(first_of(stream.bases.len())) {
                     let next = stream
                         .bases
@@ -70,15 +74,7 @@ impl Replayer {
                         next.map(|next| last.map_or(next, |last| last.min(next))).or(last),
                         &mut proof,
                     )?;
-                    let is_final = |slot| {
-                        base.lineage == stream.lineage
-                            && stream.restorable.is_some_and(|(_, last)| last <= slot)
-                    };
-                    let moment = base
-                        .digest
-                        .as_ref()
-                        .map(|it| if is_final(it.slot) { replayer.index.end_ms } else { it.moment_ms });
-                    proved_ms = proved_ms.max(moment);
+                    proved_ms = proved_ms.max(base.digest.as_ref().map(|digest| digest.moment_ms));
                 }
                 if stream.ended_ms.is_none() {
                     proof.proved_ms = proof.proved_ms.min(proved_ms);

@@ -27,6 +27,8 @@ const LISTING_PERIOD_MAX: Duration = Duration::from_secs(60);
 const ATTEMPTS_PER_INTERVAL: u32 = 4;
 /// The newest backup is too old after two intervals, and never sooner than this.
 const AGE_MAX_MIN: Duration = Duration::from_secs(60);
+/// A new cluster raises its version within this time, and only then can the archive take the place of the schedule.
+const VERSION_DELAY: Duration = Duration::from_secs(10);
 
 pub(crate) struct Schedule {
     cluster: Arc<Cluster>,
@@ -83,6 +85,9 @@ impl Schedule {
     async fn run(self: Arc<Self>) {
         let (keyspaces, mut stored) = (&self.cluster.replicas.keyspaces, Vec::new());
         keyspaces.changes().next().await;
+        if self.settings.archive.is_some() {
+            tokio::time::sleep(VERSION_DELAY).await;
+        }
         loop {
             tokio::time::sleep(self.until_own_turn()).await;
             if !keyspaces.is_restoring()
