@@ -39,9 +39,9 @@ pub const BUGS: &[Bug] = &[
         effect: "A Redis command whose client has left a cut-off member runs when that rejoins",
     },
     Bug {
-        name: "replay-skips-entry",
+        name: "replay-skips-entries",
         crates: "node",
-        effect: "A restart that replays the log in pieces leaves out the first entry of each",
+        effect: "A restart that replays the log in pieces leaves out every fourth entry",
     },
     Bug {
         name: "script-reads-old-state",

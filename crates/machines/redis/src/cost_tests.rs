@@ -213,7 +213,7 @@ fn removed_members_leave_the_index_in_steps_wherever_the_key_goes_and_as_fast_as
     let (full, _) = held(&|machine| run(machine, &format!("zadd z{pairs}")));
     let (_, is_stale) = held(&|machine| run(machine, "zremrangebyrank z 300 5700; rename z y; swapdb 0 1"));
     assert!(is_stale);
-    let (pruned, is_stale) = held(&|machine| (0..6).for_each(|_| machine.prune_indexes()));
+    let (pruned, is_stale) = held(&|machine| (0..14).for_each(|_| machine.prune_indexes()));
     assert!(!is_stale && -pruned > full * 3 / 4, "{pruned} of {full} bytes");
     let refill = format!("zadd z{pairs}; zremrangebyrank z 300 5700; zadd other{pairs}");
     assert!(!held(&|machine| run(machine, &refill)).1);

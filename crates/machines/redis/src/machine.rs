@@ -28,7 +28,7 @@ use crate::{memcached, rdb, reshard};
 const EXPIRIES_PER_TICK: usize = 2_000;
 
 /// Takes about a millisecond.
-const PRUNED_ROWS_PER_STEP: usize = 1_000;
+const PRUNED_ROWS_PER_STEP: usize = 400;
 
 /// One replica of a Redis keyspace, or of one of its shards.
 #[derive(Debug, Default)]

@@ -92,8 +92,8 @@ impl<'a> IntactLog<'a> {
             let mut entries = Vec::from_iter(
                 self.contents(first, mark.slot)?.into_iter().map(|content| (mark.epoch, content)),
             );
-            if env::is_planted("replay-skips-entry") {
-                entries[0].1 = Content::Nothing;
+            if env::is_planted("replay-skips-entries") {
+                entries.iter_mut().step_by(4).for_each(|(_, content)| *content = Content::Nothing);
             }
             applier.apply(first, &entries)?;
         }

@@ -1,7 +1,7 @@
 //! Runs the machine on a node, and passes its events on.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use node::{Binding, Source};
 use redis::{Event, Machine, Request, Spec, Timers, flag, table};
@@ -38,8 +38,8 @@ impl Listeners {
     }
 }
 
-/// From the start of one step that prunes indexes to the next. It leaves most of the time to entries and reads.
-const PRUNE_INTERVAL: Duration = Duration::from_millis(3);
+/// A step that prunes indexes is followed by a pause as long as itself, and this much more, in which waiting readers get the state.
+const PRUNE_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct RedisBinding {
@@ -81,11 +81,14 @@ impl Binding for RedisBinding {
 
     fn maintain(&mut self, machine: &mut Machine, now: Time) -> Result<(), Fatal> {
         free_in_background(machine.take_garbage());
+        let mut took = Duration::ZERO;
         if self.prune_at.take_if(|due| *due <= now).is_some() {
+            let started = Instant::now();
             machine.prune_indexes();
+            took = started.elapsed();
         }
         if machine.has_stale_indexes() {
-            self.prune_at.get_or_insert(now + PRUNE_INTERVAL);
+            self.prune_at.get_or_insert(now + (took * 2 + PRUNE_PAUSE));
         }
         Ok(())
     }

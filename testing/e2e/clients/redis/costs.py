@@ -1,25 +1,32 @@
-"""Measures a new member beside Valkey 9. Arguments: its port, then `cpu`, or a kind of data and how much of it."""
+"""Measures a new member beside Valkey 9. Arguments: its port, then `cpu` or a kind of data."""
 
 import sys
 import time
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from itertools import islice
 from pathlib import Path
 
 from peers import Connection, Refusal, server
 
 MEMORY_RATIO_MAX = 1.5
+# A million of each.
 DATA = {
     "strings": "set key:{0} value:{0}",
     "hashes": "hset user:{0} name user{0} email user{0}@example.org age 42 city Reykjavik visits {0}",
     "sorted-sets": "zadd board:{0} 10 alice 25 bob {0} carol 7.5 dave 300 erin",
     "stream-entries": "xadd events * sensor sensor-{0} temperature 19.8 state running",
     "sessions": "set session:{0:032} {0:0100} ex 3600",
-    "lists-of-400": "rpush list:{1} {0}",
-    "sets-of-400": "sadd set:{1} {0}",
-    "hashes-of-400": "hset hash:{1} {0} {0}",
-    "large-sorted-sets": "zadd board:{2} {0} player:{0}",
 }
+# For the kinds `TYPE-of-LENGTH`: the command, and an element from its text and its number.
+TYPES = {
+    "lists": ("rpush", "{0}"),
+    "sets": ("sadd", "{0}"),
+    "hashes": ("hset", "{0} {0}"),
+    "sorted-sets": ("zadd", "{1} {0}"),
+    "streams": ("xadd", "* field {0}"),
+}
+# By length: how many keys, and what precedes an element's number. Valkey packs integers best, and only in collections of up to 512.
+SHAPES = {5: (500_000, "member:"), 400: (15_000, "100"), 100_000: (30, "member:")}
 FILL = "set k{0} v; hset h f{0} v; sadd s m{0}; zadd z {0} m{0}; rpush l v{0}; xadd x 1-{0} f v; append b 12345678"
 # Each leaves the data as it was.
 WORK = """get k1; set k1 v; expire k2 9999; scan 0; keys none*; randomkey; bitcount b; setbit b 9 1; bitop or c b b; pfadd p a
@@ -40,12 +47,23 @@ def process_of(connection: Connection) -> Path:
     return Path("/proc", connection.info("process_id"))
 
 
-def growth(connection: Connection, kind: str, count: int) -> int:
+def commands(kind: str) -> Iterator[str]:
+    if kind in DATA:
+        return map(DATA[kind].format, range(1_000_000))
+    name, length = kind.split("-of-")
+    (command, element), (keys, prefix) = TYPES[name], SHAPES[int(length)]
+    elements = [element.format(f"{prefix}{number}", number) for number in range(int(length))]
+    width = 1 if command == "xadd" else 1000
+    parts = [" ".join(elements[start : start + width]) for start in range(0, len(elements), width)]
+    return (f"{command} key:{key} {part}" for key in range(keys // (5 if command == "xadd" else 1)) for part in parts)
+
+
+def growth(connection: Connection, kind: str) -> int:
     def resident() -> int:
         return int((process_of(connection) / "status").read_text().split("RssAnon:")[1].split()[0]) * 1024
 
     before = resident()
-    send(connection, (DATA[kind].format(number, number // 400, number // 100_000) for number in range(count)))
+    send(connection, commands(kind))
     time.sleep(5)  # for a checkpoint to end
     return resident() - before
 
@@ -80,9 +98,9 @@ def compare_cpu(ours: Connection, theirs: Connection) -> None:
         print(f"{line:36.35}{''.join(f'{it:10.1f}' for it in measured)}{remarks}")
 
 
-def compare_memory(ours: Connection, theirs: Connection, kind: str, count: int) -> None:
-    our, their, estimate = growth(ours, kind, count), growth(theirs, kind, count), int(ours.info("used_memory"))
-    print(f"{count} {kind}: {our >> 20} MiB (estimated {estimate >> 20}), Valkey {their >> 20} MiB, ratio {our / their:.2f}")
+def compare_memory(ours: Connection, theirs: Connection, kind: str) -> None:
+    our, their, estimate = growth(ours, kind), growth(theirs, kind), int(ours.info("used_memory"))
+    print(f"{kind}: {our >> 20} MiB (estimated {estimate >> 20}), Valkey {their >> 20} MiB, ratio {our / their:.2f}")
     sys.exit(our > MEMORY_RATIO_MAX * their)
 
 
@@ -91,4 +109,4 @@ if __name__ == "__main__":
         if sys.argv[2] == "cpu":
             compare_cpu(Connection(int(sys.argv[1])), valkey)
         else:
-            compare_memory(Connection(int(sys.argv[1])), valkey, sys.argv[2], int(sys.argv[3]))
+            compare_memory(Connection(int(sys.argv[1])), valkey, sys.argv[2])

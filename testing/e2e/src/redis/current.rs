@@ -44,26 +44,18 @@ pub(super) fn acl(althing: &Althing) -> anyhow::Result<()> {
 
 /// Prints every figure before it fails for one.
 pub(super) fn costs(althing: &Althing) -> anyhow::Result<()> {
-    let memory = [
-        "strings",
-        "hashes",
-        "sorted-sets",
-        "stream-entries",
-        "sessions",
-        "lists-of-400",
-        "sets-of-400",
-        "hashes-of-400",
-        "large-sorted-sets",
-    ]
-    .map(|kind| {
-        run_on_new_member(
-            althing,
-            "costs.py",
-            &[kind, if kind.ends_with("400") { "10000000" } else { "1000000" }],
-        )
-    });
+    let examples = ["strings", "sessions", "hashes", "sorted-sets", "stream-entries"].map(str::to_owned);
+    let collections = ["lists", "sets", "hashes", "sorted-sets", "streams"]
+        .into_iter()
+        .flat_map(|name| [5, 400, 100_000].map(|length| format!("{name}-of-{length}")));
+    let kinds = examples.into_iter().chain(collections);
+    let memory = Vec::from_iter(kinds.map(|kind| run_on_new_member(althing, "costs.py", &[&kind])));
     run_on_new_member(althing, "costs.py", &["cpu"])?;
     memory.into_iter().collect()
+}
+
+pub(super) fn stalls(althing: &Althing) -> anyhow::Result<()> {
+    run_on_new_member(althing, "stalls.py", &[])
 }
 
 fn run_on_new_member(althing: &Althing, name: &str, args: &[&str]) -> anyhow::Result<()> {

@@ -67,6 +67,8 @@ enum Part {
     Acl,
     /// Memory and CPU time beside Valkey 9; needs an optimised build
     Costs,
+    /// A reader's longest wait during large removals, beside Valkey 9; needs an optimised build
+    Stalls,
     /// BullMQ's jobs a second beside the build in --baseline; both must be optimised
     Bullmq,
     /// The password and the ACL file of a redis.conf
@@ -90,6 +92,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
         Part::Moving => current::moving(althing),
         Part::Acl => current::acl(althing),
         Part::Costs => current::costs(althing),
+        Part::Stalls => current::stalls(althing),
         Part::Bullmq => {
             bullmq::compare(althing, options.baseline.as_deref().context("bullmq needs --baseline")?)
         }
