@@ -7,6 +7,8 @@
 //! All pages show the state of one revision. It is held still between them, which costs memory and disk space as long as
 //! others write; who lets go of it for a while reads on at the same revision, unless that has been compacted.
 
+mod counts;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +20,7 @@ use crate::record::{Pair, Value};
 use crate::snapshot::Snapshot;
 use crate::store::Store;
 use crate::{KeyRange, KeyValue, RangeRequest, RangeResponse, ReadError, Reader, Revision, values};
+pub(crate) use counts::Counts;
 
 /// See the module's description. Clones read the same pairs.
 #[derive(Clone)]
@@ -32,8 +35,12 @@ pub struct Listing<E: Engine> {
     rest: KeyRange,
     /// Pairs that were counted.
     count: i64,
-    /// The count of the whole range, if it was measured.
+    /// The count of the whole range, if it is known.
     total: Option<i64>,
+    /// A key from which on the range has a known count. The outer `None`: it has not been looked up yet.
+    tail: Option<Option<(Bytes, i64)>>,
+    /// The first key after the wanted pairs, once it was reached.
+    beyond: Option<Bytes>,
 }
 
 /// A part of a range, in the order of keys.
@@ -54,7 +61,17 @@ impl<E: Engine> Listing<E> {
             request.revision = current;
         }
         let rest = KeyRange::new(&request.key, &request.range_end);
-        Ok(Listing { reader, snapshot: Some(snapshot), request, current, rest, count: 0, total: None })
+        Ok(Listing {
+            reader,
+            snapshot: Some(snapshot),
+            request,
+            current,
+            rest,
+            count: 0,
+            total: None,
+            tail: None,
+            beyond: None,
+        })
     }
 
     /// The store's revision when the listing began.
@@ -98,7 +115,18 @@ impl<E: Engine> Listing<E> {
         let wanted = if self.request.count_only { 0 } else { self.limit().unwrap_or(i64::MAX) };
         let (mut keys_left, mut stopped_at) = (self.reader.limit().keys.max(1), None);
         let rest = std::mem::replace(&mut self.rest, KeyRange::Empty);
+        let tail = match &mut self.tail {
+            Some(tail) => tail,
+            unknown if wanted == i64::MAX || self.total.is_some() => unknown.insert(None),
+            unknown => unknown.insert(self.reader.counts().tail(&snapshot, &rest, self.request.revision)?),
+        };
         visit_at(&snapshot.store, &rest, (self.request.revision, snapshot.meta.revision), |key, pair| {
+            if let Some((_, count)) = tail.take_if(|(from, _)| key >= *from) {
+                self.total = Some(self.count + count);
+            }
+            if self.count == wanted && self.beyond.is_none() {
+                self.beyond = Some(key.clone());
+            }
             if let Some(total) = self.total.filter(|_| self.count >= wanted) {
                 self.count = total;
                 return Ok(false);
@@ -121,9 +149,25 @@ impl<E: Engine> Listing<E> {
             }
             Ok(goes_on)
         })?;
-        let Some(key) = stopped_at else { return Ok(true) };
-        self.rest = rest.since(key);
-        Ok(false)
+        if let Some(key) = stopped_at {
+            self.rest = rest.since(key);
+            return Ok(false);
+        }
+        // Otherwise it had ended before, perhaps with an error.
+        if rest != KeyRange::Empty {
+            self.remember_counts(wanted);
+        }
+        Ok(true)
+    }
+
+    /// Remembers the count of the range, and that of the part which the next page will ask for.
+    fn remember_counts(&mut self, wanted: i64) {
+        let (counts, keys) =
+            (self.reader.counts(), KeyRange::new(&self.request.key, &self.request.range_end));
+        counts.remember(&keys, self.request.revision, self.count);
+        if let Some(beyond) = self.beyond.take().filter(|_| wanted > 0) {
+            counts.remember(&keys.since(beyond), self.request.revision, self.count - wanted);
+        }
     }
 
     fn hold(&mut self) -> Result<Arc<Snapshot<E::View>>, ReadError> {

@@ -302,7 +302,7 @@ impl<E: Engine> StateMachine for Machine<E> {
         let (mut batch, arena, view) = store.into_parts();
         self.reader.meter().update(|ledger| {
             charges.enter(ledger);
-            if meta.active.has(Feature::SeparateValues) {
+            if meta.active.has(Feature::SeparateValues) && !self.mirror.has_loaded {
                 ledger.store(&view, meta.applied, &mut batch)?;
             }
             drop(view); // it would keep the engine's layers from being used again
@@ -336,6 +336,7 @@ impl<E: Engine> StateMachine for Machine<E> {
         self.meta = Meta::load(&self.engine.view())?.unwrap_or_else(Meta::fresh);
         self.reader.tell_auth(self.meta.auth);
         self.reader.history().clear();
+        self.reader.counts().clear();
         Ok(self.load()?)
     }
 

@@ -15,6 +15,7 @@ use crate::branch::{self, BranchId, Locks};
 use crate::cluster::{self, AuthTable, StoredCatalog};
 use crate::history::{HistoryIndex, Query, WatchedRange};
 use crate::layout::{MEMBERS, MEMBERSHIP_KEY, META, undecodable};
+use crate::listing::Counts;
 use crate::meta::Meta;
 use crate::snapshot::Snapshot;
 use crate::store::Store;
@@ -44,6 +45,7 @@ struct Shared<E: Engine> {
     /// costs nothing while nobody reads and little while nobody writes.
     latest: Mutex<Latest<E::View>>,
     history: HistoryIndex,
+    counts: Counts,
     term_offset: AtomicU64,
     /// Whether the engine holds only a part of the checkpoint of a mirror's source.
     is_copying: AtomicBool,
@@ -83,6 +85,7 @@ impl<E: Engine> Reader<E> {
             engine,
             latest: Mutex::new(Latest { snapshot: None, pinned: None }),
             history: HistoryIndex::default(),
+            counts: Counts::default(),
             term_offset: AtomicU64::new(0),
             is_copying: AtomicBool::new(false),
             rights: RightsCache::default(),
@@ -116,6 +119,10 @@ impl<E: Engine> Reader<E> {
 
     pub(crate) fn history(&self) -> &HistoryIndex {
         &self.shared.history
+    }
+
+    pub(crate) fn counts(&self) -> &Counts {
+        &self.shared.counts
     }
 
     /// Bounds the memory of the index that lagging watchers share.

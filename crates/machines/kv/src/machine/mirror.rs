@@ -49,7 +49,7 @@ pub(super) struct MirrorState {
     /// As the engine holds it.
     stored: Option<Arc<Mirroring>>,
     /// Whether the current batch has changed rows without the bookkeeping that commands do.
-    has_loaded: bool,
+    pub(super) has_loaded: bool,
     /// Whether it has changed the mode.
     has_new_mode: bool,
 }
@@ -81,6 +81,7 @@ impl<E: Engine> Machine<E> {
         if std::mem::take(&mut self.mirror.has_loaded) {
             self.reader.meter().update(|ledger| ledger.reset(self.engine.size_bytes()));
             self.reader.history().clear();
+            self.reader.counts().clear();
             self.reader.rights().clear();
             *self.reader.locks() = self.locks.clone();
             self.reader.set_copying(self.engine.view().get(META, COPY_KEY)?.is_some());

@@ -13,6 +13,7 @@ mod cluster;
 mod codec;
 mod compaction;
 mod cost;
+mod counts;
 mod credentials;
 mod format;
 mod generate;
