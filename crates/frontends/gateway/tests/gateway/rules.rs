@@ -118,19 +118,35 @@ async fn locations_and_cookies_of_a_backend_are_rewritten() {
 #[tokio::test]
 async fn a_backend_can_have_an_internal_file_sent() {
     let fixture = Fixture::start().await;
-    let headers = [("x-accel-redirect", "/private/report.txt"), ("content-disposition", "attachment")];
+    let headers = [
+        ("x-accel-redirect", "/private/report.txt"),
+        ("content-disposition", "attachment"),
+        ("set-cookie", "s=1; Path=/"),
+    ];
     fixture.register(Backend::start(move |_| async move { reply(200, &headers, "") }).await.port).await;
     fixture.file("private/report.txt", "report");
     fixture
         .route(json!({ "name": "private", "path": "/private", "root": fixture.www(""), "internal": true }))
         .await;
-    fixture.route(json!({ "accel_redirect": true })).await;
+    fixture.route(json!({ "accel_redirect": true, "cookie_paths": "/ /shop/" })).await;
     let response = fixture.get("/download").await;
+    assert_eq!(header(response.headers(), "set-cookie"), "s=1; Path=/shop/");
     assert_eq!(
         (response.body().as_str(), header(response.headers(), "content-disposition")),
         ("report", "attachment")
     );
     assert_eq!(fixture.get("/private/report.txt").await.status(), 404);
+}
+
+#[tokio::test]
+async fn a_fixed_answer_obeys_preconditions() {
+    let fixture = Fixture::start().await;
+    fixture.route(json!({ "match": "prefix", "rules": "return 200 ok" })).await;
+    for (condition, status) in
+        [(("if-none-match", "*"), 304), (("if-none-match", "\"a\""), 200), (("if-match", "\"a\""), 412)]
+    {
+        assert_eq!(fixture.send("GET", "/", &[condition], "").await.status(), status);
+    }
 }
 
 #[tokio::test]

@@ -86,6 +86,7 @@ impl Walk<'_> {
         {
             return Ok(Step::Fail(response));
         }
+        self.rewrite_locations(site, response.headers_mut());
         let has_accel = site.accel_redirect && response.headers().keys().any(|name| is_accel(name.as_str()));
         if has_accel && response.headers().contains_key(&ACCEL_REDIRECT) {
             return self.follow_accel_redirect(response.headers());
@@ -96,7 +97,6 @@ impl Walk<'_> {
         if has_accel {
             remove_where(response.headers_mut(), is_accel);
         }
-        self.rewrite_locations(site, response.headers_mut());
         Ok(if status == StatusCode::SWITCHING_PROTOCOLS {
             Step::Finish(response)
         } else {

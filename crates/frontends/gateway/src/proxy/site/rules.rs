@@ -68,7 +68,23 @@ impl Walk<'_> {
         passes != condition.is_negated
     }
 
+    /// The status of a 200 that has no validators, after the request's preconditions as nginx judges them.
+    fn conditional_status(&self) -> Result<StatusCode, Refusal> {
+        let headers = self.headers();
+        if headers.contains_key(header::IF_UNMODIFIED_SINCE)
+            || headers.get(header::IF_MATCH).is_some_and(|tag| tag != "*")
+        {
+            return Err(Refusal::Status(StatusCode::PRECONDITION_FAILED));
+        }
+        let is_unmodified = headers.get(header::IF_NONE_MATCH).is_some_and(|tag| tag == "*")
+            && !headers.contains_key(header::IF_MODIFIED_SINCE);
+        Ok(if is_unmodified { StatusCode::NOT_MODIFIED } else { StatusCode::OK })
+    }
+
     fn answer(&self, site: &Site, status: StatusCode, text: Option<&Template>) -> Result<Step, Refusal> {
+        let is_conditional =
+            status == StatusCode::OK && self.error_page.flatten().is_none() && self.parent_method.is_none();
+        let status = if is_conditional { self.conditional_status()? } else { status };
         let mut response = Response::new(Content::default());
         *response.status_mut() = status;
         match (status.as_u16(), text) {
