@@ -64,8 +64,10 @@ def main(althing: int, envoy: int) -> None:
     for name, path, expected in [("usual", "/late", 200), ("hasty", "/late", 504), ("hasty", "/stream", 200), ("restless", "/stream", 0)]:
         assert (found := status(envoy, path, {"Host": name})) == expected, (name, path, found)
     print("ok   Envoy ends a late head and a silent stream only for the services that ask for it")
-    for name, upgrade, expected in [("usual", "websocket", 101), ("usual", "derp", 403), ("hasty", "derp", 101), ("restless", "websocket", 403)]:
-        assert (found := status(envoy, "/", {"Host": name, "Connection": "upgrade", "Upgrade": upgrade})) == expected, (name, upgrade, found)
+    upgrades = [("usual", "websocket", 101), ("usual", "derp", 403), ("hasty", "derp", 101), ("restless", "websocket", 403)]
+    for name, upgrade, expected in upgrades:
+        found = status(envoy, "/", {"Host": name, "Connection": "upgrade", "Upgrade": upgrade})
+        assert found == expected, (name, upgrade, found)
     print("ok   Envoy passes on each service's own upgrades")
 
 

@@ -25,6 +25,8 @@ async fn a_password_is_checked_against_the_file_as_it_is_now() {
     assert_eq!(fixture.send("GET", "/", &[RIGHT], "").await.status(), 200);
     assert_eq!(header(backend.last().headers(), "x-user"), "ann");
 
+    fixture.file("users", &format!("bob:{{PLAIN}}b\r{USER}\r"));
+    assert_eq!(fixture.send("GET", "/", &[RIGHT], "").await.status(), 200);
     fixture.file("users", "ann:{PLAIN}another\n");
     assert_eq!(fixture.send("GET", "/", &[RIGHT], "").await.status(), 401);
     let outside = fixture.dir.path().join("users");
