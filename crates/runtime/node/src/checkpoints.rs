@@ -42,7 +42,7 @@ const REPLAY_TIME_FACTOR: u32 = 4;
 
 /// Only the time of entries beyond this much for each of their bytes counts. Plain writes are left to the rule for the log's size: loading
 /// their keys would take as long as replaying them, and a checkpoint during a bulk load copies most of the state.
-const PLAIN_NANOS_PER_BYTE: u64 = 100;
+const PLAIN_NANOS_PER_BYTE: u64 = 200;
 
 /// For a checkpoint whose time has not been measured.
 const SAVED_BYTES_PER_MICROSECOND: u64 = 100;
