@@ -254,6 +254,7 @@ impl Part {
                 let program = tasks::sim_cluster()?;
                 command::run(Command::new(&program).args(["--seeds", "100", "--all-services", "--twice"]))?;
                 command::run(Command::new(&program).args(["--seeds", "5", "--all-services", "--attrition"]))?;
+                command::run(Command::new(&program).args(["--seeds", "50", "--mirror"]))?;
                 command::run(Command::new(&program).args(["--minutes", "15"]))
             }
             Part::Bugbank => command::run(Command::new(Simulator::build()?.bugbank).args(BUGBANK_SEARCH)),
