@@ -285,8 +285,8 @@ impl Driver {
     ) -> Result<(Arc<Page>, Revision), EventsError> {
         let watchers = behind.iter().filter_map(|(id, _)| self.watchers.get(*id));
         let ranges = watchers.map(|watcher| watched_range(&watcher.filter)).collect();
-        // The events are held twice while they are encoded.
-        let bytes = (budget::memory::buffer_bytes_max() / 2).max(REVISION_BYTES_MIN);
+        // The events are held twice while they are encoded, and about eight times on their way through the JSON gateway.
+        let bytes = (budget::memory::buffer_bytes_max() / 4).max(REVISION_BYTES_MIN);
         let reader = self.context.own_reader().clone().within(ReadLimit { bytes, ..ReadLimit::NONE });
         let place = PageKey { ranges, from, compacted: reader.compact_revision()? };
         let read = move |at: &PageKey, upto| reader.events_of(&at.ranges, at.from, upto, PAGE_EVENTS);
