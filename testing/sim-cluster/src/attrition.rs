@@ -17,7 +17,7 @@ use crate::site::Site;
 pub const MEMBERS: usize = 7;
 const DEATHS: usize = 3;
 
-/// Healing takes about a quarter of this.
+/// Healing takes about a third of this.
 const HEALING_LIMIT: Duration = Duration::from_secs(60);
 
 /// Longer than any run.
@@ -29,7 +29,7 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
     for line in ["upgrade finalize", "automation on"] {
         until(site, line, |site| site.admin().run(line).map(drop))?;
     }
-    for _ in 0..DEATHS {
+    for death in 1..=DEATHS {
         let victim = choose_victim(site)?;
         let name = site.cluster.name(victim).to_owned();
         site.lose_power(victim, FOR_GOOD)?;
@@ -42,7 +42,10 @@ pub fn run(site: &mut Site, loads: &mut [Running]) -> anyhow::Result<()> {
         site.lose_power(victim, FOR_GOOD)?;
         until(site, "the others take over", |site| check_healed(&site.admin(), &site.cluster))?;
         journal::note(None, "healed", format!("without {name}"));
-        await_progress(loads, &site.cluster.running(), 1)?;
+        // No standby is left for the last one's vote, and a keyspace on every member is only created while all voters are up.
+        for loads in loads.split_mut(|load| death == DEATHS && load.name() == "keyspaces") {
+            await_progress(loads, &site.cluster.running(), 1)?;
+        }
     }
     (0..MEMBERS).for_each(|node| site.release(node));
     site.step()?;

@@ -15,6 +15,8 @@ const DEFAULT_SEEDS: u64 = 500;
 /// The first seed that ends with a restore.
 const LONG_FAULTS_SEED: u64 = 3;
 
+const ATTRITION_SEED: u64 = 2;
+
 struct Run {
     job: Job,
     holds_without_bug: Option<bool>,
@@ -52,8 +54,12 @@ fn plan(args: &Args, first: &Job) -> anyhow::Result<Vec<Run>> {
     whole.options.all_services = whole.options.service.is_empty();
     let faults = schedule::each_long_fault(whole.plan()?.0.members)
         .map(|fault| Job { schedule: Some(fault.to_string()), ..whole.clone() });
-    let mut attrition = whole.clone();
+    // With all services this one run would take minutes.
+    let mut attrition = Job { seed: ATTRITION_SEED, ..first.clone() };
     attrition.options.attrition = true;
+    if !attrition.options.all_services && attrition.options.service.is_empty() {
+        attrition.options.service = vec!["placed-etcd".to_owned()];
+    }
     Ok(faults
         .chain([attrition])
         .map(|job| Run { job, holds_without_bug: None })
