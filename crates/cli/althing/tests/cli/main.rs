@@ -11,6 +11,7 @@ mod invariants;
 mod keyspace_operations;
 mod keyspace_update;
 mod lock;
+mod mirror;
 mod process;
 mod reference;
 mod routes;

@@ -12,6 +12,7 @@ use crate::process::{PATIENCE, Server, free_port};
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Member", &["althing_"]),
     ("Backups", &["althing_backup_", "althing_archive_"]),
+    ("Mirrors", &["althing_mirror_"]),
     ("Groups", &["althing_group_"]),
     ("Redis and memcached", &["althing_redis_", "althing_memcached_"]),
     ("ZooKeeper", &["althing_zookeeper_"]),
@@ -69,10 +70,18 @@ fn the_page_is_current() {
     let archive = tempfile::tempdir().unwrap();
     let archiving =
         Server::start_with(&[&format!("--backup-to={}", archive.path().display()), "--backup-continuous"]);
+    let (source, mirror) = crate::mirror::pair(&[]);
+    mirror.client(&["mirror", "status", "--compare"]);
     let scrape_both = || {
         let mut families = scrape(&server);
         families
             .extend(scrape(&archiving).into_iter().filter(|(name, _)| name.starts_with("althing_archive_")));
+        families.extend(
+            [&source, &mirror]
+                .into_iter()
+                .flat_map(scrape)
+                .filter(|(name, _)| name.starts_with("althing_mirror_")),
+        );
         families
     };
 

@@ -1,0 +1,185 @@
+//! `althing mirror`, between clusters of one member each.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::process::{Server, free_port, run, wait_for};
+
+const FLAGS: [&str; 2] = ["--allow-outbound=127.0.0.1", "--allow-anonymous-backups"];
+const REFUSED: &str = "not supported for learner";
+
+fn server(flags: &[&str]) -> Server {
+    let server = Server::start_with(&[&FLAGS, flags].concat());
+    server.client(&["upgrade", "finalize"]);
+    server
+}
+
+/// A source with one key, and its mirror, which was started with `options`.
+pub fn pair(options: &[&str]) -> (Server, Server) {
+    let (source, mirror) = (server(&[]), server(&[]));
+    source.client(&["put", "first", "1"]);
+    mirror.client(&[&["mirror", "start", "--from", &source.endpoint], options].concat());
+    (source, mirror)
+}
+
+fn status(server: &Server) -> Value {
+    serde_json::from_str(&server.client(&["mirror", "status", "--json"])).unwrap()
+}
+
+fn value(server: &Server, keyspace: &str, key: &str) -> String {
+    let output = run(&server.with_endpoint(&["get", key, "--keyspace", keyspace]));
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+fn await_value(server: &Server, keyspace: &str, key: &str, expected: &str) {
+    wait_for(&format!("{key} in {keyspace}"), || (value(server, keyspace, key) == expected).then_some(()));
+}
+
+fn redis(address: &str, command: &str) -> Option<String> {
+    let mut stream = TcpStream::connect(address).ok()?;
+    stream.write_all(format!("{command}\r\n").as_bytes()).ok()?;
+    BufReader::new(stream).lines().next()?.ok()
+}
+
+#[test]
+fn a_mirror_follows_keyspaces_refuses_writes_and_goes_on_after_a_crash() {
+    let (source, mut mirror) = pair(&[]);
+    assert_eq!(value(&mirror, "default", "first"), "1");
+    assert!(mirror.client_failure(&["put", "k", "v"]).contains(REFUSED));
+    assert!(mirror.client_failure(&["keyspace", "create", "own"]).contains("mirror"));
+
+    for model in ["etcd", "eventual"] {
+        source.client(&["keyspace", "create", model, "--model", model]);
+        source.client(&["put", "k", model, "--keyspace", model]);
+        await_value(&mirror, model, "k", model);
+    }
+    mirror.kill_and_restart();
+    source.client(&["keyspace", "delete", "etcd"]);
+    source.client(&["put", "second", "2"]);
+    await_value(&mirror, "default", "second", "2");
+    assert!(!mirror.client(&["keyspace", "list", "--json"]).contains(r#""name":"etcd""#));
+    assert!(mirror.client(&["mirror", "status", "--compare"]).contains("shards equal"));
+}
+
+#[test]
+fn a_switchover_keeps_revisions_and_turns_the_source_into_the_mirror() {
+    let ports = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let [east, west] = ports.each_ref().map(|port| server(&[&format!("--listen=redis={port}")]));
+    wait_for("a write", || redis(&ports[0], "INCR n").filter(|reply| reply == ":1"));
+    west.client(&["mirror", "start", "--from", &east.endpoint]);
+    assert!(redis(&ports[1], "INCR n").unwrap().starts_with("-READONLY"));
+
+    for (round, (old, new)) in [(&east, &west), (&west, &east)].into_iter().enumerate() {
+        old.client(&["put", "k", &round.to_string()]);
+        let modified = |server: &Server| {
+            serde_json::from_str::<Value>(&server.client(&["get", "k", "--json"])).unwrap()["kvs"].clone()
+        };
+        let before = modified(old);
+        new.client(&["mirror", "promote"]);
+        assert_eq!(modified(new), before);
+        assert!(old.client_failure(&["put", "k", "late"]).contains(REFUSED));
+        assert_eq!(redis(&ports[1 - round], "INCR n").unwrap(), format!(":{}", round + 2));
+        new.client(&["put", "k", "new"]);
+        await_value(old, "default", "k", "new");
+        assert!(old.client(&["mirror", "status", "--compare"]).contains("shards equal"));
+    }
+}
+
+#[test]
+fn a_forced_promotion_leaves_out_a_mistake_and_the_old_source_is_saved_before_it_follows() {
+    let (source, mirror) = pair(&["--delay", "1h"]);
+    let received = |after: &Value| {
+        wait_for("a cut", || {
+            status(&mirror)["received_ms"].as_i64().filter(|ms| Some(*ms - 1_000) > after.as_i64())
+        })
+    };
+    source.client(&["put", "second", "2"]);
+    let before_ms = received(&status(&mirror)["received_ms"]);
+    source.client(&["del", "first"]);
+    received(&before_ms.into());
+    assert_eq!(value(&mirror, "default", "second"), "", "it waits for its delay");
+
+    let at = timeline::time::format(before_ms);
+    let said = mirror.client(&["mirror", "promote", "--force", "--at", &at]);
+    assert!(said.contains(&format!("up to {at}")) && said.contains("takes no writes"), "{said}");
+    assert_eq!([value(&mirror, "default", "first"), value(&mirror, "default", "second")], ["1", "2"]);
+    assert!(source.client_failure(&["put", "k", "v"]).contains(REFUSED));
+
+    let (directory, start) = (tempfile::tempdir().unwrap(), ["mirror", "start", "--from", &mirror.endpoint]);
+    let saved = directory.path().join("saved");
+    assert!(source.client_failure(&start).contains("--save"));
+    source.client(&[&start[..], &["--save", saved.to_str().unwrap()]].concat());
+    assert!(saved.read_dir().unwrap().count() > 1);
+    assert_eq!(value(&source, "default", "first"), "1");
+}
+
+#[test]
+fn a_mirror_of_an_archive_is_promoted_only_by_force() {
+    let archive = tempfile::tempdir().unwrap();
+    let destination = archive.path().to_str().unwrap();
+    let mut source =
+        server(&[&format!("--backup-to={destination}"), "--backup-continuous", "--archive-interval=1s"]);
+    let mirror = server(&[]);
+    source.client(&["put", "first", "1"]);
+    wait_for("the archive", || {
+        run(&mirror.with_endpoint(&["mirror", "start", "--from", destination])).status.success().then_some(())
+    });
+    source.client(&["put", "second", "2"]);
+    await_value(&mirror, "default", "second", "2");
+    source.process.signal(Signal::KILL);
+    source.process.wait();
+
+    assert!(mirror.client_failure(&["mirror", "promote"]).contains("--force"));
+    mirror.client(&["mirror", "promote", "--force"]);
+    mirror.client(&["put", "third", "3"]);
+    assert_eq!(value(&mirror, "default", "first"), "1");
+}
+
+#[test]
+fn only_an_empty_cluster_follows_and_only_another_primary() {
+    let ((source, mirror), third) = (pair(&[]), server(&[]));
+    let start =
+        |at: &Server, from: &Server| at.client_failure(&["mirror", "start", "--from", &from.endpoint]);
+    assert!(start(&source, &source).contains("this cluster itself"));
+    assert!(start(&third, &mirror).contains("must be a primary"));
+    third.client(&["put", "own", "1"]);
+    assert!(start(&third, &source).contains("only an empty cluster"));
+    assert!(source.client_failure(&["mirror", "promote"]).contains("is the primary"));
+}
+
+#[test]
+fn a_mirror_has_its_sources_users_and_expires_nothing_until_it_is_promoted() {
+    let (mut source, mirror) = (server(&["--bcrypt-cost=4"]), server(&[]));
+    for line in
+        ["user add root:secret", "user add copy:pw", "user grant-role copy althing:mirror", "auth enable"]
+    {
+        source.client(&line.split(' ').collect::<Vec<_>>());
+    }
+    let as_root = |server: &Server, line: &str| {
+        let output =
+            run(&server.with_endpoint(&format!("--user root:secret {line}").split(' ').collect::<Vec<_>>()));
+        output.status.success().then(|| String::from_utf8(output.stdout).unwrap())
+    };
+    let start = ["mirror", "start", "--from", &source.endpoint];
+    assert!(mirror.client_failure(&start).contains("cannot use the source"));
+    mirror.client(&[&start[..], &["--source-user", "copy:pw"]].concat());
+    wait_for("the source's users", || as_root(&mirror, "user get copy"));
+    assert!(mirror.client_failure(&["get", "k"]).contains("--user"));
+
+    let lease = as_root(&source, "lease grant 4").unwrap();
+    let lease = lease
+        .split_whitespace()
+        .find(|word| word.len() > 8 && u64::from_str_radix(word, 16).is_ok())
+        .unwrap();
+    as_root(&source, &format!("put k v --lease {lease}")).unwrap();
+    wait_for("the key", || as_root(&mirror, "get k"));
+    source.process.signal(Signal::KILL);
+    source.process.wait();
+    std::thread::sleep(std::time::Duration::from_secs(5));
+    assert!(as_root(&mirror, "get k").is_some(), "the mirror has expired a lease");
+    as_root(&mirror, "mirror promote --force").unwrap();
+    wait_for("the lease's end", || as_root(&mirror, "get k").is_none().then_some(()));
+}
