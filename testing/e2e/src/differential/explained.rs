@@ -21,6 +21,9 @@ pub fn row(request: &Request, theirs: &Answer, ours: &Answer) -> Option<&'static
         "watch" if is_refused_watcher(ours) && request.body["create_request"]["range_end"] == "AA==" => {
             Some("D43")
         }
+        "watch" if is_refused_watcher(ours) && request.body["create_request"]["start_revision"] == -1 => {
+            Some("D82")
+        }
         "auth/role/get" if request.body["role"] == "root" => Some("D40"),
         "kv/txn" if is(ours, "user name is empty") && !request.body.to_string().contains("request_") => {
             Some("D31")
