@@ -25,6 +25,9 @@ const INTERVAL: Duration = Duration::from_secs(2);
 /// How long a shard must have been idle before it is merged.
 const IDLE_TIME: Duration = Duration::from_secs(120);
 
+/// How long a keyspace must have overloaded a member before it is split for that. A brief swing of the rates is no reason.
+const OVERLOAD_TIME: Duration = Duration::from_secs(20);
+
 /// Between two attempts to split a shard that could not be split.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
 
@@ -39,6 +42,8 @@ struct Resizer {
     host: Host,
     keyspaces: Keyspaces,
     idle_since: BTreeMap<GroupId, Instant>,
+    /// By the name of the keyspace.
+    overloading_since: BTreeMap<String, Instant>,
     /// The shards whose split has failed.
     failed_at: BTreeMap<GroupId, Instant>,
 }
@@ -46,8 +51,14 @@ struct Resizer {
 pub(crate) fn start(host: &Host, keyspaces: &Keyspaces) {
     let serving = keyspaces.clone();
     host.serve_peers(&SLOT_SIZES, move |group| slot_sizes(serving.clone(), group));
-    let (idle_since, failed_at) = Default::default();
-    let resizer = Resizer { host: host.clone(), keyspaces: keyspaces.clone(), idle_since, failed_at };
+    let (idle_since, overloading_since, failed_at) = Default::default();
+    let resizer = Resizer {
+        host: host.clone(),
+        keyspaces: keyspaces.clone(),
+        idle_since,
+        overloading_since,
+        failed_at,
+    };
     host.spawn(supervise("splitting and merging shards", resizer, Resizer::run));
 }
 
@@ -72,9 +83,13 @@ impl Resizer {
                 self.keyspaces.known_topology().ok().filter(|_| default.leader() == Some(default.id()));
             let Some(outlook) = topology.map(|topology| self.keyspaces.outlook(topology)) else {
                 self.idle_since.clear();
+                self.overloading_since.clear();
                 continue;
             };
             self.note_idle(&outlook);
+            if !is_calm(&outlook) {
+                self.overloading_since.clear();
+            }
             for keyspace in
                 outlook.topology.catalog.keyspaces().iter().filter(is_elastic).filter(|_| is_calm(&outlook))
             {
@@ -91,6 +106,16 @@ impl Resizer {
             .map(|(id, _)| (*id, self.idle_since.get(id).copied().unwrap_or_else(Instant::now)))
             .collect();
         self.failed_at.retain(|_, at| at.elapsed() < RETRY_AFTER);
+    }
+
+    /// The `splits` that the balancer asks for, once it has asked for some at every look for [`OVERLOAD_TIME`].
+    fn lasting(&mut self, keyspace: &str, splits: Vec<Split>) -> Vec<Split> {
+        if splits.is_empty() {
+            self.overloading_since.remove(keyspace);
+            return splits;
+        }
+        let since = self.overloading_since.entry(keyspace.to_owned()).or_insert_with(Instant::now);
+        if since.elapsed() >= OVERLOAD_TIME { splits } else { Vec::new() }
     }
 
     /// Returns whether it began a reshard.
@@ -113,6 +138,7 @@ impl Resizer {
                     parts: it.parts,
                 })
             });
+        let unbalancing = self.lasting(&keyspace.name, unbalancing.collect());
         for split in limits.splits(&loads).into_iter().chain(unbalancing) {
             let (id, ShardLoad { bytes, requests }) = (keyspace.groups[split.shard].id, loads[split.shard]);
             if self.failed_at.contains_key(&id) {
