@@ -125,16 +125,21 @@ fn full_disk(althing: &Althing, etcdctl: &Path) -> anyhow::Result<()> {
     }
 
     let filler = mount.dir.path().join("filler");
-    io::copy(&mut io::repeat(1), &mut File::create(&filler)?).ok(); // until the disk is full
+    let mut filling = File::create(&filler)?;
     let (mut written, log) = (0, cluster.nodes[0].log.clone());
     let waits = || fs::read_to_string(&log).is_ok_and(|text| text.contains("the disk is full"));
     while written < 3 || !waits() && written < 12 {
-        until_ok("the others go on without the full node", || put(written))?;
+        until_ok("the others go on without the full node", || {
+            // Each time, since the node may have freed some space of its own.
+            io::copy(&mut io::repeat(1), &mut filling).ok();
+            put(written)
+        })?;
         written += 1;
     }
     let stays_up = waits() && cluster.exit_status(0)?.is_none();
     claim("a node whose disk is full says so, and stays up", stays_up, &cluster.log_tail(0))?;
 
+    drop(filling);
     fs::remove_file(filler)?;
     let this = format!("--endpoints=127.0.0.1:{}", cluster.nodes[0].client_port);
     until("it has every write", || {
