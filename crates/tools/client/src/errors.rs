@@ -202,7 +202,10 @@ fn advice(message: &str) -> Option<&'static str> {
             "promote or remove the existing learner: althing members promote, or althing members remove",
         ),
         ("unhealthy cluster", "althing status; restart the members that are down, or remove them first"),
-        ("not supported for learner", "use a voter in --endpoints; althing members lists them"),
+        (
+            "not supported for learner",
+            "use a voter in --endpoints; althing members lists them. A mirror takes no writes either: see althing mirror status",
+        ),
         (
             "database space exceeded",
             "delete keys, then althing compact REVISION, althing defrag --cluster and althing alarm disarm; \
