@@ -50,7 +50,6 @@ pub mod simulated;
 mod sql;
 mod term;
 mod transaction;
-mod vote_gate;
 mod xid;
 
 pub use decisions::{committed_branches, open_records};

@@ -72,9 +72,6 @@ pub struct Record {
     /// Only an operator can find out its outcome.
     #[serde(skip)]
     pub is_in_doubt: bool,
-    /// When it passed the vote gate in a group.
-    #[serde(skip)]
-    pub gathered_at_ms: Option<u64>,
     /// The participants that its client has named, with or without a branch so far.
     #[serde(skip)]
     pub targets: BTreeSet<Target>,
@@ -165,7 +162,6 @@ impl Record {
             is_forgotten: false,
             is_one_phase: false,
             is_in_doubt: false,
-            gathered_at_ms: None,
             targets: BTreeSet::new(),
         }
     }
@@ -175,10 +171,8 @@ impl Record {
         self.chosen_id.as_ref().unwrap_or(&self.id)
     }
 
-    /// The time by which its wait for other transactions is limited. A wait at the vote gate starts it anew.
     pub fn age(&self) -> Duration {
-        let since_ms = self.gathered_at_ms.or(self.timeline.first().map(|began| began.at_ms));
-        Duration::from_millis(since_ms.map_or(0, |since_ms| now_ms().saturating_sub(since_ms)))
+        Duration::from_millis(self.timeline.first().map_or(0, |began| now_ms().saturating_sub(began.at_ms)))
     }
 
     /// Drops what only a commit needs.

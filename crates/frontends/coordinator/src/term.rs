@@ -16,7 +16,6 @@ use crate::operation::Target;
 use crate::outbox::{Outbox, Outlets};
 use crate::participants::Participants;
 use crate::record::{Record, State};
-use crate::vote_gate::VoteGate;
 use crate::xid::{Attempt, TransactionId, Xid, digest};
 use crate::{archive, rows};
 
@@ -25,7 +24,6 @@ pub struct Term {
     /// `system`. Local reads see every write of this and earlier epochs.
     pub store: Store,
     pub journal: Journal,
-    pub vote_gate: VoteGate,
     pub participants: Participants,
     pub outbox: Outbox,
     pub metrics: Arc<Metrics>,
@@ -93,7 +91,6 @@ impl Term {
             host,
             store,
             journal,
-            vote_gate: VoteGate::new(),
             outbox: Outbox::new(outlets),
             metrics,
             panicked: Arc::default(),

@@ -12,7 +12,7 @@ use types::Time;
 
 use super::calls::{self, Response};
 use super::work::Branches;
-use crate::group_commit::{self, ExpectedDecision};
+use crate::group_commit::ExpectedDecision;
 use crate::live::Live;
 use crate::participant::{Branch, BranchError, Ending, ErrorKind};
 use crate::record::{BranchState, Record, State, now_ms};
@@ -74,7 +74,6 @@ impl Driver {
     /// Starts the first phase, once the branches are in a durable record if any needs that.
     pub async fn commit(term: Arc<Term>, live: Arc<Live>, branches: Branches, deadline: Instant) -> Driver {
         let started = Instant::now();
-        gather_for_votes(&term, &live).await;
         let needs_record =
             !term.is_extended() || branches.iter().flatten().any(|branch| branch.needs_record());
         let durable = {
@@ -438,19 +437,6 @@ impl Driver {
         record.note(format!("heuristic damage: {target} did not follow the decision"));
         drop(record);
         self.save();
-    }
-}
-
-/// Only where every vote is a listing, which a group can share.
-async fn gather_for_votes(term: &Term, live: &Live) {
-    let delay = match &*live.record() {
-        record if record.branches.is_empty() || record.branches.iter().any(|branch| !branch.is_enlisted) => {
-            return;
-        }
-        record => group_commit::delay_for(record.age()),
-    };
-    if term.vote_gate.pass(delay).await {
-        live.record().gathered_at_ms = Some(now_ms());
     }
 }
 

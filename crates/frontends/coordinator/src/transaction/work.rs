@@ -9,7 +9,6 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::enlisted::EnlistedBranch;
-use crate::group_commit::ExpectedDecision;
 use crate::limits::{BRANCHES_MAX, RESULTS_BYTES_MAX};
 use crate::live::{Live, Order, Resolution, Step};
 use crate::operation::{Action, Operation, Output, Target};
@@ -40,8 +39,6 @@ pub struct Work {
     is_one_shot: bool,
     /// Where an operation is running, for the message of a time-out.
     running_in: Option<Target>,
-    /// Once it has an enlisted branch.
-    expected_at_gate: Option<ExpectedDecision>,
 }
 
 impl Work {
@@ -55,7 +52,6 @@ impl Work {
             busy: None,
             is_one_shot: false,
             running_in: None,
-            expected_at_gate: None,
         }
     }
 
@@ -191,7 +187,6 @@ impl Work {
             BranchRecord { is_enlisted: true, ..BranchRecord::new(target.clone(), xid.branch, None) };
         self.live.record().branches.push(branch);
         self.branches.push(Box::new(EnlistedBranch::new(database, xid.clone())));
-        self.expected_at_gate = Some(self.term.vote_gate.expect());
         Ok((xid, script))
     }
 
