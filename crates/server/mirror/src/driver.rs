@@ -74,7 +74,7 @@ impl Mirror {
         stored.wait_for(Option::is_some).await.ok(); // the sender lives as long as `default`
         loop {
             let (role, is_leader, errors) = (self.role(), leads(), Errors::default());
-            if role.follows() {
+            if role.follows() || role.phase == Phase::Superseded {
                 self.forget_followers();
             }
             let work = async {

@@ -29,6 +29,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long one call waits for a digest.
 const DIGEST_WAIT: Duration = Duration::from_secs(3);
 
+/// Only a new copy ends this error.
+pub(crate) const CANNOT_APPLY: &str =
+    "cannot apply what the source has sent: report this, and run `althing mirror start` to copy again";
+
 struct Step {
     group: GroupId,
     number: StepNumber,
@@ -165,8 +169,7 @@ impl Mirror {
                 .await
                 .ok()?;
         }
-        let refusal = "cannot apply what the source has sent: upgrade this cluster if the source is newer, or else start the mirror again";
-        Some(if is_taken() { String::new() } else { refusal.to_owned() })
+        Some(if is_taken() { String::new() } else { CANNOT_APPLY.to_owned() })
     }
 
     /// The role's one step, in group 0.

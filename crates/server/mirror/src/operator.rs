@@ -17,6 +17,7 @@ use crate::api::{
 };
 use crate::archived::{Archived, timeline_id};
 use crate::driver::promoted;
+use crate::groups::CANNOT_APPLY;
 use crate::live::Live;
 use crate::protocol::{Handover, Hello, Login};
 use crate::role::{Role, Shard, is_url, rings_of, shards_of};
@@ -122,8 +123,9 @@ impl Mirror {
                 .supersede(Handover { role: source, version, urls: from.clone(), login: Login::default() })
                 .await?;
         }
-        let goes_on =
-            role.phase == Phase::Mirror && role.timeline == timeline && !role.is_diverged && !is_saved;
+        let is_stuck =
+            role.is_diverged || self.status().error.is_some_and(|error| error.ends_with(CANNOT_APPLY));
+        let goes_on = role.phase == Phase::Mirror && role.timeline == timeline && !is_stuck && !is_saved;
         if !goes_on {
             self.check_may_be_emptied(&role, is_saved).await?;
         }
@@ -179,7 +181,7 @@ impl Mirror {
                     "the writes{since} may be only in this cluster, and a new copy would delete them"
                 ))
             }
-            Phase::Mirror if self.status().received_ms.is_none() => Ok(()),
+            Phase::Mirror if self.status().complete_ms.is_none() => Ok(()),
             Phase::Mirror => unsaved(
                 "this mirror has data that the source may lack, and a new copy would delete it".to_owned(),
             ),
