@@ -63,7 +63,10 @@ types::wire_fields! {
 
 /// The latest digest of each group on this member, with its slot.
 #[derive(Default)]
-pub(crate) struct Digests(Mutex<BTreeMap<GroupId, (Slot, watch::Receiver<Option<u128>>)>>);
+pub(crate) struct Digests(Mutex<BTreeMap<GroupId, (Slot, PendingDigest)>>);
+
+/// `None` until it is computed.
+type PendingDigest = watch::Receiver<Option<u128>>;
 
 impl Mirror {
     pub(crate) fn serve_groups(self: &Arc<Self>) {
