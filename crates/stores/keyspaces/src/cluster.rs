@@ -325,7 +325,7 @@ impl Keyspaces {
 
     /// The data model called `name`.
     pub fn model(&self, name: &str) -> Option<&Arc<dyn Model>> {
-        self.0.settings.models.iter().chain([&*crate::mirror::RELAY_MODEL]).find(|model| model.name() == name)
+        self.0.settings.models.iter().chain([crate::mirror::relay_model()]).find(|model| model.name() == name)
     }
 
     pub(crate) fn timeout(&self) -> Duration {

@@ -20,7 +20,13 @@ pub const RELAY: &str = "mirror-relay";
 /// The model of [`RELAY`]: an etcd store that stays writable on a mirror.
 pub struct RelayModel;
 
-pub(crate) static RELAY_MODEL: LazyLock<Arc<dyn Model>> = LazyLock::new(|| Arc::new(RelayModel));
+env::process_local! {
+    static RELAY_MODEL: LazyLock<Arc<dyn Model>> = LazyLock::new(|| Arc::new(RelayModel));
+}
+
+pub(crate) fn relay_model() -> &'static Arc<dyn Model> {
+    &RELAY_MODEL
+}
 
 struct RelayReplica(kv_store::Handle);
 
