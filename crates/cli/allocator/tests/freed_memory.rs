@@ -8,7 +8,8 @@ use allocator as _;
 
 fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux has this file");
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("the status has this line");
+    let line =
+        status.lines().find_map(|line| line.strip_prefix("RssAnon:")).expect("the status has this line");
     line.trim_end_matches("kB").trim().parse().expect("it is a number")
 }
 
