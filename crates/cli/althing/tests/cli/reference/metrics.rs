@@ -72,8 +72,11 @@ fn the_page_is_current() {
         Server::start_with(&[&format!("--backup-to={}", archive.path().display()), "--backup-continuous"]);
     let (source, mirror) = crate::mirror::pair(&[]);
     mirror.client(&["mirror", "status", "--compare"]);
-    let scrape_both = || {
+    let scrape_all = || {
         let mut families = scrape(&server);
+        for (name, labels) in WITHOUT_SAMPLES {
+            families.get_mut(*name).unwrap().labels.extend(labels.iter().map(|label| (*label).to_owned()));
+        }
         families
             .extend(scrape(&archiving).into_iter().filter(|(name, _)| name.starts_with("althing_archive_")));
         families.extend(
@@ -87,10 +90,10 @@ fn the_page_is_current() {
 
     let page = Page::read("metrics.md");
     let deadline = Instant::now() + if is_updating() { SETTLING_TIME } else { PATIENCE };
-    let mut families = scrape_both();
+    let mut families = scrape_all();
     while Instant::now() < deadline && (is_updating() || !page.is_current(&blocks(&families))) {
         std::thread::sleep(Duration::from_millis(500));
-        families = scrape_both();
+        families = scrape_all();
     }
     page.check_or_update(&blocks(&families));
 
@@ -113,9 +116,6 @@ fn scrape(server: &Server) -> BTreeMap<String, Family> {
             pairs.filter_map(|pair| Some(pair.split_once('=')?.0.to_owned())).filter(|label| label != "le");
         let family = Family { help: help.to_owned(), kind, labels: labels.collect() };
         assert!(families.insert(name.to_owned(), family).is_none(), "{name} is served twice");
-    }
-    for (name, labels) in WITHOUT_SAMPLES {
-        families.get_mut(*name).unwrap().labels.extend(labels.iter().map(|label| (*label).to_owned()));
     }
     families
 }
