@@ -175,12 +175,8 @@ fn judge(moments: &mut [Restored], history: Option<&[Step]>) -> anyhow::Result<(
 
 /// `None` if the archive says that it has a gap there.
 fn restore(admin: &Client, destination: &str, asked_ms: u64) -> anyhow::Result<Option<Restored>> {
-    // Side by side, because each waits for a new keyspace to elect its leader.
-    let copies = std::thread::scope(|scope| {
-        let threads =
-            KEYSPACES.map(|keyspace| scope.spawn(move || copy(admin, destination, keyspace, asked_ms)));
-        threads.map(|thread| thread.join().ok().context("a restore panicked")?)
-    });
+    // One at a time: with all services running, the members have room for only one more group.
+    let copies = KEYSPACES.map(|keyspace| copy(admin, destination, keyspace, asked_ms));
     let Some(copies) = copies.into_iter().collect::<anyhow::Result<Option<Vec<_>>>>()? else {
         return Ok(None);
     };
