@@ -73,6 +73,14 @@ pub enum Feature {
     GatewayWebServer,
     /// A group can be frozen, and can copy and follow a group of another cluster. The role `althing:mirror` is built in.
     Mirrors,
+    /// The groups of two members share their connections, and idle groups sleep.
+    SharedConnections,
+    /// The groups of a member share their syncs through a journal.
+    Journal,
+    /// The catalog has a row for each keyspace and group, and a member holds up to 1,000 groups.
+    CatalogRows,
+    /// A Redis or memcached keyspace can be replicated in memory alone, with no log on disk.
+    MemoryOnlyKeyspaces,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -147,7 +155,11 @@ impl Feature {
             | Feature::Outbox
             | Feature::OwnedTransactions
             | Feature::GatewayWebServer
-            | Feature::Mirrors => Version(3),
+            | Feature::Mirrors
+            | Feature::SharedConnections
+            | Feature::Journal
+            | Feature::CatalogRows
+            | Feature::MemoryOnlyKeyspaces => Version(3),
         }
     }
 }
