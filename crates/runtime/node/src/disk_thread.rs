@@ -35,14 +35,13 @@ use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
 use crate::mailbox::BlockingBudget;
 use crate::scrub::Scrubber;
 use crate::shared::Shared;
+use crate::sync_mode::SyncMode;
 use crate::tap::LogRequest;
-use crate::unsynced_log::UnsyncedLog;
 
 /// The disk thread's state.
 pub(crate) struct DiskThread<P: Driven, D: Disk> {
     log: KeyedLog<D>,
-    /// `None` if every write is synced.
-    unsynced: Option<UnsyncedLog>,
+    mode: SyncMode,
     backlog: Backlog,
     /// Apart from the archive's, so that either can overflow alone. `None` until a mirror has asked.
     mirror_backlog: Option<Backlog>,
@@ -61,7 +60,7 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
 
 impl<P: Driven, D: Disk> DiskThread<P, D> {
     pub(crate) fn new(
-        (log, unsynced): (KeyedLog<D>, Option<UnsyncedLog>),
+        (log, mode): (KeyedLog<D>, SyncMode),
         outbox: Outbox,
         mailboxes: Mailboxes<P>,
         shared: Arc<Shared>,
@@ -76,7 +75,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             Backlog::new(shared.tap.settings.backlog_bytes, log.stored().last(), log.stored().size_bytes());
         DiskThread {
             log,
-            unsynced,
+            mode,
             backlog,
             mirror_backlog: None,
             gates,
@@ -131,6 +130,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                 DiskInput::Tap(LogRequest::Read { first, last, bytes_max, reply }) => {
                     archive_reads.push((first, last, bytes_max, reply));
                 }
+                DiskInput::Journal(event) => match event {},
                 DiskInput::Read { first, last, bytes_max } => reads.push((first, last, bytes_max)),
             }
         }
@@ -173,7 +173,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         if let Some(syncs) = &self.syncs {
             syncs.begin();
         }
-        if let Some(unsynced) = &mut self.unsynced {
+        if let SyncMode::Skipped(unsynced) = &mut self.mode {
             let failed =
                 |error: std::io::Error| NodeError::Log { path: self.path.clone(), reason: error.to_string() };
             unsynced.before_write(ops, &self.shared).map_err(failed)?;
@@ -238,7 +238,8 @@ impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
     }
 
     fn end(self) {
-        if let Some(unsynced) = self.unsynced.filter(|_| !self.shared.has_failed())
+        if let SyncMode::Skipped(unsynced) = self.mode
+            && !self.shared.has_failed()
             && let Err(error) = unsynced.close()
         {
             tracing::warn!(path = self.path, "the log was not synced: {error}");

@@ -24,6 +24,7 @@ use types::{Epoch, NodeId, SessionId, Slot};
 use crate::driven::Driven;
 use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
+use crate::sync_mode::JournalEvent;
 use crate::tap::{LogEnd, LogRequest, Visit};
 
 /// An input of the core thread.
@@ -137,6 +138,8 @@ pub(crate) enum DiskInput<P: Consensus> {
     Send { after: WriteSeq, frame: HeldFrame },
     /// A request of the archive.
     Tap(LogRequest),
+    /// News from the member's journal.
+    Journal(JournalEvent),
     /// Read records back.
     Read { first: Slot, last: Slot, bytes_max: u64 },
 }

@@ -61,6 +61,7 @@ mod state;
 mod state_store;
 mod stores;
 mod summaries;
+mod sync_mode;
 mod tap;
 #[cfg(test)]
 mod toy;

@@ -47,8 +47,8 @@ use crate::rebuild::{Monitor, Rebuilder};
 use crate::shared::{Clock, Shared};
 use crate::state::{Body, OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
+use crate::sync_mode::SyncMode;
 use crate::tap::Inboxes;
-use crate::unsynced_log::UnsyncedLog;
 
 /// A running node. Dropping it stops it as a crash would; [`stop`](Node::stop) stops it cleanly.
 pub struct Node {
@@ -305,11 +305,13 @@ fn launch<P: Driven>(
     threads.stage(closer(&mailboxes.apply), [("apply", apply_body)])?;
     let outbox = Outbox::new(peers.clone());
     let disk_body = match log {
-        AnyLog::Real(log, unsynced) => {
+        AnyLog::Real(log, mode) => {
             let scrub = config.scrub_bytes_per_second;
-            disk_body((log, unsynced), outbox, mailboxes.clone(), shared.clone(), scrub, log_path)
+            disk_body((log, mode), outbox, mailboxes.clone(), shared.clone(), scrub, log_path)
         }
-        AnyLog::Memory(log) => disk_body((log, None), outbox, mailboxes.clone(), shared.clone(), 0, log_path),
+        AnyLog::Memory(log) => {
+            disk_body((log, SyncMode::Own), outbox, mailboxes.clone(), shared.clone(), 0, log_path)
+        }
     };
     threads.stage(closer(&mailboxes.disk), [("disk", disk_body)])?;
     let shares_port = config.group.is_some();
@@ -507,7 +509,7 @@ fn closer<T: Send + 'static>(mailbox: &Arc<Mailbox<T>>) -> Box<dyn Fn() + Send +
 }
 
 fn disk_body<P: Driven, D: Disk>(
-    log: (KeyedLog<D>, Option<UnsyncedLog>),
+    log: (KeyedLog<D>, SyncMode),
     outbox: Outbox,
     mailboxes: Mailboxes<P>,
     shared: Arc<Shared>,

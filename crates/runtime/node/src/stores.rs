@@ -17,11 +17,12 @@ use crate::rebuild::{self, Rebuilder};
 use crate::recovery::IntactLog;
 use crate::staging::Staged;
 use crate::state::{OpenState, State};
+use crate::sync_mode::SyncMode;
 use crate::unsynced_log::{UnsyncedLog, may_have_lost_tail};
 
 /// The log of a node, wherever it is.
 pub(crate) enum AnyLog {
-    Real(KeyedLog<RealDisk>, Option<UnsyncedLog>),
+    Real(KeyedLog<RealDisk>, SyncMode),
     Memory(KeyedLog<MemDisk>),
 }
 
@@ -74,8 +75,10 @@ impl Stores {
         if !is_written && !identity.is_initial_member {
             identity.write(&member)?; // before the log exists, because the flags alone do not give a joining member's id
         }
-        let unsynced =
-            (config.durability == Durability::Memory).then(|| UnsyncedLog::new(disk.sync_switch(), &member));
+        let mode = match config.durability == Durability::Memory {
+            true => SyncMode::Skipped(UnsyncedLog::new(disk.sync_switch(), &member)),
+            false => SyncMode::Own,
+        };
         let keys = config.encryption.as_ref();
         let (log, index) =
             KeyedLog::open_index(disk, log_owner(&identity), log_options(config.log_segment_bytes), keys)
@@ -105,7 +108,7 @@ impl Stores {
         Ok(Stores {
             identity,
             member_dir: Some(member),
-            log: AnyLog::Real(log, unsynced),
+            log: AnyLog::Real(log, mode),
             recovery,
             state,
             staged,
