@@ -81,6 +81,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CoalescingIo<S> {
         let mut taken = 0;
         for buf in bufs {
             match self.as_mut().poll_write(cx, buf) {
+                // No later buffer may overtake the rest of this one.
+                Poll::Ready(Ok(len)) if len < buf.len() => return Poll::Ready(Ok(taken + len)),
                 Poll::Ready(Ok(len)) => taken += len,
                 stopped if taken == 0 => return stopped,
                 _ => break,
@@ -161,6 +163,24 @@ mod tests {
         far.read_to_end(&mut read).await.unwrap();
         writer.await.unwrap();
         assert_eq!(read, expected);
+    }
+
+    #[tokio::test]
+    async fn a_vectored_write_ends_where_the_peer_stops_taking() {
+        let (near, mut far) = duplex(100);
+        let (mut io, body) = (CoalescingIo::new(near), vec![b'-'; BUFFER_BYTES_MAX + 1]);
+        let parts = [&b"10001\r\n"[..], &body, b"\r\n"];
+        let (mut slices, mut read) = (parts.map(io::IoSlice::new), Vec::new());
+        let write = async {
+            let mut rest = &mut slices[..];
+            while !rest.is_empty() {
+                let written = io.write_vectored(rest).await.unwrap();
+                io::IoSlice::advance_slices(&mut rest, written);
+            }
+            io.shutdown().await.unwrap();
+        };
+        tokio::join!(write, far.read_to_end(&mut read)).1.unwrap();
+        assert!(read == parts.concat());
     }
 
     #[tokio::test]
