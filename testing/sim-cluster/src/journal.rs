@@ -149,6 +149,10 @@ impl<S: Subscriber> Layer<S> for MemberLogs {
                 journal().leader = node;
             }
         }
+        // The operator would otherwise wait for such a mirror until the run's time is out.
+        if text.contains("cannot apply what the source has sent") {
+            fail(Failure::new("the mirror is equal", &text));
+        }
         let kind = match *event.metadata().level() {
             Level::ERROR => "error",
             Level::WARN => "warning",

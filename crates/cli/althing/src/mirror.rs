@@ -77,6 +77,9 @@ pub async fn run(client: &Client, command: &MirrorCommand) -> Outcome {
         MirrorCommand::Status { compare: true } => {
             let before: MirrorStatus =
                 patient.api_send(Method::POST, COMPARE_PATH, &()).await.map_err(failure)?;
+            if before.delay_ms > 0 {
+                output::warning("the comparison takes as long as the mirror's delay");
+            }
             wait(client, |status| status.digests != before.digests || status.role != Phase::Mirror)
                 .await
                 .map_err(failure)?

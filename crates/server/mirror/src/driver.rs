@@ -15,6 +15,7 @@ use types::Wire;
 use crate::api::Phase;
 use crate::apply::Garbage;
 use crate::compare::WantedDigest;
+use crate::groups::CANNOT_APPLY;
 use crate::protocol::{self, DIVERGED};
 use crate::relay::Relay;
 use crate::role::{Role, Shard, random_id};
@@ -24,6 +25,9 @@ use crate::{Mirror, RETRY_DELAY, Result, lock, unavailable};
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An error is reported once it has lasted this long, since elections on either side cause short ones.
 const ERROR_PATIENCE: Duration = Duration::from_secs(3);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// Each attempt at a step that is declined writes it to the group's log again.
+const DECLINED_DELAY: Duration = Duration::from_secs(5);
 /// How long a forced promotion tries to stop the old source first, and how often it tries afterwards.
 const FENCE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long it tries to read the end of an archive.
@@ -43,11 +47,11 @@ pub(crate) struct Session {
 
 /// The current error of each of a driver's tasks, with its first time.
 #[derive(Default)]
-struct Errors(Mutex<BTreeMap<&'static str, (Instant, String)>>);
+pub(crate) struct Errors(Mutex<BTreeMap<&'static str, (Instant, String)>>);
 
 impl Errors {
     /// Returns whether there was no error.
-    fn note(&self, task: &'static str, outcome: &Result<()>) -> bool {
+    pub(crate) fn note(&self, task: &'static str, outcome: &Result<()>) -> bool {
         let mut errors = lock(&self.0);
         match outcome {
             Ok(()) => _ = errors.remove(task),
@@ -99,14 +103,18 @@ impl Mirror {
     }
 
     async fn report_errors(&self, role: &Role, errors: &Errors) {
-        let mut logged = None;
+        let mut logged = None::<Instant>;
         loop {
             sleep(RETRY_DELAY).await;
             let error = errors.lasting();
-            if let Some(error) = error.as_ref().filter(|_| logged.is_none()) {
-                tracing::warn!(role = %role.phase, "the mirror cannot go on yet: {error}");
+            match &error {
+                Some(error) if logged.is_none_or(|at| at.elapsed() >= ERROR_LOG_INTERVAL) => {
+                    tracing::warn!(role = %role.phase, "the mirror cannot go on yet: {error}");
+                    logged = Some(Instant::now());
+                }
+                None if logged.take().is_some() => tracing::info!(role = %role.phase, "the mirror goes on"),
+                _ => {}
             }
-            logged.clone_from(&error);
             if let Ok(relay) = self.relay() {
                 relay
                     .update_report(|report| (report.generation, report.error) = (role.generation, error))
@@ -198,7 +206,11 @@ impl Mirror {
         let session = self.session(role).await?;
         let apply = async {
             loop {
-                errors.note("apply", &session.apply_due(role.delay_ms).await);
+                let outcome = session.apply_due(role.delay_ms).await;
+                errors.note("apply", &outcome);
+                if outcome.is_err_and(|error| error.message.contains(CANNOT_APPLY)) {
+                    sleep(DECLINED_DELAY).await;
+                }
                 timeout(RETRY_DELAY, session.has_received.notified()).await.ok();
             }
         };
@@ -218,7 +230,7 @@ impl Mirror {
             if !role.is_diverged {
                 tokio::join!(
                     self.receive_cuts(&session, &source, errors),
-                    session.follow_rings(&source),
+                    session.follow_rings(&source, errors),
                     compare
                 );
             }

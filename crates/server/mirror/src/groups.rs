@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use keyspaces::{Catalog, GroupId};
 use rpc::{Codec, Method};
 use service_kit::ApiError;
-use state_machine::mirror::{Action, MirrorCommand, Mode, StepNumber};
+use state_machine::mirror::{Action, MirrorCommand, Mirroring, Mode, StepNumber};
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::{NodeId, Slot, Wire};
@@ -29,9 +29,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long one call waits for a digest.
 const DIGEST_WAIT: Duration = Duration::from_secs(3);
 
-/// Only a new copy ends this error.
-pub(crate) const CANNOT_APPLY: &str =
-    "cannot apply what the source has sent: report this, and run `althing mirror start` to copy again";
+/// Part of the error of a step that a group has declined. Only an upgrade or a new copy ends that.
+pub(crate) const CANNOT_APPLY: &str = "cannot apply what the source has sent";
 
 struct Step {
     group: GroupId,
@@ -157,22 +156,26 @@ impl Mirror {
         let group = self.keyspaces().group(group)?;
         let is_taken =
             || group.node.mirroring().borrow().as_ref().is_some_and(|mirroring| mirroring.step >= number);
-        if !is_taken() {
-            // Entries are never refused, since they may be what frees the space.
-            if matches!(action, Action::Load(_))
-                && let Err(shortage) =
-                    budget::disk::admit(0).and_then(|()| budget::memory::admit_write(&group.keyspace))
-            {
-                return Some(format!("has no room for the source's data: {}", shortage.cause));
-            }
-            let version = self.keyspaces().default_store().version();
-            group
-                .node
-                .propose_mirror(&MirrorCommand::Step(number, action), version, self.timeout())
-                .await
-                .ok()?;
+        if is_taken() {
+            return Some(String::new());
         }
-        Some(if is_taken() { String::new() } else { CANNOT_APPLY.to_owned() })
+        // Entries are never refused, since they may be what frees the space.
+        if matches!(action, Action::Load(_))
+            && let Err(shortage) =
+                budget::disk::admit(0).and_then(|()| budget::memory::admit_write(&group.keyspace))
+        {
+            return Some(format!("has no room for the source's data: {}", shortage.cause));
+        }
+        let (command, version) =
+            (MirrorCommand::Step(number, action.clone()), self.keyspaces().default_store().version());
+        group.node.propose_mirror(&command, version, self.timeout()).await.ok()?;
+        if is_taken() {
+            return Some(String::new());
+        }
+        let why = why_declined(&action, &group.node.mirroring().borrow().clone().unwrap_or_default());
+        Some(format!(
+            "{CANNOT_APPLY}: {why}. If the source is newer, upgrade this cluster. If not, report this, and run `althing mirror start` to copy again"
+        ))
     }
 
     /// The role's one step, in group 0.
@@ -275,6 +278,43 @@ impl Mirror {
     }
 }
 
+/// `after` is what the group stores once it has executed the step.
+fn why_declined(action: &Action, after: &Mirroring) -> String {
+    match (action, after.mode, after.followed_slot().map(Slot::next)) {
+        (Action::Load(_), Mode::Copying(index), _) => {
+            format!("it cannot read chunk {index} of the checkpoint")
+        }
+        (Action::Entries(first, _), _, Some(next)) if *first > next => {
+            format!("it needs slot {} next, and got slot {}", next.0, first.0)
+        }
+        (Action::Entries(..), _, Some(next)) => format!("it cannot execute the entry in slot {}", next.0),
+        (_, mode, _) => format!("the step does not fit its mode, which is {mode:?}"),
+    }
+}
+
 fn no_leader(group: GroupId) -> ApiError {
     unavailable(format_args!("group {group} has no leader"))
+}
+
+#[cfg(test)]
+mod tests {
+    use state_machine::Header;
+
+    use super::*;
+
+    #[test]
+    fn a_declined_step_is_explained() {
+        let source = Some(Header { applied: Slot(7), ..Header::default() });
+        let why = |action, mode| {
+            why_declined(&action, &Mirroring { mode, source: source.clone(), ..Mirroring::default() })
+        };
+        let entries = |first| Action::Entries(Slot(first), Vec::new());
+        assert_eq!(
+            why(Action::Load(Bytes::new()), Mode::Copying(2)),
+            "it cannot read chunk 2 of the checkpoint"
+        );
+        assert_eq!(why(entries(9), Mode::Following), "it needs slot 8 next, and got slot 9");
+        assert_eq!(why(entries(5), Mode::Following), "it cannot execute the entry in slot 8");
+        assert_eq!(why(entries(8), Mode::Frozen), "the step does not fit its mode, which is Frozen");
+    }
 }

@@ -1,11 +1,13 @@
 //! Calls the other cluster, through whichever of its members answers, and only where `--allow-outbound` allows.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use futures_util::stream::{self, StreamExt, TryStreamExt};
+use futures_util::future::{BoxFuture, FutureExt};
+use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use http::{Request, StatusCode, header};
 use serde::Deserialize;
 use service_kit::{ApiError, Outbound};
@@ -16,6 +18,9 @@ use crate::protocol::{self, DIVERGED, Hello, Login, Messages, SILENCE_MAX, decod
 use crate::{Mirror, Result, unavailable};
 
 const ERROR_BYTES_MAX: usize = 4096;
+/// When a member has been silent for this long, the next is asked as well. A hello is part of other calls, and costs nothing.
+const CALL_PATIENCE: Duration = Duration::from_secs(3);
+const HELLO_PATIENCE: Duration = Duration::from_secs(1);
 
 pub(crate) struct Live {
     outbound: Outbound,
@@ -51,27 +56,25 @@ impl Live {
         decode(messages.inspect_err(|_| self.prefer_next())?.pop().unwrap_or_default())
     }
 
-    /// Asks each member at most once. If none accepts the call, a refusal is returned rather than a silence.
+    /// Asks each member at most once, and takes the first answer.
     pub(crate) async fn stream(&self, name: &str, body: Bytes) -> Result<Messages> {
-        let (mut failure, first) =
-            (unavailable("the other cluster has no URL"), self.preferred.load(Ordering::Relaxed));
-        for index in (first..).take(self.urls.len()) {
-            let url = &self.urls[index % self.urls.len()];
-            // Now, since the caller may give up before this member's time is out.
-            self.preferred.store(index + 1, Ordering::Relaxed);
-            match timeout(SILENCE_MAX, self.ask(url, name, body.clone()))
-                .await
-                .unwrap_or_else(|_| Err(unavailable("no answer")))
-            {
-                Ok(messages) => {
-                    self.preferred.store(index, Ordering::Relaxed);
-                    return Ok(messages);
-                }
-                Err(error) if failure.status.is_client_error() && error.code != DIVERGED => {}
-                Err(error) => failure = ApiError { message: format!("{url}: {error}"), ..error },
+        let (first, count) = (self.preferred.load(Ordering::Relaxed), self.urls.len());
+        let attempts = (first..).take(count).map(|index| {
+            let (url, body) = (&self.urls[index % count], body.clone());
+            async move {
+                // Now, since the caller may give up before this member's time is out.
+                self.preferred.store(index + 1, Ordering::Relaxed);
+                let answer = timeout(SILENCE_MAX, self.ask(url, name, body)).await;
+                let messages = answer
+                    .unwrap_or_else(|_| Err(unavailable("no answer")))
+                    .map_err(|error| ApiError { message: format!("{url}: {error}"), ..error })?;
+                self.preferred.store(index, Ordering::Relaxed);
+                Ok(messages)
             }
-        }
-        Err(failure)
+            .boxed()
+        });
+        let patience = if name == protocol::HELLO { HELLO_PATIENCE } else { CALL_PATIENCE };
+        first_success(attempts.collect(), patience).await
     }
 
     fn prefer_next(&self) {
@@ -108,7 +111,24 @@ impl Live {
                 .map_err(|_| unavailable("the other cluster has stopped sending"))?;
             Ok(next.map_err(unavailable)?.map(|bytes| (bytes, body)))
         });
-        Ok(protocol::unframed(bytes.boxed(), 0))
+        Ok(protocol::verified(bytes.boxed()))
+    }
+}
+
+/// Begins the next attempt when one has failed, or after `patience`. If all fail, a refusal is returned rather than a silence.
+async fn first_success<T>(attempts: Vec<BoxFuture<'_, Result<T>>>, patience: Duration) -> Result<T> {
+    let (mut attempts, mut pending) = (attempts.into_iter(), FuturesUnordered::new());
+    let mut failure = unavailable("the other cluster has no URL");
+    loop {
+        pending.extend(attempts.next());
+        match timeout(patience, pending.next()).await {
+            Ok(None) => return Err(failure),
+            Ok(Some(Ok(answer))) => return Ok(answer),
+            Ok(Some(Err(error))) if error.code == DIVERGED || !failure.status.is_client_error() => {
+                failure = error
+            }
+            Ok(Some(Err(_))) | Err(_) => {}
+        }
     }
 }
 
@@ -122,5 +142,28 @@ fn refusal(status: StatusCode, body: &[u8]) -> ApiError {
             "it answers with status {}: it is no Althing cluster, or an older one",
             status.as_u16()
         )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_silent_member_does_not_keep_the_others_from_being_asked() {
+        let attempts = vec![pending().boxed(), ready(Err(unavailable("down"))).boxed(), ready(Ok(3)).boxed()];
+        assert_eq!(first_success(attempts, Duration::from_millis(1)).await.unwrap(), 3);
+    }
+
+    #[tokio::test]
+    async fn a_refusal_is_reported_rather_than_a_failure() {
+        let errors = [unavailable("down"), ApiError::conflict("wrong password"), unavailable("down")];
+        let attempts = errors.map(|error| ready(Err::<(), _>(error)).boxed());
+        assert_eq!(
+            first_success(attempts.into(), CALL_PATIENCE).await.unwrap_err().message,
+            "wrong password"
+        );
     }
 }

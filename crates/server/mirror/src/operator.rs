@@ -124,7 +124,7 @@ impl Mirror {
                 .await?;
         }
         let is_stuck =
-            role.is_diverged || self.status().error.is_some_and(|error| error.ends_with(CANNOT_APPLY));
+            role.is_diverged || self.status().error.is_some_and(|error| error.contains(CANNOT_APPLY));
         let goes_on = role.phase == Phase::Mirror && role.timeline == timeline && !is_stuck && !is_saved;
         if !goes_on {
             self.check_may_be_emptied(&role, is_saved).await?;

@@ -1,7 +1,7 @@
 //! The calls between two clusters. Each is a `POST` to the client port, and its messages have the encoding of `types::Wire`.
 //!
 //! ```text
-//!   request := message        response := (length:u32 message)* 0:u32        a response without that end has failed
+//!   request := message        response := (length:u32 message crc32c:u32)* 0:u32        a response without that end has failed
 //! ```
 
 use std::time::Duration;
@@ -160,12 +160,25 @@ pub(crate) fn decode<T: Wire>(message: Bytes) -> Result<T> {
 /// The bytes of a response.
 pub(crate) fn framed(messages: Messages) -> Messages {
     let frame = |message: Bytes| {
-        stream::iter([Ok(Bytes::copy_from_slice(&(message.len() as u32).to_le_bytes())), Ok(message)])
+        let [length, checksum] = [message.len() as u32 + 4, crc32c::crc32c(&message)]
+            .map(|number| Bytes::copy_from_slice(&number.to_le_bytes()));
+        stream::iter([length, message, checksum].map(Ok))
     };
     messages.map_ok(frame).try_flatten().chain(stream::iter([Ok(Bytes::from_static(&[0; 4]))])).boxed()
 }
 
-/// The messages of a response, or of a backup file of the same form, after its first `header_bytes`.
+/// The messages of a response. A damaged one is an error, so that it is fetched again and never reaches the relay log.
+pub(crate) fn verified(bytes: Messages) -> Messages {
+    let verify = |frame: Bytes| match frame.split_last_chunk() {
+        Some((message, checksum)) if crc32c::crc32c(message) == u32::from_le_bytes(*checksum) => {
+            Ok(frame.slice(..message.len()))
+        }
+        _ => Err(unavailable("the other cluster's answer was damaged on its way")),
+    };
+    unframed(bytes, 0).map(move |frame| frame.and_then(verify)).boxed()
+}
+
+/// The frames of a response, or of a backup file of the same form, after its first `header_bytes`.
 pub(crate) fn unframed(bytes: Messages, header_bytes: usize) -> Messages {
     let next = |(mut bytes, mut pending, skipped): (Messages, BytesMut, usize)| async move {
         fill(&mut bytes, &mut pending, skipped + 4).await?;
@@ -208,18 +221,21 @@ mod tests {
     }
 
     #[test]
-    fn a_response_is_read_in_any_pieces_and_fails_if_it_is_cut_short() {
+    fn a_response_is_read_in_any_pieces_and_fails_if_it_is_cut_short_or_damaged() {
         let messages = [Bytes::from("a"), Bytes::from(vec![7; 300])];
         let whole = collected(framed(stream::iter(messages.clone().map(Ok)).boxed())).unwrap().concat();
         let read = |bytes: &[u8], piece: usize| {
             let pieces: Vec<_> = bytes.chunks(piece).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
-            collected(unframed(stream::iter(pieces).boxed(), 0))
+            collected(verified(stream::iter(pieces).boxed()))
         };
         for piece in [1, 3, 1000] {
             assert_eq!(read(&whole, piece).unwrap(), messages);
         }
         for length in 0..whole.len() {
             assert!(read(&whole[..length], 7).is_err(), "{length} bytes");
+            let mut damaged = whole.clone();
+            damaged[length] ^= 0x10;
+            assert!(read(&damaged, 7).is_err(), "byte {length} is damaged");
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use types::{Fingerprinter, Slot};
 
 use crate::conform::{self, Keyspaces};
-use crate::driver::Session;
+use crate::driver::{Errors, Session};
 use crate::protocol::{Fetch, Fetched, Run, decode};
 use crate::relay::{Appender, Head, Item, Moment, Position, Ring};
 use crate::role::{Part, Shard, rings_of, shards_of};
@@ -97,10 +97,10 @@ impl Session {
     }
 
     /// Reads every eventual keyspace again and again. Never returns.
-    pub(crate) async fn follow_rings(&self, source: &Source) {
+    pub(crate) async fn follow_rings(&self, source: &Source, errors: &Errors) {
         let (mut known, mut versions) = (KnownPages::new(), BTreeMap::new());
         loop {
-            let begun = Instant::now();
+            let (begun, mut outcome) = (Instant::now(), Ok(()));
             for Ring { part, .. } in self
                 .relay
                 .head()
@@ -117,13 +117,17 @@ impl Session {
                 }
                 match self.receive_ring(source, &part, &mut known, false).await {
                     Ok(()) => _ = versions.insert(part.id, version),
-                    Err(error) => tracing::debug!(
-                        keyspace = part.shard.keyspace,
-                        "cannot read an eventual keyspace of the source: {error}"
-                    ),
+                    Err(error) => {
+                        outcome = Err(unavailable(format_args!(
+                            "cannot read keyspace {}: {error}",
+                            part.shard.keyspace
+                        )))
+                    }
                 }
             }
-            tokio::time::sleep(RING_REST_MIN.max(RING_REST_FACTOR * begun.elapsed())).await;
+            // A pass that has waited for a silent source says nothing about its size.
+            let factor = if errors.note("rings", &outcome) { RING_REST_FACTOR } else { 0 };
+            tokio::time::sleep(RING_REST_MIN.max(factor * begun.elapsed())).await;
         }
     }
 

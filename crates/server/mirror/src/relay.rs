@@ -30,8 +30,11 @@ const COMPARE: &str = "compare";
 const ITEMS: &str = "item/";
 const CUTS: &str = "cut/";
 
-const ITEMS_PER_READ: i64 = 32;
-const CUTS_PER_READ: i64 = 256;
+/// A batch of items ends at either limit.
+const BATCH_ITEMS: usize = 32;
+const BATCH_BYTES: usize = 4 << 20;
+/// One read of cuts covers this many sequence numbers.
+const CUT_WINDOW: u64 = 256;
 
 #[derive(Clone)]
 pub(crate) struct Relay {
@@ -353,36 +356,36 @@ impl Relay {
 
     /// The next items after `after` and up to `last`, each with its sequence number. Also returns whether they are all.
     pub(crate) fn items(&self, after: u64, last: u64) -> Result<(Vec<(u64, Item)>, bool)> {
-        let request = RangeRequest {
-            key: key(ITEMS, after + 1),
-            range_end: key(ITEMS, last + 1),
-            limit: ITEMS_PER_READ,
-            ..RangeRequest::default()
-        };
-        let item = |row: kv::KeyValue| {
-            Ok((row.key.last_chunk().map_or(0, |number| u64::from_be_bytes(*number)), decode(row.value)?))
-        };
-        let items = self.range(&request)?.into_iter().map(item).collect::<Result<Vec<_>>>()?;
-        let is_all = (items.len() as i64) < ITEMS_PER_READ;
-        Ok((items, is_all))
+        let (mut items, mut bytes) = (Vec::new(), 0);
+        // One by one: a range would count the keys of the whole backlog, and cannot be limited in bytes.
+        for sequence in after + 1..=last {
+            if items.len() == BATCH_ITEMS || bytes >= BATCH_BYTES {
+                return Ok((items, false));
+            }
+            // The other numbers are those of cuts.
+            if let Some(row) = self.range(&ops::key_range(key(ITEMS, sequence)))?.pop() {
+                bytes += row.value.len();
+                items.push((sequence, decode(row.value)?));
+            }
+        }
+        Ok((items, true))
     }
 
     /// The last of the consecutive cuts after `after` that are due.
     pub(crate) fn last_cut(&self, after: u64, is_due: impl Fn(Moment) -> bool) -> Result<Option<Mark>> {
-        let mut last = None::<Mark>;
-        loop {
-            let key = key(CUTS, last.map_or(after, |last| last.sequence) + 1);
-            let rows = self.range(&RangeRequest { key, limit: CUTS_PER_READ, ..ops::prefix_range(CUTS) })?;
-            if rows.is_empty() {
-                return Ok(last);
-            }
-            for row in rows {
+        let mut last = None;
+        // In windows, since a range counts all its keys whatever its limit, and a long delay leaves many.
+        for first in (after + 1..=self.head()?.sequence).step_by(CUT_WINDOW as usize) {
+            let request =
+                RangeRequest { range_end: key(CUTS, first + CUT_WINDOW), ..ops::key_range(key(CUTS, first)) };
+            for row in self.range(&request)? {
                 match decode::<Mark>(row.value)? {
                     mark if mark.moment.is_some_and(&is_due) => last = Some(mark),
                     _ => return Ok(last),
                 }
             }
         }
+        Ok(last)
     }
 }
 

@@ -1,5 +1,6 @@
 //! What a mirror follows: a running cluster, or its archive.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt;
@@ -13,7 +14,7 @@ use crate::role::{Part, Role};
 use crate::{Mirror, Result};
 
 pub(crate) enum Source {
-    Live(Live),
+    Live(Arc<Live>),
     Archived(Archived),
 }
 
@@ -32,7 +33,7 @@ impl Mirror {
 
     pub(crate) async fn source(&self, role: &Role) -> Result<Source> {
         Ok(match role.has_live_peer() {
-            true => Source::Live(self.peer(role).await?),
+            true => Source::Live(Arc::new(self.peer(role).await?)),
             false => Source::Archived(Archived::open(self, &role.peer.concat()).await?),
         })
     }

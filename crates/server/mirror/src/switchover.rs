@@ -241,9 +241,9 @@ fn superseded(role: &Role, successor: &Role, peer: Vec<String>) -> Role {
 impl Session {
     /// Returns once this cluster has applied every write that the source has acknowledged, and the source acknowledges no more.
     async fn take_over(&self) -> Result<()> {
-        let peer = self.mirror.peer(&self.role).await?;
-        let (handover, source) =
-            (self.mirror.handover(&self.role, &peer), Source::Live(self.mirror.peer(&self.role).await?));
+        // One connection for all calls, so that a silent member is passed over before the source is frozen.
+        let peer = Arc::new(self.mirror.peer(&self.role).await?);
+        let (handover, source) = (self.mirror.handover(&self.role, &peer), Source::Live(peer.clone()));
         persist(|| peer.call::<bool>(protocol::PREPARE, &handover)).await?;
         let mut known = KnownPages::new();
         self.catch_up_rings(&source, &mut known).await?;
