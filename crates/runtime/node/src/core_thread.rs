@@ -411,6 +411,7 @@ impl<P: Driven> CoreThread<P> {
         let is_learner = membership.standing(self.shared.id) == Some(Standing::Learner);
         self.shared.is_learner.store(is_learner, Ordering::Relaxed);
         self.peers.put_in_force(membership);
+        self.log_cache.set_alone(membership.voters().chain(membership.learners()).eq([self.shared.id]));
     }
 
     fn on_leadership(&mut self, role: Role, epoch: Epoch) {

@@ -1,4 +1,4 @@
-//! Decides when an idle group gives back the memory of its cached log entries.
+//! Decides when a group gives back the memory of its cached log entries: once it is idle, or at once if it has no peer to send them to.
 
 use std::time::Duration;
 
@@ -8,23 +8,34 @@ use types::Time;
 const BUSY_BYTES: u64 = 256 << 10;
 const PERIOD: Duration = Duration::from_secs(10);
 
+/// A group of one replica releases its cache after about this many bytes.
+const ALONE_BYTES: u64 = 512 << 10;
+
 pub(super) struct LogCache {
     /// Applied since the last check, or since the cache was released.
     bytes: u64,
     /// `None` while the cache is small.
     check_at: Option<Time>,
+    is_alone: bool,
 }
 
 impl LogCache {
     /// Recovery has filled the cache.
     pub(super) fn new(now: Time) -> LogCache {
-        LogCache { bytes: 0, check_at: Some(now + PERIOD) }
+        LogCache { bytes: 0, check_at: Some(now + PERIOD), is_alone: false }
+    }
+
+    /// Whether this replica is the group's only one.
+    pub(super) fn set_alone(&mut self, is_alone: bool) {
+        self.is_alone = is_alone;
     }
 
     pub(super) fn applied(&mut self, now: Time, bytes: u64) {
         self.bytes += bytes;
-        if self.check_at.is_none() && self.bytes >= BUSY_BYTES {
-            *self = LogCache::new(now);
+        if self.is_alone && self.bytes >= ALONE_BYTES {
+            (self.bytes, self.check_at) = (0, Some(now));
+        } else if self.check_at.is_none() && self.bytes >= BUSY_BYTES {
+            (self.bytes, self.check_at) = (0, Some(now + PERIOD));
         }
     }
 
@@ -58,5 +69,18 @@ mod tests {
             });
         assert_eq!(Vec::from_iter(released), [false, true, false, false, true, false]);
         assert_eq!(cache.deadline(), None);
+    }
+
+    #[test]
+    fn only_a_replica_without_peers_releases_it_while_busy() {
+        for is_alone in [true, false] {
+            let mut cache = LogCache::new(Time(0));
+            cache.set_alone(is_alone);
+            let releases = (0..8).filter(|_| {
+                cache.applied(Time(0), ALONE_BYTES / 2);
+                cache.poll_release(Time(0))
+            });
+            assert_eq!(releases.count() >= 2, is_alone);
+        }
     }
 }
