@@ -208,15 +208,34 @@ fn removed_members_leave_the_index_in_steps_wherever_the_key_goes_and_as_fast_as
             work(&mut machine);
             drop(machine.take_garbage());
         });
-        (bytes.bytes_current, machine.has_stale_indexes())
+        (bytes.bytes_current, machine.needs_cleanup())
     };
     let (full, _) = held(&|machine| run(machine, &format!("zadd z{pairs}")));
     let (_, is_stale) = held(&|machine| run(machine, "zremrangebyrank z 300 5700; rename z y; swapdb 0 1"));
     assert!(is_stale);
-    let (pruned, is_stale) = held(&|machine| (0..14).for_each(|_| machine.prune_indexes()));
+    let (pruned, is_stale) = held(&|machine| (0..14).for_each(|_| machine.clean_up(true)));
     assert!(!is_stale && -pruned > full * 3 / 4, "{pruned} of {full} bytes");
     let refill = format!("zadd z{pairs}; zremrangebyrank z 300 5700; zadd other{pairs}");
     assert!(!held(&|machine| run(machine, &refill)).1);
+}
+
+#[test]
+fn after_writes_to_many_keys_beside_a_snapshot_no_leaf_of_it_stays() {
+    for has_room in [true, false] {
+        let mut machine = Machine::default();
+        let set =
+            |count: usize| format!("mset{}", String::from_iter((0..count).map(|key| format!(" {key} v"))));
+        let all = allocation_counter::measure(|| run(&mut machine, &set(8_000))).count_current;
+        let snapshot = machine.snapshot(&Header::default()).unwrap();
+        (0..100).for_each(|_| run(&mut machine, &set(3)));
+        assert!(!machine.needs_cleanup());
+        run(&mut machine, &set(80));
+        while machine.needs_cleanup() {
+            machine.clean_up(has_room);
+        }
+        let freed = -allocation_counter::measure(|| drop((snapshot, machine.take_garbage()))).count_current;
+        assert_eq!(freed > all * 9 / 10, has_room, "{freed} of {all} allocations");
+    }
 }
 
 #[test]

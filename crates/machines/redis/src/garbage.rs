@@ -40,8 +40,13 @@ impl Garbage {
     pub(crate) fn add(&mut self, value: impl Any + Send, bytes: u64) {
         if (DEFERRED_BYTES_MIN..=self.room).contains(&bytes) {
             self.room -= bytes;
-            self.values.push(Box::new(value));
+            self.push(value);
         }
+    }
+
+    /// Takes a value whatever its size.
+    pub(crate) fn push(&mut self, value: impl Any + Send) {
+        self.values.push(Box::new(value));
     }
 
     pub(crate) fn add_entry(&mut self, entry: Entry) {

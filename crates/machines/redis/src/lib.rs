@@ -54,6 +54,7 @@ mod spec;
 mod state;
 mod store;
 mod timers;
+mod unsharing;
 mod usage;
 mod view;
 mod words;

@@ -1,5 +1,7 @@
 //! The state machine: applies requests, and takes and restores snapshots.
 
+use std::sync::Arc;
+
 use state_machine::mirror::MirrorChange;
 use state_machine::{
     EntryContext, Fatal, Feature, Header, InstallError, Record, Records, ReplyBudget, StateMachine,
@@ -21,6 +23,7 @@ use crate::request::{ClientId, Event, Outcome, Refusal, Request};
 use crate::snapshot::{Loader, Snapshot};
 use crate::state::State;
 use crate::store::{Database, PREFETCH_MAX};
+use crate::unsharing::Unsharing;
 use crate::view::Caller;
 use crate::{memcached, rdb, reshard};
 
@@ -38,6 +41,7 @@ pub struct Machine {
     effects: Effects,
     replies: ReplyBudget,
     has_stale_indexes: bool,
+    unsharing: Unsharing,
 }
 
 impl Machine {
@@ -46,18 +50,20 @@ impl Machine {
         std::mem::take(&mut self.effects.garbage)
     }
 
-    /// Whether removed members of sorted sets still take memory, until enough calls of [`prune_indexes`](Self::prune_indexes).
-    pub fn has_stale_indexes(&self) -> bool {
-        self.has_stale_indexes
+    /// Whether [`clean_up`](Self::clean_up) has work.
+    pub fn needs_cleanup(&self) -> bool {
+        self.unsharing.is_running() || self.has_stale_indexes
     }
 
-    /// Frees some of those. The replicated state stays as it is.
-    pub fn prune_indexes(&mut self) {
-        let databases = &mut self.shared.write().databases;
-        if let Some(database) = databases.iter_mut().find(|database| database.has_stale_indexes()) {
+    /// A short step towards freeing the removed members of sorted sets, and the keys of an old snapshot. The replicated state stays as it is.
+    /// `has_room` says whether there is memory for a second copy of the keys.
+    pub fn clean_up(&mut self, has_room: bool) {
+        let mut state = self.shared.write();
+        if let Some(database) = state.databases.iter_mut().find(|database| database.has_stale_indexes()) {
             database.prune_indexes(PRUNED_ROWS_PER_STEP);
         }
-        self.has_stale_indexes = databases.iter().any(Database::has_stale_indexes);
+        self.has_stale_indexes = state.databases.iter().any(Database::has_stale_indexes);
+        self.unsharing.step(&mut state, has_room, &mut self.effects.garbage);
     }
 }
 
@@ -112,6 +118,7 @@ impl StateMachine for Machine {
             replies.push(self.effects.outbox.finish_request(outcome));
         }
         self.shared.publish_used_memory(&state);
+        self.unsharing.after_writes(&state);
         self.has_stale_indexes = state.databases.iter().any(Database::has_stale_indexes);
         Ok(())
     }
@@ -139,7 +146,9 @@ impl StateMachine for Machine {
     }
 
     fn snapshot(&self, header: &Header) -> Result<Snapshot, Fatal> {
-        Ok(Snapshot::new(header.to_record(), self.shared.lock().0.clone()))
+        let state = Arc::new(self.shared.lock().0.clone());
+        self.unsharing.watch(&state);
+        Ok(Snapshot::new(header.to_record(), state))
     }
 
     fn restore(&mut self, records: &mut Records<'_>) -> Result<Header, InstallError> {

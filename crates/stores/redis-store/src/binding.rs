@@ -38,20 +38,25 @@ impl Listeners {
     }
 }
 
-/// A step that prunes indexes is followed by a pause as long as itself, and this much more, in which waiting readers get the state.
-const PRUNE_PAUSE: Duration = Duration::from_millis(1);
+/// A step of cleaning up is followed by a pause as long as itself, and this much more, in which waiting readers get the state.
+const CLEANUP_PAUSE: Duration = Duration::from_millis(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct RedisBinding {
     shard: usize,
     listeners: Listeners,
-    prune_at: Option<Time>,
+    cleanup_at: Option<Time>,
 }
 
 impl RedisBinding {
     pub(crate) fn new(shard: usize, listeners: Listeners) -> RedisBinding {
-        RedisBinding { shard, listeners, prune_at: None }
+        RedisBinding { shard, listeners, cleanup_at: None }
     }
+}
+
+/// Whether a copy of all keys would leave the process well within its memory limit.
+fn has_room_for_copy() -> bool {
+    budget::memory::usage().is_none_or(|usage| usage.keyspace_bytes < usage.limit_bytes / 4)
 }
 
 impl Binding for RedisBinding {
@@ -76,19 +81,19 @@ impl Binding for RedisBinding {
     }
 
     fn maintenance_due(&self, _: &Machine) -> Option<Time> {
-        self.prune_at
+        self.cleanup_at
     }
 
     fn maintain(&mut self, machine: &mut Machine, now: Time) -> Result<(), Fatal> {
-        free_in_background(machine.take_garbage());
         let mut took = Duration::ZERO;
-        if self.prune_at.take_if(|due| *due <= now).is_some() {
+        if self.cleanup_at.take_if(|due| *due <= now).is_some() {
             let started = Instant::now();
-            machine.prune_indexes();
+            machine.clean_up(has_room_for_copy());
             took = started.elapsed();
         }
-        if machine.has_stale_indexes() {
-            self.prune_at.get_or_insert(now + (took * 2 + PRUNE_PAUSE));
+        free_in_background(machine.take_garbage());
+        if machine.needs_cleanup() {
+            self.cleanup_at.get_or_insert(now + (took * 2 + CLEANUP_PAUSE));
         }
         Ok(())
     }

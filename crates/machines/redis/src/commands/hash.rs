@@ -63,9 +63,7 @@ fn hsetnx(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
 }
 
 fn hdel(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let removed = cx
-        .edit::<Hash>(args[1])?
-        .map_or(0, |hash| args[2..].iter().filter(|field| hash.remove(field)).count());
+    let removed = cx.edit::<Hash>(args[1])?.map_or(0, |hash| hash.remove_all(&args[2..]));
     if removed > 0 {
         cx.changed(args[1], Class::Hash, "hdel");
     }

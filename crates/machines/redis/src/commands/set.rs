@@ -47,8 +47,7 @@ fn add_members(cx: &mut Context<'_>, key: &[u8], members: &[&[u8]]) -> Result<us
 }
 
 fn remove_members(cx: &mut Context<'_>, key: &[u8], members: &[&[u8]]) -> Result<usize> {
-    let removed =
-        cx.edit::<Set>(key)?.map_or(0, |set| members.iter().filter(|member| set.remove(member)).count());
+    let removed = cx.edit::<Set>(key)?.map_or(0, |set| set.remove_all(members));
     if removed > 0 {
         cx.changed(key, Class::Set, "srem");
     }

@@ -1,5 +1,7 @@
 //! Turns a clone of the state into records.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use state_machine::{Fatal, Record, RecordIter, Space};
 use types::Wire;
@@ -16,7 +18,7 @@ const RECORD_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub struct Snapshot {
     header: Record,
-    state: State,
+    state: Arc<State>,
 }
 
 /// Where a record of keys starts.
@@ -40,7 +42,7 @@ impl Position {
 }
 
 impl Snapshot {
-    pub(crate) fn new(header: Record, state: State) -> Snapshot {
+    pub(crate) fn new(header: Record, state: Arc<State>) -> Snapshot {
         Snapshot { header, state }
     }
 

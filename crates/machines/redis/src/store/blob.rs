@@ -16,7 +16,7 @@ pub(super) const SLOT_SHIFT: u32 = u32::BITS - SLOTS.ilog2();
 #[derive(Clone, Debug)]
 pub(crate) enum Blob {
     Inline(u8, [u8; BLOB_INLINE_MAX]),
-    Shared(Arc<[u8]>),
+    Shared(triomphe::Arc<[u8]>),
     /// Has been edited in place, and may be again.
     Growable(Arc<Vec<u8>>),
 }

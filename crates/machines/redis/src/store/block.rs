@@ -7,7 +7,8 @@
 use std::cmp::Ordering;
 use std::marker::PhantomData;
 use std::ops::Range;
-use std::sync::Arc;
+
+use triomphe::Arc;
 
 use super::cell::{Buffer, Cell};
 use super::size::Tally;
@@ -107,7 +108,10 @@ impl<L: Layout> Block<L> {
 
     pub(super) fn set_counter(&mut self, counter: u16) {
         if self.counter() != counter {
-            Arc::make_mut(&mut self.0)[COUNTER_AT..Self::HEADER_LEN].copy_from_slice(&counter.to_le_bytes());
+            match Arc::get_mut(&mut self.0) {
+                Some(bytes) => bytes[COUNTER_AT..Self::HEADER_LEN].copy_from_slice(&counter.to_le_bytes()),
+                None => *self = Block::of(&[self.data()], self.tally(), counter),
+            }
         }
     }
 
@@ -176,6 +180,18 @@ impl<L: Layout> Block<L> {
         };
         *self = blocks.remove(0);
         blocks
+    }
+
+    /// Removes the rows with these ranks, which must exist and ascend.
+    pub(super) fn remove_each(&mut self, ranks: impl Iterator<Item = usize>) {
+        let (mut rest, mut next, mut kept, mut tally) = (self.data(), 0, Buffer::new(), self.tally());
+        for rank in ranks {
+            let from = skip::<L>(rest, rank - next);
+            kept.extend_from_slice(&rest[..rest.len() - from.len()]);
+            (rest, next) = (skip::<L>(from, 1), rank + 1);
+            tally = tally - tally_of::<L>(&from[..from.len() - rest.len()]);
+        }
+        *self = Block::of(&[&kept, rest], tally, self.counter());
     }
 
     /// One block with the rows of both, if one of them is small and they fit.

@@ -134,6 +134,11 @@ impl Database {
         }
     }
 
+    /// See [`KeyTree::unshare_leaf`].
+    pub(crate) fn unshare_leaf(&mut self, rank: usize) -> Option<usize> {
+        self.entries.unshare_leaf(rank)
+    }
+
     /// Stores `entry`, and returns the one that it replaces.
     pub(crate) fn insert(&mut self, key: &[u8], entry: Entry) -> Option<Entry> {
         let (hash, expires_ms, measure) = (hash_of_key(key), entry.expires_ms(), entry.measure(key));

@@ -7,7 +7,7 @@ use super::blob::{Name, hash_of};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
 use super::live_fields::LiveFields;
-use super::rows::{Rows, Table};
+use super::rows::{BATCH_LEN_MIN, Rows, Table};
 use super::size::Size;
 use super::tree::Tree;
 
@@ -138,6 +138,19 @@ impl Hash {
         let Ok((rank, _)) = self.table().search_name(field) else { return false };
         self.edit(|rows| rows.remove(rank..rank + 1));
         true
+    }
+
+    /// Returns how many of `fields` it had.
+    pub(crate) fn remove_all(&mut self, fields: &[&[u8]]) -> usize {
+        if fields.len() < BATCH_LEN_MIN {
+            return fields.iter().filter(|field| self.remove(field)).count();
+        }
+        for field in fields {
+            self.persist(field);
+        }
+        let ranks = self.table().ranks_of_names(fields);
+        self.edit(|rows| rows.remove_each(&ranks));
+        ranks.len()
     }
 
     /// The last millisecond in which a field exists.

@@ -107,6 +107,35 @@ impl KeyTree {
         Some(entry)
     }
 
+    /// Whether a clone shares the leaf with this rank, which must exist.
+    pub(crate) fn is_leaf_shared(&self, mut rank: usize) -> bool {
+        let mut node = &self.root.node;
+        loop {
+            match node {
+                Node::Branch(branch) if Arc::strong_count(branch) > 1 => return true,
+                Node::Branch(branch) => node = &branch.children[branch.locate(&mut rank)].node,
+                Node::Leaf(leaf) => return Arc::strong_count(leaf) > 1,
+            }
+        }
+    }
+
+    /// Copies the leaf with this rank if a clone shares it. Returns the rank after that leaf, or `None` if there is none.
+    pub(super) fn unshare_leaf(&mut self, rank: usize) -> Option<usize> {
+        if rank >= self.len() {
+            return None;
+        }
+        let (mut node, mut within) = (&mut self.root.node, rank);
+        loop {
+            match node {
+                Node::Branch(branch) => {
+                    let at = branch.locate(&mut within);
+                    node = &mut Arc::make_mut(branch).children[at].node;
+                }
+                Node::Leaf(leaf) => return Some(rank - within + Arc::make_mut(leaf).len()),
+            }
+        }
+    }
+
     /// How many keys have a lower hash.
     pub(super) fn count_below(&self, hash: u64) -> usize {
         let Ok(hash) = u32::try_from(hash) else { return self.len() };
@@ -189,13 +218,7 @@ impl KeyTree {
         let mut node = &self.root.node;
         loop {
             match node {
-                Node::Branch(branch) => {
-                    let mut at = 0;
-                    while let Some(rest) = rank.checked_sub(branch.children[at].len) {
-                        (rank, at) = (rest, at + 1);
-                    }
-                    node = &branch.children[at].node;
-                }
+                Node::Branch(branch) => node = &branch.children[branch.locate(&mut rank)].node,
                 Node::Leaf(leaf) => return (leaf, rank),
             }
         }
@@ -302,6 +325,16 @@ impl Branch {
         }
         let equal = self.hashes[below..self.bounds.len()].iter().take_while(|other| **other == hash).count();
         below + self.bounds[below..below + equal].partition_point(|bound| **bound <= *key)
+    }
+
+    /// The child that holds `rank`, which becomes the rank within that child.
+    #[inline]
+    fn locate(&self, rank: &mut usize) -> usize {
+        let mut at = 0;
+        while let Some(rest) = rank.checked_sub(self.children[at].len) {
+            (*rank, at) = (rest, at + 1);
+        }
+        at
     }
 
     /// Vector instructions count faster than a binary search waits for its loads.

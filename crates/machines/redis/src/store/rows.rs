@@ -2,11 +2,14 @@
 //!
 //! A small collection is a single block. A range of rows is removed by dropping whole subtrees.
 
+mod batch;
+
 use std::cmp::Ordering;
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::sync::Arc;
 
+pub(super) use self::batch::{BATCH_LEN_MIN, sorted_by_hash};
 use super::block::{Block, Layout, Row, read_row};
 use super::size::Tally;
 
@@ -95,6 +98,11 @@ impl<L: Layout> Rows<L> {
         if !later.is_empty() {
             *self = Rows::branch([vec![Child::of(self.clone())], later].concat());
         }
+        self.collapse();
+    }
+
+    /// Replaces a root that has one child by that child.
+    fn collapse(&mut self) {
         while let Rows::Branch(branch) = self
             && let [only] = branch.children.as_slice()
         {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::blob::{Blob, hash_of};
 use super::block::{Layout, Row};
 use super::cell::{Cell, Element};
-use super::rows::{Rows, Table};
+use super::rows::{BATCH_LEN_MIN, Rows, Table};
 use super::size::Size;
 use crate::number::parse_i64;
 
@@ -73,6 +73,16 @@ impl Set {
         let Ok((rank, _)) = self.0.table().search_name(member) else { return false };
         self.0.remove(rank..rank + 1);
         true
+    }
+
+    /// Returns how many of `members` it had.
+    pub(crate) fn remove_all(&mut self, members: &[&[u8]]) -> usize {
+        if members.len() < BATCH_LEN_MIN {
+            return members.iter().filter(|member| self.remove(member)).count();
+        }
+        let ranks = self.0.table().ranks_of_names(members);
+        self.0.remove_each(&ranks);
+        ranks.len()
     }
 
     /// Removes the member at `rank`, which must exist.

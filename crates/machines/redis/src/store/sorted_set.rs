@@ -11,7 +11,7 @@ use std::sync::Arc;
 use super::blob::{hash_of, heap_size};
 use super::block::{Block, Layout, Row};
 use super::cell::{Cell, Element};
-use super::rows::{Rows, Table};
+use super::rows::{BATCH_LEN_MIN, Rows, Table, sorted_by_hash};
 use super::size::{Size, packed_size};
 
 const SLOT_SIZE: u64 = 88;
@@ -104,6 +104,23 @@ impl Table<'_, Index> {
             is_long(member).then(|| self.row_of(hash, None).ok().filter(|(_, score)| has(*score))).flatten()
         };
         self.row_of(hash, Some(member)).ok().or_else(left_out)
+    }
+
+    /// For each member that may have a row: the key of that row's score, the member, and the row's rank. The ranking must confirm each.
+    fn candidates<'m>(self, members: &[&'m [u8]]) -> Vec<(u64, &'m [u8], usize)> {
+        let (mut wanted, mut rows) = (sorted_by_hash(members), Vec::with_capacity(members.len()));
+        for is_stored in [true, false] {
+            let mut is_found = vec![false; wanted.len()];
+            let tie =
+                |row: Row<'_>, member: &[u8]| stored_member(row).as_deref().cmp(&is_stored.then_some(member));
+            self.find_each(&wanted, tie, |at, rank, row| {
+                is_found[at] = true;
+                rows.push((key_of_score(row[1].score()), wanted[at].1, rank));
+            });
+            let mut is_found = is_found.into_iter();
+            wanted.retain(|(_, member)| is_found.next() == Some(false) && is_long(member));
+        }
+        rows
     }
 }
 
@@ -243,6 +260,28 @@ impl SortedSet {
             ranking.remove(rank..rank + 1);
         });
         true
+    }
+
+    /// Returns how many of `members` it had.
+    pub(crate) fn remove_all(&mut self, members: &[&[u8]]) -> usize {
+        let Some(index) = self.index().filter(|_| members.len() >= BATCH_LEN_MIN) else {
+            return members.iter().filter(|member| self.remove(member)).count();
+        };
+        let mut candidates = index.candidates(members);
+        candidates.sort_unstable();
+        let wanted = Vec::from_iter(candidates.iter().map(|(key, member, _)| (*key, *member)));
+        let (mut ranks, mut rows) = (Vec::new(), Vec::new());
+        let tie = |[other, ..]: Row<'_>, member: &[u8]| (*other.element()).cmp(member);
+        self.ranking().find_each(&wanted, tie, |at, rank, _| {
+            ranks.push(rank);
+            rows.push(candidates[at].2);
+        });
+        rows.sort_unstable();
+        self.edit(|Large { ranking, index, .. }| {
+            index.iter_mut().for_each(|index| index.remove_each(&rows));
+            ranking.remove_each(&ranks);
+        });
+        ranks.len()
     }
 
     /// Removes the members with these ranks, which must exist.

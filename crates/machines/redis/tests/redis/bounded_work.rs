@@ -79,7 +79,7 @@ fn a_replica_with_a_stale_index_answers_like_one_without() {
     let mut stale = Replica::new();
     stale.run(&format!("zadd z{}", String::from_iter((0..3_000).map(|n| format!(" {n} {n:030}")))));
     assert_eq!(stale.run("zremrangebyscore z 600 2400"), ":1801");
-    assert!(stale.applier.machine().has_stale_indexes());
+    assert!(stale.applier.machine().needs_cleanup());
     let (mut restored, gone) = (stale.restored(), format!("{:030}", 1_000));
     let commands = format!(
         "zscore z {gone}; zrank z {gone}; zscan z 0 count 50; zrem z {gone}; zadd z 7 {gone}; zscore z {gone}; zscan z 99 count 2000"

@@ -153,9 +153,7 @@ pub(in crate::commands) fn add_members(
 }
 
 fn zrem(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    let removed = cx
-        .edit::<SortedSet>(args[1])?
-        .map_or(0, |set| args[2..].iter().filter(|member| set.remove(member)).count());
+    let removed = cx.edit::<SortedSet>(args[1])?.map_or(0, |set| set.remove_all(&args[2..]));
     if removed > 0 {
         cx.changed(args[1], Class::SortedSet, "zrem");
     }
