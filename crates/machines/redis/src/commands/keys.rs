@@ -9,7 +9,7 @@ use crate::glob::Glob;
 use crate::output::Output;
 use crate::spec::flag::{ALL_KEYS, BLIND, FAST, GROWS, MAY_GROW, NO_TOUCH, READ};
 use crate::spec::{Keys, Spec};
-use crate::store::Entry;
+use crate::store::{Entry, PREFETCH_MAX};
 use crate::view::View;
 
 pub(super) const COMMANDS: &[Spec] = &[
@@ -45,7 +45,12 @@ pub(super) const COMMANDS: &[Spec] = &[
 const SAME_OBJECT: Error = Error::fixed("ERR source and destination objects are the same");
 
 fn del(cx: &mut Context<'_>, args: &[&[u8]], out: &mut Output) -> Result {
-    out.count(args[1..].iter().filter(|key| cx.delete(key)).count());
+    let mut deleted = 0;
+    for keys in args[1..].chunks(PREFETCH_MAX) {
+        cx.state.databases[usize::from(cx.caller.db)].prefetch(keys.iter().copied());
+        deleted += keys.iter().filter(|key| cx.delete(key)).count();
+    }
+    out.count(deleted);
     Ok(())
 }
 
