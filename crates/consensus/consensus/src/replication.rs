@@ -11,6 +11,7 @@
 //! has them all.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use types::{Command, Epoch, NodeId, Reader, Slot, Wire, WireError};
@@ -162,6 +163,11 @@ pub enum Request {
     ReleaseLog,
     /// The group is idle: drop the applied entries that are cached for lagging peers. A core may ignore it.
     ReleaseCache,
+    /// Sets [`Config::quiesce_after`], now that every replica does. A core without [`Extra::Quiescence`] ignores it.
+    QuiesceAfter(Duration),
+    /// The peers that the driver's failure detector cannot reach, in place of the last such list. The group may quiesce without them, so
+    /// the driver must report when one is back. A hint: nothing may depend on it for safety.
+    Absent(Vec<NodeId>),
     /// Answers [`Event::ReadChunk`].
     ChunkRead {
         /// The transfer it belongs to.

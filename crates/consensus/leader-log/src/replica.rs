@@ -95,6 +95,8 @@ pub struct Replica {
     pub following: Following,
     /// The group is idle: the leader sends no heartbeats, and followers run no election timer.
     pub(crate) quiescent: bool,
+    /// The peers that the driver cannot reach.
+    pub(crate) absent: Vec<NodeId>,
     /// The progress of restoring log records that were lost to disk damage.
     pub(crate) repair: Repair,
     /// The role, epoch and leader that were last reported to the driver.
@@ -223,6 +225,8 @@ impl Replica {
             Request::CheckpointDurable { at } => self.on_checkpoint_durable(at),
             Request::ReleaseLog => self.on_release_log(),
             Request::ReleaseCache => self.evict_applied(0),
+            Request::QuiesceAfter(after) => self.config.quiesce_after = Some(after),
+            Request::Absent(peers) => self.on_absent(now, peers),
             Request::ChunkRead { transfer, at, epoch, membership, index, chunk, last } => {
                 let meta = CheckpointMeta { at, epoch, membership };
                 self.on_chunk_read(transfer, Chunk { meta, index, bytes: chunk, is_last: last }, out);

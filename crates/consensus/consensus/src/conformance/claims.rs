@@ -122,6 +122,8 @@ macro_rules! conformance_claims {
                 a_crashed_quiescent_leader_is_replaced_on_demand
                 a_replica_that_restarts_in_a_quiescent_group_catches_up
                 quiescence_does_not_hide_a_lost_quorum
+                a_group_quiesces_without_an_absent_replica_and_brings_it_up_to_date_later
+                only_an_absent_leader_or_quorum_wakes_a_quiescent_group
             }
             BadMessages bad_messages {
                 corrupted_messages_are_survived

@@ -5,8 +5,10 @@
 
 use std::time::Duration;
 
+use types::NodeId;
+
 use super::{Cluster, Harness};
-use crate::{Consensus, ReadLevel};
+use crate::{Consensus, ReadLevel, Request};
 
 /// A group that has been idle long enough to quiesce.
 #[track_caller]
@@ -82,5 +84,48 @@ pub fn quiescence_does_not_hide_a_lost_quorum<P: Consensus>(harness: &Harness<P>
         cluster.run_for(Duration::from_secs(1));
     }
     assert!(is_done(&cluster), "{}", cluster.describe());
+    cluster.assert_safe();
+}
+
+/// Tells every running replica that the replicas `absent` cannot be reached.
+fn report_absent<P: Consensus>(cluster: &mut Cluster<P>, absent: &[u64]) {
+    for id in Vec::from_iter(cluster.up().filter(|id| !absent.contains(id))) {
+        cluster.request(id, Request::Absent(absent.iter().copied().map(NodeId).collect()));
+    }
+}
+
+/// A follower is cut off while it is quiescent, so it never asks for what it has missed. The leader sends that when the follower is back.
+pub fn a_group_quiesces_without_an_absent_replica_and_brings_it_up_to_date_later<P: Consensus>(
+    harness: &Harness<P>,
+) {
+    let mut cluster = quiescent(harness);
+    let leader = cluster.leader().expect("a leader");
+    let follower = cluster.up().find(|id| *id != leader).expect("a follower");
+    cluster.isolate(follower);
+    report_absent(&mut cluster, &[follower]);
+    cluster.propose(leader, "after");
+    cluster.run_for(Duration::from_secs(10));
+    assert!(cluster.has(leader, "after") && !cluster.has(follower, "after"));
+    assert_eq!(cluster.next_deadline(), None);
+    cluster.heal();
+    report_absent(&mut cluster, &[]);
+    cluster.until("the follower has caught up", |cluster| cluster.has(follower, "after"));
+    cluster.assert_safe();
+}
+
+/// An absent follower wakes nobody. An absent leader is replaced without a request, and a leader without a quorum steps down.
+pub fn only_an_absent_leader_or_quorum_wakes_a_quiescent_group<P: Consensus>(harness: &Harness<P>) {
+    let mut cluster = quiescent(harness);
+    let leader = cluster.leader().expect("a leader");
+    let followers = Vec::from_iter(cluster.up().filter(|id| *id != leader));
+    report_absent(&mut cluster, &followers[..1]);
+    assert_eq!(cluster.next_deadline(), None);
+
+    cluster.isolate(leader);
+    report_absent(&mut cluster, &followers);
+    report_absent(&mut cluster, &[leader]);
+    cluster.run_for(Duration::from_secs(10));
+    assert_ne!(cluster.status(leader).role, crate::Role::Leader);
+    assert!(cluster.leader().is_some_and(|new| new != leader), "{}", cluster.describe());
     cluster.assert_safe();
 }

@@ -245,7 +245,9 @@ impl Replica {
         let Heartbeat { commit, round, sent, quiesce } = heartbeat;
         self.learn_commit(commit);
         // Stop the election timer only if this replica has the leader's commit index, because no further heartbeat will bring it.
-        self.quiescent = quiesce && self.commit == commit && self.config.quiesce_after.is_some();
+        // Nor if the leader counts as absent already: the driver would then have nothing new to report when it dies.
+        let may_quiesce = self.config.quiesce_after.is_some() && !self.absent.contains(&from);
+        self.quiescent = quiesce && self.commit == commit && may_quiesce;
         self.grant_lease(now, from);
         self.ask_for_repair(from, sent, out);
         if self.counts_in_quorums() && !buggify!(self.config.buggify, "replica.heartbeat.not_answered") {

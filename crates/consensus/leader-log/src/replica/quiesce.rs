@@ -3,11 +3,13 @@
 //! ```text
 //!   leader idle for `quiesce_after`, all peers up to date ──Heartbeat{rest}──▶ followers stop their election timers
 //!   a request, a candidate or a broken connection ──▶ wakes the replica: a leader resumes heartbeats, a follower its timer
+//!   the driver reports its leader absent ──▶ wakes a follower; a peer is back, or no quorum is left ──▶ wakes the leader
 //!   a restarted member that may not campaign ──ReadAsk to all members──▶ wakes the leader
 //! ```
 //!
-//! Safety never depends on a timeout, so quiescence only delays failure detection. If the leader dies without its connections breaking,
-//! it is replaced an election timeout after the next request.
+//! Safety never depends on a timeout, so quiescence only delays failure detection. If the leader dies and the driver does not notice, it
+//! is replaced an election timeout after the next request. Peers that the driver reports absent need not be up to date, so one dead member
+//! keeps no group awake.
 //!
 //! The flag `rest` marks the leader's last heartbeat before quiescence. `ReadAsk` is a follower's ordinary request for a read index.
 //!
@@ -15,7 +17,7 @@
 //! CockroachDB's quiescent replicas; Dragonboat's `Quiesce`.
 
 use consensus::{Lane, Out, ReadLevel, Request};
-use types::Now;
+use types::{NodeId, Now};
 
 use super::progress::{Flow, Progress};
 use super::{Replica, dest};
@@ -47,26 +49,50 @@ impl Replica {
         }
     }
 
-    /// Whether this leader has been idle for long enough, and every peer has all entries and the commit index.
+    /// Takes the driver's list of absent peers. It wakes this replica only if there is something to do: a member that dies has replicas
+    /// in many groups, and led few of them.
+    pub(crate) fn on_absent(&mut self, now: Now, peers: Vec<NodeId>) {
+        let before = std::mem::replace(&mut self.absent, peers);
+        let lost: Vec<NodeId> = self.absent.iter().copied().filter(|peer| !before.contains(peer)).collect();
+        let has_work = match self.leads() {
+            true => {
+                before.iter().any(|peer| !self.absent.contains(peer))
+                    || !self.is_quorum(|node| !self.absent.contains(&node))
+            }
+            false => self.leader.is_some_and(|leader| lost.contains(&leader)),
+        };
+        self.wake(now, has_work);
+        if !self.quiescent {
+            lost.into_iter().for_each(|peer| self.on_unreachable(now, peer));
+        }
+    }
+
+    /// Whether this leader has been idle for long enough, and every peer that is present has all entries and the commit index.
     pub(crate) fn may_quiesce(&self, now: Now) -> bool {
         let (Some(after), Some(leading)) = (self.config.quiesce_after, &self.leading) else {
             return false;
         };
+        if now.mono.since(leading.active) < after {
+            return false;
+        }
         let last = self.log.last();
-        let is_up_to_date = |it: &Progress| {
-            matches!(it.flow, Flow::Replicate) && it.matched == last && it.commit_sent == last
+        let needs_nothing = |(peer, it): (&NodeId, &Progress)| match it.flow {
+            // A transfer holds a snapshot and the log, and only the heartbeat timer ends it.
+            Flow::Checkpoint(_) => false,
+            _ if self.absent.contains(peer) => true,
+            Flow::Probe { .. } => false,
+            Flow::Replicate => it.matched == last && it.commit_sent == last,
         };
         // No entry, membership change or bootstrap (`founded` says that it is complete) may be unfinished.
         let is_settled = self.commit == last && !self.membership().is_joint() && self.founded;
         // No read, leadership transfer or proposal may be waiting.
         let is_idle = leading.rounds.is_idle() && leading.handover.is_none() && self.proposals.is_empty();
-        let is_idle_for_long = now.mono.since(leading.active) >= after;
         // A quiescent leader sends no heartbeats, so it cannot detect that it has lost its quorum. So require that a quorum has replied
         // since the last activity.
         let me = self.config.id;
         let answers = |node| leading.progress.get(&node).is_some_and(|it| it.contact > leading.active);
-        let is_heard = self.is_quorum(|node| node == me || answers(node));
-        is_idle_for_long && is_heard && is_settled && is_idle && leading.progress.values().all(is_up_to_date)
+        let is_heard = self.is_quorum(|node| node == me || (answers(node) && !self.absent.contains(&node)));
+        is_heard && is_settled && is_idle && leading.progress.iter().all(needs_nothing)
     }
 
     /// Whether this replica must ask who leads. A member that knows no leader normally campaigns, which wakes a quiescent leader. A

@@ -157,6 +157,7 @@ impl Replica {
             election_timer,
             following: Following::new(applied, read_requests),
             quiescent: false,
+            absent: Vec::new(),
             repair: Repair { goal: None, cut_due: lost },
             announced: None,
             announced_membership: 0,
