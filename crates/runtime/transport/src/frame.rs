@@ -96,6 +96,8 @@ pub enum Purpose {
     Group(Lane),
     /// It carries the peer RPC. Members below version 2 do not know it.
     Rpc,
+    /// It carries one lane of all groups other than group 0, between two members. Members below version 3 do not know it.
+    Shared(Lane),
 }
 
 impl Purpose {
@@ -103,6 +105,7 @@ impl Purpose {
     pub(crate) fn on(self, lane: Lane) -> Purpose {
         match self {
             Purpose::Group(_) => Purpose::Group(lane),
+            Purpose::Shared(_) => Purpose::Shared(lane),
             Purpose::Talk(_) | Purpose::AskMembers | Purpose::Rpc => Purpose::Talk(lane),
         }
     }
@@ -211,6 +214,8 @@ impl Hello {
             Purpose::Group(Lane::Control) => 3,
             Purpose::Group(Lane::Bulk) => 4,
             Purpose::Rpc => 5,
+            Purpose::Shared(Lane::Control) => 6,
+            Purpose::Shared(Lane::Bulk) => 7,
         });
         out.push(self.protocol.0);
         self.cluster.encode(&mut out);
@@ -239,6 +244,8 @@ impl Hello {
             3 => Purpose::Group(Lane::Control),
             4 => Purpose::Group(Lane::Bulk),
             5 => Purpose::Rpc,
+            6 => Purpose::Shared(Lane::Control),
+            7 => Purpose::Shared(Lane::Bulk),
             tag => return Err(WireError::Tag { what: "purpose", tag }.into()),
         };
         Ok(Hello {
@@ -335,10 +342,14 @@ fn service_frame(kind: u8, id: u64, body: &Bytes) -> Bytes {
 }
 
 fn finish_frame(mut out: Vec<u8>) -> Bytes {
-    let body = &out[HEADER_LEN..];
-    let (len, crc) = (body.len() as u32, crc32c::crc32c(body));
-    out[..HEADER_LEN].copy_from_slice(&frame_header(len, crc));
+    seal_frame(&mut out);
     Bytes::from(out)
+}
+
+/// Fills in the header of a frame.
+pub(crate) fn seal_frame(frame: &mut [u8]) {
+    let (header, body) = frame.split_at_mut(HEADER_LEN);
+    header.copy_from_slice(&frame_header(body.len() as u32, crc32c::crc32c(body)));
 }
 
 /// What stands before a body of this length and checksum.
@@ -356,6 +367,11 @@ pub(crate) fn frame_header(len: u32, crc: u32) -> [u8; HEADER_LEN] {
 /// # Errors
 /// [`FrameError`]: the connection is of no more use.
 pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
+    next_body(buffer)?.map(Frame::decode).transpose()
+}
+
+/// As [`next_frame`], but leaves its kind and payload undecoded. They are never empty.
+pub(crate) fn next_body(buffer: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
     let Some((header, rest)) = buffer.split_first_chunk::<HEADER_LEN>() else { return Ok(None) };
     check_seal(header)?;
     let [a, b, c, d, e, f, g, h, ..] = *header;
@@ -369,27 +385,34 @@ pub fn next_frame(buffer: &mut BytesMut) -> Result<Option<Frame>, FrameError> {
         return Ok(None);
     }
     buffer.advance(HEADER_LEN);
-    let mut body = buffer.split_to(len).freeze();
+    let body = buffer.split_to(len).freeze();
     let computed = crc32c::crc32c(&body);
     if crc != computed {
         return Err(FrameError::Checksum { found: crc, computed });
     }
-    let kind = body.get_u8();
-    if kind == 0 {
-        return Ok(Some(Frame::Protocol(body)));
-    }
-    let mut input = Reader::new(body);
-    if kind == 3 {
-        let peer_urls = Vec::decode(&mut input)?;
+    Ok(Some(body))
+}
+
+impl Frame {
+    /// Decodes what [`next_body`] returns.
+    pub(crate) fn decode(mut body: Bytes) -> Result<Frame, FrameError> {
+        let kind = body.get_u8();
+        if kind == 0 {
+            return Ok(Frame::Protocol(body));
+        }
+        let mut input = Reader::new(body);
+        if kind == 3 {
+            let peer_urls = Vec::decode(&mut input)?;
+            input.finish()?;
+            return Ok(Frame::Introduction(peer_urls));
+        }
+        let (id, body) = (u64::decode(&mut input)?, Bytes::decode(&mut input)?);
         input.finish()?;
-        return Ok(Some(Frame::Introduction(peer_urls)));
-    }
-    let (id, body) = (u64::decode(&mut input)?, Bytes::decode(&mut input)?);
-    input.finish()?;
-    match kind {
-        1 => Ok(Some(Frame::Question { id, body })),
-        2 => Ok(Some(Frame::Answer { id, body })),
-        tag => Err(WireError::Tag { what: "frame", tag }.into()),
+        match kind {
+            1 => Ok(Frame::Question { id, body }),
+            2 => Ok(Frame::Answer { id, body }),
+            tag => Err(WireError::Tag { what: "frame", tag }.into()),
+        }
     }
 }
 

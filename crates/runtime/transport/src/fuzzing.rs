@@ -3,9 +3,10 @@
 use bytes::BytesMut;
 
 use crate::frame::{
-    Frame, HEADER_LEN, Hello, Verdict, answer_frame, frame_header, introduction_frame, next_frame,
+    Frame, HEADER_LEN, Hello, Verdict, answer_frame, frame_header, introduction_frame, next_body, next_frame,
     question_frame, renew_seal,
 };
+use crate::shared::Signal;
 
 /// Frames come out the same however the stream is cut, and those with an id are written as they were read.
 /// The first byte of `data` says how long the pieces are, its lowest bit whether checksums are made true first.
@@ -18,6 +19,7 @@ pub fn frames(data: &[u8]) {
     if mode & 1 == 1 {
         renew_checksums(&mut stream);
     }
+    signals(&stream);
     let whole = read(&[&stream]);
     let pieces: Vec<&[u8]> = stream.chunks(usize::from(mode / 2) + 1).collect();
     assert_eq!(read(&pieces), whole);
@@ -56,6 +58,18 @@ pub fn greeting(data: &[u8]) {
         let Ok(bytes) = bytes.try_into() else { return };
         if let Ok(verdict) = Verdict::decode(&bytes) {
             assert_eq!(verdict.encode(), bytes);
+        }
+    }
+}
+
+/// On a shared connection, a signal is read back as it is written.
+fn signals(stream: &[u8]) {
+    let mut buffer = BytesMut::from(stream);
+    while let Ok(Some(body)) = next_body(&mut buffer) {
+        if let Ok(Some((signal, channel))) = Signal::decode(&body) {
+            let mut written = Vec::new();
+            signal.encode(channel, &mut written);
+            assert_eq!(Signal::decode(&written.split_off(HEADER_LEN).into()), Ok(Some((signal, channel))));
         }
     }
 }

@@ -6,6 +6,8 @@
 //!
 //!   log, state, strangers ──▶ Roster ──▶ links are made, re-made and ended while the node runs
 //! ```
+//!
+//! Group 0 and eventual keyspaces have such connections of their own. From cluster version 3, all other groups share one set (`shared`).
 
 mod address;
 mod frame;
@@ -23,6 +25,8 @@ mod roster;
 mod rpc;
 mod rpc_port;
 pub mod rtt;
+mod shared;
+mod staged;
 mod stream;
 mod version;
 mod visitors;
@@ -42,6 +46,7 @@ pub use port::PeerPort;
 pub use roster::Roster;
 pub use rpc::PeerRpc;
 pub use rpc_port::{RpcListener, RpcSocket};
+pub use shared::HostOf;
 pub use stream::{PeerStream, PeerTls};
 pub use version::{MemberVersion, ReplicaVersion, VersionReport, split_version, with_version};
 pub use visitors::{Visitor, Visitors};

@@ -21,12 +21,14 @@ use bytes::{Buf, Bytes};
 use consensus_dispatch::ProtocolNumber;
 use os::Wakeup;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use scheduler::{Flush, flush_after_round};
 use tls::rustls::Connection;
 use types::NodeId;
 
 use crate::address::Address;
 use crate::frame::{FrameError, Hello, Purpose, VERDICT_LEN, Verdict};
 use crate::peer_metrics::PeerMetrics;
+use crate::staged::Staged;
 use crate::stream::{PeerStream, PeerTls};
 use crate::version::{MemberVersion, with_version};
 
@@ -51,8 +53,14 @@ type Dialed = (TcpStream, Option<Box<Connection>>);
 
 /// What a link reports to its node.
 pub trait LinkEvents: Send + Sync {
+    /// A connection was made.
+    fn connected(&self) {}
+
     /// A connection to the peer was lost.
     fn lost(&self, peer: NodeId);
+
+    /// Over shared connections, in place of [`lost`](LinkEvents::lost): these are now all the peers that cannot be reached.
+    fn absent(&self, _peers: Vec<NodeId>) {}
 
     /// The peer says that this node was removed.
     fn removed(&self);
@@ -69,6 +77,8 @@ struct State {
     /// What the socket did not take yet; the first may be half written.
     queue: VecDeque<Bytes>,
     queue_bytes: usize,
+    /// Follows the queue, once the round that has added to it ends.
+    staged: Staged,
     stopping: bool,
 }
 
@@ -138,7 +148,27 @@ impl Link {
 
     /// Sends frames in order without blocking, and leaves `frames` empty. Frames that can be neither written nor queued are dropped.
     pub(crate) fn send(&self, frames: &mut VecDeque<Bytes>) {
+        self.transmit(self.lock(), frames, QUEUE_BYTES_MAX);
+    }
+
+    /// Takes a header and its frames, all or none, and sends them at the end of this thread's round. Returns whether it has taken them.
+    pub(crate) fn stage(self: &Arc<Self>, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) -> bool {
         let mut state = self.lock();
+        if state.stream.is_none() || state.queue_bytes + state.staged.len() >= QUEUE_BYTES_MAX {
+            return false;
+        }
+        state.staged.push(header, frames);
+        drop(state);
+        flush_after_round(self);
+        true
+    }
+
+    fn transmit(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        frames: &mut VecDeque<Bytes>,
+        queue_bytes_max: usize,
+    ) {
         let Some(stream) = state.stream.clone() else {
             self.count_lost(frames.drain(..).count());
             return;
@@ -153,7 +183,7 @@ impl Link {
         }
         for frame in frames.drain(..) {
             // What is half written must be finished, so the first of an empty queue always gets in.
-            if state.queue.is_empty() || state.queue_bytes + frame.len() <= QUEUE_BYTES_MAX {
+            if state.queue.is_empty() || state.queue_bytes + frame.len() <= queue_bytes_max {
                 state.queue_bytes += frame.len();
                 state.queue.push_back(frame);
             } else {
@@ -212,7 +242,7 @@ impl Link {
         let mut logged = String::new();
         while !self.lock().stopping {
             match self.dial() {
-                Ok(dialed) => return self.connected(dialed),
+                Ok(dialed) => return self.connected(dialed).inspect(|_| events.connected()),
                 Err(error) => {
                     self.log_once(&error, &mut logged);
                     if matches!(error, DialError::Removed { .. }) {
@@ -239,6 +269,10 @@ impl Link {
                     if matches!(self.hello.purpose, Purpose::Group(_)) =>
                 {
                     tracing::debug!(%peer, "a replica has moved: {text}")
+                }
+                // Group 0 dials the same member, and reports the same.
+                _ if matches!(self.hello.purpose, Purpose::Shared(_)) => {
+                    tracing::debug!(%peer, "peer cannot be used: {text}")
                 }
                 _ => tracing::error!(%peer, addresses = ?self.addresses, "peer cannot be used: {text}"),
             }
@@ -319,6 +353,7 @@ impl Link {
         state.seal = None;
         let lost = state.queue.len();
         state.queue.clear();
+        state.staged = Staged::default();
         state.queue_bytes = 0;
         drop(state);
         self.count_lost(lost);
@@ -404,6 +439,15 @@ impl Link {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Flush for Link {
+    fn flush(self: Arc<Self>) {
+        let mut state = self.lock();
+        let mut frames = state.staged.take();
+        // They were admitted when they were staged. To drop a header now would give its frames to another group.
+        self.transmit(state, &mut frames, usize::MAX);
     }
 }
 

@@ -55,6 +55,11 @@ impl LinkThreads {
         Ok(())
     }
 
+    /// `None` once stopped.
+    pub(crate) fn events(&self) -> Option<Arc<dyn LinkEvents>> {
+        self.lock().events.clone()
+    }
+
     /// Starts no more threads, calls `stop_links`, and waits for those that run.
     pub(crate) fn stop(&self, stop_links: impl FnOnce()) {
         let _events = self.lock().events.take();

@@ -28,6 +28,7 @@ use crate::frame::{Frame, FrameError, HELLO_LEN, Hello, Purpose, Verdict, answer
 use crate::link::shut;
 use crate::peer_set::Peers;
 use crate::port::{GroupAcceptor, PeerPort};
+use crate::shared::Demux;
 use crate::stream::PeerStream;
 use crate::version::split_version;
 
@@ -47,6 +48,20 @@ pub trait Deliver: Send + Sync + 'static {
         frames: &mut Vec<Frame>,
         bytes: u64,
     ) -> Result<(), FrameError>;
+
+    /// The same for frames of a shared connection. It must not block, and is called only if the [`Peers`] were made to share.
+    ///
+    /// # Errors
+    /// [`FrameError`] if one of them makes no sense.
+    fn deliver_shared(
+        &self,
+        from: NodeId,
+        lane: Lane,
+        frames: &mut Vec<Frame>,
+        bytes: u64,
+    ) -> Result<(), FrameError> {
+        self.deliver(from, lane, frames, bytes)
+    }
 }
 
 /// A socket that peers connect to.
@@ -67,7 +82,8 @@ pub struct Acceptor<D> {
     port: Arc<PeerPort>,
     connections: Mutex<Connections>,
     greetings: AtomicUsize,
-    stop: Wakeup,
+    /// Only group 0 listens, and needs one.
+    stop: Option<Wakeup>,
 }
 
 #[derive(Default)]
@@ -75,8 +91,8 @@ struct Connections {
     next: u64,
     /// Everything that is open, so that it can be closed.
     open: BTreeMap<u64, Arc<TcpStream>>,
-    /// Which of them carries a lane.
-    lanes: BTreeMap<(NodeId, Lane), u64>,
+    /// Which of them carries a lane, of the shared connections or not.
+    lanes: BTreeMap<(NodeId, Lane, bool), u64>,
     stopping: bool,
 }
 
@@ -130,14 +146,15 @@ impl<D: Deliver> Acceptor<D> {
             port,
             connections: Mutex::default(),
             greetings: AtomicUsize::new(0),
-            stop: Wakeup::new()?,
+            stop: matches!(me.purpose, Purpose::Talk(_)).then(Wakeup::new).transpose()?,
         })
     }
 
     /// Accepts connections on `listener`, each on a thread of its own, until [`stop`](Acceptor::stop).
     pub fn run(self: &Arc<Self>, Listening { socket: listener, is_secure }: &Listening) {
+        let stop = self.stop.as_ref().expect("only group 0 listens");
         loop {
-            let mut fds = [PollFd::new(listener, PollFlags::IN), PollFd::new(&self.stop, PollFlags::IN)];
+            let mut fds = [PollFd::new(listener, PollFlags::IN), PollFd::new(stop, PollFlags::IN)];
             if poll(&mut fds, None).is_err() {
                 continue; // interrupted
             }
@@ -157,13 +174,22 @@ impl<D: Deliver> Acceptor<D> {
     }
 
     /// Takes this group's connections from the port that group 0 listens on, until [`detach`](Acceptor::detach).
-    pub fn attach(self: &Arc<Self>) {
+    ///
+    /// # Errors
+    /// The system refuses the thread that watches the shared connections.
+    pub fn attach(self: &Arc<Self>) -> io::Result<()> {
+        if self.peers.may_share() {
+            self.port.shared.attach(self.me.cluster, self.clone())?;
+            self.peers.share_connections();
+        }
         self.port.attach(self.me.cluster, self.clone());
+        Ok(())
     }
 
     /// Takes no more connections from the shared port, closes those that are open, and waits for their readers.
     pub fn detach(&self) {
         self.port.detach(self.me.cluster);
+        self.port.shared.detach(self.me.cluster);
         self.stop();
         self.wait_closed();
     }
@@ -181,7 +207,7 @@ impl<D: Deliver> Acceptor<D> {
         connections.stopping = true;
         connections.open.values().for_each(|stream| shut(stream));
         drop(connections);
-        self.stop.wake();
+        self.stop.iter().for_each(Wakeup::wake);
     }
 
     fn welcome(self: &Arc<Self>, stream: TcpStream, address: SocketAddr, is_secure: bool) {
@@ -256,15 +282,22 @@ impl<D: Deliver> Acceptor<D> {
             }
             (Err(reason), _) => return self.note_refusal(address, &reason),
         }
-        let (from, lane) = match hello.purpose {
-            Purpose::Talk(lane) | Purpose::Group(lane) => (hello.from, lane),
+        let (from, lane, is_shared) = match hello.purpose {
+            Purpose::Talk(lane) | Purpose::Group(lane) => (hello.from, lane, false),
+            Purpose::Shared(lane) => (hello.from, lane, true),
             Purpose::AskMembers => return self.tell_members(stream, &hello),
             Purpose::Rpc => return self.peers.hand_to_rpc(hello.from, stream),
         };
         self.peers.metrics().visitors.note(address.ip(), Ok(from));
-        self.take_lane(from, lane, number);
+        self.take_lane((from, lane, is_shared), number);
         self.deliver.connected(from);
-        match self.read(stream, from, lane) {
+        let ended = if is_shared {
+            let mut demux = Demux::new(&self.port.shared, from, lane);
+            self.read(stream, from, &mut |buffer, _| demux.deliver(buffer))
+        } else {
+            self.read_own(stream, from, lane)
+        };
+        match ended {
             Ok(()) => tracing::debug!(peer = %from, ?lane, "peer disconnected"),
             Err(Ended::Io(error)) => tracing::debug!(peer = %from, ?lane, "peer disconnected: {error}"),
             Err(reason @ Ended::Removed { .. }) => {
@@ -337,12 +370,27 @@ impl<D: Deliver> Acceptor<D> {
         (Verdict::Welcome, None)
     }
 
-    /// Reads until the connection ends.
-    fn read(&self, stream: &mut PeerStream<'_>, from: NodeId, lane: Lane) -> Result<(), Ended> {
-        let counters = self.peers.metrics().of(from);
+    /// Reads a connection that this group has to itself.
+    fn read_own(&self, stream: &mut PeerStream<'_>, from: NodeId, lane: Lane) -> Result<(), Ended> {
+        let (counters, mut frames) = (self.peers.metrics().of(from), Vec::new());
+        self.read(stream, from, &mut |buffer, bytes| {
+            counters.received_bytes.add(bytes);
+            while let Some(frame) = next_frame(buffer)? {
+                frames.push(frame);
+            }
+            if frames.is_empty() { Ok(()) } else { self.deliver.deliver(from, lane, &mut frames, bytes) }
+        })
+    }
+
+    /// Reads until the connection ends. `deliver` takes the whole frames out of the buffer, to which so many bytes were added.
+    fn read(
+        &self,
+        stream: &mut PeerStream<'_>,
+        from: NodeId,
+        deliver: &mut dyn FnMut(&mut BytesMut, u64) -> Result<(), FrameError>,
+    ) -> Result<(), Ended> {
         let mut buffer = BytesMut::new();
         let mut chunk = vec![0; READ_BYTES];
-        let mut frames = Vec::new();
         let mut delay_acks_at = Instant::now();
         loop {
             // Nothing ever goes the other way, so the system would confirm each frame with a packet of its own before it lets us
@@ -363,22 +411,16 @@ impl<D: Deliver> Acceptor<D> {
             loop {
                 buffer.extend_from_slice(&chunk[..count]);
                 bytes += count as u64;
-                while let Some(frame) = next_frame(&mut buffer)? {
-                    frames.push(frame);
-                }
                 if bytes >= DELIVERY_BYTES_MAX {
                     break;
                 }
                 let Some(more) = stream.read_on(&mut chunk, count)? else { break };
                 count = more;
             }
-            counters.received_bytes.add(bytes);
             if self.peers.is_removed(from) {
                 return Err(Ended::Removed { theirs: from });
             }
-            if !frames.is_empty() {
-                self.deliver.deliver(from, lane, &mut frames, bytes)?;
-            }
+            deliver(&mut buffer, bytes)?;
         }
     }
 
@@ -393,9 +435,9 @@ impl<D: Deliver> Acceptor<D> {
         Some(number)
     }
 
-    fn take_lane(&self, from: NodeId, lane: Lane, number: u64) {
+    fn take_lane(&self, lane: (NodeId, Lane, bool), number: u64) {
         let mut connections = self.lock();
-        if let Some(old) = connections.lanes.insert((from, lane), number)
+        if let Some(old) = connections.lanes.insert(lane, number)
             && let Some(stream) = connections.open.get(&old)
         {
             shut(stream);
@@ -419,6 +461,20 @@ impl<D: Deliver> GroupAcceptor for Acceptor<D> {
         let Some(number) = self.register(&Arc::new(socket)) else { return };
         self.converse(stream, hello, number, address);
         self.unregister(number);
+    }
+
+    fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    fn deliver_shared(
+        &self,
+        from: NodeId,
+        lane: Lane,
+        frames: &mut Vec<Frame>,
+        bytes: u64,
+    ) -> Result<(), FrameError> {
+        self.deliver.deliver_shared(from, lane, frames, bytes)
     }
 }
 

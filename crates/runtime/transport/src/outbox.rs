@@ -59,10 +59,10 @@ impl Outbox {
             for (peer, [control, bulk]) in &mut self.frames {
                 match (lane, of(*peer)) {
                     (Lane::Control, Some(links)) if !control.is_empty() => {
-                        control.extend(rtt::due(links.control.counters(), self.peers.now()));
-                        links.control.send(control);
+                        control.extend(rtt::due(&links.counters, self.peers.now()));
+                        links.send(Lane::Control, control);
                     }
-                    (Lane::Bulk, Some(links)) if !bulk.is_empty() => links.bulk.send(bulk),
+                    (Lane::Bulk, Some(links)) if !bulk.is_empty() => links.send(Lane::Bulk, bulk),
                     _ => {}
                 }
             }

@@ -1,5 +1,7 @@
 //! The outgoing connections to all peers, kept in step with the roster.
 
+mod sharing;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
@@ -9,13 +11,15 @@ use consensus::{Keys, Lane, Membership};
 use tokio::sync::mpsc;
 use types::{NodeId, Time};
 
+use self::sharing::Sharing;
 use crate::address::Address;
 use crate::frame::{Hello, JoinResponse, Purpose};
 use crate::link::{Link, LinkEvents};
 use crate::link_threads::LinkThreads;
-use crate::peer_metrics::PeerRegistry;
+use crate::peer_metrics::{PeerMetrics, PeerRegistry};
 use crate::roster::Roster;
 use crate::rpc_port::Greeted;
+use crate::shared::Route;
 use crate::stream::PeerTls;
 use crate::version::{MemberVersion, with_version};
 
@@ -44,21 +48,38 @@ pub struct Peers {
     links: RwLock<Arc<Vec<PeerLinks>>>,
     threads: LinkThreads,
     rpc_listener: Mutex<Option<mpsc::Sender<Greeted>>>,
+    /// `None` if the connections are always this group's own.
+    sharing: Option<Sharing>,
 }
 
 #[derive(Clone)]
 pub(crate) struct PeerLinks {
     pub(crate) peer: NodeId,
     addresses: Vec<Address>,
-    pub(crate) control: Arc<Link>,
-    pub(crate) bulk: Arc<Link>,
+    pub(crate) counters: Arc<PeerMetrics>,
+    path: Path,
+}
+
+#[derive(Clone)]
+enum Path {
+    Own { control: Arc<Link>, bulk: Arc<Link> },
+    Shared(Arc<Route>),
 }
 
 impl Peers {
     /// Dials the peers that `roster` names.
     pub fn new(config: PeersConfig, roster: Roster, events: Arc<dyn LinkEvents>) -> Peers {
+        Peers::start(config, roster, events, None)
+    }
+
+    fn start(
+        config: PeersConfig,
+        roster: Roster,
+        events: Arc<dyn LinkEvents>,
+        sharing: Option<Sharing>,
+    ) -> Peers {
         let (roster, links, threads) = (Mutex::new(roster), RwLock::default(), LinkThreads::new(events));
-        let peers = Peers { config, roster, links, threads, rpc_listener: Mutex::default() };
+        let peers = Peers { config, roster, links, threads, rpc_listener: Mutex::default(), sharing };
         peers.follow(&peers.roster());
         peers
     }
@@ -93,9 +114,7 @@ impl Peers {
 
     /// Whether both lanes to a peer are connected. An idle lane may not notice for long that its peer has gone, so losing either counts.
     pub fn is_connected(&self, peer: NodeId) -> bool {
-        self.current()
-            .iter()
-            .any(|links| links.peer == peer && links.control.counters().lanes_connected.get() >= 2)
+        self.current().iter().any(|links| links.peer == peer && links.counters.lanes_connected.get() >= 2)
     }
 
     /// The version that this member is bound to.
@@ -109,6 +128,19 @@ impl Peers {
             .find(|links| links.peer == peer)
             .map(|links| links.addresses.clone())
             .unwrap_or_default()
+    }
+
+    pub(crate) fn all_addresses(&self) -> BTreeMap<NodeId, Vec<Address>> {
+        self.current().iter().map(|links| (links.peer, links.addresses.clone())).collect()
+    }
+
+    pub(crate) fn id(&self) -> NodeId {
+        self.config.me.from
+    }
+
+    /// `None` once stopped.
+    pub(crate) fn events(&self) -> Option<Arc<dyn LinkEvents>> {
+        self.threads.events()
     }
 
     /// The greeting for a connection that is opened now.
@@ -163,15 +195,17 @@ impl Peers {
     /// Sends one control frame now.
     pub fn send_control(&self, to: NodeId, frame: Bytes) {
         if let Some(links) = self.current().iter().find(|links| links.peer == to) {
-            links.control.send(&mut VecDeque::from([frame]));
+            links.send(Lane::Control, &mut VecDeque::from([frame]));
         }
     }
 
     /// `peer` was heard from: links to it that wait to dial again do so now.
     pub fn peer_is_back(&self, peer: NodeId) {
-        if let Some(links) = self.current().iter().find(|links| links.peer == peer) {
-            links.control.peer_is_back();
-            links.bulk.peer_is_back();
+        if let Some(PeerLinks { path: Path::Own { control, bulk }, .. }) =
+            self.current().iter().find(|links| links.peer == peer)
+        {
+            control.peer_is_back();
+            bulk.peer_is_back();
         }
     }
 
@@ -182,9 +216,15 @@ impl Peers {
 
     /// Makes the links those that the roster asks for.
     fn follow(&self, roster: &Roster) {
+        if self.events().is_none() {
+            return;
+        }
         let wanted = roster.peers();
         let current = self.current();
-        let is_as_wanted = |links: &PeerLinks| wanted.get(&links.peer) == Some(&links.addresses);
+        let is_as_wanted = |links: &PeerLinks| match links.path {
+            Path::Own { .. } => !self.is_sharing() && wanted.get(&links.peer) == Some(&links.addresses),
+            Path::Shared(_) => wanted.contains_key(&links.peer),
+        };
         if current.len() == wanted.len() && current.iter().all(is_as_wanted) {
             return;
         }
@@ -207,25 +247,43 @@ impl Peers {
         }
         next.sort_by_key(|links| links.peer);
         *self.links.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(next);
+        self.open_routes();
     }
 
     fn connect(&self, peer: NodeId, addresses: Vec<Address>) -> io::Result<PeerLinks> {
-        let start = |lane| -> io::Result<Arc<Link>> {
-            let hello = self.signed_hello(peer, self.config.me.purpose.on(lane));
-            let counters = self.config.metrics.of(peer);
-            let link = Link::new(
-                (hello, self.config.version.clone()),
-                (addresses.clone(), self.config.tls.clone()),
-                self.config.introduction.clone(),
-                counters,
-            )?;
-            let link = Arc::new(link);
-            self.threads.start(link.clone(), None)?;
-            Ok(link)
+        let counters = self.config.metrics.of(peer);
+        if let Some(route) = self.new_route(peer, &counters) {
+            return Ok(PeerLinks { peer, addresses, counters, path: Path::Shared(route) });
+        }
+        let start = |lane| {
+            self.start_link(
+                (peer, &addresses),
+                self.config.me.purpose.on(lane),
+                counters.clone(),
+                &self.threads,
+            )
         };
         let control = start(Lane::Control)?;
         let bulk = start(Lane::Bulk).inspect_err(|_| control.stop())?;
-        Ok(PeerLinks { peer, addresses, control, bulk })
+        Ok(PeerLinks { peer, addresses, counters, path: Path::Own { control, bulk } })
+    }
+
+    /// Starts dialing a peer as this node.
+    pub(crate) fn start_link(
+        &self,
+        (peer, addresses): (NodeId, &[Address]),
+        purpose: Purpose,
+        counters: Arc<PeerMetrics>,
+        threads: &LinkThreads,
+    ) -> io::Result<Arc<Link>> {
+        let link = Arc::new(Link::new(
+            (self.signed_hello(peer, purpose), self.config.version.clone()),
+            (addresses.to_vec(), self.config.tls.clone()),
+            self.config.introduction.clone(),
+            counters,
+        )?);
+        threads.start(link.clone(), None)?;
+        Ok(link)
     }
 
     pub(crate) fn now(&self) -> Time {
@@ -252,8 +310,23 @@ impl Drop for Peers {
 }
 
 impl PeerLinks {
+    /// Sends frames in order without blocking, and leaves `frames` empty.
+    pub(crate) fn send(&self, lane: Lane, frames: &mut VecDeque<Bytes>) {
+        match (&self.path, lane) {
+            (Path::Own { control, .. }, Lane::Control) => control.send(frames),
+            (Path::Own { bulk, .. }, Lane::Bulk) => bulk.send(frames),
+            (Path::Shared(route), _) => route.send(lane, frames),
+        }
+    }
+
+    fn route(&self) -> Option<&Route> {
+        if let Path::Shared(route) = &self.path { Some(route) } else { None }
+    }
+
     fn stop(&self) {
-        self.control.stop();
-        self.bulk.stop();
+        match &self.path {
+            Path::Own { control, bulk } => [control, bulk].iter().for_each(|link| link.stop()),
+            Path::Shared(route) => route.stop(),
+        }
     }
 }

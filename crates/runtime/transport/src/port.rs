@@ -1,13 +1,20 @@
 //! The peer port that all groups of a process share.
 //!
-//! Group 0 listens. Each further group has a cluster id of its own, and takes over the connections whose greeting names it.
+//! Group 0 listens. Each further group has a cluster id of its own, and takes over the connections whose greeting names it,
+//! or the frames for it on a shared connection.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use crate::frame::Hello;
+use consensus::Lane;
+use types::NodeId;
+
+use crate::frame::{Frame, FrameError, Hello};
+use crate::peer_set::Peers;
+use crate::shared::SharedLinks;
 use crate::stream::PeerStream;
 use crate::version::MemberVersion;
 
@@ -16,6 +23,7 @@ use crate::version::MemberVersion;
 pub struct PeerPort {
     /// The cluster version that the member is bound to.
     pub version: Arc<MemberVersion>,
+    pub(crate) shared: Arc<SharedLinks>,
     groups: Mutex<BTreeMap<u64, Arc<dyn GroupAcceptor>>>,
 }
 
@@ -23,9 +31,26 @@ pub struct PeerPort {
 pub(crate) trait GroupAcceptor: Send + Sync {
     /// Answers `hello`, and reads the connection on this thread until it ends.
     fn adopt(&self, stream: &mut PeerStream<'_>, hello: Hello, address: SocketAddr);
+
+    /// The group's outgoing side.
+    fn peers(&self) -> &Peers;
+
+    /// See [`Deliver::deliver_shared`](crate::Deliver::deliver_shared).
+    fn deliver_shared(
+        &self,
+        from: NodeId,
+        lane: Lane,
+        frames: &mut Vec<Frame>,
+        bytes: u64,
+    ) -> Result<(), FrameError>;
 }
 
 impl PeerPort {
+    /// Makes the shared connections go to the peers of group 0. A member that is silent for `timeout` counts as down.
+    pub fn share_among(&self, members: &Arc<Peers>, timeout: Duration) {
+        self.shared.follow(members, timeout);
+    }
+
     pub(crate) fn attach(&self, cluster: u64, acceptor: Arc<dyn GroupAcceptor>) {
         self.groups().insert(cluster, acceptor);
     }

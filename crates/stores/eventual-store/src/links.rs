@@ -84,7 +84,7 @@ impl Links {
         let members = Arc::<RwLock<_>>::default();
         let router = Router { core, peers: peers.clone(), calls: calls.clone(), members: members.clone() };
         let acceptor = Arc::new(Acceptor::new(me, router, peers.clone(), config.port.clone())?);
-        acceptor.attach();
+        acceptor.attach()?;
         Ok(Links { peers, calls, traffic, members, acceptor })
     }
 

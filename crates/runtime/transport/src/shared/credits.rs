@@ -1,0 +1,133 @@
+//! Flow control of one group's bulk frames between two replicas, so that the reader of a shared connection never has to wait.
+//!
+//! ```text
+//!   sender:    credited ──── in flight, about WINDOW at most ──── sent
+//!   receiver:  granted ──── taken in; granted once the replica has room ──── received
+//! ```
+//!
+//! Both sides name totals, not increments, so a signal that is lost or repeated leaves no lasting error.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+/// Also how much of one group can be ahead of another group's frame on a connection.
+const WINDOW: u64 = 4 << 20;
+
+/// Bytes that wait for credit; beyond this frames are dropped. More than a core's window for one peer.
+const HELD_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Debug, Default)]
+pub(super) struct Sending {
+    sent: u64,
+    credited: u64,
+    held: VecDeque<Bytes>,
+    held_bytes: usize,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Receiving {
+    pub(super) received: u64,
+    pub(super) granted: u64,
+}
+
+impl Sending {
+    pub(super) fn credited(&self) -> u64 {
+        self.credited
+    }
+
+    /// Queues frames. Returns how many were dropped.
+    pub(super) fn hold(&mut self, frames: &mut VecDeque<Bytes>) -> usize {
+        let mut dropped = 0;
+        for frame in frames.drain(..) {
+            if self.held.is_empty() || self.held_bytes + frame.len() <= HELD_BYTES_MAX {
+                self.held_bytes += frame.len();
+                self.held.push_back(frame);
+            } else {
+                dropped += 1;
+            }
+        }
+        dropped
+    }
+
+    /// Passes the frames that have credit to `send`, with the total that they reach. Those that it refuses are dropped, and use no credit.
+    pub(super) fn release(&mut self, mut send: impl FnMut(u64, &[Bytes]) -> bool) {
+        while !self.held.is_empty() && self.sent - self.credited < WINDOW {
+            let (mut count, mut total) = (0, self.sent);
+            while count < self.held.len() && total - self.credited < WINDOW {
+                total += self.held[count].len() as u64;
+                count += 1;
+            }
+            self.held_bytes -= (total - self.sent) as usize;
+            if send(total, &self.held.make_contiguous()[..count]) {
+                self.sent = total;
+            }
+            self.held.drain(..count);
+        }
+    }
+
+    pub(super) fn credit(&mut self, upto: u64) {
+        // A higher total was meant for an earlier run of this replica.
+        if upto <= self.sent {
+            self.credited = self.credited.max(upto);
+        }
+    }
+
+    /// Writes off what is in flight, because a connection has broken or the receiver has restarted.
+    pub(super) fn reset(&mut self) {
+        self.credited = self.sent;
+    }
+}
+
+impl Receiving {
+    /// Whether enough has been taken in to be worth a signal.
+    pub(super) fn is_due(&self) -> bool {
+        self.received.saturating_sub(self.granted) >= WINDOW / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FRAME: usize = WINDOW as usize / 4;
+
+    fn holding(frames: usize) -> Sending {
+        let (mut sending, frame) = (Sending::default(), Bytes::from(vec![0; FRAME]));
+        assert_eq!(
+            sending.hold(&mut vec![frame; frames].into()),
+            frames.saturating_sub(HELD_BYTES_MAX / FRAME)
+        );
+        sending
+    }
+
+    fn released(sending: &mut Sending) -> usize {
+        let mut count = 0;
+        sending.release(|_, frames| {
+            count += frames.len();
+            true
+        });
+        count
+    }
+
+    #[test]
+    fn frames_wait_for_credit_and_the_queue_is_bounded() {
+        let mut sending = holding(100);
+        assert_eq!((released(&mut sending), released(&mut sending)), (4, 0));
+        sending.credit(WINDOW * 9);
+        assert_eq!(released(&mut sending), 0, "that much was never sent");
+        for expected in [1, 0] {
+            sending.credit(FRAME as u64);
+            assert_eq!(released(&mut sending), expected, "a credit counts once");
+        }
+        sending.reset();
+        assert_eq!(released(&mut sending), 4);
+    }
+
+    #[test]
+    fn frames_that_find_no_connection_use_no_credit() {
+        let mut sending = holding(10);
+        sending.release(|_, _| false);
+        assert_eq!((sending.sent, sending.held.len(), sending.held_bytes), (0, 0, 0));
+    }
+}

@@ -1,0 +1,64 @@
+//! What several groups have handed to one link during a round, to be written with one call.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+/// Shorter frames are copied together. Each would otherwise take a slice of the call, and under TLS a record.
+const COPIED_BYTES_MAX: usize = 4 << 10;
+
+#[derive(Debug, Default)]
+pub(crate) struct Staged {
+    frames: VecDeque<Bytes>,
+    frame_bytes: usize,
+    /// Follows `frames`.
+    tail: Vec<u8>,
+}
+
+impl Staged {
+    pub(crate) fn len(&self) -> usize {
+        self.frame_bytes + self.tail.len()
+    }
+
+    pub(crate) fn push(&mut self, header: impl FnOnce(&mut Vec<u8>), frames: &[Bytes]) {
+        self.tail.reserve(256);
+        header(&mut self.tail);
+        for frame in frames {
+            if frame.len() <= COPIED_BYTES_MAX {
+                self.tail.extend_from_slice(frame);
+            } else {
+                self.end_tail();
+                self.frame_bytes += frame.len();
+                self.frames.push_back(frame.clone());
+            }
+        }
+    }
+
+    pub(crate) fn take(&mut self) -> VecDeque<Bytes> {
+        self.end_tail();
+        std::mem::take(self).frames
+    }
+
+    fn end_tail(&mut self) {
+        if !self.tail.is_empty() {
+            self.frame_bytes += self.tail.len();
+            self.frames.push_back(std::mem::take(&mut self.tail).into());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn short_frames_are_joined_and_all_keep_their_order() {
+        let (mut staged, short, long) =
+            (Staged::default(), Bytes::from_static(b"s"), Bytes::from(vec![7; COPIED_BYTES_MAX + 1]));
+        staged.push(|out| out.push(b'1'), std::slice::from_ref(&short));
+        staged.push(|out| out.push(b'2'), &[long.clone(), short]);
+        assert_eq!(staged.len(), 4 + long.len());
+        assert_eq!(staged.take(), [Bytes::from_static(b"1s2"), long, Bytes::from_static(b"s")]);
+        assert_eq!(staged.len(), 0);
+    }
+}
