@@ -108,7 +108,9 @@ fn advance(moving: Move, wanted: &[Member], current: &[Member]) -> Option<GroupC
 pub(crate) fn settle_move(group: &mut Group, current: &[Member]) {
     let Some(Move { from, to, is_cancelled }) = group.moving else { return };
     let is_absent = |end: Option<Replica>| end.is_none_or(|replica| find(current, replica.id()).is_none());
-    if is_absent(from) && to.is_none_or(|to| votes(current, to.id())) {
+    // A memory-only target that has replaced the source is without its vote for a while after each restart.
+    let has_arrived = |to: Replica| votes(current, to.id()) || from.is_some() && !is_absent(Some(to));
+    if is_absent(from) && to.is_none_or(has_arrived) {
         group.complete_move();
     } else if is_cancelled && is_absent(to) {
         group.moving = None;

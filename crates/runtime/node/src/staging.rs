@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
+use budget::memory::counted;
 use bytes::Bytes;
 use encryption::{Cipher, Keyring};
 use state_machine::StagedChunks;
@@ -41,7 +42,7 @@ impl Staged {
         }
         match self {
             Staged::Memory(chunks) => {
-                chunks.insert(index, chunk);
+                chunks.insert(index, counted(chunk));
                 Ok(())
             }
             Staged::Files(directory, cipher) => {

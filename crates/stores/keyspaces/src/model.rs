@@ -71,6 +71,14 @@ pub trait Model: Send + Sync + 'static {
         Setting::check_all(self.settings(), spec)
     }
 
+    /// Checks that `keyspace` may become `spec`. By default every valid option can be changed.
+    ///
+    /// # Errors
+    /// What is wrong, for the operator.
+    fn check_update(&self, _keyspace: &Keyspace, _spec: &Spec) -> Result<(), String> {
+        Ok(())
+    }
+
     /// Checks it again once the catalog has filled in its number of replicas, before the change is stored. By default it passes.
     ///
     /// # Errors
