@@ -30,6 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 const DIGEST_TIMEOUT: Duration = Duration::from_secs(1800);
 const SILENCE_MAX: Duration = Duration::from_secs(120);
+/// A reader that takes no chunk for this long is dropped, since its checkpoint keeps old files or memory.
+const STALL_MAX: Duration = Duration::from_secs(600);
 const CHUNK_BYTES_MAX: u32 = 1 << 30;
 const PIPE_BYTES: usize = 256 << 10;
 
@@ -232,8 +234,11 @@ fn send_checkpoint(
                 tokio::task::spawn_blocking(move || (checkpoint.chunk(index), checkpoint)).await.ok()?;
             let (chunk, is_last) = chunk.ok()??;
             checkpoint = back;
-            out.write_u32_le(chunk.len() as u32).await.ok()?;
-            out.write_all(&chunk).await.ok()?;
+            let write = async {
+                out.write_u32_le(chunk.len() as u32).await?;
+                out.write_all(&chunk).await
+            };
+            tokio::time::timeout(STALL_MAX, write).await.ok()?.ok()?;
             if is_last {
                 break;
             }

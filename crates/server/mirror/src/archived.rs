@@ -44,17 +44,25 @@ pub(crate) fn timeline_id(location: &str) -> u64 {
 }
 
 fn failed(failure: Failure) -> ApiError {
-    unavailable(failure.what())
+    match failure.advice() {
+        Some(advice) => unavailable(format_args!("{} ({advice})", failure.what())),
+        None => unavailable(failure.what()),
+    }
 }
 
 impl Archived {
-    /// The timeline that `location` names, or else the one that a restore from that destination would take.
+    /// The timeline that `location` names, or else the other clusters' timeline that a restore from that destination would take.
     pub(crate) async fn open(mirror: &Mirror, location: &str) -> Result<Archived> {
         let (destination, only) = Survey::split(location);
         let destination = Arc::new(backup::open_location(&mirror.cluster, destination).map_err(failed)?);
-        let survey = Survey::of(&destination, only, mirror.keyspaces().config().encryption.as_ref())
+        let mut survey = Survey::of(&destination, only, mirror.keyspaces().config().encryption.as_ref())
             .await
             .map_err(failed)?;
+        // A cluster with its source's flags has begun a timeline of its own there.
+        let own = mirror.cluster.disks();
+        survey
+            .holdings
+            .retain(|it| it.index().is_none_or(|index| index.disks.iter().all(|disk| !own.contains(disk))));
         match &survey.choose(&When::Newest).map_err(failed)?.kind {
             Kind::Timeline(timeline, _) => {
                 Ok(Archived { timeline: timeline.clone(), state: Mutex::default() })

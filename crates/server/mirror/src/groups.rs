@@ -201,9 +201,7 @@ impl Mirror {
             .update_catalog_for_mirror(&|catalog, _| Ok(catalog.clone()))
             .await
             .map_err(unavailable)?;
-        if !env::is_planted("switchover-without-freeze") {
-            self.step_others(role, |_| Action::Freeze).await?;
-        }
+        self.step_others(role, |_| Action::Freeze).await?;
         if rings_of(&catalog).is_empty() {
             return Ok(());
         }

@@ -92,6 +92,11 @@ async fn compare(mirror: Arc<Mirror>, _: Identity, _: Request<Body>) -> Outcome 
     Ok(json::ok(&status))
 }
 
+/// A refusal, since no other member of this cluster would do better.
+fn unusable(error: ApiError) -> ApiError {
+    ApiError::conflict(format_args!("cannot use the source: {error}"))
+}
+
 impl Mirror {
     async fn start_following(
         &self,
@@ -100,7 +105,7 @@ impl Mirror {
         let login = Login { user, password: password.unwrap_or_default() };
         let (source, timeline) = match &from[..] {
             [destination] if !is_url(destination) => {
-                from = vec![Archived::open(self, destination).await?.location()];
+                from = vec![Archived::open(self, destination).await.map_err(unusable)?.location()];
                 (None, timeline_id(&from[0]))
             }
             [_, ..] if from.iter().all(|url| is_url(url)) => {
@@ -146,8 +151,7 @@ impl Mirror {
         let answer = tokio::time::timeout(PROBE_TIMEOUT, source.hello(true))
             .await
             .unwrap_or_else(|_| Err(unavailable("no answer")));
-        let Hello { role, version } =
-            answer.map_err(|error| ApiError::conflict(format_args!("cannot use the source: {error}")))?;
+        let Hello { role, version } = answer.map_err(unusable)?;
         let refusal = match role.phase {
             _ if role.cluster == self.current_role().await?.cluster => {
                 "the source is this cluster itself".to_owned()

@@ -15,7 +15,7 @@ use crate::{Mirror, Result};
 
 pub(crate) enum Source {
     Live(Arc<Live>),
-    Archived(Archived),
+    Archived(Box<Archived>),
 }
 
 /// A checkpoint of one group.
@@ -34,7 +34,7 @@ impl Mirror {
     pub(crate) async fn source(&self, role: &Role) -> Result<Source> {
         Ok(match role.has_live_peer() {
             true => Source::Live(Arc::new(self.peer(role).await?)),
-            false => Source::Archived(Archived::open(self, &role.peer.concat()).await?),
+            false => Source::Archived(Box::new(Archived::open(self, &role.peer.concat()).await?)),
         })
     }
 }

@@ -121,12 +121,17 @@ impl Mirror {
                 })
                 .await?;
         }
+        if env::is_planted("switchover-without-freeze") {
+            return Ok(());
+        }
         self.freeze_all(&role).await
     }
 
     /// The frozen source's side.
     pub(crate) async fn await_outcome(&self, role: &Role) -> Result<()> {
-        self.step_default(role, Action::Freeze).await?;
+        if !env::is_planted("switchover-without-freeze") {
+            self.step_default(role, Action::Freeze).await?;
+        }
         let peer = self.peer(role).await?;
         let next = loop {
             let other = peer.hello(false).await?.role;

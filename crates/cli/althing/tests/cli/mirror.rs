@@ -120,9 +120,9 @@ fn a_forced_promotion_leaves_out_a_mistake_and_the_old_source_is_saved_before_it
 fn a_mirror_of_an_archive_is_promoted_only_by_force() {
     let archive = tempfile::tempdir().unwrap();
     let destination = archive.path().to_str().unwrap();
-    let mut source =
-        server(&[&format!("--backup-to={destination}"), "--backup-continuous", "--archive-interval=1s"]);
-    let mirror = server(&[]);
+    let flags = [&format!("--backup-to={destination}"), "--backup-continuous", "--archive-interval=1s"];
+    // The mirror begins a timeline of its own there, which it must not follow.
+    let (mirror, mut source) = (server(&flags), server(&flags));
     source.client(&["put", "first", "1"]);
     wait_for("the archive", || {
         run(&mirror.with_endpoint(&["mirror", "start", "--from", destination])).status.success().then_some(())
