@@ -54,6 +54,9 @@ pub struct Config {
     /// earlier entries. The state machine must then keep its own time monotonic. This allows a group to recover from a leader whose
     /// clock was far ahead.
     pub stamps_may_go_back: bool,
+    /// Whether a leader gives a voter that has lost its disk its vote back, once the new disk has caught up. It is for replicas that keep
+    /// nothing over a restart. Otherwise an operator must replace the voter.
+    pub readmits_new_disks: bool,
     /// A leader hands over to a caught-up voter with a higher priority. A replica with priority 0 never leads.
     pub priority: u64,
     /// A learner can be promoted to voter only if it lags by at most this many entries.
@@ -95,6 +98,7 @@ impl Config {
             lease_serves_followers: false,
             quiesce_after: None,
             stamps_may_go_back: false,
+            readmits_new_disks: false,
             priority: 1,
             promotion_lag_max: 1_000,
             keys: Keys::simulated(id),

@@ -53,6 +53,13 @@ pub struct HistogramSnapshot {
     pub sum_seconds: f64,
 }
 
+impl<const BUCKETS: usize, const FIRST: u64> Histogram<BUCKETS, FIRST> {
+    /// The sum of all durations.
+    pub fn sum(&self) -> Duration {
+        Duration::from_nanos(self.sum.get())
+    }
+}
+
 impl<const BUCKETS: usize, const FIRST: u64, const PER_SECOND: u64> Default
     for Histogram<BUCKETS, FIRST, PER_SECOND>
 {

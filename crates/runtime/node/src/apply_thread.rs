@@ -128,7 +128,7 @@ impl<B: Binding> ApplyThread<B> {
             pending: ApplyBatch::default(),
             node,
             inputs: Vec::new(),
-            budget: BlockingBudget::Short,
+            budget: BlockingBudget::Owner,
         }
     }
 
@@ -152,7 +152,7 @@ impl<B: Binding> ApplyThread<B> {
                     ApplyInput::Checkpoint(event) => {
                         let budget = self.budget;
                         assert_invariant!(
-                            budget == BlockingBudget::Short,
+                            budget == BlockingBudget::Owner,
                             CheckpointsOnOwnThread,
                             "a combiner with budget {budget:?} got a checkpoint"
                         );
@@ -371,7 +371,7 @@ impl<B: Binding> Worker for ApplyThread<B> {
             if self.binding.maintenance_due(self.applier.machine()).is_some()
                 || self.node.shared.store.engine().is_some_and(StateEngine::is_busy)
             {
-                return true; // its own thread will do it (`InlineApplyIsSmall`)
+                return true; // its owner will do it (`InlineApplyIsSmall`)
             }
             self.node.inbox.take_if(&mut self.inputs, can_apply_inline::<B>);
         } else if budget == BlockingBudget::Long {

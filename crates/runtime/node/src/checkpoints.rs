@@ -19,15 +19,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use consensus::{Event, Request, TransferId};
-use disk::{OnDemandThread, is_damage};
+use disk::is_damage;
+use scheduler::Class;
 use state_machine::{Applier, Fatal, InstallError, StagedChunks, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
 use crate::applied_mark::AppliedMark;
 use crate::checkpoint_file::CheckpointFile;
+use crate::combining_lock::Worker;
 use crate::errors::NodeError;
-use crate::fail_stop::contain;
 use crate::inputs::StatePort;
+use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::scheduling::Workers;
 use crate::shared::Shared;
 use crate::staging::{StageError, Staged};
 use crate::state_store::{Checkpoint, StateStore};
@@ -56,7 +59,7 @@ const SAVING: u64 = u64::MAX;
 
 /// The part of checkpointing that runs on the apply thread.
 pub(crate) struct Checkpoints {
-    helper: OnDemandThread<Job>,
+    helper: Arc<Mailbox<Job>>,
     /// A checkpoint that is due once this slot is applied.
     due: Option<Slot>,
     /// Outgoing transfers whose snapshot has been taken.
@@ -110,23 +113,26 @@ pub(crate) enum CheckpointFailure {
 }
 
 impl Checkpoints {
-    pub(crate) fn new(
+    /// Starts the helper, which runs until [`stop`](Checkpoints::stop).
+    pub(crate) fn start(
         staged: Staged,
         core: Arc<dyn StatePort>,
-        shared: Arc<Shared>,
+        workers: &Workers,
         path: String,
     ) -> Checkpoints {
+        let (shared, inbox) = (workers.shared.clone(), Arc::new(Mailbox::new(0, 0)));
         let save_micros = Arc::new(AtomicU64::new(0));
-        let mut helper = Helper {
+        let helper = Helper {
             save_micros: save_micros.clone(),
-            has_failed: false,
+            inbox: inbox.clone(),
             writers: BTreeMap::new(),
             core: core.clone(),
             shared: shared.clone(),
             path,
         };
+        workers.start(helper, &inbox, Class::Background, None);
         Checkpoints {
-            helper: OnDemandThread::new("checkpoints", move |job, _| helper.run(job)),
+            helper: inbox,
             due: None,
             open: BTreeSet::new(),
             staged,
@@ -142,7 +148,7 @@ impl Checkpoints {
 
     /// Ends the helper thread.
     pub(crate) fn stop(&mut self) {
-        self.helper.stop();
+        self.helper.close_and_wait();
         self.shared.member_version.set_replica(self.shared.cluster_id(), None);
     }
 
@@ -218,7 +224,7 @@ impl Checkpoints {
 
     /// The time that this run has spent on applying entries.
     fn apply_time(&self) -> Duration {
-        Duration::from_secs_f64(self.shared.metrics.state_write.snapshot().sum_seconds)
+        self.shared.metrics.state_write.sum()
     }
 
     /// Counts `bytes` of applied entries, and takes a checkpoint if one is due.
@@ -331,7 +337,7 @@ impl Checkpoints {
 
 /// The helper thread's state.
 struct Helper {
-    has_failed: bool,
+    inbox: Arc<Mailbox<Job>>,
     save_micros: Arc<AtomicU64>,
     writers: BTreeMap<TransferId, Checkpoint>,
     core: Arc<dyn StatePort>,
@@ -339,19 +345,27 @@ struct Helper {
     path: String,
 }
 
-impl Helper {
-    fn run(&mut self, job: Job) {
-        if self.has_failed {
-            return;
-        }
-        let shared = self.shared.clone();
-        let done = contain(&shared, "checkpoints", || self.job(job));
-        self.has_failed = !matches!(done, Some(Ok(())));
-        if let Some(Err(error)) = done {
-            self.shared.fail(NodeError::State { path: self.path.clone(), reason: error.to_string() });
-        }
+impl Worker for Helper {
+    const NAME: &'static str = "checkpoints";
+
+    fn work(&mut self, _: BlockingBudget) -> bool {
+        let mut jobs = Vec::new();
+        let is_open = self.inbox.take_now(&mut jobs);
+        let done = jobs.into_iter().try_for_each(|job| self.job(job));
+        let failed = |error: Fatal| NodeError::State { path: self.path.clone(), reason: error.to_string() };
+        done.map_err(|error| self.shared.fail(failed(error))).is_ok() && is_open
     }
 
+    fn wakes_at(&self) -> Option<Instant> {
+        None
+    }
+
+    fn end(self) {
+        self.inbox.discard();
+    }
+}
+
+impl Helper {
     fn job(&mut self, job: Job) -> Result<(), Fatal> {
         let answer = match job {
             Job::Persist { at } => {

@@ -48,6 +48,8 @@ pub struct Config {
     /// A cluster that was idle for this long sends no heartbeats until the next request; `None`: it always sends them. The same at every
     /// member.
     pub quiesce_after: Option<Duration>,
+    /// Whether groups other than group 0 quiesce even without `quiesce_after`, from cluster version 3 on. The same at every member.
+    pub groups_quiesce: bool,
     /// A checkpoint is due after this many applied log entries (etcd's `--snapshot-count`).
     pub checkpoint_entries: u64,
     /// Entries kept below a checkpoint for peers that are behind (etcd's `--snapshot-catchup-entries`).
@@ -66,6 +68,8 @@ pub struct Config {
     pub archiving: crate::Archiving,
     /// Shared by all groups of a process: clone group 0's configuration to run another.
     pub port: Arc<PeerPort>,
+    /// Shared in the same way.
+    pub scheduler: Arc<crate::SharedScheduler>,
     /// `None` for group 0, which listens for peers and finds its identity by itself.
     pub group: Option<GroupConfig>,
     /// The consensus bug that a test plants in this replica.
@@ -109,6 +113,9 @@ pub enum Durability {
     /// Once the operating system has it. If a majority of the machines crash before any has been repaired, the latest writes are lost
     /// and the group has no leader until an operator repairs its quorum.
     Memory,
+    /// Once it is in the replica's memory; the storage must be [`Storage::Ephemeral`]. A restarted replica gets its state and then its vote
+    /// from the leader. If the others are no quorum without it, the group never commits again.
+    None,
 }
 
 /// Where a node keeps its log and state.
@@ -116,8 +123,7 @@ pub enum Durability {
 pub enum Storage {
     /// In `<directory>/member/log` and `<directory>/member/state`.
     Directory(PathBuf),
-    /// In memory: gone when the process ends. A member that comes back without its memory could vote twice,
-    /// so this is for trying things out.
+    /// In memory: gone when the process ends. A member that comes back has no vote, except with [`Durability::None`].
     Ephemeral,
 }
 
@@ -151,6 +157,7 @@ impl Config {
             election_timeout: Duration::from_millis(1000),
             leader_priority: 1,
             quiesce_after: None,
+            groups_quiesce: true,
             checkpoint_entries: 10_000,
             retained_entries: 5_000,
             log_segment_bytes: storage::LogOptions::default().segment_bytes,
@@ -160,6 +167,7 @@ impl Config {
             durability: Durability::Disk,
             archiving: crate::Archiving::default(),
             port: Arc::default(),
+            scheduler: Arc::default(),
             group: None,
             #[cfg(feature = "planted")]
             planted: None,

@@ -6,7 +6,7 @@
 //!                                          └───────────────────────────────────────────────┘
 //! ```
 //!
-//! A sender that finds the thread asleep runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
+//! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
 //! batch ([`crate::write_batcher`], [`crate::group_commit`]).
 //!
 //! The core sees nothing but `Input`s, the clocks and its seed.
@@ -27,6 +27,7 @@
 
 mod commit_times;
 mod log_cache;
+mod memory_log;
 mod outputs;
 mod questions;
 mod requests;
@@ -50,12 +51,12 @@ use types::{Epoch, Now, Slot, Time};
 
 use self::commit_times::CommitTimes;
 use self::log_cache::LogCache;
+pub(crate) use self::memory_log::MemoryLog;
 use self::requests::Write;
 use self::unapplied::Unapplied;
 use self::waiting_log::WaitingLog;
-use crate::combining_lock::{CombiningLock, Worker};
+use crate::combining_lock::Worker;
 use crate::driven::Driven;
-use crate::fail_stop::contain;
 use crate::group_commit::GroupCommit;
 use crate::inline_apply::InlineCheck;
 use crate::inputs::{
@@ -94,6 +95,8 @@ pub(crate) struct CoreThread<P: Driven> {
     commit_times: CommitTimes,
     unapplied: Unapplied,
     log_cache: LogCache,
+    /// Takes the place of the disk thread, if the replica has no disk.
+    memory_log: Option<MemoryLog<P>>,
     /// The last applied slot.
     applied: Slot,
     /// Bytes of entries that were passed to the apply thread and are not applied yet.
@@ -103,6 +106,9 @@ pub(crate) struct CoreThread<P: Driven> {
     publication: Option<Bytes>,
     can_apply_inline: InlineCheck,
     lease_reads: bool,
+    /// Until the core has been told it.
+    quiesce_after: Option<Duration>,
+    is_started: bool,
     /// When to propose the publication next; `None` while it is in flight, and once it is applied.
     publish_at: Option<Time>,
     is_published: bool,
@@ -154,6 +160,9 @@ pub(crate) struct CoreStart<P: Driven> {
     pub(crate) publication: Option<Bytes>,
     pub(crate) can_apply_inline: InlineCheck,
     pub(crate) lease_reads: bool,
+    /// Takes effect once the group uses the shared connections.
+    pub(crate) quiesce_after: Option<Duration>,
+    pub(crate) memory_log: Option<MemoryLog<P>>,
 }
 
 impl<P: Driven> CoreThread<P> {
@@ -182,6 +191,7 @@ impl<P: Driven> CoreThread<P> {
             commit_times: CommitTimes::default(),
             unapplied: Unapplied::default(),
             log_cache: LogCache::new(now),
+            memory_log: start.memory_log,
             applied,
             applying_bytes: 0,
             applying_paused: false,
@@ -190,6 +200,8 @@ impl<P: Driven> CoreThread<P> {
             publication: start.publication,
             can_apply_inline: start.can_apply_inline,
             lease_reads: start.lease_reads,
+            quiesce_after: start.quiesce_after,
+            is_started: false,
             restart_gate: RestartGate::default(),
             waiting_log,
             draining: false,
@@ -205,21 +217,18 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Dispatches the outputs of recovery, and then runs batches until the inbox is closed and empty.
-    pub(crate) fn run(mut self, lock: &CombiningLock<CoreThread<P>>) {
-        let shared = self.shared.clone();
-        let first_batch = || {
-            self.on_membership(&self.core.status().membership);
-            self.finish_batch(shared.clock.now());
-        };
-        if contain(&shared, Self::NAME, first_batch).is_none() {
-            return self.end();
-        }
-        let inbox = self.mailboxes.core.clone();
-        lock.run(self, &inbox);
+    /// Dispatches the outputs of recovery.
+    #[cold]
+    fn first_batch(&mut self) {
+        self.on_membership(&self.core.status().membership);
+        self.finish_batch(self.shared.clock.now());
     }
 
     fn timers(&mut self, now: Now) {
+        // Only the shared connections report a dead leader to a quiescent follower.
+        if let Some(after) = self.quiesce_after.take_if(|_| self.peers.is_sharing()) {
+            self.step(now, Input::Request(Request::QuiesceAfter(after)));
+        }
         if let Some(deadline) = self.core.deadline().filter(|deadline| *deadline <= now.mono) {
             if self.was_leading && now.mono.since(deadline) > self.heartbeat_interval {
                 self.shared.metrics.heartbeats_late.add(1);
@@ -236,6 +245,7 @@ impl<P: Driven> CoreThread<P> {
         }
         if self.log_cache.poll_release(now.mono) {
             self.step(now, Input::Request(Request::ReleaseCache));
+            self.shorten_memory_log();
         }
         if self.publish_at.is_some_and(|at| at <= now.mono)
             && let Some(publication) = self.publication.clone()
@@ -359,7 +369,7 @@ impl<P: Driven> CoreThread<P> {
             }
             self.dispatch(now);
             self.finish_outcomes(now);
-            if !self.submitter.has_due() {
+            if !self.complete_memory_log(now) && !self.submitter.has_due() {
                 break;
             }
         }
@@ -397,15 +407,20 @@ impl<P: Driven> CoreThread<P> {
         let is_bootstrapping = !membership.is_pinned();
         if is_bootstrapping != self.was_bootstrapping {
             self.was_bootstrapping = is_bootstrapping;
-            if is_bootstrapping {
+            if self.shared.keyspace.is_some() {
+                tracing::debug!(
+                    keyspace = self.shared.keyspace,
+                    is_bootstrapping,
+                    "a new group needs all of its initial members"
+                );
+            } else if is_bootstrapping {
                 let initial_members: Vec<u64> = membership.voters().map(|node| node.0).collect();
                 tracing::warn!(
-                    keyspace = self.shared.keyspace,
                     ?initial_members,
                     "the cluster is new: nothing is committed until all initial members are connected"
                 );
             } else {
-                tracing::info!(keyspace = self.shared.keyspace, "all initial members are connected");
+                tracing::info!("all initial members are connected");
             }
         }
         let is_learner = membership.standing(self.shared.id) == Some(Standing::Learner);
@@ -416,7 +431,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn on_leadership(&mut self, role: Role, epoch: Epoch) {
         self.abandon_unwanted_writes();
-        if role == Role::Recovering && self.was_role != role {
+        if role == Role::Recovering && self.was_role != role && self.memory_log.is_none() {
             tracing::warn!(
                 keyspace = self.shared.keyspace,
                 "this member does not vote: its disk has lost something, or is not the one that it joined with; if \
@@ -499,6 +514,9 @@ impl<P: Driven> Worker for CoreThread<P> {
     const NAME: &'static str = "core";
 
     fn work(&mut self, budget: BlockingBudget) -> bool {
+        if !std::mem::replace(&mut self.is_started, true) {
+            self.first_batch();
+        }
         let mut inputs = std::mem::take(&mut self.inputs);
         let is_open = self.mailboxes.core.take_now(&mut inputs);
         if is_open {
@@ -509,6 +527,9 @@ impl<P: Driven> Worker for CoreThread<P> {
             }
             self.timers(now);
             self.finish_batch(now);
+            if !self.applying_paused {
+                self.peers.grant_credit();
+            }
         }
         self.inputs = inputs;
         is_open

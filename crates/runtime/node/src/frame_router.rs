@@ -47,22 +47,15 @@ impl<P: Driven> FrameRouter<P> {
             reply: QuestionReply::Peer { to: from, id },
         })
     }
-}
 
-impl<P: Driven> Deliver for FrameRouter<P> {
-    fn connected(&self, from: NodeId) {
-        self.peers.peer_is_back(from);
-    }
-
-    fn deliver(
+    /// Handles the frames that need no core, and returns the others as its inputs.
+    fn route(
         &self,
         from: NodeId,
-        lane: Lane,
+        (lane, is_leading): (Lane, bool),
         frames: &mut Vec<Frame>,
-        bytes: u64,
-    ) -> Result<(), FrameError> {
+    ) -> Result<Vec<CoreInput<P>>, FrameError> {
         let mut inputs = Vec::with_capacity(frames.len());
-        let is_leading = self.shared.is_leading();
         for frame in frames.drain(..) {
             match frame {
                 Frame::Protocol(message) => {
@@ -107,6 +100,38 @@ impl<P: Driven> Deliver for FrameRouter<P> {
                 Frame::Introduction(urls) => self.peers.introduce(from, urls),
             }
         }
+        Ok(inputs)
+    }
+}
+
+impl<P: Driven> Deliver for FrameRouter<P> {
+    fn connected(&self, from: NodeId) {
+        self.peers.peer_is_back(from);
+    }
+
+    fn deliver_shared(
+        &self,
+        from: NodeId,
+        lane: Lane,
+        frames: &mut Vec<Frame>,
+        bytes: u64,
+    ) -> Result<(), FrameError> {
+        let inputs = self.route(from, (lane, self.shared.is_leading()), frames)?;
+        if !inputs.is_empty() {
+            self.mailboxes.core.bring_all(inputs, bytes, BlockingBudget::Short);
+        }
+        Ok(())
+    }
+
+    fn deliver(
+        &self,
+        from: NodeId,
+        lane: Lane,
+        frames: &mut Vec<Frame>,
+        bytes: u64,
+    ) -> Result<(), FrameError> {
+        let is_leading = self.shared.is_leading();
+        let inputs = self.route(from, (lane, is_leading), frames)?;
         if !inputs.is_empty() {
             let budget = match (lane, is_leading) {
                 // Entries from the leader. This reader may as well write and sync them.

@@ -11,7 +11,6 @@ mod tap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -22,6 +21,7 @@ use tokio::sync::oneshot;
 use transport::{PeerRpc, Peers, question_frame};
 use types::NodeId;
 
+use crate::dispatcher::dispatch_soon;
 use crate::inputs::{ClientInput, ClientPort, NOT_LEADER, Question, QuestionReply, WriteReply};
 use crate::mailbox::Rejected;
 use crate::metrics::Metrics;
@@ -44,15 +44,6 @@ pub struct Handle {
 /// The pause before a request to the leader is retried.
 const ASK_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// Dispatches the queued requests when it is dropped.
-struct DispatchOnDrop<'a>(&'a dyn ClientPort);
-
-impl Drop for DispatchOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.dispatch();
-    }
-}
-
 impl Handle {
     pub(crate) fn new(
         shared: Arc<Shared>,
@@ -63,23 +54,11 @@ impl Handle {
         Handle { shared, port, peers, peer_rpc }
     }
 
-    /// Queues a client request for the consensus core. It yields once before it dispatches, so that other ready tasks add their requests
-    /// to the same batch.
-    async fn offer(&self, input: ClientInput) -> Result<(), Rejected> {
-        if !self.port.offer(input)? {
-            return Ok(());
+    /// Queues a client request for the consensus core. Other ready tasks may add their requests to the same batch.
+    fn offer(&self, input: ClientInput) -> Result<(), Rejected> {
+        if self.port.offer(input)? {
+            dispatch_soon(&self.port);
         }
-        let _dispatch = DispatchOnDrop(&*self.port); // also if the client goes away in between
-        // Goes through the run queue once. Tokio's `yield_now` waits until no other task is ready, which takes long under load.
-        let mut has_yielded = false;
-        std::future::poll_fn(|cx| {
-            if std::mem::replace(&mut has_yielded, true) {
-                return Poll::Ready(());
-            }
-            cx.waker().wake_by_ref();
-            Poll::Pending
-        })
-        .await;
         Ok(())
     }
 
@@ -142,7 +121,7 @@ impl Handle {
         let reply = WriteReply::Client(reply);
         let write = ClientInput::Write { body, timeout, reply };
         let traced = spans::begin_write(self.cluster_id());
-        let applied = match self.offer(write).await {
+        let applied = match self.offer(write) {
             Ok(()) => answer.await.unwrap_or(Err(ProposeError::Stopped)),
             Err(Rejected::Full) => Err(ProposeError::Busy),
             Err(Rejected::Closed) => Err(ProposeError::Stopped),
@@ -165,7 +144,7 @@ impl Handle {
         }
         let (reply, answer) = oneshot::channel();
         let traced = spans::begin_read(self.cluster_id());
-        let passed = match self.offer(ClientInput::Read { timeout, reply }).await {
+        let passed = match self.offer(ClientInput::Read { timeout, reply }) {
             Ok(()) => answer.await.unwrap_or(Err(ReadError::Stopped)),
             Err(rejected) => Err(read_rejected(rejected)),
         };
@@ -229,7 +208,7 @@ impl Handle {
         }
         let (reply, answer) = oneshot::channel();
         let ask = Question { body: question, timeout, reply: QuestionReply::Here(reply) };
-        if let Err(rejected) = self.offer(ClientInput::Question(ask)).await {
+        if let Err(rejected) = self.offer(ClientInput::Question(ask)) {
             return Some(Err(read_rejected(rejected)));
         }
         Some(answer.await.map_err(|_| ReadError::Stopped))
@@ -306,6 +285,9 @@ impl Handle {
         let has_successor = self.shared.status().membership.voters().any(|voter| voter != self.shared.id);
         if has_successor && self.leader() == Some(self.id()) {
             match self.transfer_leadership(None, timeout).await {
+                Ok(()) if self.shared.keyspace.is_some() => {
+                    tracing::debug!(keyspace = self.shared.keyspace, "handed leadership over")
+                }
                 Ok(()) => tracing::info!("handed leadership over"),
                 Err(error) => tracing::warn!("leadership was not handed over: {error}"),
             }
@@ -314,7 +296,7 @@ impl Handle {
 
     async fn admin(&self, admin: AdminRequest, timeout: Duration) -> Result<(), AdminError> {
         let (reply, answer) = oneshot::channel();
-        match self.offer(ClientInput::AdminRequest { admin, timeout, reply }).await {
+        match self.offer(ClientInput::AdminRequest { admin, timeout, reply }) {
             Ok(()) => answer.await.unwrap_or(Err(AdminError::Stopped)),
             Err(Rejected::Full) => Err(AdminError::Refused(Refusal::Busy)),
             Err(Rejected::Closed) => Err(AdminError::Stopped),

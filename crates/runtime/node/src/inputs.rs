@@ -9,9 +9,8 @@
 //!    disk ─── bring ──┘  └── bring ─── apply
 //! ```
 //!
-//! The core never waits for the other two. A thread that does their work may run the core meanwhile ([`crate::combining_lock`]), but
-//! never the reverse, so they cannot deadlock. The queues are still bounded: writes by the core's windows and `credit()`, clients
-//! by `offer`, and entries to apply by pausing the peers' bulk lane ([`crate::mailbox`]).
+//! None of the three waits for another, so they cannot deadlock. The queues are still bounded: writes by the core's windows and
+//! `credit()`, clients by `offer`, and entries to apply by pausing the peers' bulk lane or withholding its credit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,7 +44,7 @@ pub(crate) enum CoreInput<P: Consensus> {
     Unreachable { peer: NodeId },
     /// Entries have been applied, and are visible to readers.
     Applied(AppliedReport),
-    /// The apply thread answers an event.
+    /// The apply thread answers an event, or the transport has news.
     Reply(Request),
 }
 
@@ -233,7 +232,7 @@ impl<P: Consensus> Mailboxes<P> {
     /// Dispatches the work that a batch with this budget has passed on, and the work that follows from it.
     pub(crate) fn finish(&self, budget: BlockingBudget) {
         match budget {
-            BlockingBudget::Short => {}
+            BlockingBudget::Owner | BlockingBudget::Short => {}
             BlockingBudget::Medium => drop(self.apply.dispatch(budget)),
             // Not `||`, because both must run. Applying comes first, or this member's clients would wait for the sync of later entries.
             BlockingBudget::Long => while self.apply.dispatch(budget) | self.disk.dispatch(budget) {},

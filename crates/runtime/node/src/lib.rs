@@ -7,6 +7,8 @@
 //!                                 apply thread ──▶ results, events, applied slot ──▶ front-ends
 //! ```
 //!
+//! Each of the three "threads" is a worker with an inbox. A pool of the [`scheduler`] runs it, or a sender that finds it idle.
+//!
 //! The node runs any [`state_machine::StateMachine`] that has a [`Binding`]. The core thread is generic over the protocol only, and the
 //! apply thread over the machine only.
 //!
@@ -27,9 +29,11 @@ mod cluster;
 pub mod cluster_time;
 mod combining_lock;
 mod config;
+mod connections;
 mod core_thread;
 mod digests;
 mod disk_thread;
+mod dispatcher;
 mod driven;
 mod errors;
 mod fail_stop;
@@ -54,6 +58,7 @@ mod repair;
 mod replay;
 mod replica_hosts;
 mod replies;
+mod scheduling;
 mod scrub;
 mod shared;
 mod staging;
@@ -90,6 +95,7 @@ pub use repair::{OfflineContents, OfflineMember, RepairError, Survey};
 pub use replay::{ReplayedMachine, Replayer};
 pub use replica_hosts::ReplicaHosts;
 pub use replies::{AdminError, IncompleteState, ProposeError, ReadError};
+pub use scheduling::SharedScheduler;
 pub use shared::Notice;
 pub use state_machine::{Feature, Version};
 pub use state_store::Checkpoint;

@@ -1,36 +1,33 @@
-//! Starts and stops a node's threads, in order.
+//! Starts and stops a node's workers, in order.
 //!
 //! ```text
-//!   start: check ─▶ identify ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ threads
+//!   start: check ─▶ identify ─▶ listen ─▶ open log and state ─▶ recover the core ─▶ workers
 //!   stop:  drain clients ─▶ core ─▶ connections ─▶ disk (writes and syncs the rest) ─▶ apply ─▶ checkpoint, or state synced
 //! ```
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use consensus::{FaultModel, Keys, Lane, Membership, Out, ReadLevel, Role, Submitter, SubmitterConfig};
+use consensus::{FaultModel, Keys, Membership, Out, ReadLevel, Role, Submitter, SubmitterConfig};
 use consensus_dispatch::dispatch;
 use disk::{KeyedLog, OnDemandThread, WaitsForRoom};
+use scheduler::Class;
 use state_machine::{LEASE_DRIFT_PPM, Version};
 use storage::Disk;
 use tokio::sync::oneshot;
-use transport::{
-    Acceptor, Address, Hello, LinkEvents, Listening, Outbox, PeerRpc, Peers, PeersConfig, Purpose, Roster,
-    UNSIGNED, introduction_frame,
-};
-use types::{NodeId, SessionId};
+use transport::{Acceptor, Listening, Outbox, Peers};
+use types::SessionId;
 
 use crate::apply_thread::{ApplyStart, Audits};
 use crate::audit::Auditor;
 use crate::binding::Binding;
 use crate::bootstrap;
 use crate::checkpoints::Checkpoints;
-use crate::combining_lock::CombiningLock;
-use crate::config::{Config, LeaseReads};
-use crate::core_thread::{CoreStart, CoreThread};
+use crate::config::{Config, Durability, LeaseReads};
+use crate::connections::{Connections, connect, listen};
+use crate::core_thread::{CoreStart, CoreThread, MemoryLog};
 use crate::disk_thread::DiskThread;
 use crate::driven::Driven;
 use crate::errors::{NodeError, StartError};
@@ -38,14 +35,14 @@ use crate::fail_stop::{self, contain};
 use crate::frame_router::FrameRouter;
 use crate::handle::{Handle, MachineHandle};
 use crate::identify::{Identified, identify};
-use crate::inputs::{ClientInput, ClientPort, CoreInput, DiskInput, Mailboxes};
+use crate::inputs::{ClientInput, ClientPort, DiskInput, Mailboxes};
 use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::member::Publication;
 use crate::member_file::MemberIdentity;
-use crate::net::{BindError, bind_tcp};
 use crate::rebuild::{Monitor, Rebuilder};
+use crate::scheduling::{Workers, scheduler_for};
 use crate::shared::{Clock, Shared};
-use crate::state::{Body, OpenState, Opener};
+use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
 use crate::tap::Inboxes;
@@ -58,14 +55,8 @@ pub struct Node {
     rebuilder: Option<Rebuilder>,
     /// Only in group 0, whose failure would end the process. Other replicas stop on a full disk, and are started again.
     waits_for_room: Option<WaitsForRoom>,
-    stages: Vec<Stage>,
-}
-
-/// Threads that are stopped together.
-struct Stage {
-    /// Signals the threads to stop.
-    close: Box<dyn Fn() + Send + Sync>,
-    threads: Vec<JoinHandle<()>>,
+    /// Each stops something and waits for it. They run from the last to the first.
+    stages: Vec<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 /// Bytes from peers that may wait for the core before their connections are held up.
@@ -73,6 +64,9 @@ const CORE_BYTES_MAX: u64 = 16 << 20;
 
 /// Client requests that may wait for the core before more are refused.
 const CORE_ITEMS_MAX: usize = 65_536;
+
+/// A group on the shared connections quiesces after this many election timeouts without work.
+const IDLE_TIMEOUTS: u32 = 2;
 
 /// How long `stop` waits for the outcomes of outstanding writes.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
@@ -153,12 +147,16 @@ impl Node {
 
     fn end(&mut self) {
         self.stop_waiting_for_room();
-        for stage in self.stages.drain(..) {
-            (stage.close)();
-            for thread in stage.threads {
-                thread.join().ok(); // it reports its own panics
-            }
-        }
+        self.stages.drain(..).rev().for_each(|stop| stop());
+    }
+
+    fn on_stop(&mut self, stop: impl FnOnce() + Send + Sync + 'static) {
+        self.stages.push(Box::new(stop));
+    }
+
+    fn stop_worker<T: Send + 'static>(&mut self, inbox: &Arc<Mailbox<T>>) {
+        let inbox = inbox.clone();
+        self.on_stop(move || inbox.close_and_wait());
     }
 }
 
@@ -179,6 +177,7 @@ fn launch<P: Driven>(
     mut identified: Identified,
     opener: &mut dyn OpenState,
 ) -> Result<Node, StartError> {
+    let scheduler = scheduler_for(config)?;
     let listeners = if config.group.is_none() { listen(config)? } else { Vec::new() };
     let keys = match P::CAPABILITIES.fault {
         FaultModel::Crash => None,
@@ -204,8 +203,11 @@ fn launch<P: Driven>(
     let mut out = Out::default();
     let members = state.members.clone().unwrap_or_default();
     let damaged = recovery.damaged;
-    let disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
-    let core_config: P::Config = core_config(config, &identity, keys.clone()).into();
+    let mut disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
+    let mut core_config = core_config(config, &identity, keys.clone());
+    let memory_log = (config.durability == Durability::None)
+        .then(|| MemoryLog::start(&mut core_config, &mut disk, identity.is_initial_member));
+    let core_config: P::Config = core_config.into();
     let keyspace = config.group.as_ref().map(|group| group.keyspace.clone());
     let recover = || P::recover(core_config.clone(), rand::random(), disk, clock.now(), &mut out);
     let core = catch_unwind(AssertUnwindSafe(recover)).map_err(|payload| {
@@ -270,13 +272,15 @@ fn launch<P: Driven>(
             client_urls: config.client_urls.clone(),
         }),
         can_apply_inline: state.can_apply_inline,
+        memory_log,
+        quiesce_after: (config.groups_quiesce && config.quiesce_after.is_none())
+            .then(|| config.election_timeout * IDLE_TIMEOUTS),
         lease_reads: config.lease_reads == LeaseReads::On
             && P::CAPABILITIES.reads.contains(&ReadLevel::Lease),
     });
 
-    let core_lock = CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared);
-    let mut threads = Threads { shared: shared.clone(), waits_for_room, stages: Vec::new() };
-    let checkpoints = Checkpoints::new(staged, mailboxes.core.clone(), shared.clone(), state_path.clone());
+    let workers = Workers { scheduler, shared: shared.clone() };
+    let checkpoints = Checkpoints::start(staged, mailboxes.core.clone(), &workers, state_path.clone());
     let auditor = Auditor {
         bytes_per_second: config.scrub_bytes_per_second,
         shared: shared.clone(),
@@ -290,7 +294,7 @@ fn launch<P: Driven>(
         contain(&auditor.shared, "audit", || auditor.run(state, inbox));
     });
     let audits = Audits { every: config.audit_entries, to: auditor.clone() };
-    let apply_body = (state.apply_thread)(ApplyStart {
+    let apply_start = ApplyStart {
         checkpoints,
         session,
         inbox: mailboxes.apply.clone(),
@@ -299,75 +303,89 @@ fn launch<P: Driven>(
         shared: shared.clone(),
         audits: (config.scrub_bytes_per_second > 0).then_some(audits),
         path: state_path,
-    });
-    // Stages stop in the reverse order of their start.
-    threads.stage(Box::new(move || auditor.stop()), [])?;
-    threads.stage(closer(&mailboxes.apply), [("apply", apply_body)])?;
-    let outbox = Outbox::new(peers.clone());
-    let disk_body = match log {
-        AnyLog::Real(log, mode) => {
-            let scrub = config.scrub_bytes_per_second;
-            disk_body((log, mode), outbox, mailboxes.clone(), shared.clone(), scrub, log_path)
-        }
-        AnyLog::Memory(log) => {
-            disk_body((log, SyncMode::Own), outbox, mailboxes.clone(), shared.clone(), 0, log_path)
-        }
     };
-    threads.stage(closer(&mailboxes.disk), [("disk", disk_body)])?;
-    let shares_port = config.group.is_some();
-    if shares_port {
-        acceptor.attach();
-    }
-    threads.stage(
-        Box::new({
-            let (peers, acceptor) = (peers.clone(), acceptor.clone());
-            move || {
-                if shares_port {
-                    acceptor.detach()
-                } else {
-                    acceptor.stop()
-                }
-                peers.stop();
-            }
-        }),
-        listeners.into_iter().map(|listener| {
-            let acceptor = acceptor.clone();
-            ("peer-accept", Box::new(move || acceptor.run(&listener)) as Body)
-        }),
-    )?;
-    threads.stage(
-        Box::new({
-            let (core, peer_rpc) = (mailboxes.core.clone(), peer_rpc.clone());
-            move || {
-                core.close();
-                peer_rpc.stop();
-            }
-        }),
-        [("core", Box::new(move || core_thread.run(&core_lock)) as Body)],
-    )?;
-    shared.on_failure({
-        let core = mailboxes.core.clone();
-        move || core.close()
-    });
-
     let port: Arc<dyn ClientPort> = mailboxes.core.clone();
+    let handle = Handle::new(shared.clone(), port.clone(), peers.clone(), peer_rpc.clone());
+    // If a later step fails, dropping this stops what has been started.
+    let mut node =
+        Node { handle, shared: shared.clone(), port, rebuilder, waits_for_room, stages: Vec::new() };
+    node.on_stop(move || auditor.stop());
+    (state.start_applying)(apply_start, &workers);
+    node.stop_worker(&mailboxes.apply);
+    let outbox = Outbox::new(peers.clone());
+    match log {
+        AnyLog::Real(log, mode) => {
+            start_disk((log, mode), outbox, &mailboxes, &workers, config.scrub_bytes_per_second, log_path)
+        }
+        AnyLog::Memory(_) if config.durability == Durability::None => mailboxes.disk.close(),
+        AnyLog::Memory(log) => start_disk((log, SyncMode::Own), outbox, &mailboxes, &workers, 0, log_path),
+    }
+    node.stop_worker(&mailboxes.disk);
+    let accepting = accept(&mut node, (acceptor, peers), listeners, config.group.is_some());
+    workers.start(core_thread, &mailboxes.core, Class::Core, Some(BlockingBudget::Owner));
+    let core = mailboxes.core.clone();
+    node.on_stop(move || {
+        core.close();
+        peer_rpc.stop();
+        core.close_and_wait();
+    });
+    accepting?; // only now, because a reader may be waiting for the core
+    // Weak, because the core holds `shared`.
+    let core = Arc::downgrade(&mailboxes.core);
+    shared.on_failure(move || core.upgrade().iter().for_each(|core| core.close()));
+
     // A machine in memory has no tables to scrub, and needs the monitor only to finish a rebuild.
     let needs_monitor =
         shared.store.engine().is_some() || shared.metrics.state_rebuilding.load(Ordering::Relaxed);
-    if needs_monitor && let Some(rebuilder) = &rebuilder {
-        let (monitor, stop) = Monitor::new(config, rebuilder.clone(), shared.clone(), port.clone());
-        threads.stage(Box::new(stop), [("state-monitor", Box::new(|| monitor.run()) as Body)])?;
+    if let Some(rebuilder) = node.rebuilder.clone().filter(|_| needs_monitor) {
+        node.on_stop(Monitor::start(config, rebuilder, &workers, node.port.clone()));
     }
-    let handle = Handle::new(shared.clone(), port.clone(), peers, peer_rpc);
-    threads.stages.reverse();
-    Ok(Node {
-        handle,
-        shared,
-        port,
-        rebuilder,
-        waits_for_room: threads.waits_for_room,
-        stages: threads.stages,
-    })
+    Ok(node)
+}
+
+/// Takes the peers' connections: from `listeners` in group 0, and otherwise from group 0.
+fn accept<P: Driven>(
+    node: &mut Node,
+    (acceptor, peers): (Arc<Acceptor<FrameRouter<P>>>, Arc<Peers>),
+    listeners: Vec<Listening>,
+    shares_port: bool,
+) -> Result<(), StartError> {
+    let mut threads = Vec::new();
+    let mut started = if shares_port { acceptor.attach() } else { Ok(()) };
+    for listener in listeners {
+        let (acceptor, shared) = (acceptor.clone(), node.shared.clone());
+        let run = move || contain(&shared, "peer-accept", || acceptor.run(&listener));
+        started = started.and(
+            std::thread::Builder::new()
+                .name("peer-accept".into())
+                .spawn(run)
+                .map(|thread| threads.push(thread)),
+        );
+    }
+    node.on_stop(move || {
+        // In this order, the peers are told of the stop before the last replica takes the shared connections with it.
+        peers.stop();
+        if shares_port {
+            acceptor.detach()
+        } else {
+            acceptor.stop()
+        }
+        threads.into_iter().for_each(|thread| drop(thread.join())); // they report their own panics
+    });
+    started.map_err(|source| StartError::System { what: "a thread", source })
+}
+
+fn start_disk<P: Driven, D: Disk + Send + 'static>(
+    log: (KeyedLog<D>, SyncMode),
+    outbox: Outbox,
+    mailboxes: &Mailboxes<P>,
+    workers: &Workers,
+    scrub_bytes_per_second: u64,
+    path: String,
+) {
+    let disk =
+        DiskThread::new(log, outbox, mailboxes.clone(), workers.shared.clone(), scrub_bytes_per_second, path);
+    workers.start(disk, &mailboxes.disk, Class::Disk, Some(BlockingBudget::Long));
 }
 
 /// The core's configuration, common to all protocols.
@@ -392,156 +410,6 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
         core.planted = config.planted;
     }
     core
-}
-
-/// A node's connections to its peers.
-struct Connections<P: Driven> {
-    peers: Arc<Peers>,
-    acceptor: Arc<Acceptor<FrameRouter<P>>>,
-    peer_rpc: Arc<PeerRpc>,
-}
-
-/// Dials `contacts`, and members that are added later. Incoming messages go to the core.
-fn connect<P: Driven>(
-    config: &Config,
-    contacts: &Membership,
-    (keys, core): (Option<Keys>, P::Config),
-    shared: Arc<Shared>,
-    mailboxes: &Mailboxes<P>,
-) -> Result<Connections<P>, StartError> {
-    let id = shared.id;
-    let (purpose, version) = match config.group {
-        None => (Purpose::Talk(Lane::Control), config.port.version.clone()),
-        Some(_) => (Purpose::Group(Lane::Control), Arc::default()),
-    };
-    let me = Hello {
-        purpose,
-        protocol: shared.protocol(),
-        cluster: shared.cluster_id(),
-        from: id,
-        to: id,
-        incarnation: rand::random(),
-        signature: UNSIGNED,
-    };
-    let introduction = introduction_frame(&config.peer_urls());
-    let events = Arc::new(LinkObserver { core: mailboxes.core.clone(), shared: shared.clone() });
-    let clock = shared.clock;
-    let peers_config = PeersConfig {
-        me,
-        version,
-        keys,
-        introduction,
-        tls: config.peer_tls.clone(),
-        metrics: shared.metrics.peers.clone(),
-        clock: Box::new(move || clock.mono()),
-    };
-    let peers = Arc::new(Peers::new(peers_config, Roster::new(id, contacts), events));
-    let peer_rpc = Arc::new(PeerRpc::default());
-    let frame_router = FrameRouter::new(mailboxes.clone(), peers.clone(), peer_rpc.clone(), shared, core);
-    let acceptor = Acceptor::new(me, frame_router, peers.clone(), config.port.clone())
-        .map_err(|source| StartError::System { what: "a descriptor", source })?;
-    Ok(Connections { peers, acceptor: Arc::new(acceptor), peer_rpc })
-}
-
-/// The threads started so far. If one cannot be spawned, all are stopped.
-struct Threads {
-    shared: Arc<Shared>,
-    waits_for_room: Option<WaitsForRoom>,
-    stages: Vec<Stage>,
-}
-
-impl Threads {
-    fn stage(
-        &mut self,
-        close: Box<dyn Fn() + Send + Sync>,
-        bodies: impl IntoIterator<Item = (&'static str, Body)>,
-    ) -> Result<(), StartError> {
-        let mut stage = Stage { close, threads: Vec::new() };
-        let mut result = Ok(());
-        for (name, body) in bodies {
-            let shared = self.shared.clone();
-            let spawned = std::thread::Builder::new().name(name.into()).spawn(move || {
-                contain(&shared, name, body);
-            });
-            match spawned {
-                Ok(thread) => stage.threads.push(thread),
-                Err(source) => result = Err(StartError::System { what: "a thread", source }),
-            }
-        }
-        self.stages.push(stage);
-        if result.is_err() {
-            self.waits_for_room = None;
-            for stage in self.stages.drain(..).rev() {
-                (stage.close)();
-                stage.threads.into_iter().for_each(|thread| drop(thread.join()));
-            }
-        }
-        result
-    }
-}
-
-/// Reports the events of peer connections to the core and the node.
-struct LinkObserver<P: Driven> {
-    core: Arc<Mailbox<CoreInput<P>>>,
-    shared: Arc<Shared>,
-}
-
-impl<P: Driven> LinkEvents for LinkObserver<P> {
-    fn lost(&self, peer: NodeId) {
-        self.core.post(CoreInput::Unreachable { peer });
-    }
-
-    fn removed(&self) {
-        // Under BFT, ignore a peer's claim that we were removed.
-        if P::CAPABILITIES.fault == FaultModel::Crash {
-            self.shared.removed();
-        }
-    }
-
-    fn panicked(&self) {
-        self.shared.fail(NodeError::Panic { thread: "peer-link" });
-    }
-}
-
-fn closer<T: Send + 'static>(mailbox: &Arc<Mailbox<T>>) -> Box<dyn Fn() + Send + Sync> {
-    let mailbox = mailbox.clone();
-    Box::new(move || mailbox.close())
-}
-
-fn disk_body<P: Driven, D: Disk>(
-    log: (KeyedLog<D>, SyncMode),
-    outbox: Outbox,
-    mailboxes: Mailboxes<P>,
-    shared: Arc<Shared>,
-    scrub_bytes_per_second: u64,
-    path: String,
-) -> Body {
-    let inbox = mailboxes.disk.clone();
-    let lock = CombiningLock::new(&inbox, BlockingBudget::Long, &shared);
-    let thread = DiskThread::new(log, outbox, mailboxes, shared, scrub_bytes_per_second, path);
-    Box::new(move || lock.run(thread, &inbox))
-}
-
-fn listen(config: &Config) -> Result<Vec<Listening>, StartError> {
-    let (mut authorities, mut secure) = (Vec::new(), Vec::new());
-    for url in &config.listen_peers {
-        let Address { is_secure, authority } = Address::of(url)?;
-        if is_secure && config.peer_tls.is_none() {
-            return Err(StartError::PeerUrl {
-                url: url.clone(),
-                reason: "that needs --peer-cert-file and its key",
-            });
-        }
-        authorities.push(authority);
-        secure.push(is_secure);
-    }
-    let refused =
-        |BindError { index, source }| StartError::Listen { address: authorities[index].clone(), source };
-    let sockets = bind_tcp(&authorities, config.reuse_port).map_err(refused)?;
-    let listening = |(sockets, is_secure): (Vec<_>, bool)| {
-        sockets.into_iter().map(move |socket| Listening { socket, is_secure })
-    };
-    Ok(sockets.into_iter().zip(secure).flat_map(listening).collect())
 }
 
 #[cfg(test)]

@@ -6,22 +6,23 @@ use std::sync::Arc;
 use bytes::Bytes;
 use disk::{StateEngine, is_damage};
 use encryption::Keyring;
+use scheduler::Class;
 use state_machine::{Applier, Fatal, Header, InstallError, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
 use crate::apply_thread::{ApplyStart, ApplyThread, applied_members};
 use crate::binding::{Binding, Source, encode_checked};
 use crate::checkpoint_file::CheckpointFile;
-use crate::combining_lock::CombiningLock;
 use crate::errors::{StartError, with_sources};
 use crate::inline_apply::{InlineCheck, can_apply_inline};
 use crate::mailbox::BlockingBudget;
 use crate::member::{AppliedMembers, Publication};
 use crate::recovery::IntactLog;
+use crate::scheduling::Workers;
 use crate::state_store::StateStore;
 
-/// The function that a thread runs.
-pub(crate) type Body = Box<dyn FnOnce() + Send>;
+/// Starts the worker that applies entries.
+type StartApplying = Box<dyn FnOnce(ApplyStart, &Workers)>;
 
 /// An open state of any machine.
 pub(crate) struct State {
@@ -34,7 +35,7 @@ pub(crate) struct State {
     /// [`Binding::publish`] and [`Binding::alarm`], encoded.
     pub(crate) publish: fn(Publication) -> Option<Bytes>,
     pub(crate) alarm: fn(NodeId) -> Option<Bytes>,
-    pub(crate) apply_thread: Box<dyn FnOnce(ApplyStart) -> Body>,
+    pub(crate) start_applying: StartApplying,
 }
 
 /// Why a state was not opened.
@@ -102,11 +103,14 @@ impl<B: Binding> OpenState for Opener<B> {
             can_apply_inline: can_apply_inline::<B>,
             publish: |member| B::publish(member).as_ref().map(encode_checked),
             alarm: |member| B::alarm(member).as_ref().map(encode_checked),
-            apply_thread: Box::new(move |start| {
+            start_applying: Box::new(move |start, workers| {
                 let inbox = start.inbox.clone();
-                let lock = CombiningLock::new(&inbox, BlockingBudget::Medium, &start.shared);
-                let thread = ApplyThread::new(binding, applier, start);
-                Box::new(move || lock.run(thread, &inbox))
+                workers.start(
+                    ApplyThread::new(binding, applier, start),
+                    &inbox,
+                    Class::Apply,
+                    Some(BlockingBudget::Medium),
+                );
             }),
         })
     }

@@ -37,6 +37,7 @@ impl<P: Driven> CoreThread<P> {
             && self.budget == BlockingBudget::Medium
             && self.waiters.writes() > 0
             && self.disk.is_empty()
+            && !self.has_written_to_memory()
             && *first == self.applied.next()
             && (self.can_apply_inline)(&self.apply)
     }
@@ -55,13 +56,17 @@ impl<P: Driven> CoreThread<P> {
 
     fn action(&mut self, action: Action<P>) {
         match action {
-            Action::Persist { seq, ops } => self.disk.push(DiskInput::Write { seq, ops }),
-            Action::ReadLog { first, last, bytes_max } => {
-                self.disk.push(DiskInput::Read { first, last, bytes_max });
-            }
+            Action::Persist { seq, ops } => match &mut self.memory_log {
+                Some(log) => log.write(seq, ops),
+                None => self.disk.push(DiskInput::Write { seq, ops }),
+            },
+            Action::ReadLog { first, last, bytes_max } => match &mut self.memory_log {
+                Some(log) => log.read(first, last, bytes_max),
+                None => self.disk.push(DiskInput::Read { first, last, bytes_max }),
+            },
             Action::Send { to, message, after, lane } => {
                 let frame = protocol_frame(&message);
-                if after <= self.gated.durable() {
+                if after <= self.gated.durable() || self.memory_log.is_some() {
                     self.outbox.push(&to, lane, &frame);
                 } else {
                     self.disk.push(DiskInput::Send { after, frame: HeldFrame { to, lane, bytes: frame } });
@@ -75,6 +80,7 @@ impl<P: Driven> CoreThread<P> {
                 self.queue_for_apply(ApplyInput::Committed { first, entries }, after);
             }
             Action::Event { event, after } if is_for_checkpoints(&event) => {
+                self.memory_log.iter_mut().for_each(|log| log.observe(&event));
                 self.queue_for_apply(ApplyInput::Checkpoint(event), after);
             }
             Action::Event { event, after } => {
@@ -83,6 +89,10 @@ impl<P: Driven> CoreThread<P> {
                 }
             }
         }
+    }
+
+    fn has_written_to_memory(&self) -> bool {
+        self.memory_log.as_ref().is_some_and(|log| log.has_written())
     }
 
     fn count_applying(&mut self, entries: &[CommittedEntry]) {

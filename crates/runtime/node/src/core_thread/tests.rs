@@ -191,6 +191,8 @@ fn thread() -> CoreThread<Scripted> {
         shared,
         publication: None,
         lease_reads: false,
+        memory_log: None,
+        quiesce_after: None,
         can_apply_inline: can_apply_inline::<ToyBinding>,
     })
 }
@@ -275,7 +277,9 @@ fn a_broken_invariant_stops_the_replica_and_releases_nothing() {
     thread.mailboxes.core.post(new_epoch(BROKEN_EPOCH));
     thread.out.actions.push(Action::Persist { seq: WriteSeq(1), ops: Vec::new() });
     let (shared, mailboxes) = (thread.shared.clone(), thread.mailboxes.clone());
-    CombiningLock::new(&mailboxes.core, BlockingBudget::Short, &shared).run(thread, &mailboxes.core);
+    thread.is_started = true;
+    start(thread);
+    mailboxes.core.close_and_wait();
 
     let failure = shared.failure.borrow().clone();
     let Some(NodeError::Invariant(broken)) = failure else { panic!("{failure:?}") };
@@ -291,17 +295,20 @@ fn a_broken_invariant_stops_the_replica_and_releases_nothing() {
 fn a_sender_that_runs_the_broken_batch_does_not_panic() {
     let thread = thread();
     let (shared, inbox) = (thread.shared.clone(), thread.mailboxes.core.clone());
-    let lock = CombiningLock::new(&inbox, BlockingBudget::Short, &shared);
-    std::thread::scope(|scope| {
-        scope.spawn(|| lock.run(thread, &inbox));
-        inbox.wait_until_owner_sleeps();
-        inbox.bring(new_epoch(BROKEN_EPOCH), BlockingBudget::Short);
-        assert!(
-            matches!(*shared.failure.borrow(), Some(NodeError::Invariant(_))),
-            "this thread ran the batch"
-        );
-    });
-    assert!(inbox.offer(new_epoch(1)).is_err(), "later requests are refused");
+    start(thread);
+    inbox.wait_until_idle();
+    inbox.bring(new_epoch(BROKEN_EPOCH), BlockingBudget::Short);
+    assert!(matches!(*shared.failure.borrow(), Some(NodeError::Invariant(_))), "this thread ran the batch");
+    while inbox.offer(new_epoch(1)) != Err(crate::mailbox::Rejected::Closed) {
+        std::thread::yield_now(); // until its owner has ended it
+    }
+}
+
+fn start(thread: CoreThread<Scripted>) {
+    let (scheduler, inbox) =
+        (Arc::new(scheduler::Scheduler::start().unwrap()), thread.mailboxes.core.clone());
+    let workers = crate::scheduling::Workers { scheduler, shared: thread.shared.clone() };
+    workers.start(thread, &inbox, scheduler::Class::Core, Some(BlockingBudget::Owner));
 }
 
 fn with_a_waiting_client()

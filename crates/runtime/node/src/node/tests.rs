@@ -5,11 +5,11 @@ use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 
-use consensus::Change;
+use consensus::{Change, Lane};
 use consensus_dispatch::{ProtocolName, ProtocolNumber};
-use transport::{MemberContext, UNSIGNED, VERDICT_LEN, Verdict};
+use transport::{Hello, MemberContext, Purpose, UNSIGNED, VERDICT_LEN, Verdict};
 
-use types::Wire;
+use types::{NodeId, Wire};
 
 use super::*;
 use crate::toy::{self, ToyBinding};

@@ -1,22 +1,26 @@
-//! The thread that scrubs the state's tables and, once any thread has met damage, picks the moment to rebuild.
+//! The worker that scrubs the state's tables and, once any thread has met damage, picks the moment to rebuild.
 //! It also stops the node when a background write of the engine has failed.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use consensus::{AdminRequest, FaultModel};
 use disk::StateEngine;
+use scheduler::Class;
 use tokio::sync::oneshot;
 use transport::peer_urls;
 use types::NodeId;
 
 use super::{Obstacle, Rebuilder, Source};
+use crate::combining_lock::Worker;
 use crate::config::Config;
 use crate::errors::NodeError;
 use crate::inputs::{ClientInput, ClientPort};
 use crate::join;
+use crate::mailbox::{BlockingBudget, Mailbox};
+use crate::scheduling::Workers;
 use crate::shared::Shared;
 
 /// How often the monitor checks for damage that other threads have found.
@@ -33,37 +37,105 @@ const DOUBLINGS_MAX: u32 = 7;
 /// Election timeouts before the lack of another leader is worth a log line.
 const QUIET_TIMEOUTS: u32 = 10;
 
-/// The state of the monitor thread.
+/// In groups other than group 0, of which a member may have a thousand.
+const GROUP_POLL: Duration = Duration::from_secs(1);
+
+/// How many of those groups scrub at a time.
+const SCRUBS_MAX: usize = 2;
+
+env::process_local! {
+    static SCRUBS: AtomicUsize = AtomicUsize::new(0);
+}
+
+/// One of [`SCRUBS_MAX`] turns.
+struct ScrubTurn;
+
+impl ScrubTurn {
+    fn take() -> Option<ScrubTurn> {
+        let add = |running| (running < SCRUBS_MAX).then_some(running + 1);
+        SCRUBS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok().map(|_| ScrubTurn)
+    }
+}
+
+impl Drop for ScrubTurn {
+    fn drop(&mut self) {
+        SCRUBS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// The monitor's state. It holds a thread only while it scrubs, or waits to rebuild.
 pub(crate) struct Monitor {
     rebuilder: Rebuilder,
     shared: Arc<Shared>,
     port: Arc<dyn ClientPort>,
-    /// A message ends the thread.
+    /// Nothing is posted to it; it is only closed.
+    inbox: Arc<Mailbox<()>>,
+    /// A scrub or a wait ends when its sender is dropped.
     stop: Receiver<()>,
+    scrub_at: Instant,
     config: Config,
 }
 
-impl Monitor {
-    /// A monitor, and the function that ends its thread.
-    pub(crate) fn new(
-        config: &Config,
-        rebuilder: Rebuilder,
-        shared: Arc<Shared>,
-        port: Arc<dyn ClientPort>,
-    ) -> (Monitor, impl Fn() + Send + Sync + use<>) {
-        let (stopper, stop) = mpsc::channel();
-        let monitor = Monitor { rebuilder, shared, port, stop, config: config.clone() };
-        (monitor, move || stopper.send(()).unwrap_or_default())
-    }
+impl Worker for Monitor {
+    const NAME: &'static str = "state-monitor";
 
-    /// Scrubs until the node stops or damage is found, and then requests a rebuild.
-    pub(crate) fn run(self) {
-        while self.scrub() && self.watch_for(ROUND_PAUSE) {}
-        if let Some(reason) = self.shared.store.damage()
-            && let Some(error) = self.request_rebuild(&reason)
-        {
+    /// Checks for failures, and scrubs if that is due. After damage it requests a rebuild, and ends.
+    fn work(&mut self, _: BlockingBudget) -> bool {
+        if !self.inbox.take_now(&mut Vec::new()) || self.shared.has_failed() {
+            return false;
+        }
+        if self.shared.store.damage().is_none() {
+            self.stop_if_unwritable();
+            self.finish_rebuild();
+            if !self.scrub_if_due() && self.shared.store.damage().is_none() {
+                return false;
+            }
+        }
+        let Some(reason) = self.shared.store.damage() else { return true };
+        if let Some(error) = self.request_rebuild(&reason) {
             self.shared.fail(error);
         }
+        false
+    }
+
+    fn wakes_at(&self) -> Option<Instant> {
+        Some(Instant::now() + if self.config.group.is_some() { GROUP_POLL } else { POLL })
+    }
+
+    fn end(self) {}
+}
+
+impl Monitor {
+    /// Starts a monitor. Returns the function that stops it.
+    pub(crate) fn start(
+        config: &Config,
+        rebuilder: Rebuilder,
+        workers: &Workers,
+        port: Arc<dyn ClientPort>,
+    ) -> impl FnOnce() + Send + Sync + use<> {
+        let ((stopper, stop), inbox) = (mpsc::channel(), Arc::new(Mailbox::new(0, 0)));
+        let (shared, config) = (workers.shared.clone(), config.clone());
+        let monitor =
+            Monitor { rebuilder, shared, port, inbox: inbox.clone(), stop, scrub_at: Instant::now(), config };
+        workers.start(monitor, &inbox, Class::Background, None);
+        move || {
+            drop(stopper);
+            inbox.close_and_wait();
+        }
+    }
+
+    /// Returns `false` if a scrub has ended early.
+    fn scrub_if_due(&mut self) -> bool {
+        if Instant::now() < self.scrub_at {
+            return true;
+        }
+        let turn = self.config.group.as_ref().map(|_| ScrubTurn::take());
+        if matches!(turn, Some(None)) {
+            return true;
+        }
+        let is_complete = self.scrub();
+        self.scrub_at = Instant::now() + ROUND_PAUSE;
+        is_complete
     }
 
     /// Reads every table once. Returns what [`watch_for`](Monitor::watch_for) does.
