@@ -15,15 +15,11 @@ const SOURCES: [(&str, &str); 3] = [
 /// A name, an expression of the source, and what the bug evaluates instead.
 const BUGS: [(&str, &str, &str); 8] = [
     ("room-is-not-announced", "inner.senders_sleeping > 0", "false"),
-    ("leftovers-wake-nobody", "!inner.items.is_empty() || !inner.owner_sleeps", "!inner.owner_sleeps"),
-    ("awake-owner-keeps-its-deadline", "inner.must_wake = true", "inner.must_wake = inner.owner_sleeps"),
-    ("earlier-deadline-wakes-nobody", "deadline.is_some_and(is_earlier)", "false"),
-    ("owner-forgets-its-deadline", "deadline = next", "deadline = None"),
-    (
-        "owner-does-not-wait-for-the-lock",
-        "self.run_batch(lock(), BlockingBudget::Short)",
-        "self.worker.try_lock().map_err(|_| drop(lock())).ok().and_then(|slot| self.run_batch(slot, BlockingBudget::Short))",
-    ),
+    ("leftovers-wake-nobody", "inner.items.is_empty() && !inner.closed", "!inner.closed"),
+    ("close-is-overlooked", "inner.items.is_empty() && !inner.closed", "inner.items.is_empty()"),
+    ("earlier-deadline-wakes-nobody", "deadline + DEADLINE_TOLERANCE < alarm", "false"),
+    ("rung-timer-counts-as-set", "inner.alarm = None", "()"),
+    ("offer-is-not-dispatched", "inner.items.is_empty() && inner.state == State::Idle", "false"),
     (
         "lease-is-stored-before-its-slot",
         "self.committed.store(committed.0, Ordering::SeqCst)",

@@ -1,19 +1,19 @@
 //! The combining lock on its mailbox: whichever thread runs a batch, no item and no deadline is left waiting.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use shuttle::sync::{Arc, mpsc};
+use shuttle::sync::{Arc, Weak, mpsc};
 use shuttle::thread::spawn;
 
-use crate::combining_lock::{CombiningLock, Worker};
+use crate::combining_lock::{Worker, batches_of};
 use crate::mailbox::BlockingBudget::{self, Long, Medium, Short};
-use crate::mailbox::Mailbox;
+use crate::mailbox::{Mailbox, Owner};
 use crate::shared::Shared;
 use crate::{assert_caught, check};
 
 /// Only the owner may work on this item.
 const HEAVY: u32 = 90;
-/// Sets a deadline that is due at once, and is reported by the batch after its own.
+/// Sets a deadline that is due at once, twice in a row. Each is reported by the batch that meets it.
 const TIMER: u32 = 91;
 const POSTS_TIMER: u32 = 92;
 const ENDED: u32 = 99;
@@ -21,16 +21,15 @@ const ENDED: u32 = 99;
 #[test]
 fn every_item_is_worked_on_once_and_in_order() {
     check(all_kinds_of_senders);
-    assert_caught("leftovers-wake-nobody", all_kinds_of_senders, &["deadlock", "spin loop"]);
-    assert_caught("owner-does-not-wait-for-the-lock", all_kinds_of_senders, &["deadlock", "spin loop"]);
+    for bug in ["leftovers-wake-nobody", "close-is-overlooked", "offer-is-not-dispatched"] {
+        assert_caught(bug, all_kinds_of_senders, &["deadlock"]);
+    }
 }
 
 #[test]
 fn the_owner_meets_a_deadline_that_any_batch_sets() {
     check(timer);
-    for bug in
-        ["earlier-deadline-wakes-nobody", "awake-owner-keeps-its-deadline", "owner-forgets-its-deadline"]
-    {
+    for bug in ["earlier-deadline-wakes-nobody", "rung-timer-counts-as-set"] {
         assert_caught(bug, timer, &["deadlock"]);
     }
 }
@@ -56,24 +55,42 @@ fn all_kinds_of_senders() {
 }
 
 fn timer() {
-    // The first item wakes the owner while the second makes the sender a combiner.
+    // The first item is queued for the owner while the second may make the sender a combiner.
     let sender: Sender = |inbox| {
         inbox.post(10);
         inbox.bring(POSTS_TIMER, Medium);
     };
-    run(&[sender], &[10, TIMER]);
+    run(&[sender], &[10, TIMER, TIMER]);
 }
 
 type Sender = fn(&Mailbox<u32>);
 
-/// Items of the same ten must keep their order. The inbox is closed only after all are done, because closing wakes the owner.
+/// Runs each queued batch, and each alarm that is due, on a new thread. A distant alarm never rings.
+struct Threads(Weak<Mailbox<u32>>);
+
+impl Owner for Threads {
+    fn queue(&self) {
+        let inbox = self.0.upgrade().unwrap();
+        spawn(move || while inbox.run_queued() {});
+    }
+
+    fn set_alarm(&self, at: Instant) {
+        if let Some(inbox) = self.0.upgrade().filter(|_| at <= Instant::now()) {
+            spawn(move || inbox.ring());
+        }
+    }
+}
+
+/// Items of the same ten must keep their order. The inbox is closed only after all are done, because closing calls the owner.
 fn run(senders: &[Sender], expected: &[u32]) {
-    let (inbox, shared) = (Arc::new(Mailbox::new(100, 100)), Arc::new(Shared));
+    let inbox = Arc::new(Mailbox::new(100, 100));
     let (done, reports) = mpsc::channel();
-    let lock = CombiningLock::new(&inbox, Medium, &shared);
-    let (worker, own_inbox) = (Reporter { inbox: inbox.clone(), done, deadline: None }, inbox.clone());
-    let own_lock = lock.clone();
-    spawn(move || own_lock.run(worker, &own_inbox));
+    let worker = Reporter { inbox: inbox.clone(), done, timers: 0 };
+    inbox.start(
+        batches_of(worker, &Arc::new(Shared)),
+        Some(Medium),
+        Box::new(Threads(Arc::downgrade(&inbox))),
+    );
     for &send in senders {
         let inbox = inbox.clone();
         spawn(move || send(&inbox));
@@ -81,33 +98,34 @@ fn run(senders: &[Sender], expected: &[u32]) {
     let mut found: Vec<u32> = reports.iter().take(expected.len()).collect();
     found.sort_by_key(|item| item / 10);
     assert_eq!(found, expected);
-    inbox.close();
+    inbox.close_and_wait();
     assert_eq!(Vec::from_iter(reports), [ENDED]);
 }
 
 struct Reporter {
     inbox: Arc<Mailbox<u32>>,
     done: mpsc::Sender<u32>,
-    deadline: Option<Instant>,
+    /// How many more batches are due at once.
+    timers: u32,
 }
 
 impl Worker for Reporter {
     const NAME: &'static str = "reporter";
 
     fn work(&mut self, budget: BlockingBudget) -> bool {
-        if self.deadline.take().is_some() {
+        if self.timers > 0 {
+            self.timers -= 1;
             self.done.send(TIMER).unwrap();
         }
         let (mut items, mut is_open) = (Vec::new(), true);
-        // Combiners need `Medium`, so `Short` is the owner.
         match budget {
-            Short => is_open = self.inbox.take_now(&mut items),
-            Medium | Long => self.inbox.take_if(&mut items, |items| !items.contains(&HEAVY)),
+            BlockingBudget::Owner => is_open = self.inbox.take_now(&mut items),
+            Short | Medium | Long => self.inbox.take_if(&mut items, |items| !items.contains(&HEAVY)),
         }
         for item in items {
             match item {
                 POSTS_TIMER => self.inbox.post(TIMER),
-                TIMER => self.deadline = Some(Instant::now()),
+                TIMER => self.timers = 2,
                 _ => self.done.send(item).unwrap(),
             }
         }
@@ -115,7 +133,7 @@ impl Worker for Reporter {
     }
 
     fn wakes_at(&self) -> Option<Instant> {
-        self.deadline
+        Some(Instant::now() + Duration::from_secs(if self.timers > 0 { 0 } else { 600 }))
     }
 
     fn end(self) {

@@ -1,8 +1,8 @@
-//! The mailbox without a combiner: back-pressure, pausing and closing.
+//! The mailbox without a worker: back-pressure, pausing and closing.
 
 use consensus::Lane;
 use shuttle::sync::Arc;
-use shuttle::thread::spawn;
+use shuttle::thread::{spawn, yield_now};
 
 use crate::mailbox::BlockingBudget::Short;
 use crate::mailbox::Mailbox;
@@ -11,7 +11,7 @@ use crate::{assert_caught, check};
 #[test]
 fn a_full_or_paused_mailbox_delivers_everything_in_order() {
     check(back_pressure);
-    assert_caught("room-is-not-announced", back_pressure, &["deadlock"]);
+    assert_caught("room-is-not-announced", back_pressure, &["spin loop"]);
 }
 
 #[test]
@@ -24,8 +24,9 @@ fn closing_releases_every_sender_and_keeps_what_was_accepted() {
         });
         spawn(move || closer.close());
         let (mut taken, mut batch) = (Vec::new(), Vec::new());
-        while mailbox.take(&mut batch, None) {
+        while mailbox.take_now(&mut batch) {
             taken.append(&mut batch);
+            yield_now();
         }
         assert_eq!(taken, reader.join().unwrap());
     });
@@ -41,7 +42,10 @@ fn back_pressure() {
     let mut taken = Vec::new();
     while taken.len() < 4 {
         let mut batch = Vec::new();
-        assert!(mailbox.take(&mut batch, None));
+        while batch.is_empty() {
+            yield_now();
+            assert!(mailbox.take_now(&mut batch));
+        }
         assert_eq!(batch.len(), 1, "one item fills the mailbox");
         if taken.is_empty() {
             assert_eq!(batch, [10], "bulk is paused");

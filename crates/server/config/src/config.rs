@@ -71,6 +71,8 @@ pub struct Config {
     pub leader_priority: u64,
     /// Without work until the cluster falls silent; `None`: never.
     pub quiesce_after: Option<Duration>,
+    /// Whether groups other than group 0 quiesce by default.
+    pub groups_quiesce: bool,
     /// Applied entries between checkpoints.
     pub snapshot_count: u64,
     /// Log entries kept below a checkpoint.
@@ -130,6 +132,10 @@ impl Config {
         clients.extend(ports.without_certificate());
         let peers = [&listen_peer[..], &members.advertised].concat();
         let encryption = encryption(settings)?;
+        let quiesce_after_ms = settings
+            .value("quiesce-after")
+            .map(|_| settings.millis("quiesce-after", 0, QUIESCE_AFTER_MS_MAX))
+            .transpose()?;
         Ok(Config {
             certificates: Certificates::from_settings(settings, &certificates::CLIENT, &clients)?,
             peer_certificates: Certificates::from_settings(settings, &certificates::PEER, &peers)?,
@@ -146,9 +152,8 @@ impl Config {
             consensus: consensus(settings)?,
             heartbeat: Duration::from_millis(heartbeat_ms),
             leader_priority: settings.number("leader-priority", 0, u64::MAX)?,
-            quiesce_after: Some(settings.millis("quiesce-after", 0, QUIESCE_AFTER_MS_MAX)?)
-                .filter(|ms| *ms > 0)
-                .map(Duration::from_millis),
+            quiesce_after: quiesce_after_ms.filter(|ms| *ms > 0).map(Duration::from_millis),
+            groups_quiesce: quiesce_after_ms != Some(0),
             snapshot_count: settings.number_or_default("snapshot-count", u64::MAX)?,
             catchup_entries: settings.number_or_default("snapshot-catchup-entries", u32::MAX.into())?,
             jwt: JwtOptions::from_settings(settings)?,

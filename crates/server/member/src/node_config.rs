@@ -41,6 +41,7 @@ pub fn node_config(config: &Config, models: &[ServedModel]) -> Result<node::Conf
     node.election_timeout = config.election_timeout;
     node.leader_priority = config.leader_priority;
     node.quiesce_after = config.quiesce_after;
+    node.groups_quiesce = config.groups_quiesce;
     node.checkpoint_entries = config.snapshot_count;
     node.retained_entries = config.catchup_entries;
     node.reuse_port = config.reuse_port;

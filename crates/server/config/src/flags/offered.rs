@@ -60,8 +60,8 @@ const MEMBER: &[Flag] = &[
     ),
     flag(
         "quiesce-after",
-        "0",
-        "Althing only: idle time until heartbeats stop; a bare number is milliseconds; 0: never",
+        "",
+        "Althing only: idle time until a group's heartbeats stop; a bare number is milliseconds; 0: never (default: never in the keyspace default, two election timeouts in the others)",
     ),
 ];
 
