@@ -58,7 +58,8 @@ impl Contexts {
                 catalog = changes.next() => catalog,
                 () = self.default.stopped() => return,
             };
-            for open in catalog.keyspaces().iter().filter_map(|keyspace| keyspaces.get(&keyspace.name)) {
+            let of_model = catalog.keyspaces().iter().filter(|keyspace| keyspace.model == ETCD);
+            for open in of_model.filter_map(|keyspace| keyspaces.get(&keyspace.name)) {
                 self.start(&keyspaces, &open);
             }
         }

@@ -21,6 +21,9 @@ use crate::garbage::Garbage;
 /// How often the size is checked for the log, and for work to do. Writes check it themselves.
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 
+/// While nothing is applied, that pause doubles up to this.
+const CHECK_IDLE_EVERY: Duration = Duration::from_secs(8);
+
 /// How long a write waits for the count after a restart, if the files are larger than the quota. Then it passes: they may be mostly
 /// garbage.
 const COUNT_WAIT: Duration = Duration::from_secs(1);
@@ -119,9 +122,13 @@ pub(crate) async fn monitor(quota: &Quota, handle: &Handle, shutdown: &Shutdown)
         is_merging: false,
     };
     let work = async {
+        let (mut pause, mut last_seen) = (CHECK_EVERY, None);
         loop {
             monitor.step().await;
-            tokio::time::timeout(CHECK_EVERY, quota.wake.notified()).await.ok();
+            let seen = Some((handle.metrics().proposals_applied.get(), quota.reader.swept_revision().ok()));
+            let is_idle = std::mem::replace(&mut last_seen, seen) == seen && !monitor.is_merging;
+            pause = if is_idle { CHECK_IDLE_EVERY.min(2 * pause) } else { CHECK_EVERY };
+            tokio::time::timeout(pause, quota.wake.notified()).await.ok();
         }
     };
     tokio::select! { () = work => {}, () = shutdown.requested() => {} }

@@ -19,7 +19,7 @@ const SERVER_ERRORS: [&str; 3] = ["OOM", "CLUSTERDOWN", "BUSY"];
 pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
     let mut were_out = Vec::new();
     loop {
-        sleep(INTERVAL).await;
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
         if env::is_planted("cut-off-member-keeps-subscribers") {
             continue;
         }
@@ -27,7 +27,9 @@ pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
         let is_out =
             |shard: &usize| shards.link(*shard).local().is_some_and(|it| it.node().outage().is_some());
         let out: Vec<_> = (0..shards.count()).filter(is_out).collect();
-        out.iter().filter(|shard| !were_out.contains(*shard)).for_each(|shard| hub.on_gap(*shard));
+        out.iter()
+            .filter(|shard| were_out.binary_search(*shard).is_err())
+            .for_each(|shard| hub.on_gap(*shard));
         were_out = out;
     }
 }
@@ -36,7 +38,7 @@ pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
 pub(crate) async fn watch_room(hub: Arc<Hub>) {
     loop {
         let refused = hub.errors_with(&["OOM"]);
-        sleep(INTERVAL).await;
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
         // A cache is above its limit between two writes, and evicts at the next one.
         let may_refuse =
             hub.settings().text("maxmemory-policy") == "noeviction" || hub.errors_with(&["OOM"]) > refused;

@@ -1,12 +1,13 @@
 //! A hub's background work.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::task::{Context, Poll, Waker};
+use std::time::{Duration, Instant};
 
 use redis::{Batch, ORIGIN_TIMEOUT_MS, Request};
 use redis_store::{Mode, layout_of};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use crate::client::{Mail, lock};
 use crate::endpoints::Endpoint;
@@ -25,6 +26,8 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
     tasks.spawn(serving::supervise("Redis settings", hub.clone(), follow_settings));
     tasks.spawn(serving::supervise("Redis users and limits", hub.clone(), follow_users_and_limits));
     tasks.spawn(serving::supervise("Redis housekeeping", hub.clone(), every_second));
+    tasks.spawn(serving::supervise("Redis statistics", hub.clone(), measure));
+    tasks.spawn(serving::supervise("Redis leadership", hub.clone(), note_leadership));
     tasks.spawn(serving::supervise("Redis failover notices", hub.clone(), announce_failovers));
     tasks.spawn(serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients));
     tasks.spawn(serving::supervise("Redis space checks", hub.clone(), health::watch_room));
@@ -55,14 +58,12 @@ pub(crate) async fn follow_catalog(hub: &Arc<Hub>) {
     }
 }
 
+/// These tasks have no timer while the shard is not used.
 fn start_for_shard(hub: &Arc<Hub>, shard: &Arc<ShardLink>) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
     let state = (hub.clone(), shard.clone());
     tasks.spawn(serving::supervise("Redis keep-alive", state.clone(), |(hub, shard)| keep_alive(hub, shard)));
-    tasks.spawn(serving::supervise("Redis read reports", state.clone(), |(hub, shard)| {
-        report_used_keys(hub, shard)
-    }));
-    tasks.spawn(serving::supervise("Redis leadership", state, |(hub, shard)| note_leadership(hub, shard)));
+    tasks.spawn(serving::supervise("Redis read reports", state, |(hub, shard)| report_used_keys(hub, shard)));
     tasks
 }
 
@@ -79,29 +80,50 @@ async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
     // The first one makes the machine forget the clients that this member had before it restarted.
     loop {
         while shard.link.run(&mut request, Mode::Log).await.is_err() {
-            sleep(INTERVAL).await;
+            sleep(hub.keyspaces.scaled(INTERVAL)).await;
         }
-        while timeout(KEEP_ALIVE_INTERVAL, shard.offered.notified()).await.is_err() {
-            if shard.link.summary(hub.own_id()).await.is_ok_and(|summary| summary.has_clients) {
-                break;
-            }
+        tokio::select! {
+            () = shard.offered.notified() => {}
+            () = has_clients_later(&hub, &shard) => {}
         }
     }
 }
 
-async fn note_leadership(hub: Arc<Hub>, shard: Arc<ShardLink>) {
+/// Returns when a keep-alive is due. Only a request through the link can give a shard clients of this member.
+async fn has_clients_later(hub: &Hub, shard: &ShardLink) {
     loop {
-        sleep(INTERVAL).await;
-        if let Some(replica) = shard.link.local().filter(|_| shard.link.leader() == Some(hub.member()))
-            && replica.inspect(|state| state.statistics().keys[0].0 > 0).await
-        {
-            *lock(&shard.last_led) = Some(std::time::Instant::now());
+        sleep(KEEP_ALIVE_INTERVAL).await;
+        match shard.link.summary(hub.own_id()).await.map(|summary| summary.has_clients) {
+            Ok(true) => return,
+            Ok(false) => shard.link.used().await,
+            Err(_) => {}
+        }
+    }
+}
+
+async fn note_leadership(hub: Arc<Hub>) {
+    loop {
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        let now = Instant::now();
+        for shard in hub.shards().links.iter().filter(|shard| shard.link.leader() == Some(hub.member())) {
+            let Some(replica) = shard.link.local() else { continue };
+            // A shard that is applying an entry must not hold up the others.
+            let state = replica.reader().poll_lock(&mut Context::from_waker(Waker::noop()));
+            let mut last_led = lock(&shard.last_led);
+            let has_keys = match state {
+                Poll::Ready(state) => state.statistics().keys[0].0 > 0,
+                Poll::Pending => last_led.is_some(),
+            };
+            if has_keys {
+                *last_led = Some(now);
+            }
         }
     }
 }
 
 async fn report_used_keys(hub: Arc<Hub>, shard: Arc<ShardLink>) {
     loop {
+        shard.has_used_keys.notified().await;
         sleep(INTERVAL).await;
         let keys = shard.take_used(hub.settings().text("maxmemory-policy").ends_with("lfu"));
         if !keys.is_empty() {
@@ -136,10 +158,17 @@ async fn follow_users_and_limits(hub: Arc<Hub>) {
     }
 }
 
+async fn measure(hub: Arc<Hub>) {
+    loop {
+        let figures = hub.measure().await;
+        *lock(&hub.recent_statistics) = figures;
+        sleep(hub.keyspaces.scaled(Duration::from_secs(1))).await;
+    }
+}
+
 async fn every_second(hub: Arc<Hub>) {
     loop {
-        let (calls, figures) = (hub.statistics.total_calls(), hub.measure().await);
-        *lock(&hub.recent_statistics) = figures;
+        let calls = hub.statistics.total_calls();
         sleep(Duration::from_secs(1)).await;
         hub.statistics.commands_per_second.set(hub.statistics.total_calls().saturating_sub(calls));
         let idle_max = Duration::from_secs(hub.settings().number("timeout").unsigned_abs());

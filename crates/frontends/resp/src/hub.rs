@@ -69,7 +69,7 @@ impl Hub {
             origin: Origin { member: host.member_id(), incarnation: unix_ms().unsigned_abs() },
             host,
             keyspaces,
-            shards: watch::Sender::new(Arc::new(Shards { layout: layout.clone(), links: Vec::new() })),
+            shards: watch::Sender::new(Arc::new(Shards::new(layout.clone(), Vec::new()))),
             started: Instant::now(),
             traffic,
             statistics: Statistics::new(),
@@ -105,7 +105,8 @@ impl Hub {
                 ShardLink::new(Link::new(&self.host, &self.keyspaces, keyspace, shard, Some(observer)))
             })
         };
-        let new = Arc::new(Shards { links: (0..layout.shard_count()).map(link_to).collect(), layout });
+        let links = (0..layout.shard_count()).map(link_to).collect();
+        let new = Arc::new(Shards::new(layout, links));
         self.shards.send_replace(new.clone());
         self.update_change_reports(&lock(&self.tracker));
         if !(0..new.count().max(old.count())).all(|shard| new.shares(shard, &old)) {

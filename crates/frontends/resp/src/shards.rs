@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use redis::DbKey;
 use redis::reshard::Layout;
+use redis::{DbKey, SLOTS};
 use redis_store::Link;
 use tokio::sync::Notify;
 use types::NodeId;
@@ -25,6 +25,8 @@ pub(crate) struct ShardLink {
     pub(crate) offered: Notify,
     /// With how often each was read.
     used_keys: Mutex<BTreeMap<DbKey, usize>>,
+    /// The first of them was added.
+    pub(crate) has_used_keys: Notify,
     /// When this member was last seen to lead the shard while it had keys.
     pub(crate) last_led: Mutex<Option<Instant>>,
 }
@@ -34,6 +36,8 @@ pub(crate) struct Shards {
     pub(crate) layout: Layout,
     /// One for each shard that the layout uses.
     pub(crate) links: Vec<Arc<ShardLink>>,
+    /// The shard of each slot; empty if there is only one.
+    by_slot: Vec<u16>,
 }
 
 impl ShardLink {
@@ -42,6 +46,7 @@ impl ShardLink {
             link,
             offered: Notify::new(),
             used_keys: Mutex::default(),
+            has_used_keys: Notify::new(),
             last_led: Mutex::default(),
         })
     }
@@ -49,6 +54,9 @@ impl ShardLink {
     pub(crate) fn note_used(&self, keys: Vec<DbKey>) {
         if !keys.is_empty() {
             let mut used = lock(&self.used_keys);
+            if used.is_empty() {
+                self.has_used_keys.notify_one();
+            }
             for key in keys.into_iter().filter(|used| used.key.len() <= 1024) {
                 if used.len() < USED_KEYS_MAX || used.contains_key(&key) {
                     *used.entry(key).or_default() += 1;
@@ -69,6 +77,17 @@ impl ShardLink {
 }
 
 impl Shards {
+    pub(crate) fn new(layout: Layout, links: Vec<Arc<ShardLink>>) -> Shards {
+        let mut by_slot = Vec::new();
+        for shard in 1..layout.map.shard_count() {
+            by_slot.resize(SLOTS, 0);
+            for range in layout.map.slots_of(shard).ranges() {
+                by_slot[range.start.into()..range.end.into()].fill(shard as u16);
+            }
+        }
+        Shards { layout, links, by_slot }
+    }
+
     pub(crate) fn count(&self) -> usize {
         self.links.len()
     }
@@ -82,7 +101,7 @@ impl Shards {
     }
 
     pub(crate) fn of_slot(&self, slot: usize) -> usize {
-        self.layout.map.shard_of(slot)
+        self.by_slot.get(slot).map_or(0, |shard| usize::from(*shard))
     }
 
     pub(crate) fn is_led_by(&self, shard: usize, member: NodeId) -> bool {

@@ -6,11 +6,18 @@ use crate::automation::Automation;
 use crate::error::{CatalogError, PlacementError};
 use crate::group::{Group, GroupId, Replica};
 use crate::keyspace::{DEFAULT, EVENTUAL, Keyspace, SYSTEM, Spec, check_name};
+use crate::keyspace_list::KeyspaceList;
 use crate::member::{Member, MemberRecord, find, votes};
 use crate::ring::Ring;
 
-/// The most groups that one member runs, group 0 included. Each has threads, files and connections of its own.
-pub const GROUPS_MAX: usize = 16;
+/// The most groups that one member runs, group 0 included.
+pub const GROUPS_MAX: usize = 1000;
+
+/// The same while the catalog is one value. Until `Feature::CatalogRows`, a member may go back to a program with threads for each group.
+pub(crate) const LEGACY_GROUPS_MAX: usize = 16;
+
+/// The most shards of one keyspace. Each member that serves it keeps a link to all of them.
+pub const SHARDS_MAX: usize = 1000;
 
 /// The most [`EVENTUAL`] keyspaces of a cluster. Every member runs each of them.
 pub(crate) const RINGS_MAX: usize = 16;
@@ -29,16 +36,18 @@ pub struct Catalog {
     /// The highest group id that was ever given out.
     pub(crate) last_group: u64,
     /// Sorted by name.
-    pub(crate) keyspaces: Vec<Keyspace>,
+    pub(crate) keyspaces: KeyspaceList,
     /// The member that is being removed. It is removed from group 0 after all other groups.
-    leaving: Option<NodeId>,
+    pub(crate) leaving: Option<NodeId>,
     /// Sorted.
-    addresses: Vec<ListenerAddress>,
+    pub(crate) addresses: Vec<ListenerAddress>,
     /// Sorted by id.
     pub(crate) members: Vec<MemberRecord>,
     pub(crate) automation: Automation,
-    /// Replaces [`GROUPS_MAX`] in an imagined cluster. It is not stored.
-    groups_max: Option<usize>,
+    /// The encoding as one value leaves it out.
+    pub(crate) has_rows: bool,
+    /// Replaces [`GROUPS_MAX`] in an imagined cluster, which has no [`SHARDS_MAX`] either. It is not stored.
+    pub(crate) groups_max: Option<usize>,
 }
 
 /// Where clients reach one `--listen` port of one member.
@@ -62,7 +71,7 @@ impl Catalog {
 
     /// The keyspace called `name`.
     pub fn keyspace(&self, name: &str) -> Option<&Keyspace> {
-        self.keyspaces.iter().find(|keyspace| keyspace.name == name)
+        Some(&self.keyspaces[self.search(name)?])
     }
 
     /// All groups but group 0, each with its keyspace.
@@ -72,7 +81,7 @@ impl Catalog {
 
     /// One group other than group 0, with its keyspace.
     pub fn group(&self, id: GroupId) -> Option<(&Keyspace, &Group)> {
-        self.groups().find(|(_, group)| group.id == id)
+        self.keyspaces.group(id)
     }
 
     /// Whether a group or a ring is gone for good. One that an outdated catalog has not heard of yet is not.
@@ -99,8 +108,13 @@ impl Catalog {
         Catalog { groups_max: Some(groups_max), ..self }
     }
 
-    pub(crate) fn groups_max(&self) -> usize {
-        self.groups_max.unwrap_or(GROUPS_MAX)
+    /// The most groups that one member may run, group 0 included.
+    pub fn groups_max(&self) -> usize {
+        self.groups_max.unwrap_or(if self.has_rows { GROUPS_MAX } else { LEGACY_GROUPS_MAX })
+    }
+
+    pub(crate) fn no_room(&self, keyspace: &Keyspace) -> PlacementError {
+        PlacementError::NoRoom { keyspace: keyspace.name.clone(), limit: self.groups_max() }
     }
 
     /// The member that is being removed.
@@ -276,7 +290,7 @@ impl Catalog {
         for group in self.groups_mut().filter(|group| is_bootstrapped(group.id)) {
             group.initial_members.clear();
         }
-        for keyspace in &mut self.keyspaces {
+        for keyspace in self.keyspaces.iter_mut() {
             keyspace.is_ready |= keyspace.groups.iter().all(Group::is_ready);
         }
         self
@@ -295,7 +309,7 @@ impl Catalog {
         let (staying, eligible) = (self.staying(members), self.eligible());
         let mut dead = self.dead().to_vec();
         dead.retain(|member| !self.is_draining(*member) && self.leaving != Some(*member));
-        for keyspace in &mut self.keyspaces {
+        for keyspace in self.keyspaces.iter_mut() {
             if let Some(ring) = &mut keyspace.ring {
                 ring.follow(&eligible, &dead, is_member);
             }
@@ -326,8 +340,11 @@ impl Catalog {
     }
 
     pub(crate) fn position(&self, name: &str) -> Result<usize, CatalogError> {
-        let position = self.keyspaces.iter().position(|keyspace| keyspace.name == name);
-        position.ok_or_else(|| CatalogError::NotFound(name.to_owned()))
+        self.search(name).ok_or_else(|| CatalogError::NotFound(name.to_owned()))
+    }
+
+    fn search(&self, name: &str) -> Option<usize> {
+        self.keyspaces.binary_search_by(|keyspace| keyspace.name.as_str().cmp(name)).ok()
     }
 
     pub(crate) fn next_group_id(&mut self) -> GroupId {
@@ -358,11 +375,12 @@ impl Wire for Catalog {
         match u8::decode(input)? {
             format @ (FORMAT | FORMAT_WITH_AUTOMATION) => Ok(Catalog {
                 last_group: u64::decode(input)?,
-                keyspaces: Vec::decode(input)?,
+                keyspaces: KeyspaceList::new(Vec::decode(input)?),
                 leaving: Option::decode(input)?,
                 addresses: Vec::decode(input)?,
                 members: Vec::decode(input)?,
                 automation: if format == FORMAT { Automation::default() } else { Automation::decode(input)? },
+                has_rows: false,
                 groups_max: None,
             }),
             tag => Err(WireError::Tag { what: "catalog format", tag }),

@@ -2,7 +2,7 @@
 
 use types::NodeId;
 
-use crate::catalog::{GROUPS_MAX, RINGS_MAX};
+use crate::catalog::{GROUPS_MAX, LEGACY_GROUPS_MAX, RINGS_MAX, SHARDS_MAX};
 use crate::keyspace::{DEFAULT, EVENTUAL, SYSTEM};
 
 /// Why the catalog is not changed.
@@ -28,13 +28,18 @@ pub enum CatalogError {
     /// A keyspace needs a group.
     #[error("a keyspace needs at least one shard")]
     NoShards,
+    /// The limit on the shards of one keyspace would be exceeded.
+    #[error("a keyspace has at most {SHARDS_MAX} shards, not {0}")]
+    TooManyShards(usize),
     /// A keyspace on every member would take one of them past the limit.
-    #[error("too many groups: a member runs {used} of at most {GROUPS_MAX}, and the keyspace needs {needed}")]
+    #[error("too many groups: a member runs {used} of at most {limit}{}, and the keyspace needs {needed}", later_limit(*.limit))]
     TooManyGroups {
         /// The groups of the fullest member, with group 0.
         used: usize,
         /// One for each shard.
         needed: u32,
+        /// As [`Catalog::groups_max`](crate::Catalog::groups_max).
+        limit: usize,
     },
     /// The replicas cannot be placed.
     #[error(transparent)]
@@ -61,9 +66,15 @@ pub enum PlacementError {
     },
     /// The members that the zones call for are at the limit.
     #[error(
-        "no room for the replicas of keyspace {0:?}: a member runs at most {GROUPS_MAX} groups; add a member first"
+        "no room for the replicas of keyspace {keyspace:?}: a member runs at most {limit} groups{}; add a member first",
+        later_limit(*.limit)
     )]
-    NoRoom(String),
+    NoRoom {
+        /// The keyspace.
+        keyspace: String,
+        /// As [`Catalog::groups_max`](crate::Catalog::groups_max).
+        limit: usize,
+    },
     /// No member in the preferred zone could lead.
     #[error("no member in zone {0:?} can lead the keyspace; check the members' --zone")]
     EmptyLeaderZone(String),
@@ -98,4 +109,13 @@ pub enum PlacementError {
     /// No member would be left to take over.
     #[error("the last member that is not drained cannot be drained")]
     LastMember,
+}
+
+/// Says how the limit of a cluster that is not fully upgraded is lifted.
+fn later_limit(limit: usize) -> String {
+    if limit == LEGACY_GROUPS_MAX {
+        format!(" ({GROUPS_MAX} after `althing upgrade finalize`)")
+    } else {
+        String::new()
+    }
 }

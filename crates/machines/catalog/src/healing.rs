@@ -59,7 +59,7 @@ impl Catalog {
     /// Takes the dead out of each ring in which a member that is up has every acknowledged write.
     pub(crate) fn drop_dead_from_rings(&mut self, live: &BTreeSet<NodeId>) {
         let replaced: Vec<_> = self.dead().iter().copied().filter(|it| self.is_replaced(*it, live)).collect();
-        for keyspace in &mut self.keyspaces {
+        for keyspace in self.keyspaces.iter_mut() {
             let (replicas, write_quorum) =
                 (keyspace.replicas.unwrap_or(0) as usize, keyspace.ring_quorum("write-quorum"));
             let Some(ring) = &mut keyspace.ring else { continue };

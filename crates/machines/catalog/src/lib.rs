@@ -7,6 +7,7 @@
 //! ```
 //!
 //! Group 0 stores the [`Catalog`] and replaces it by compare-and-swap, so every change here is a function from one catalog to the next.
+//! Only the [`Rows`] that differ are written.
 //! Group 0's leader begins the moves that the planner proposes. A group's own leader carries its move out and records the end, so nobody
 //! reads a group that it does not host.
 //!
@@ -29,6 +30,7 @@ mod group;
 mod group_change;
 mod healing;
 mod keyspace;
+mod keyspace_list;
 mod leaders;
 mod member;
 mod planner;
@@ -36,6 +38,7 @@ mod reason;
 mod reconcile;
 mod repair;
 mod ring;
+mod rows;
 mod shards;
 mod signals;
 mod topology;
@@ -43,7 +46,7 @@ mod update;
 mod voter_change;
 mod voters;
 
-pub use crate::catalog::{Catalog, GROUPS_MAX, ListenerAddress};
+pub use crate::catalog::{Catalog, GROUPS_MAX, ListenerAddress, SHARDS_MAX};
 pub use automation::Mode;
 pub use error::{CatalogError, PlacementError};
 pub use group::{Group, GroupId, Move, Replica};
@@ -55,6 +58,7 @@ pub use planner::Split;
 pub use reason::Reason;
 pub use reconcile::{Observation, Step};
 pub use ring::Ring;
+pub use rows::Rows;
 pub use signals::{ShardLoad, Signals};
 pub use topology::{Action, Load, Plan, Topology, ZoneLoss};
 pub use update::Update;

@@ -55,14 +55,13 @@ impl Observation {
         }
         // A voter that is being removed leaves no group before a learner has taken over its vote.
         let awaits_successor = vote_change.is_some() && self.catalog.leaving().is_some();
+        let staying = self.catalog.staying(&self.members);
         for (keyspace, group) in
             self.catalog.groups().filter(|(_, group)| group.is_ready() && leads(group.id))
         {
             let changes = match self.groups.get(&group.id) {
                 Some(current) if keyspace.is_placed() => follow_placement(group, &self.members, current),
-                Some(current) if !awaits_successor => {
-                    follow_members(&self.catalog.staying(&self.members), current, &self.live)
-                }
+                Some(current) if !awaits_successor => follow_members(&staying, current, &self.live),
                 _ => Vec::new(),
             };
             steps.extend(changes.into_iter().map(|change| Step::Change(group.id, change)));

@@ -2,7 +2,7 @@
 
 use types::NodeId;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, SHARDS_MAX};
 use crate::error::{CatalogError, PlacementError};
 use crate::group::Group;
 use crate::member::Member;
@@ -55,10 +55,14 @@ impl Catalog {
         count: u32,
         members: &[Member],
     ) -> Result<(), CatalogError> {
+        let shards = self.keyspaces[position].groups.len().saturating_add(count as usize);
+        if shards > SHARDS_MAX && self.groups_max.is_none() {
+            return Err(CatalogError::TooManyShards(shards));
+        }
         let mut totals = Hosts::of(self, &Signals::default());
         let used = totals.load_max();
         if !self.keyspaces[position].is_placed() && used.saturating_add(count as usize) > self.groups_max() {
-            return Err(CatalogError::TooManyGroups { used, needed: count });
+            return Err(CatalogError::TooManyGroups { used, needed: count, limit: self.groups_max() });
         }
         for _ in 0..count {
             let keyspace = &self.keyspaces[position];
@@ -67,7 +71,7 @@ impl Catalog {
                 Some(replicas) => {
                     let hosts = totals.place(position, keyspace, replicas as usize);
                     if hosts.len() < replicas as usize {
-                        return Err(PlacementError::NoRoom(keyspace.name.clone()).into());
+                        return Err(self.no_room(keyspace).into());
                     }
                     as_voters(members, &hosts)
                 }

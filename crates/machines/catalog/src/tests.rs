@@ -3,6 +3,7 @@ mod healing;
 mod large;
 mod moves;
 mod placement;
+mod rows;
 
 use types::{NodeId, Wire};
 
@@ -18,7 +19,7 @@ fn a_refused_keyspace_is_told_why() {
     assert_eq!(refusal("events", 1), CatalogError::Exists("events".into()));
     assert_eq!(refusal("default", 1), CatalogError::Exists("default".into()));
     assert_eq!(refusal("b", 0), CatalogError::NoShards);
-    assert_eq!(refusal("b", 15), CatalogError::TooManyGroups { used: 2, needed: 15 });
+    assert_eq!(refusal("b", 15), CatalogError::TooManyGroups { used: 2, needed: 15, limit: 16 });
     assert!(catalog.create(&spec("b", 14), &voters(&[1])).is_ok());
     assert_eq!(catalog.delete("default"), Err(CatalogError::DeletesDefault));
 }

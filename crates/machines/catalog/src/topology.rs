@@ -209,7 +209,7 @@ impl Topology {
                 holds(before) && (holds(after) || has_shrunk || !totals.is_spread(position, planned, after))
             };
             if keyspace.is_placed() && keyspace.groups.iter().zip(&planned.groups).any(lacks_room) {
-                return Err(PlacementError::NoRoom(keyspace.name.clone()));
+                return Err(self.catalog.no_room(keyspace));
             }
         }
         Ok(())

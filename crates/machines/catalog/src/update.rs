@@ -93,7 +93,7 @@ impl Observation {
         let keyspace = &planned.keyspaces[position];
         match keyspace.groups.iter().all(|group| Some(group.replicas.len() as u32) == keyspace.replicas) {
             true => Ok(()),
-            false => Err(PlacementError::NoRoom(keyspace.name.clone())),
+            false => Err(next.no_room(keyspace)),
         }
     }
 }

@@ -27,6 +27,8 @@ pub struct Changes {
     pub branches_finished: bool,
     /// Whether a member published its name and URLs.
     pub members_changed: bool,
+    /// Whether the catalog was replaced.
+    pub catalog_changed: bool,
     /// The new compacted revision, if it changed.
     pub compacted: Option<Revision>,
 }

@@ -4,6 +4,7 @@
 //! group 0's users and roles, so that it checks rights in the state that executes a command.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use bytes::Bytes;
 use storage::{EngineError, View};
@@ -15,8 +16,15 @@ use crate::meta::{Meta, VERSION_MAX};
 use crate::store::Store;
 use crate::users::{AuthStatus, BACKUP_ROLE, Grant, OWN_KEYSPACE, ROOT, Scope, User};
 
-/// The row of `META` with the catalog.
+/// The row of `META` with the catalog, or with its head if it has rows.
 pub(crate) const CATALOG_KEY: &[u8] = b"meta.catalog";
+
+/// What the keys of the catalog's rows begin with in `META`, and the first key after them.
+pub(crate) const CATALOG_ROW_PREFIX: &[u8] = b"meta.catalog.";
+const CATALOG_ROWS_END: &[u8] = b"meta.catalog/";
+
+/// The longest key of a row of the catalog, in bytes.
+const CATALOG_KEY_LEN_MAX: usize = 255;
 
 /// A change that only the server proposes. Programs of cluster version 0 would skip it, so none of them may be a member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,9 +38,25 @@ pub enum ClusterChange {
     },
     /// Replaces users and roles, unless those here are at least as new.
     CopyAuth(AuthTable),
+    /// As `SetCatalog`, and writes or removes some of the catalog's rows in the same step. It needs `Feature::CatalogRows`.
+    SetCatalogRows {
+        /// The new head.
+        head: StoredCatalog,
+        /// The rows that change.
+        rows: Vec<CatalogRow>,
+    },
 }
 
-/// The encoded catalog, and how often it was replaced.
+/// A change of one row of the catalog.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct CatalogRow {
+    /// Its key.
+    pub key: Bytes,
+    /// `None` removes it.
+    pub value: Option<Bytes>,
+}
+
+/// The encoded catalog or its head, and how often it was replaced.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct StoredCatalog {
     /// 0 while there is none.
@@ -128,12 +152,19 @@ pub(crate) fn change<V: View>(
     change: ClusterChange,
 ) -> Result<bool, EngineError> {
     match change {
-        ClusterChange::SetCatalog { version, catalog: next } => {
-            if catalog(store)?.generation.checked_add(1) != Some(next.generation) {
+        ClusterChange::SetCatalog { version, catalog } => return set_catalog(store, meta, version, &catalog),
+        ClusterChange::SetCatalogRows { head, rows } => {
+            if !set_catalog(store, meta, VERSION_MAX, &head)? {
                 return Ok(false);
             }
-            store.put(META, Bytes::from_static(CATALOG_KEY), next.to_bytes());
-            meta.version = meta.version.max(version);
+            for CatalogRow { key, value } in rows {
+                let key = [CATALOG_ROW_PREFIX, &key].concat().into();
+                match value {
+                    // A copy, so that the row does not keep its whole log entry in memory.
+                    Some(value) => store.put(META, key, Bytes::copy_from_slice(&value)),
+                    None => store.remove(META, key),
+                }
+            }
         }
         ClusterChange::CopyAuth(AuthTable { status, rows }) => {
             if !status.is_newer_than(meta.auth) {
@@ -149,6 +180,26 @@ pub(crate) fn change<V: View>(
         }
     }
     Ok(true)
+}
+
+fn set_catalog<V: View>(
+    store: &mut Store<V>,
+    meta: &mut Meta,
+    version: u8,
+    next: &StoredCatalog,
+) -> Result<bool, EngineError> {
+    if catalog(store)?.generation.checked_add(1) != Some(next.generation) {
+        return Ok(false);
+    }
+    store.put(META, Bytes::from_static(CATALOG_KEY), next.to_bytes());
+    meta.version = meta.version.max(version);
+    Ok(true)
+}
+
+pub(crate) fn catalog_rows<V: View>(store: &Store<V>) -> Result<BTreeMap<Bytes, Bytes>, EngineError> {
+    let [low, high] = [CATALOG_ROW_PREFIX, CATALOG_ROWS_END].map(Bytes::from_static);
+    let rows = store.scan(META, (Bound::Included(low), Bound::Excluded(high)));
+    rows.map(|row| row.map(|(key, value)| (key.slice(CATALOG_ROW_PREFIX.len()..), value))).collect()
 }
 
 pub(crate) fn catalog<V: View>(store: &Store<V>) -> Result<StoredCatalog, EngineError> {
@@ -185,6 +236,7 @@ fn auth_rows<V: View>(store: &Store<V>) -> Result<Vec<AuthRow>, EngineError> {
 
 types::wire_fields! {
     StoredCatalog { generation, bytes }
+    CatalogRow { key, value }
     AuthRow { key, value }
     SavedAuth { revision, rows }
 }
@@ -201,6 +253,11 @@ impl Wire for ClusterChange {
                 out.push(2);
                 status.enabled.encode(out);
                 status.revision.encode(out);
+                rows.encode(out);
+            }
+            ClusterChange::SetCatalogRows { head, rows } => {
+                out.push(3);
+                head.encode(out);
                 rows.encode(out);
             }
         }
@@ -220,6 +277,13 @@ impl Wire for ClusterChange {
                 match rows.iter().all(AuthRow::is_valid) {
                     true => Ok(ClusterChange::CopyAuth(AuthTable { status, rows })),
                     false => Err(WireError::Range { what: "row of users and roles" }),
+                }
+            }
+            3 => {
+                let (head, rows) = (StoredCatalog::decode(input)?, Vec::<CatalogRow>::decode(input)?);
+                match rows.iter().all(|row| row.key.len() <= CATALOG_KEY_LEN_MAX) {
+                    true => Ok(ClusterChange::SetCatalogRows { head, rows }),
+                    false => Err(WireError::Range { what: "key of a row of the catalog" }),
                 }
             }
             tag => Err(WireError::Tag { what: "cluster change", tag }),

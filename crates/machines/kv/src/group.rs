@@ -15,6 +15,7 @@ use crate::auth::{self, Guard, RightsCache};
 use crate::branch::{LockChange, Locks};
 use crate::changes::{Changes, Reply};
 use crate::cluster;
+use crate::cluster::ClusterChange;
 use crate::layout::{LATEST, MEMBERS, META, TERM_KEY, member_key};
 use crate::meta::Meta;
 use crate::store::Store;
@@ -128,7 +129,9 @@ impl<V: View> Group<V> {
                 Ok(changed.map(|()| Response::Auth))
             }
             Command::Cluster(change) => {
+                let is_catalog = !matches!(change, ClusterChange::CopyAuth(_));
                 let is_changed = cluster::change(&mut self.store, &mut self.meta, change)?;
+                self.output.catalog_changed |= is_catalog && is_changed;
                 Ok(Ok(Response::Cluster { is_changed }))
             }
             Command::Branch(command) => Ok(self.branch(command)?.map(Response::Branch)),
@@ -146,6 +149,9 @@ impl<V: View> Group<V> {
             Command::Auth(AuthChange::Scoped { .. }) => self.meta.active.has(Feature::ScopedPermissions),
             Command::Auth(AuthChange::Credential { .. }) => self.meta.active.has(Feature::Credentials),
             Command::LeaseCheckpoint { .. } => self.meta.active.has(Feature::LeaseCheckpoints),
+            Command::Cluster(ClusterChange::SetCatalogRows { .. }) => {
+                self.meta.active.has(Feature::CatalogRows)
+            }
             _ => true,
         }
     }

@@ -351,7 +351,8 @@ impl<E: Engine> StateMachine for Machine<E> {
     fn is_local(proposal: &Proposal) -> bool {
         matches!(
             proposal.command,
-            Command::PublishMember(_) | Command::Cluster(ClusterChange::SetCatalog { .. })
+            Command::PublishMember(_)
+                | Command::Cluster(ClusterChange::SetCatalog { .. } | ClusterChange::SetCatalogRows { .. })
         )
     }
 

@@ -1,5 +1,6 @@
 //! Reads of the latest applied state, from any thread, while entries are being applied.
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -446,9 +447,15 @@ impl<E: Engine> Reader<E> {
         Ok(self.snapshot()?.store.get(META, MEMBERSHIP_KEY)?)
     }
 
-    /// The catalog of keyspaces, in group 0.
+    /// The catalog of keyspaces in group 0, or only its head if it has rows.
     pub fn catalog(&self) -> Result<StoredCatalog, ReadError> {
         Ok(cluster::catalog(&self.snapshot()?.store)?)
+    }
+
+    /// The same, with the rows of that generation by key.
+    pub fn catalog_with_rows(&self) -> Result<(StoredCatalog, BTreeMap<Bytes, Bytes>), ReadError> {
+        let store = &self.snapshot()?.store;
+        Ok((cluster::catalog(store)?, cluster::catalog_rows(store)?))
     }
 
     /// The version that the catalog needs; 0 while there is none. It is not the group's active version.

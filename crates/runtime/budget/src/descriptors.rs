@@ -100,6 +100,17 @@ pub fn admit_outbound() -> Result<(), Shortage> {
     Ok(())
 }
 
+/// Checks that the member can keep `count` more files open. They may take half of the reserve, so that clients cannot rule them out.
+///
+/// # Errors
+/// It cannot; the text names the limit.
+pub fn check_files(count: u64) -> Result<(), String> {
+    let mut ledger = lock(&PROCESS);
+    ledger.next_count = None;
+    ledger.count_if_due();
+    ledger.check_files(count)
+}
+
 impl Ledger {
     const fn new(limit: u64) -> Ledger {
         Ledger { limit, connections: 0, others: 0, dialed: 0, next_count: None }
@@ -124,6 +135,17 @@ impl Ledger {
             (self.others, self.dialed) = (files.count.saturating_sub(self.connections), 0);
         }
         self.next_count = Some(now + COUNT_EVERY.max(now.elapsed() * COUNT_PARTS));
+    }
+
+    fn check_files(&self, count: u64) -> Result<(), String> {
+        let left = self.free().saturating_add(self.reserve() / 2);
+        if count > left {
+            return Err(format!(
+                "that needs {count} open files, and the limit of {} leaves {left}; raise LimitNOFILE or `ulimit -n` on every member",
+                self.limit
+            ));
+        }
+        Ok(())
     }
 
     fn admit(&mut self, port: &Port, client: IpAddr) -> Result<(), String> {
@@ -180,6 +202,13 @@ mod tests {
             );
         }
         assert!(ledger.others + ledger.connections <= 1024 - 64);
+    }
+
+    #[test]
+    fn files_that_would_pass_the_limit_are_refused_by_its_name() {
+        let ledger = Ledger { others: 96, ..Ledger::new(1024) };
+        assert_eq!(ledger.check_files(864), Ok(()));
+        assert!(ledger.check_files(4000).unwrap_err().contains("the limit of 1024 leaves 864"));
     }
 
     fn fill(ledger: &mut Ledger, port: &Port, client: u8) -> u64 {

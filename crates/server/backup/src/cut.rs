@@ -55,7 +55,7 @@ pub struct Point {
 
 #[derive(Clone, Default)]
 struct Probe {
-    /// The groups whose hold begins or ends.
+    /// The groups whose hold begins or ends, ascending.
     groups: Vec<GroupId>,
     /// 0 ends a hold.
     hold_us: u64,
@@ -80,6 +80,12 @@ types::wire_fields! {
     Point { group, slot, leader }
     Probe { groups, hold_us, capture }
     Look { group, member, replica, end, is_committed, membership }
+}
+
+impl Probe {
+    fn names(&self, group: GroupId) -> bool {
+        self.groups.binary_search(&group).is_ok()
+    }
 }
 
 /// Until when groups are held for another reason than a cut. A cut's release must not end that.
@@ -132,7 +138,9 @@ impl Cluster {
             let logged = catalog.groups().filter(|(keyspace, group)| {
                 keyspace.is_ready() && group.is_ready() && self.history_of(Some(keyspace)).is_some()
             });
-            let groups: Vec<_> = [GroupId(0)].into_iter().chain(logged.map(|(_, group)| group.id)).collect();
+            let mut groups: Vec<_> =
+                [GroupId(0)].into_iter().chain(logged.map(|(_, group)| group.id)).collect();
+            groups.sort();
             let asked = Instant::now();
             let (leaders, round_trip) = self.confirmed_leaders(&groups, |_| Probe::default()).await;
             let is_late = begun.elapsed() >= patience;
@@ -184,18 +192,20 @@ impl Cluster {
         let groups: Vec<_> = leaders.keys().copied().collect();
         let (released, _) =
             self.confirmed_leaders(&groups, |member| probe(member, Duration::ZERO, None)).await;
+        let held: BTreeMap<_, _> = held.iter().map(|look| ((look.group, look.replica), look.end)).collect();
         let point = |(group, leader): (&GroupId, &Look)| {
-            let before = held.iter().find(|look| (look.group, look.replica) == (*group, leader.replica))?;
+            let before = held.get(&(*group, leader.replica))?;
             let after = released
                 .get(group)
                 .filter(|after| (after.member, after.replica) == (leader.member, leader.replica))?;
-            let is_still = skips_hold || before.end == after.end && after.is_committed;
-            is_still.then_some(Point { group: *group, slot: before.end.last, leader: leader.member })
+            let is_still = skips_hold || *before == after.end && after.is_committed;
+            is_still.then_some(Point { group: *group, slot: before.last, leader: leader.member })
         };
         Some((time_ms, leaders.iter().map(point).collect::<Option<_>>()?))
     }
 
-    /// Asks all members until each group has a leader that a quorum confirms. Also returns how long the last useful answer took.
+    /// Asks all members until each of the ascending `groups` has a leader that a quorum confirms. Also returns how long the last useful
+    /// answer took.
     async fn confirmed_leaders(
         &self,
         groups: &[GroupId],
@@ -218,7 +228,7 @@ impl Cluster {
         while leaders.len() < groups.len()
             && let Some(answer) = answers.next().await
         {
-            for look in answer.into_iter().filter(|look| groups.contains(&look.group)) {
+            for look in answer.into_iter().filter(|look| groups.binary_search(&look.group).is_ok()) {
                 let (group, known) = (look.group, looks.entry(look.group).or_default());
                 known.push(look);
                 if let Some(leader) = confirmed_leader(known)
@@ -240,9 +250,7 @@ impl Cluster {
 
     async fn answer(&self, probe: &Probe) -> Vec<Look> {
         let mut groups = self.replicas.keyspaces.groups();
-        groups.retain(|group| {
-            !group.node.is_recovering() && (probe.hold_us == 0 || probe.groups.contains(&group.id))
-        });
+        groups.retain(|group| !group.node.is_recovering() && (probe.hold_us == 0 || probe.names(group.id)));
         let looks: Vec<_> = groups.iter().map(|group| self.look(group, probe)).collect();
         join_all(looks).await.into_iter().flatten().collect()
     }
@@ -250,7 +258,7 @@ impl Cluster {
     /// A replica that is stuck must not keep the member's others out of the cut, so it gets only a part of the caller's time.
     async fn look(&self, group: &Arc<RunningGroup>, probe: &Probe) -> Option<Look> {
         let deadline = Instant::now() + self.replicas.keyspaces.config().election_timeout / 2;
-        let hold = probe.groups.contains(&group.id).then(|| Duration::from_micros(probe.hold_us));
+        let hold = probe.names(group.id).then(|| Duration::from_micros(probe.hold_us));
         let longest = hold.map(|hold| hold.max(self.holds.left(group.id)));
         let end = tokio::time::timeout_at(deadline, group.node.log_end(longest)).await.ok()??;
         if let Some(id) = probe.capture {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use catalog::{GROUPS_MAX, Keyspace, Member, Move, Reason, Topology, VOTERS_MAX};
+use catalog::{Keyspace, Member, Move, Reason, Topology, VOTERS_MAX};
 use sim_kernel::Violation;
 use types::NodeId;
 
@@ -139,7 +139,8 @@ impl Simulation {
             groups.filter_map(|(_, group)| Some((group.id, group.replica_on(id)?))).collect();
         let node = &self.nodes[&id];
         let runs_all = node.running.contains_key(&GROUP_0) && node.running.len() == 1 + listed.len();
-        let is_in_step = node.files == listed && runs_all && node.running.len() <= GROUPS_MAX;
+        let is_in_step =
+            node.files == listed && runs_all && node.running.len() <= self.latest().catalog.groups_max();
         (!is_in_step)
             .then(|| format!("{id} has {:?} and runs {:?}, the catalog {listed:?}", node.files, node.running))
     }

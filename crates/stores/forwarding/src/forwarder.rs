@@ -188,7 +188,7 @@ impl Forwarder {
 
     /// This member's replica, if it votes and has caught up.
     fn serving_replica(&self, group: GroupId) -> Option<Arc<RunningGroup>> {
-        let replica = self.keyspaces.groups().into_iter().find(|replica| replica.id == group)?;
+        let replica = self.keyspaces.group(group)?;
         (replica.node.waiting().is_none() && !replica.node.is_learner()).then_some(replica)
     }
 
@@ -278,5 +278,5 @@ pub(crate) async fn splice(client: impl AsyncRead + AsyncWrite, server: impl Asy
 }
 
 fn hosts_of(catalog: &Catalog, id: GroupId) -> Vec<NodeId> {
-    catalog.groups().find(|(_, group)| group.id == id).map(|(_, group)| group.hosts()).unwrap_or_default()
+    catalog.group(id).map(|(_, group)| group.hosts()).unwrap_or_default()
 }

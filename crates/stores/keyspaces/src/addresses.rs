@@ -27,7 +27,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
     }
     let mut introduced = BTreeSet::new();
     loop {
-        tokio::time::sleep(keyspaces.0.config.election_timeout).await;
+        tokio::time::sleep(keyspaces.scaled(keyspaces.0.config.election_timeout)).await;
         if !candidates.is_empty() && default.is_serving() && default.trusts_peers() {
             update_stored_urls(&keyspaces, &mut candidates).await;
         }

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::{Catalog, CatalogError, DEFAULT, EVENTUAL, Member, SYSTEM, Spec, Update, check_zone};
+use catalog::{
+    Catalog, CatalogError, DEFAULT, EVENTUAL, Group, Keyspace, Member, SYSTEM, Spec, Update, check_zone,
+};
 use consensus::FaultModel;
 use consensus_dispatch::ProtocolNumber;
 use node::{Feature, MemberInfo, Version};
@@ -18,6 +20,12 @@ use crate::repair::restored_mark;
 
 /// About what the files of an empty replica take.
 const NEW_SHARD_BYTES: u64 = 2 << 20;
+
+/// About how many files a replica keeps open.
+const FILES_PER_REPLICA: u64 = 4;
+
+/// How much longer a creation is waited for, for each shard.
+const WAIT_PER_SHARD: Duration = Duration::from_millis(100);
 
 impl Keyspaces {
     /// A keyspace of one shard and no options, with its model's consensus protocol, or else the cluster's.
@@ -53,7 +61,8 @@ impl Keyspaces {
         })
         .await?;
         tracing::info!(keyspace = name, model = spec.model, "created a keyspace");
-        let ready = tokio::time::timeout(2 * self.timeout(), self.wait_until_ready(name)).await;
+        let patience = 2 * self.timeout() + WAIT_PER_SHARD * spec.shards;
+        let ready = tokio::time::timeout(patience, self.wait_until_ready(name)).await;
         let located = ready.map_err(|_| {
             KeyspaceError::Unfinished(format!(
                 "keyspace {name:?} was created, and will serve once every voting member has started it"
@@ -77,8 +86,9 @@ impl Keyspaces {
         if update.options.contains_key(RESTORING_OPTION) {
             return invalid("only a restore sets the option restoring");
         }
+        let is_resized = |keyspace: &Keyspace, _: &Group| keyspace.name == name && update.replicas.is_some();
         loop {
-            let (generation, seen) = self.observe().await?;
+            let (generation, seen) = self.observe(&is_resized).await?;
             let keyspace =
                 seen.catalog.keyspace(name).ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
             if !self.await_feature(Feature::KeyspaceUpdates).await {
@@ -109,7 +119,8 @@ impl Keyspaces {
             // The catalog first: it is replaced only if no removal has begun since, so these members are still there.
             let (generation, catalog) = self.stored_catalog()?;
             let members = self.current_members().await?;
-            let catalog = if generation == 0 { self.first_catalog(&members) } else { catalog };
+            let catalog =
+                if generation == 0 { self.first_catalog(&members) } else { self.in_current_form(catalog) };
             let next = change(&catalog, &catalog_members(&members)).map_err(Into::into)?;
             if next == catalog {
                 return Ok(next);
@@ -119,6 +130,7 @@ impl Keyspaces {
                 self.await_zones().await?;
                 continue;
             }
+            self.check_open_files(&catalog, &next)?;
             // A new group commits nothing until all of its initial members are connected.
             self.check_versions(&initial_members(&catalog, &next, members), Version::BASE).await?;
             if self.replace_catalog(generation, &next).await? {
@@ -164,9 +176,12 @@ impl Keyspaces {
             }
         };
         tracing::info!(keyspace = name, "deleted a keyspace");
-        for (_, group) in deleted.groups().filter(|(keyspace, _)| keyspace.name == name) {
-            tokio::time::timeout(self.timeout(), self.closed(group.id)).await.ok(); // it is deleted all the same
-        }
+        let closed = async {
+            for (_, group) in deleted.groups().filter(|(keyspace, _)| keyspace.name == name) {
+                self.closed(group.id).await;
+            }
+        };
+        tokio::time::timeout(self.timeout(), closed).await.ok(); // it is deleted all the same
         Ok(())
     }
 
@@ -184,6 +199,19 @@ impl Keyspaces {
                 .map_err(unavailable)?;
         }
         self.update_catalog(|catalog, _| catalog.without_option(name, RESTORING_OPTION)).await.map(drop)
+    }
+
+    /// Checks that this member can open the replicas that `next` adds to it. The other members are taken to have the same limit.
+    fn check_open_files(&self, catalog: &Catalog, next: &Catalog) -> Result<(), KeyspaceError> {
+        let is_added = |group: &Group| {
+            catalog.group(group.id).is_none() && group.replica_on(self.0.default.id()).is_some()
+        };
+        match next.groups().filter(|(_, group)| is_added(group)).count() as u64 {
+            0 => Ok(()),
+            added => budget::descriptors::check_files(added * FILES_PER_REPLICA).map_err(|cause| {
+                KeyspaceError::Invalid(format!("cannot start {added} more replicas: {cause}"))
+            }),
+        }
     }
 
     async fn check_feature(&self, spec: &Spec) -> Result<(), KeyspaceError> {

@@ -10,6 +10,7 @@ use types::{NodeId, WallTime};
 
 use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
+use crate::scale::LISTED_GROUPS_MAX;
 
 /// Election timeouts for which a dead member must have served before it takes replicas again. One in a crash loop never does.
 const RETURN_TIMEOUTS: u32 = 5;
@@ -165,7 +166,12 @@ impl Keyspaces {
                 );
             }
         }
-        for action in after.moves_since(before).into_iter().chain(after.leaders_since(before)) {
+        let mut leaders = after.leaders_since(before);
+        if leaders.len() > LISTED_GROUPS_MAX {
+            tracing::info!(groups = leaders.len(), "chose other leaders");
+            leaders.clear();
+        }
+        for action in after.moves_since(before).into_iter().chain(leaders) {
             match action {
                 Action::Move { keyspace, shard, from, to, reason, .. } => {
                     tracing::info!(keyspace, shard, from = name(from), to = name(to), %reason, "moving a replica");

@@ -26,6 +26,7 @@ pub(crate) struct Vitals {
     /// How many of the members that are up it has had no link with for a while.
     pub(crate) broken_links: u32,
     pub(crate) disk_room: Option<u64>,
+    /// Ascending by group.
     pub(crate) replicas: Vec<ReplicaLoad>,
 }
 
@@ -65,7 +66,8 @@ impl Census {
 
     pub(crate) fn record(&mut self, from: NodeId, vitals: Vitals, now: Instant) {
         let is_kept = |old: &ReplicaLoad| {
-            old.requests < NEGLIGIBLE_REQUESTS || vitals.replicas.iter().any(|new| new.group == old.group)
+            old.requests < NEGLIGIBLE_REQUESTS
+                || vitals.replicas.binary_search_by_key(&old.group, |new| new.group).is_ok()
         };
         if !self.report(from, now).is_some_and(|old| old.replicas.iter().all(is_kept)) {
             self.disturb(now);

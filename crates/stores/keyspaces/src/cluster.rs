@@ -1,17 +1,17 @@
-//! A front-end's access to the keyspaces: finding one, and reading and replacing the catalog.
+//! A front-end's access to the keyspaces: finding one, and following the catalog.
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::atomic::AtomicU32;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use catalog::{Catalog, DEFAULT, Group, GroupId, Keyspace, ListenerAddress, Replica};
 use futures_util::future::{BoxFuture, join_all};
-use kv::{Caller, ClusterChange, Command, Response, StoredCatalog};
-use node::{Feature, ProposeError, Version};
+use node::Feature;
 use rpc::Rpc;
 use tokio::sync::{Notify, watch};
-use types::{NodeId, Wire};
+use types::NodeId;
 
 use crate::census::Census;
 use crate::error::KeyspaceError;
@@ -22,6 +22,7 @@ use crate::repair::Repair;
 use crate::replicas::{LocalReplica, Supervised};
 use crate::restarts::FailedReplica;
 use crate::status::Reports;
+use crate::stored::Decoded;
 
 /// What a process offers besides group 0.
 #[derive(Default)]
@@ -51,7 +52,10 @@ pub(crate) struct Shared {
     pub(crate) running: watch::Sender<Running>,
     /// By the name of the model.
     pub(crate) supervised: watch::Sender<BTreeMap<&'static str, Supervised>>,
-    /// Tells the host that the catalog may have changed.
+    pub(crate) decoded: Mutex<Arc<Decoded>>,
+    /// The factor of [`Keyspaces::scaled`].
+    pub(crate) slowdown: AtomicU32,
+    /// Tells the host that there is a repair to run.
     pub(crate) wake_host: Notify,
     pub(crate) wake_reconciler: Notify,
     pub(crate) reports: Mutex<Reports>,
@@ -68,8 +72,10 @@ pub(crate) struct Running {
     /// Ascending by id, group 0 first.
     pub(crate) groups: Vec<Arc<RunningGroup>>,
     pub(crate) failed: Vec<FailedReplica>,
-    /// The leaders of the placed groups, as far as they are known.
+    /// The leaders of the groups but group 0, as far as they are known.
     pub(crate) leaders: BTreeMap<GroupId, NodeId>,
+    /// The replicas that have not caught up. It is kept only so that [`Changes`] tells when one does.
+    pub(crate) catching_up: Vec<GroupId>,
 }
 
 /// A ready keyspace other than `default`, all of whose shards this member serves.
@@ -87,7 +93,7 @@ pub struct Changes(watch::Receiver<Running>);
 
 impl Changes {
     /// The catalog: first when this member has caught up after its start, then after each change of it, of the groups that
-    /// run here, or of a placed group's leader. Cancel safe.
+    /// run or catch up here, or of a group's leader. Cancel safe.
     pub async fn next(&mut self) -> Arc<Catalog> {
         while self.0.changed().await.is_ok() {
             if let Some(catalog) = self.0.borrow_and_update().catalog.clone() {
@@ -99,6 +105,10 @@ impl Changes {
 }
 
 impl Running {
+    pub(crate) fn group(&self, id: GroupId) -> Option<&Arc<RunningGroup>> {
+        find_group(&self.groups, id)
+    }
+
     fn open(&self, name: &str) -> Option<OpenKeyspace> {
         let keyspace = self.ready_keyspace(name).filter(|keyspace| keyspace.ring.is_none())?;
         let ready = keyspace.groups.iter().take_while(|group| group.is_ready());
@@ -130,6 +140,8 @@ impl Keyspaces {
             rpc,
             running,
             supervised: Default::default(),
+            decoded: Mutex::default(),
+            slowdown: AtomicU32::new(1),
             wake_host,
             wake_reconciler,
             reports,
@@ -156,7 +168,7 @@ impl Keyspaces {
 
     /// This member's replica of a group, also while it is being moved here or away.
     pub fn group(&self, id: GroupId) -> Option<Arc<RunningGroup>> {
-        self.0.running.borrow().groups.iter().find(|group| group.id == id).cloned()
+        self.0.running.borrow().group(id).cloned()
     }
 
     /// The keyspace `default`, which also holds the members and the users.
@@ -216,9 +228,7 @@ impl Keyspaces {
     /// Returns once this member's replica of a group has stopped: it was moved or deleted, or this member is being removed or stops.
     pub async fn closed(&self, id: GroupId) {
         let Some(replica) = self.group(id).map(|group| group.replica) else { return };
-        let is_gone = |running: &Running| {
-            !running.groups.iter().any(|group| group.id == id && group.replica == replica)
-        };
+        let is_gone = |running: &Running| running.group(id).is_none_or(|group| group.replica != replica);
         self.0.running.subscribe().wait_for(is_gone).await.ok();
     }
 
@@ -251,7 +261,6 @@ impl Keyspaces {
                     "this member does not host all of keyspace {name:?}; `althing keyspace show {name}` lists its hosts"
                 )));
             }
-            self.0.wake_host.notify_one();
             let opened = tokio::time::timeout(self.timeout(), self.wait_for(name)).await;
             opened.map_err(|_| {
                 KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member"))
@@ -289,7 +298,8 @@ impl Keyspaces {
             if self.stored_catalog().is_ok_and(|(generation, _)| generation == 0) {
                 return;
             }
-            let (groups, timeout) = (self.groups(), 2 * self.0.config.election_timeout);
+            let (mut groups, timeout) = (self.groups(), 2 * self.0.config.election_timeout);
+            groups.retain(|group| group.kv().is_some());
             for copied in
                 join_all(groups.iter().map(|group| group.copy_users(&self.0.default, timeout))).await
             {
@@ -335,43 +345,6 @@ impl Keyspaces {
     pub(crate) async fn barrier(&self) -> Result<(), KeyspaceError> {
         self.0.default.read_barrier(self.timeout()).await.map_err(unavailable)
     }
-
-    /// The catalog that this member has applied, and its generation: 0 while there is none.
-    ///
-    /// # Errors
-    /// A checkpoint is replacing the state of group 0.
-    pub fn stored_catalog(&self) -> Result<(u64, Catalog), KeyspaceError> {
-        match self.0.default.reader().catalog().map_err(unavailable)? {
-            StoredCatalog { generation: 0, .. } => Ok((0, Catalog::default())),
-            StoredCatalog { generation, bytes } => {
-                Ok((generation, Catalog::from_bytes(bytes).map_err(unavailable)?))
-            }
-        }
-    }
-
-    /// Replaces the catalog of `generation`. Returns `false` if another change came first.
-    pub(crate) async fn replace_catalog(
-        &self,
-        generation: u64,
-        next: &Catalog,
-    ) -> Result<bool, KeyspaceError> {
-        self.check_mirror_allows(generation, next)?;
-        self.store_catalog(generation, next).await
-    }
-
-    pub(crate) async fn store_catalog(&self, generation: u64, next: &Catalog) -> Result<bool, KeyspaceError> {
-        let catalog = StoredCatalog { generation: generation + 1, bytes: next.to_bytes() };
-        let command = Command::Cluster(ClusterChange::SetCatalog { version: Version::BASE.0, catalog });
-        let applied = self.0.default.propose(command.by(Caller::Server), self.timeout()).await;
-        self.0.wake_host.notify_one();
-        match applied {
-            Ok(applied) => Ok(applied.result.map_err(unavailable)? == Response::Cluster { is_changed: true }),
-            Err(error @ (ProposeError::NoLeader | ProposeError::Busy)) => Err(unavailable(error)),
-            Err(error) => {
-                Err(KeyspaceError::Unfinished(format!("{error}: the change may or may not take effect")))
-            }
-        }
-    }
 }
 
 impl fmt::Debug for Keyspaces {
@@ -384,6 +357,11 @@ impl fmt::Debug for Settings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Settings").field("addresses", &self.addresses).finish_non_exhaustive()
     }
+}
+
+/// One of `groups`, which are ascending by id.
+pub(crate) fn find_group(groups: &[Arc<RunningGroup>], id: GroupId) -> Option<&Arc<RunningGroup>> {
+    groups.binary_search_by_key(&id, |group| group.id).ok().map(|position| &groups[position])
 }
 
 pub(crate) fn unavailable(error: impl fmt::Display) -> KeyspaceError {

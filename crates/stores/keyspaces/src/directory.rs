@@ -93,11 +93,15 @@ pub(crate) fn create(data_dir: &Path, id: GroupId, serial: u32, keyspace: &Keysp
 
 /// Removes the files of this `member`'s retired replicas. Each is renamed first: after a crash, an outdated catalog must not find half a group.
 pub(crate) fn remove_retired(data_dir: &Path, catalog: &Catalog, member: NodeId) -> io::Result<()> {
+    let mut has_renamed = false;
     for ReplicaDirectory { group, serial, path } in replica_directories(data_dir)? {
         if catalog.is_retired(group, Replica { member, serial }) {
             fs::rename(&path, path.with_extension(DELETED))?;
-            File::open(data_dir.join(GROUPS))?.sync_all()?;
+            has_renamed = true;
         }
+    }
+    if has_renamed {
+        File::open(data_dir.join(GROUPS))?.sync_all()?;
     }
     let is_marked = |path: &PathBuf| path.extension().is_some_and(|extension| extension == DELETED);
     entries(data_dir)?.into_iter().filter(is_marked).try_for_each(fs::remove_dir_all)

@@ -8,27 +8,32 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Group, GroupId, Keyspace, ListenerAddress, Member, Replica};
-use consensus::{Membership, Standing};
-use consensus_dispatch::ProtocolNumber;
-use futures_util::future::{join_all, select_all};
-use node::{GroupConfig, MemberContext, NodeError, ReplicaHosts, StartError, Storage, Version};
+use catalog::{Catalog, Group, GroupId, Keyspace, Replica};
+use futures_util::future::select_all;
+use futures_util::{FutureExt, StreamExt};
+use node::{NodeError, ReplicaHosts, StartError, Storage, Version};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
-use types::{NodeId, Wire};
+use tokio::task::JoinError;
+use tokio::task::coop::unconstrained;
+use types::NodeId;
 
 use crate::cluster::Keyspaces;
 use crate::directory::{self, ReplicaDirectory};
 use crate::error::GroupFailure;
 use crate::group::RunningGroup;
-use crate::model::{QUOTA_OPTION, RESTORING_OPTION, Started};
-use crate::observe::catalog_members;
+use crate::group_config::group_config;
+use crate::mirror::definition;
+use crate::model::{Model, QUOTA_OPTION, RESTORING_OPTION, Started};
 use crate::replicas::LocalReplica;
 use crate::restarts::{FailedReplica, Restart};
+use crate::scale::{LISTED_GROUPS_MAX, few_at_a_time};
 
-/// Between two looks at the catalog: usually, and while clients wait for this member to catch up or for a new keyspace.
-const IDLE_INTERVAL: Duration = Duration::from_millis(200);
-const BUSY_INTERVAL: Duration = Duration::from_millis(20);
+/// Between two looks at group 0 while it catches up, and at the replicas that have failed. Otherwise the host waits for a change.
+const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
+const FAILED_INTERVAL: Duration = Duration::from_millis(200);
+
+/// While many replicas start, the front-ends are told of them this often.
+const PUBLISH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// A younger process does not restart itself for a replica, so one that keeps failing cannot keep the others down.
 const UPTIME_BEFORE_RESTART: Duration = Duration::from_secs(300);
@@ -52,18 +57,22 @@ struct Hosted {
     group: Arc<RunningGroup>,
     /// The [`start_options`] that it runs with.
     options: BTreeMap<String, String>,
+    /// The catalog that it has its quota from.
+    catalog: Catalog,
     hosts: Arc<ReplicaHosts>,
 }
 
-/// A replica that is being opened.
+/// A replica that is about to be opened.
 struct Starting<'a> {
-    model: &'static str,
+    model: Arc<dyn Model>,
     keyspace: &'a Keyspace,
     shard: usize,
     replica: Replica,
     hosts: Arc<ReplicaHosts>,
-    task: JoinHandle<Result<Started, StartError>>,
 }
+
+/// The outer error is a panic.
+type Opened = Result<Result<Started, StartError>, JoinError>;
 
 impl Host {
     pub(crate) fn new(keyspaces: Keyspaces) -> Host {
@@ -80,21 +89,25 @@ impl Host {
     /// Follows the catalog until `stop`, and then stops every replica.
     pub(crate) async fn run(mut self, mut stop: oneshot::Receiver<()>) -> Result<(), GroupFailure> {
         let keyspaces = self.keyspaces.clone();
+        let mut catalog_changes = keyspaces.default_store().catalog_changes();
         loop {
             self.run_repairs().await;
             self.check_failed()?;
-            self.follow_catalog().await?;
-            let is_ready = |catalog: &Arc<Catalog>| catalog.groups().all(|(_, group)| group.is_ready());
-            let is_idle = keyspaces.0.running.borrow().catalog.as_ref().is_some_and(is_ready);
-            let interval = if is_idle { IDLE_INTERVAL } else { BUSY_INTERVAL };
+            let is_current = self.follow_catalog().await?;
+            let (interval, has_failed) = (
+                if is_current { FAILED_INTERVAL } else { CATCH_UP_INTERVAL },
+                self.failed().next().is_some(),
+            );
             tokio::select! {
                 _ = &mut stop => break,
-                (id, error) = first_failure(&self.replicas) => self.on_failure(id, error).await,
-                _ = tokio::time::timeout(interval, keyspaces.0.wake_host.notified()) => {}
+                first = first_failure(&self.replicas) => self.retire_failed(first).await,
+                Ok(()) = catalog_changes.changed() => {}
+                () = keyspaces.0.wake_host.notified() => {}
+                () = tokio::time::sleep(keyspaces.scaled(interval)), if has_failed || !is_current => {}
             }
         }
         let ids: Vec<_> = self.replicas.keys().copied().collect();
-        join_all(self.withdraw(&ids).into_iter().map(node::Node::stop)).await;
+        self.stop(&ids).await;
         Ok(())
     }
 
@@ -104,7 +117,7 @@ impl Host {
         for repair in repairs {
             let key = (repair.group, repair.replica);
             let keyspace = self.replicas.get(&repair.group).map(|hosted| hosted.group.keyspace.clone());
-            join_all(self.withdraw(&[repair.group]).into_iter().map(node::Node::stop)).await;
+            self.stop(&[repair.group]).await;
             if let Some((cause, keyspace)) = repair.run(&self.keyspaces).await.zip(keyspace) {
                 // Its engine may still be open.
                 self.record_failure(key, &keyspace, cause, true);
@@ -113,14 +126,16 @@ impl Host {
         }
     }
 
-    async fn follow_catalog(&mut self) -> Result<(), GroupFailure> {
+    /// Returns whether group 0 has caught up, and its catalog is followed.
+    async fn follow_catalog(&mut self) -> Result<bool, GroupFailure> {
         let is_current = self.keyspaces.default_store().waiting().is_none();
         // It cannot be read while a checkpoint replaces group 0's state.
-        let Ok((generation, catalog)) = self.keyspaces.stored_catalog() else { return Ok(()) };
+        let Ok((generation, catalog)) = self.keyspaces.stored_catalog() else { return Ok(false) };
         if self.followed.replace((generation, is_current)) == Some((generation, is_current)) {
-            return Ok(());
+            return Ok(is_current);
         }
         if generation > 0 {
+            self.keyspaces.scale_to(&catalog);
             self.inform_replicas(&catalog);
             let groups = self.replicas.values().map(|hosted| &hosted.group);
             let retired = groups.filter(|group| catalog.is_retired(group.id, group.replica));
@@ -131,28 +146,32 @@ impl Host {
                 self.apply_options(&catalog).await;
             }
             let stored = self.update_files(&catalog).await?;
-            self.start_missing(&catalog, &stored, is_current).await?;
+            self.start_missing(&catalog, &stored, is_current).await;
         }
         if is_current {
             self.keyspaces.0.running.send_modify(|running| running.catalog = Some(Arc::new(catalog)));
             self.keyspaces.0.wake_reconciler.notify_one();
         }
-        Ok(())
+        Ok(is_current)
     }
 
     /// Gives the replicas their quotas and options, and stops those that must start again for that, or under another name.
     async fn apply_options(&mut self, catalog: &Catalog) {
         let mut outdated = Vec::new();
-        for (id, hosted) in &self.replicas {
+        for (id, hosted) in &mut self.replicas {
             let Some((keyspace, _)) = catalog.group(*id) else { continue };
+            let earlier = std::mem::replace(&mut hosted.catalog, catalog.clone());
+            if earlier.group(*id).is_some_and(|(before, _)| definition(before) == definition(keyspace)) {
+                continue;
+            }
             let has_options = hosted.group.handle.update(keyspace, self.keyspaces.quota_bytes(keyspace));
             let is_renamed = hosted.group.keyspace != keyspace.name;
             if is_renamed || (!has_options && hosted.options != start_options(keyspace)) {
-                tracing::info!(keyspace = keyspace.name, group = id.0, "restarting a group with new options");
                 outdated.push(*id);
             }
         }
-        join_all(self.withdraw(&outdated).into_iter().map(node::Node::stop)).await;
+        self.log_each(&outdated, "restarting a group with new options");
+        self.stop(&outdated).await;
     }
 
     /// Tells the running replicas what they need from the catalog.
@@ -168,9 +187,10 @@ impl Host {
     }
 
     /// Removes the files of retired replicas, and records the cluster version if the identity file was replaced and has lost it.
-    /// Returns the replicas that have data.
+    /// Returns the replicas that have data and do not run, ascending.
     async fn update_files(&self, catalog: &Catalog) -> Result<Vec<ReplicaDirectory>, GroupFailure> {
         let (config, catalog, member) = (self.keyspaces.0.config.clone(), catalog.clone(), self.member());
+        let running: BTreeSet<_> = self.replicas.keys().copied().collect();
         let stored = tokio::task::spawn_blocking(move || {
             let raised = config.port.version.raise(Version::BASE);
             let Some(data_dir) = data_dir(&config) else { return Ok(Vec::new()) };
@@ -178,20 +198,17 @@ impl Host {
                 tracing::warn!("cannot update the data directory after a change of the catalog: {error}");
             }
             let mut stored = directory::replica_directories(data_dir)?;
-            stored.retain(|directory| node::holds_member(&directory.path));
+            stored.retain(|directory| {
+                !running.contains(&directory.group) && node::holds_member(&directory.path)
+            });
             Ok(stored)
         });
         stored.await.map_err(|_| GroupFailure::Panic)?.map_err(GroupFailure::Directory)
     }
 
-    /// Starts the replicas that should run and do not, all at once.
-    async fn start_missing(
-        &mut self,
-        catalog: &Catalog,
-        stored: &[ReplicaDirectory],
-        is_current: bool,
-    ) -> Result<(), GroupFailure> {
-        let mut starting = Vec::new();
+    /// Starts the replicas that should run and do not. All members take them in the same order, so a new group soon has a quorum.
+    async fn start_missing(&mut self, catalog: &Catalog, stored: &[ReplicaDirectory], is_current: bool) {
+        let (keyspaces, mut jobs) = (self.keyspaces.clone(), Vec::new());
         for keyspace in catalog.keyspaces() {
             for (shard, group) in keyspace.groups.iter().enumerate() {
                 if self.replicas.contains_key(&group.id) {
@@ -202,39 +219,66 @@ impl Host {
                 let may_start =
                     |key| !self.left.contains(&key) && self.restarts.get(&key).is_none_or(Restart::is_due);
                 if let Some(replica) = replica.filter(|replica| may_start((group.id, *replica))) {
-                    starting.extend(self.start(keyspace, shard, replica));
-                }
-            }
-        }
-        for Starting { model, keyspace, shard, replica, hosts, task } in starting {
-            let (id, name) = (keyspace.groups[shard].id, &keyspace.name);
-            let Ok(started) = task.await else {
-                self.record_failure((id, replica), name, "it panicked while it started".to_owned(), true);
-                continue;
-            };
-            match started {
-                Ok(Started { node, handle }) => {
-                    tracing::info!(keyspace = name, group = id.0, "started a group");
-                    let local = LocalReplica { model, keyspace: name.clone(), shard, handle };
-                    let group = Arc::new(RunningGroup::new(id, replica, node.handle(), local));
-                    group.node.set_full_member(catalog.is_full_member(replica.member));
-                    self.replicas.insert(id, Hosted { node, group, options: start_options(keyspace), hosts });
-                    self.publish_groups();
-                }
-                Err(StartError::Removed { .. }) => drop(self.left.insert((id, replica))),
-                Err(error) => {
-                    let causes =
-                        std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
-                    self.record_failure(
-                        (id, replica),
-                        name,
-                        Vec::from_iter(causes.map(|it| it.to_string())).join(": "),
-                        true,
+                    jobs.extend(
+                        self.prepare(keyspace, shard, replica).map(|it| it.open(&keyspaces, catalog)),
                     );
                 }
             }
         }
-        Ok(())
+        if jobs.is_empty() {
+            return;
+        }
+        let pause = if jobs.len() > LISTED_GROUPS_MAX { PUBLISH_INTERVAL } else { Duration::ZERO };
+        let (mut opened, mut started, mut published) = (few_at_a_time(jobs), Vec::new(), Instant::now());
+        while let Some((starting, outcome)) = opened.next().await {
+            started.extend(self.add(catalog, starting, outcome));
+            if published.elapsed() >= pause {
+                self.publish_groups();
+                published = Instant::now();
+            }
+        }
+        self.publish_groups();
+        self.log_each(&started, "started a group");
+    }
+
+    /// Takes in a replica that was opened. Returns its group if it runs.
+    fn add(&mut self, catalog: &Catalog, starting: Starting<'_>, outcome: Opened) -> Option<GroupId> {
+        let Starting { model, keyspace, shard, replica, hosts } = starting;
+        let (id, name) = (keyspace.groups[shard].id, &keyspace.name);
+        match outcome {
+            Ok(Ok(Started { node, handle })) => {
+                let local = LocalReplica { model: model.name(), keyspace: name.clone(), shard, handle };
+                let group = Arc::new(RunningGroup::new(id, replica, node.handle(), local));
+                group.node.set_full_member(catalog.is_full_member(replica.member));
+                let (options, catalog) = (start_options(keyspace), catalog.clone());
+                self.replicas.insert(id, Hosted { node, group, options, catalog, hosts });
+                return Some(id);
+            }
+            Ok(Err(StartError::Removed { .. })) => drop(self.left.insert((id, replica))),
+            Ok(Err(error)) => {
+                let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
+                self.record_failure(
+                    (id, replica),
+                    name,
+                    Vec::from_iter(causes.map(|it| it.to_string())).join(": "),
+                    true,
+                );
+            }
+            Err(_) => {
+                self.record_failure((id, replica), name, "it panicked while it started".to_owned(), true)
+            }
+        }
+        None
+    }
+
+    /// Logs that `what` has happened to each of some running groups, in one line if they are many.
+    fn log_each(&self, ids: &[GroupId], what: &str) {
+        if ids.len() > LISTED_GROUPS_MAX {
+            return tracing::info!("{what}, and likewise {} more", ids.len() - 1);
+        }
+        for id in ids {
+            tracing::info!(keyspace = self.replicas[id].group.keyspace, group = id.0, "{what}");
+        }
     }
 
     /// A replica with data runs until it is retired, even if the catalog does not list it: the catalog may be outdated, or the group may
@@ -245,7 +289,8 @@ impl Host {
         group: &Group,
         stored: &[ReplicaDirectory],
     ) -> Option<Replica> {
-        let newest = stored.iter().rfind(|directory| directory.group == group.id)?;
+        let upto = stored.partition_point(|directory| directory.group <= group.id);
+        let newest = stored[..upto].last().filter(|directory| directory.group == group.id)?;
         let replica = Replica { member: self.member(), serial: newest.serial };
         (!catalog.is_retired(group.id, replica)).then_some(replica)
     }
@@ -265,8 +310,8 @@ impl Host {
         Some(replica)
     }
 
-    /// Begins to open one replica. `None` if this program cannot run it.
-    fn start<'a>(&self, keyspace: &'a Keyspace, shard: usize, replica: Replica) -> Option<Starting<'a>> {
+    /// `None` if this program cannot run the replica.
+    fn prepare<'a>(&self, keyspace: &'a Keyspace, shard: usize, replica: Replica) -> Option<Starting<'a>> {
         let Some(model) = self.keyspaces.model(&keyspace.model).cloned() else {
             tracing::error!(
                 keyspace = keyspace.name,
@@ -275,27 +320,21 @@ impl Host {
             );
             return None;
         };
-        let (group, hosts) = (&keyspace.groups[shard], Arc::default());
-        record_hosts(&hosts, group.all_replicas().chain([replica]));
-        let config = group_config(&self.keyspaces, keyspace, group, replica, Arc::clone(&hosts));
-        let (id, owned, model_name) = (group.id, keyspace.clone(), model.name());
-        let quota_bytes = self.keyspaces.quota_bytes(keyspace);
-        let data_dir = data_dir(&self.keyspaces.0.config).map(Path::to_owned);
-        let task = tokio::task::spawn_blocking(move || {
-            let created =
-                data_dir.map_or(Ok(()), |data_dir| directory::create(&data_dir, id, replica.serial, &owned));
-            created.map_err(|source| StartError::System { what: "a directory in groups/", source })?;
-            model.start_group(config, &owned, shard, quota_bytes)
-        });
-        Some(Starting { model: model_name, keyspace, shard, replica, hosts, task })
+        let hosts = Arc::default();
+        record_hosts(&hosts, keyspace.groups[shard].all_replicas().chain([replica]));
+        Some(Starting { model, keyspace, shard, replica, hosts })
     }
 
     fn member(&self) -> NodeId {
         self.keyspaces.default_store().id()
     }
 
+    async fn stop(&mut self, ids: &[GroupId]) {
+        few_at_a_time(self.withdraw(ids).into_iter().map(node::Node::stop).collect()).count().await;
+    }
+
     async fn retire(&mut self, ids: &[GroupId]) {
-        join_all(self.withdraw(ids).into_iter().map(node::Node::retire)).await;
+        few_at_a_time(self.withdraw(ids).into_iter().map(node::Node::retire).collect()).count().await;
     }
 
     /// Takes replicas away from the front-ends, and returns their nodes to be stopped.
@@ -305,13 +344,25 @@ impl Host {
         nodes
     }
 
-    async fn on_failure(&mut self, id: GroupId, error: NodeError) {
-        let (keyspace, key) =
-            (self.replicas[&id].group.keyspace.clone(), (id, self.replicas[&id].group.replica));
-        if matches!(error, NodeError::Removed) {
-            tracing::info!(keyspace, group = id.0, "this member was removed from a group");
-            self.left.insert(key);
-        } else {
+    /// Stops the replica that has failed `first`, or that its group has removed, and all others that have done so meanwhile.
+    async fn retire_failed(&mut self, first: (GroupId, NodeError)) {
+        let others =
+            self.replicas.iter().filter(|(id, hosted)| **id != first.0 && hosted.group.node.has_failed());
+        let failure = |(id, hosted): (&GroupId, &Hosted)| {
+            Some((*id, unconstrained(hosted.node.failed()).now_or_never()?))
+        };
+        let mut failures: Vec<_> = others.filter_map(failure).collect();
+        failures.push(first);
+        let (mut ids, mut removed) = (Vec::new(), Vec::new());
+        for (id, error) in failures {
+            let (keyspace, key) =
+                (self.replicas[&id].group.keyspace.clone(), (id, self.replicas[&id].group.replica));
+            ids.push(id);
+            if matches!(error, NodeError::Removed) {
+                removed.push(id);
+                self.left.insert(key);
+                continue;
+            }
             if matches!(error, NodeError::Rebuild { .. }) {
                 self.may_restart_at = Instant::now(); // the node limits how often it asks for this
             }
@@ -321,7 +372,8 @@ impl Host {
             let is_retried = !is_final && data_dir(&self.keyspaces.0.config).is_some();
             self.record_failure(key, &keyspace, error.to_string(), is_retried);
         }
-        self.retire(&[id]).await;
+        self.log_each(&removed, "this member was removed from a group");
+        self.retire(&ids).await;
     }
 
     fn record_failure(&mut self, key: (GroupId, Replica), keyspace: &str, cause: String, is_retried: bool) {
@@ -357,12 +409,37 @@ impl Host {
     }
 }
 
+impl<'a> Starting<'a> {
+    /// Opens the replica on a thread that may block. `catalog` is the one that has its keyspace.
+    async fn open(self, keyspaces: &Keyspaces, catalog: &Catalog) -> (Starting<'a>, Opened) {
+        let Starting { keyspace, shard, replica, .. } = self;
+        let group = &keyspace.groups[shard];
+        let config = group_config(keyspaces, keyspace, group, replica, self.hosts.clone());
+        let (id, model, catalog) = (group.id, self.model.clone(), catalog.clone());
+        let (quota_bytes, data_dir) =
+            (keyspaces.quota_bytes(keyspace), data_dir(&keyspaces.0.config).map(Path::to_owned));
+        let task = tokio::task::spawn_blocking(move || {
+            let (keyspace, _) = catalog.group(id).expect("the group is from this catalog");
+            let created = data_dir
+                .map_or(Ok(()), |data_dir| directory::create(&data_dir, id, replica.serial, keyspace));
+            created.map_err(|source| StartError::System { what: "a directory in groups/", source })?;
+            model.start_group(config, keyspace, shard, quota_bytes)
+        });
+        (self, task.await)
+    }
+}
+
 async fn first_failure(replicas: &BTreeMap<GroupId, Hosted>) -> (GroupId, NodeError) {
     let mut failures = Vec::new();
     for (id, replica) in replicas {
         failures.push(Box::pin(async move { (*id, replica.node.failed().await) }));
     }
-    if failures.is_empty() { std::future::pending().await } else { select_all(failures).await.0 }
+    // Tokio's budget of polls is smaller than the number of replicas.
+    if failures.is_empty() {
+        std::future::pending().await
+    } else {
+        unconstrained(select_all(failures)).await.0
+    }
 }
 
 /// The options that a replica reads only when it starts.
@@ -381,51 +458,4 @@ fn data_dir(config: &node::Config) -> Option<&Path> {
         Storage::Directory(path) => Some(path),
         Storage::Ephemeral => None,
     }
-}
-
-/// Group 0's settings, with the identity, directory and protocol of another group.
-///
-/// A ready group has no initial members, so a member that has lost a group's files waits for the others instead of bootstrapping
-/// an empty group.
-fn group_config(
-    keyspaces: &Keyspaces,
-    keyspace: &Keyspace,
-    group: &Group,
-    replica: Replica,
-    hosts: Arc<ReplicaHosts>,
-) -> node::Config {
-    let default = keyspaces.default_store();
-    let mut config = keyspaces.0.config.clone();
-    if let Storage::Directory(path) = &mut config.storage {
-        *path = directory::replica_directory(path, group.id, replica.serial);
-    }
-    config.consensus = ProtocolNumber(keyspace.protocol).name();
-    let addresses = keyspaces.0.settings.addresses.iter().filter(|address| address.listener == keyspace.name);
-    config.client_urls = addresses.map(client_url).collect();
-    let is_initial_member = group.initial_members.iter().any(|member| member.id == replica.id());
-    let known = match is_initial_member {
-        true => membership(&group.initial_members),
-        false => membership(&group.contacts(&catalog_members(&default.members()))),
-    };
-    config.group = Some(GroupConfig {
-        keyspace: keyspace.name.clone(),
-        cluster: keyspaces.cluster_id_of(group.id),
-        member: replica.id(),
-        hosts,
-        is_initial_member,
-        known,
-    });
-    config
-}
-
-fn client_url(address: &ListenerAddress) -> String {
-    format!("{}://{}", if address.is_tls { "https" } else { "http" }, address.address)
-}
-
-fn membership(members: &[Member]) -> Membership {
-    let voter = |member: &Member| {
-        let context = MemberContext::at(member.peer_urls.clone()).to_bytes();
-        (member.id, consensus::Member::new(Standing::Voter, context))
-    };
-    Membership { members: members.iter().map(voter).collect(), ..Membership::default() }
 }

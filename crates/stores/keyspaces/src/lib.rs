@@ -13,6 +13,8 @@
 //! Until an operator asks for a keyspace, a zone or a drain, there is no catalog, and nothing here proposes anything but
 //! a new version (`upgrade`).
 //!
+//! **Invariant:** no periodic task proposes to an idle group or makes a linearizable read of it, so that it stays asleep.
+//!
 //! The large calls that front-ends and stores await return boxed futures. An `async fn` would be compiled again in each of them.
 //!
 //! Not here: the rules (`catalog`), and any client protocol.
@@ -27,6 +29,7 @@ mod error;
 mod etcd_model;
 pub mod export;
 mod group;
+mod group_config;
 pub mod history;
 mod host;
 mod leadership;
@@ -44,9 +47,11 @@ mod replicas;
 mod restarts;
 mod restore;
 mod runner;
+mod scale;
 mod setting;
 mod space;
 mod status;
+mod stored;
 mod survivor;
 mod timeouts;
 mod upgrade;
@@ -54,9 +59,9 @@ mod versions;
 
 pub use automation::Outlook;
 pub use catalog::{
-    Action, Catalog, CatalogError, DEFAULT, EVENTUAL, GROUPS_MAX, Group, GroupId, Keyspace, ListenerAddress,
-    Load, Member, Mode, Move, PlacementError, Plan, Reason, Replica, Ring, SYSTEM, ShardLoad, Spec, Topology,
-    Update, VOTERS_MAX, VoterChangeError, ZoneLoss, check_name, check_zone,
+    Action, Catalog, CatalogError, DEFAULT, EVENTUAL, Group, GroupId, Keyspace, ListenerAddress, Load,
+    Member, Mode, Move, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM, ShardLoad, Spec,
+    Split, Topology, Update, VOTERS_MAX, VoterChangeError, ZoneLoss, check_name, check_zone,
 };
 pub use cluster::{Changes, Keyspaces, OpenKeyspace, Settings};
 pub use directory::{StoredGroup, stored_groups};
@@ -73,6 +78,7 @@ pub use repair::restored_mark;
 pub use replicas::{LocalReplica, ReplicaHandle, Usage};
 pub use restarts::{FailedReplica, Restart};
 pub use runner::Runner;
+pub use scale::LISTED_GROUPS_MAX;
 pub use setting::{Setting, Values, hide_secrets};
 pub use survivor::Survivor;
 pub use timeouts::{lease_ttl_min_seconds, request_timeout};

@@ -39,25 +39,24 @@ impl Running {
 
     /// As [`ShardLocation::local`].
     pub(crate) fn serving(&self, keyspace: &Keyspace, group: &Group) -> Option<&Arc<RunningGroup>> {
-        let running = self.groups.iter().find(|running| running.id == group.id)?;
+        let running = self.group(group.id)?;
         let is_host = !keyspace.is_placed() || group.hosts().contains(&running.replica.member);
         (group.is_ready() && (is_host || running.is_leader())).then_some(running)
     }
 
     fn locate(&self, name: &str) -> Option<LocatedKeyspace> {
         let keyspace = self.ready_keyspace(name)?;
-        let locate = |group: &Group| {
-            let local = self.serving(keyspace, group).cloned();
-            let leader = match &local {
-                Some(local) => local.node.leader(),
-                None => self.leaders.get(&group.id).copied(),
-            };
-            ShardLocation { group: group.id, local, hosts: group.hosts(), leader }
+        let shards = keyspace.groups.iter().map(|group| self.location(keyspace, group)).collect();
+        Some(LocatedKeyspace { keyspace: keyspace.clone(), shards })
+    }
+
+    fn location(&self, keyspace: &Keyspace, group: &Group) -> ShardLocation {
+        let local = self.serving(keyspace, group).cloned();
+        let leader = match &local {
+            Some(local) => local.node.leader(),
+            None => self.leaders.get(&group.id).copied(),
         };
-        Some(LocatedKeyspace {
-            keyspace: keyspace.clone(),
-            shards: keyspace.groups.iter().map(locate).collect(),
-        })
+        ShardLocation { group: group.id, local, hosts: group.hosts(), leader }
     }
 }
 
@@ -65,6 +64,13 @@ impl Keyspaces {
     /// The keyspace `name`, if it is ready. Never waits.
     pub fn locate(&self, name: &str) -> Option<LocatedKeyspace> {
         self.0.running.borrow().locate(name)
+    }
+
+    /// One shard of the keyspace `name`, if that is ready. Its cost does not depend on the number of shards. Never waits.
+    pub fn locate_group(&self, name: &str, id: GroupId) -> Option<ShardLocation> {
+        let running = self.0.running.borrow();
+        let (keyspace, group) = running.catalog.as_ref()?.group(id)?;
+        (keyspace.name == name && keyspace.is_ready()).then(|| running.location(keyspace, group))
     }
 
     /// Waits until the keyspace `name` is ready, however long it takes until somebody creates it.
@@ -94,7 +100,6 @@ impl Keyspaces {
                 .await?
                 .keyspace(name)
                 .ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
-            self.0.wake_host.notify_one();
             let located = tokio::time::timeout(self.timeout(), self.wait_until_ready(name)).await;
             located.map_err(|_| {
                 KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member"))

@@ -87,7 +87,7 @@ async fn measure(keyspaces: &Keyspaces) {
         let now = Instant::now();
         keyspaces.groups().iter().for_each(|group| group.node.metrics().traffic.tick(now));
         keyspaces
-            .replicas()
+            .supervised_replicas()
             .iter()
             .filter_map(|replica| replica.handle.traffic())
             .for_each(|it| it.tick(now));

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, VOTERS_MAX, VoterChangeError};
+use catalog::{Catalog, Group, Keyspace, VOTERS_MAX, VoterChangeError};
 use consensus::Standing;
 use futures_util::future::BoxFuture;
 use node::{Feature, Version};
@@ -69,7 +69,7 @@ impl Keyspaces {
         Box::pin(async move {
             let deadline = self.settle_deadline();
             loop {
-                match self.observe().await?.1.check_new_voter() {
+                match self.observe(&is_on_every_member).await?.1.check_new_voter() {
                     Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
                     checked => return Ok(checked?),
                 }
@@ -111,7 +111,7 @@ impl Keyspaces {
             let answers = self.ask_versions(&asked, Version::UNBOUND).await;
             let is_reachable =
                 |id| asked.iter().zip(&answers).any(|(other, answer)| other.id == id && answer.is_ok());
-            let (generation, observation) = self.observe().await?;
+            let (generation, observation) = self.observe(&is_on_every_member).await?;
             let mut begun = observation.begin_removal(member, is_reachable);
             if begun.is_ok() && observation.catalog.leaving().is_none() {
                 begun =
@@ -156,8 +156,13 @@ impl Keyspaces {
     }
 
     fn settle_deadline(&self) -> Instant {
-        Instant::now() + 2 * self.0.config.election_timeout
+        Instant::now() + self.scaled(2 * self.0.config.election_timeout)
     }
+}
+
+/// Only these groups follow the cluster's voters.
+fn is_on_every_member(keyspace: &Keyspace, _: &Group) -> bool {
+    !keyspace.is_placed()
 }
 
 /// Whether the refusal is about an earlier change, which may be finished soon.

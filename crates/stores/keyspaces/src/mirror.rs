@@ -83,7 +83,8 @@ impl Keyspaces {
         loop {
             self.barrier().await?;
             let (generation, catalog) = self.stored_catalog()?;
-            let next = change(&catalog, &catalog_members(&self.current_members().await?))?;
+            let next =
+                change(&self.in_current_form(catalog), &catalog_members(&self.current_members().await?))?;
             if self.store_catalog(generation, &next).await? {
                 return Ok(next);
             }
@@ -106,6 +107,7 @@ impl Keyspaces {
     }
 }
 
-fn definition(keyspace: &Keyspace) -> (&str, &str, &BTreeMap<String, String>, &[u8], usize) {
+/// All of a keyspace but where it runs.
+pub(crate) fn definition(keyspace: &Keyspace) -> (&str, &str, &BTreeMap<String, String>, &[u8], usize) {
     (&keyspace.name, &keyspace.model, &keyspace.options, &keyspace.layout, keyspace.groups.len())
 }

@@ -107,6 +107,6 @@ impl Keyspaces {
     /// A cluster that had a catalog before it had automation gets that only when an operator turns it on.
     pub(crate) fn empty_catalog(&self) -> Catalog {
         let mode = if self.0.default.version().has(Feature::SelfHealing) { Mode::On } else { Mode::Off };
-        Catalog::default().with_mode(mode)
+        self.in_current_form(Catalog::default().with_mode(mode))
     }
 }

@@ -1,18 +1,18 @@
 //! Carries out the steps that `catalog` decides on, copies the version and the users to the groups that this member leads, and
 //! publishes its zone and addresses.
 //!
-//! Every member runs it. While nothing differs from the catalog it only reads local state.
+//! Every member runs it. It reads only local state, and wakes only the groups that differ from the catalog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use catalog::{Catalog, Group, GroupChange, GroupId, Member, Observation, Reason, Replica, Step};
+use catalog::{Catalog, Group, GroupChange, GroupId, Keyspace, Member, Observation, Reason, Replica, Step};
 use consensus::Change;
 use futures_util::future::join_all;
 use node::MemberContext;
 use types::{NodeId, Wire};
 
-use crate::cluster::Keyspaces;
+use crate::cluster::{Keyspaces, find_group};
 use crate::error::KeyspaceError;
 use crate::group::RunningGroup;
 use crate::leadership::NewGroups;
@@ -38,7 +38,7 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
             tracing::debug!("cannot reconcile the keyspaces now: {error}");
             false
         });
-        let interval = if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL };
+        let interval = keyspaces.scaled(if is_busy { BUSY_INTERVAL } else { IDLE_INTERVAL });
         tokio::time::timeout(interval, keyspaces.0.wake_reconciler.notified()).await.ok();
     }
 }
@@ -85,13 +85,19 @@ async fn pass(
     // Until it has heard from the others, the leader of group 0 does not know who is up, and plans nothing.
     let may_plan = keyspaces.knows_who_is_live(&glance.members);
     let leads = |id: GroupId| {
-        (id != GroupId(0) || may_plan) && groups.iter().any(|group| group.id == id && group.is_leader())
+        (id != GroupId(0) || may_plan) && find_group(&groups, id).is_some_and(|group| group.is_leader())
     };
     let mut has_progressed = false;
-    if !glance.steps(leads).is_empty() {
-        let (generation, mut observation) = keyspaces.observe().await?;
-        // A group that was bootstrapped since the glance may have to be handed over before it is marked as ready.
-        observation.groups.retain(|id, _| glance.groups.contains_key(id));
+    let due = glance.steps(leads);
+    if !due.is_empty() {
+        let changed: BTreeSet<_> = due.iter().filter_map(changed_group).collect();
+        let is_wanted = |keyspace: &Keyspace, group: &Group| {
+            let is_left = glance.catalog.leaving().is_some() && !keyspace.is_placed();
+            // A group that was bootstrapped since the glance may have to be handed over before it is marked as ready.
+            glance.groups.contains_key(&group.id)
+                && (!group.is_ready() || group.moving.is_some() || is_left || changed.contains(&group.id))
+        };
+        let (generation, mut observation) = keyspaces.observe(&is_wanted).await?;
         observation.signals.are_rings_filled =
             leads(GroupId(0)) && keyspaces.are_rings_filled(&observation).await;
         if env::is_planted("replacement-never-votes") {
@@ -100,8 +106,7 @@ async fn pass(
         // The changes of one group are taken in order, and those of different groups side by side.
         let mut by_group: BTreeMap<Option<GroupId>, Vec<Step>> = BTreeMap::new();
         for step in observation.steps(leads) {
-            let group = if let Step::Change(group, _) = step { Some(group) } else { None };
-            by_group.entry(group).or_default().push(step);
+            by_group.entry(changed_group(&step)).or_default().push(step);
         }
         let seen = (generation, &observation.catalog);
         let runs: Vec<_> = by_group.into_values().map(|steps| take_all(keyspaces, seen, steps)).collect();
@@ -114,6 +119,10 @@ async fn pass(
     Ok(has_progressed || is_changing || glance.catalog.leaving().is_some())
 }
 
+fn changed_group(step: &Step) -> Option<GroupId> {
+    if let Step::Change(group, _) = step { Some(*group) } else { None }
+}
+
 /// The planted bug: the replacement of a dead replica counts as done once its successor has been added.
 fn take_learners_for_voters(Observation { catalog, groups, .. }: &mut Observation) {
     for (id, replicas) in groups.iter_mut().filter(|(id, _)| catalog.move_reason(**id) == Some(Reason::Dead))
@@ -124,7 +133,7 @@ fn take_learners_for_voters(Observation { catalog, groups, .. }: &mut Observatio
     }
 }
 
-/// Records this member's zone and addresses. Returns whether the catalog lacked them.
+/// Records this member's zone and addresses, and converts the catalog to rows after an upgrade. Returns whether any of that was due.
 async fn publish_self(
     keyspaces: &Keyspaces,
     generation: u64,
@@ -132,6 +141,7 @@ async fn publish_self(
 ) -> Result<bool, KeyspaceError> {
     let (me, settings) = (keyspaces.default_store().id(), &keyspaces.0.settings);
     let next = glance.catalog.with_addresses(me, &settings.addresses).with_zone(me, settings.zone.as_deref());
+    let next = keyspaces.in_current_form(next);
     let is_due = next != glance.catalog && glance.members.iter().any(|member| member.id == me);
     if is_due {
         keyspaces.replace_catalog(generation, &next).await?;

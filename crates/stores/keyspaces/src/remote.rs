@@ -1,5 +1,6 @@
 //! What an operator asks of a keyspace's replicas on whichever members they are: their key samples, and transfers of leadership.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use catalog::{CatalogError, GroupId};
@@ -127,9 +128,10 @@ impl Keyspaces {
     }
 
     async fn own_samples(self, name: String) -> Option<Vec<ShardSamples>> {
-        let groups = self.groups();
-        let of_replica = move |LocalReplica { keyspace, shard, handle, .. }| {
-            let group = groups.iter().find(|group| group.keyspace == keyspace && group.shard == shard);
+        let of_keyspace = self.groups().into_iter().filter(|group| group.keyspace == name);
+        let groups: BTreeMap<_, _> = of_keyspace.map(|group| (group.shard, group)).collect();
+        let of_replica = move |LocalReplica { shard, handle, .. }| {
+            let group = groups.get(&shard);
             let samples = handle.traffic().or(group.map(|group| &group.node.metrics().traffic))?.samples();
             Some(ShardSamples {
                 shard: shard as u32,

@@ -17,9 +17,9 @@ pub trait ReplicaHandle: Any + Send + Sync {
     /// Its size and quota. Called for each status and each page of metrics; it may wait for a state machine's lock.
     fn usage(&self) -> Usage;
 
-    /// Called on a group's replica after each change of the catalog, with the quota of the whole keyspace (0 is none). Returns whether
-    /// it has taken all options as well. If not, it is restarted when an option other than the quota has changed. By default it takes
-    /// nothing.
+    /// Called on a group's replica when its keyspace's options or shards have changed, with the quota of the whole keyspace (0 is none).
+    /// Returns whether it has taken all options as well. If not, it is restarted when an option other than the quota has changed. By
+    /// default it takes nothing.
     fn update(&self, _keyspace: &Keyspace, _quota_bytes: u64) -> bool {
         false
     }
@@ -81,8 +81,13 @@ impl Keyspaces {
     /// Every replica that runs in this process: those of groups first, ascending by id.
     pub fn replicas(&self) -> Vec<LocalReplica> {
         let mut replicas: Vec<_> = self.groups().iter().map(|group| group.as_replica()).collect();
-        replicas.extend(self.0.supervised.borrow().values().flat_map(|model| &model.running).cloned());
+        replicas.extend(self.supervised_replicas());
         replicas
+    }
+
+    /// Those of them that are in no group.
+    pub(crate) fn supervised_replicas(&self) -> Vec<LocalReplica> {
+        self.0.supervised.borrow().values().flat_map(|model| &model.running).cloned().collect()
     }
 
     /// The replicas that should run in this process, and have failed.

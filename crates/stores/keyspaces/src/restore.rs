@@ -15,7 +15,7 @@ impl Keyspaces {
         let options = [(RESTORING_OPTION.to_owned(), Some(true.to_string()))].into();
         let update = Update { options, ..Update::default() };
         loop {
-            let (generation, seen) = self.observe().await?;
+            let (generation, seen) = self.observe(&|_, _| false).await?;
             if self.replace_catalog(generation, &seen.update(SYSTEM, &update)?).await? {
                 return Ok(());
             }

@@ -44,7 +44,10 @@ struct Measured {
 impl Keyspaces {
     /// About how much the engines have accepted and not yet written to their own files.
     pub fn unwritten_bytes(&self) -> u64 {
-        self.replicas().iter().filter_map(|replica| replica.handle.pending_disk_bytes()).sum()
+        let (groups, others) = (self.groups(), self.supervised_replicas());
+        let handles =
+            groups.iter().map(|group| &group.handle).chain(others.iter().map(|replica| &replica.handle));
+        handles.filter_map(|handle| handle.pending_disk_bytes()).sum()
     }
 }
 
@@ -52,7 +55,7 @@ impl Keyspaces {
 pub(crate) async fn run(keyspaces: Keyspaces) {
     let mut histories: BTreeMap<(String, usize), History> = BTreeMap::new();
     loop {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(keyspaces.scaled(INTERVAL)).await;
         let measuring = keyspaces.clone();
         let Ok(measured) = tokio::task::spawn_blocking(move || measure(&measuring)).await else { return };
         let mut earlier = std::mem::take(&mut histories);
@@ -72,13 +75,14 @@ pub(crate) async fn run(keyspaces: Keyspaces) {
 }
 
 fn measure(keyspaces: &Keyspaces) -> Vec<Measured> {
-    let groups = keyspaces.groups();
-    let measure = |replica: LocalReplica| Measured {
-        group: groups.iter().find(|it| it.keyspace == replica.keyspace && it.shard == replica.shard).cloned(),
+    let in_groups = keyspaces.groups().into_iter().map(|group| (group.as_replica(), Some(group)));
+    let others = keyspaces.supervised_replicas().into_iter().map(|replica| (replica, None));
+    let measure = |(replica, group): (LocalReplica, _)| Measured {
+        group,
         size_bytes: replica.handle.usage().size_bytes,
         replica,
     };
-    keyspaces.replicas().into_iter().map(measure).collect()
+    in_groups.chain(others).map(measure).collect()
 }
 
 impl History {

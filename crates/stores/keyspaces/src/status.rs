@@ -2,6 +2,7 @@
 //!
 //! They are hints: nothing that is stored or acknowledged depends on them.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use catalog::{Catalog, GroupId, Member};
 use node::{Notice, Outage};
 use types::{NodeId, Wire};
 
-use crate::cluster::Keyspaces;
+use crate::cluster::{Keyspaces, find_group};
 
 /// The channel of group 0's notices that carries them.
 const CHANNEL: u8 = 0;
@@ -65,6 +66,10 @@ impl Reports {
     }
 
     fn record(&mut self, from: NodeId, status: Status, now: Instant) {
+        if self.recent(from, now).is_some_and(|report| report.status == status) {
+            self.by_member.entry(from).and_modify(|report| report.received = now);
+            return;
+        }
         let earlier = self.recent(from, now).map(|report| &report.listed_since);
         let since = |group: GroupId| earlier.and_then(|earlier| earlier.get(&group)).copied().unwrap_or(now);
         let listed_since =
@@ -85,13 +90,17 @@ impl Reports {
         self.listening_since.is_some_and(|since| now - since >= self.silence_max())
     }
 
-    /// The member that claims the highest epoch of a group.
-    fn leader(&self, group: GroupId, now: Instant) -> Option<NodeId> {
-        let claim = |member: &NodeId| {
-            let replicas = &self.recent(*member, now)?.status.replicas;
-            Some((replicas.iter().find(|replica| replica.group == group)?.led_epoch?, *member))
-        };
-        self.by_member.keys().filter_map(claim).max().map(|(_, member)| member)
+    /// For each group, the highest epoch that a member claims, and that member.
+    fn leaders(&self, now: Instant) -> BTreeMap<GroupId, (u64, NodeId)> {
+        let mut leaders = BTreeMap::new();
+        for &member in self.by_member.keys() {
+            for replica in self.recent(member, now).iter().flat_map(|report| &report.status.replicas) {
+                if let Some(claim) = replica.led_epoch.map(|epoch| (epoch, member)) {
+                    leaders.entry(replica.group).and_modify(|best| *best = claim.max(*best)).or_insert(claim);
+                }
+            }
+        }
+        leaders
     }
 
     /// Whether a member could take over a group from a leader of `priority`. One of lower priority would hand it straight back.
@@ -193,18 +202,19 @@ impl Keyspaces {
         }
     }
 
-    /// Tells front-ends if the leader of a placed group has changed.
+    /// Tells front-ends if the leader of a group has changed, or a replica has begun or ceased to catch up.
     fn publish_leaders(&self, catalog: &Catalog) {
-        let now = Instant::now();
+        let (groups, claims) = (self.groups(), LazyCell::new(|| self.reports().leaders(Instant::now())));
         let leader = |id: GroupId| {
-            let known_here = self.group(id).and_then(|group| group.node.leader());
-            Some((id, known_here.or_else(|| self.reports().leader(id, now))?))
+            let known_here = find_group(&groups, id).and_then(|group| group.node.leader());
+            Some((id, known_here.or_else(|| Some(claims.get(&id)?.1))?))
         };
-        let placed = catalog.groups().filter(|(keyspace, _)| keyspace.is_placed());
-        let leaders: BTreeMap<_, _> = placed.filter_map(|(_, group)| leader(group.id)).collect();
+        let leaders: BTreeMap<_, _> = catalog.groups().filter_map(|(_, group)| leader(group.id)).collect();
+        let catching_up: Vec<_> =
+            groups.iter().filter(|it| it.node.waiting().is_some()).map(|it| it.id).collect();
         self.0.running.send_if_modified(|running| {
-            let is_new = running.leaders != leaders;
-            running.leaders = leaders;
+            let is_new = running.leaders != leaders || running.catching_up != catching_up;
+            (running.leaders, running.catching_up) = (leaders, catching_up);
             is_new
         });
     }
@@ -236,7 +246,7 @@ async fn send(keyspaces: &Keyspaces) {
             sent = Some((status, Instant::now()));
         }
         keyspaces.publish_leaders(&keyspaces.catalog());
-        tokio::time::sleep(POLL_INTERVAL.min(repeat_interval)).await;
+        tokio::time::sleep(keyspaces.scaled(POLL_INTERVAL).min(repeat_interval)).await;
     }
 }
 
@@ -267,7 +277,8 @@ mod tests {
         reports.record(NodeId(1), status(1, Some(8)), start);
         reports.record(NodeId(2), status(1, Some(7)), start + SECOND);
         reports.record(NodeId(3), status(1, None), start + 2 * SECOND);
-        let leaders = [2, 3, 4].map(|seconds| reports.leader(GROUP, start + seconds * SECOND));
+        let leaders = [2, 3, 4]
+            .map(|seconds| reports.leaders(start + seconds * SECOND).get(&GROUP).map(|(_, member)| *member));
         assert_eq!(leaders, [Some(NodeId(1)), Some(NodeId(2)), None]);
     }
 

@@ -3,9 +3,11 @@
 use std::path::Path;
 
 use catalog::Catalog;
-use kv::{Caller, ClusterChange, Command, Proposal, StoredCatalog};
-use node::{Keyring, OfflineMember, RepairError, Version};
+use kv::{Caller, Command, Proposal};
+use node::{Keyring, OfflineMember, RepairError};
 use types::{Batch, Wire};
+
+use crate::stored::Stored;
 
 /// A stopped member's replica of group 0.
 pub struct Survivor {
@@ -15,6 +17,7 @@ pub struct Survivor {
     pub catalog: Option<Catalog>,
     /// That of the catalog; 0 if the cluster has none.
     pub generation: u64,
+    stored: Stored,
 }
 
 impl Survivor {
@@ -24,33 +27,27 @@ impl Survivor {
     /// As [`OfflineMember::open`].
     pub fn open(data_dir: &Path, keys: Option<&Keyring>) -> Result<Survivor, RepairError> {
         let (member, contents) = OfflineMember::inspect(data_dir, kv_store::KvBinding::default(), keys)?;
-        let stored = contents.state.catalog().ok().map(|applied| replay(applied, &contents.unapplied));
-        let generation = stored.as_ref().map_or(0, |stored| stored.generation);
-        let catalog = stored.and_then(|stored| match stored.generation {
-            0 => Some(Catalog::default()),
-            _ => Catalog::from_bytes(stored.bytes).ok(),
-        });
-        Ok(Survivor { member, catalog, generation })
+        let applied = contents.state.catalog_with_rows().ok().map(Stored::new);
+        let stored = applied.map(|applied| replay(applied, &contents.unapplied));
+        let catalog = stored.as_ref().and_then(|stored| stored.decode().ok());
+        let stored = stored.unwrap_or_default();
+        Ok(Survivor { member, catalog, generation: stored.head.generation, stored })
     }
 
     /// Has the repair replace the catalog by `next`, unless the cluster has none.
     pub fn replace_catalog(&mut self, next: &Catalog) {
         if self.generation > 0 {
-            let catalog = StoredCatalog { generation: self.generation + 1, bytes: next.to_bytes() };
-            let change = ClusterChange::SetCatalog { version: Version::BASE.0, catalog };
-            self.member.append(&Command::Cluster(change).by(Caller::Server));
+            self.member.append(&Command::Cluster(self.stored.change_to(next)).by(Caller::Server));
         }
     }
 }
 
 /// After a crash the latest catalogs are only in the log. Each takes effect if it follows the current one.
-fn replay(mut current: StoredCatalog, batches: &[Batch]) -> StoredCatalog {
+fn replay(mut current: Stored, batches: &[Batch]) -> Stored {
     let commands = batches.iter().flat_map(|batch| &batch.commands);
     for proposal in commands.filter_map(|command| Proposal::from_bytes(command.body.clone()).ok()) {
-        if let Command::Cluster(ClusterChange::SetCatalog { catalog, .. }) = proposal.command
-            && catalog.generation == current.generation + 1
-        {
-            current = catalog;
+        if let Command::Cluster(change) = proposal.command {
+            current.apply(change);
         }
     }
     current

@@ -152,7 +152,7 @@ impl Keyspaces {
     /// Raises the groups that this member leads to the version of group 0. One that fails is tried again by the next call.
     pub(crate) async fn raise_led_groups(&self) {
         let (groups, version) = (self.groups(), self.0.default.version());
-        let led = groups.iter().filter(|group| group.is_leader());
+        let led = groups.iter().filter(|group| group.node.version() < version && group.is_leader());
         let raises: Vec<_> =
             led.map(|group| group.node.raise_version(version, self.0.config.election_timeout)).collect();
         join_all(raises).await;

@@ -94,6 +94,9 @@ impl Binding for KvBinding {
         if output.changes.events_omitted || has_changed && !self.is_watched && self.shared.is_watched() {
             self.shared.publish(Published::Jumped);
         }
+        if output.changes.catalog_changed {
+            self.shared.catalog.send_replace(());
+        }
         if output.changes.branches_finished {
             self.shared.released.send_replace(());
         }
@@ -102,6 +105,7 @@ impl Binding for KvBinding {
     fn restored(&mut self, machine: &Machine) {
         self.shared.set_revision(machine.revision());
         self.shared.publish(Published::Jumped);
+        self.shared.catalog.send_replace(());
         self.shared.released.send_replace(());
     }
 

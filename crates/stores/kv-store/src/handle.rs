@@ -117,6 +117,11 @@ impl Handle {
         Subscription { receiver: self.shared.subscribe() }
     }
 
+    /// Signals whenever [`reader`](Handle::reader) may show another catalog.
+    pub fn catalog_changes(&self) -> tokio::sync::watch::Receiver<()> {
+        self.shared.catalog.subscribe()
+    }
+
     /// Gives a lease its full time again. Any node may be asked. `None`: there is no such lease, or it has run
     /// out.
     ///

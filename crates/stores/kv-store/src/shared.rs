@@ -25,6 +25,8 @@ pub(crate) struct Shared {
     pub(crate) checkpoints_leases: AtomicBool,
     /// Signals that prepared branches may have released their keys.
     pub(crate) released: watch::Sender<()>,
+    /// Signals that the catalog may have changed.
+    pub(crate) catalog: watch::Sender<()>,
     revision: AtomicI64,
     /// Keeps a subscriber from arriving between the events and their revision: it would miss the first and not yet see the second.
     subscribing: Mutex<()>,
@@ -40,6 +42,7 @@ impl Default for Shared {
             sweep_waiters: AtomicUsize::new(0),
             checkpoints_leases: AtomicBool::new(false),
             released: watch::Sender::default(),
+            catalog: watch::Sender::default(),
             revision: AtomicI64::new(0),
             subscribing: Mutex::default(),
         }

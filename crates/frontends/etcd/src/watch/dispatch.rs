@@ -18,6 +18,9 @@ const QUIET: Duration = Duration::from_millis(500);
 /// write.
 const UNWATCHED: Duration = Duration::from_millis(20);
 
+/// While nothing is written either, that pause doubles up to this. The first watcher then reads from history what the hub has missed.
+const UNWATCHED_MAX: Duration = Duration::from_secs(10);
+
 /// Groups of events that are offered before any is sent.
 const BATCHES_AT_ONCE: usize = 64;
 
@@ -37,7 +40,10 @@ pub(crate) async fn dispatch(context: Arc<ServerContext>) {
 
 async fn run(context: &ServerContext) {
     loop {
-        while timeout(UNWATCHED, context.hub.watched()).await.is_err() {
+        let (mut pause, mut revision) = (UNWATCHED, context.handle.revision());
+        while timeout(pause, context.hub.watched()).await.is_err() {
+            let is_idle = std::mem::replace(&mut revision, context.handle.revision()) == revision;
+            pause = if is_idle { UNWATCHED_MAX.min(2 * pause) } else { UNWATCHED };
             skip(context);
         }
         // First subscribe, then look: what comes after that revision comes through the subscription.

@@ -128,8 +128,8 @@ fn a_placement_that_cannot_be_met_is_refused() {
     };
     assert_eq!(refusal(placed("k", 1, 0)), NoReplicas);
     assert_eq!(refusal(placed("k", 1, 6)), TooFewMembers { keyspace: "k".into(), replicas: 6, available: 5 });
-    assert_eq!(refusal(placed("k", 16, 3)), NoRoom("k".into()), "zone c has one member");
-    assert_eq!(refusal(placed("k", u32::MAX, 1)), NoRoom("k".into()));
+    assert_eq!(refusal(placed("k", 16, 3)), no_room(), "zone c has one member");
+    assert_eq!(refusal(placed("k", 1000, 1)), no_room());
     assert_eq!(refusal(Spec { leader_zone: Some("x".into()), ..spec("k", 1) }), EmptyLeaderZone("x".into()));
     assert_eq!(refusal(placed(SYSTEM, 1, 3)), PlacesSystem);
     assert_eq!(refusal(Spec { shards: 2, ..Spec::new("k", EVENTUAL, 0) }), RingHasNoGroups);
@@ -145,9 +145,9 @@ fn a_drain_that_the_others_cannot_take_is_refused() {
         too_few.into()
     );
     let full = cluster("ab").with_keyspace(&placed("k", 20, 1)).unwrap();
-    assert_eq!(refusal(full, 1), PlacementError::NoRoom("k".into()).into());
+    assert_eq!(refusal(full, 1), no_room().into());
     let zone_is_full = cluster("aabbbccc").with_keyspace(&placed("k", 16, 3)).unwrap();
-    assert_eq!(refusal(zone_is_full, 1), PlacementError::NoRoom("k".into()).into());
+    assert_eq!(refusal(zone_is_full, 1), no_room().into());
     assert_eq!(refusal(cluster("a"), 1), PlacementError::LastMember.into());
     assert_eq!(refusal(cluster("a"), 2), PlacementError::UnknownMember(NodeId(2)).into());
 }
@@ -155,8 +155,8 @@ fn a_drain_that_the_others_cannot_take_is_refused() {
 #[test]
 fn the_limit_on_groups_holds_for_each_member() {
     let topology = cluster("aaabbbccc").with_keyspace(&placed("large", 45, 3)).unwrap();
-    assert_eq!(replicas(&topology), [GROUPS_MAX - 1; 9]);
-    let refusal = CatalogError::TooManyGroups { used: GROUPS_MAX, needed: 1 };
+    assert_eq!(replicas(&topology), [15; 9]);
+    let refusal = CatalogError::TooManyGroups { used: 16, needed: 1, limit: 16 };
     assert_eq!(topology.with_keyspace(&spec("everywhere", 1)), Err(refusal));
 }
 
@@ -265,6 +265,10 @@ pub(super) fn cluster(zones: &str) -> Topology {
         topology = topology.with_member(NodeId(id), Some(&zone.to_string()));
     }
     topology.plan().result
+}
+
+fn no_room() -> PlacementError {
+    PlacementError::NoRoom { keyspace: "k".into(), limit: 16 }
 }
 
 pub(super) fn placed(name: &str, shards: u32, replicas: u32) -> Spec {

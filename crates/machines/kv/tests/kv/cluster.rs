@@ -12,6 +12,15 @@ fn set_catalog(generation: u64, text: &str) -> Command {
     })
 }
 
+fn set_rows(generation: u64, rows: &[(&str, Option<&str>)]) -> Command {
+    let rows =
+        rows.iter().map(|(key, value)| CatalogRow { key: bytes(key), value: value.map(bytes) }).collect();
+    Command::Cluster(ClusterChange::SetCatalogRows {
+        head: StoredCatalog { generation, bytes: bytes("h") },
+        rows,
+    })
+}
+
 /// Runs a command as the server, and returns whether it changed anything.
 fn is_changed(store: &mut Harness, command: Command) -> bool {
     store.run_bytes(command.by(Caller::Server).to_bytes()).unwrap() != Response::Cluster { is_changed: false }
@@ -53,6 +62,27 @@ fn the_catalog_is_replaced_only_by_its_next_generation_and_takes_no_revision() {
 }
 
 #[test]
+fn rows_of_the_catalog_change_together_with_its_head_and_only_after_the_upgrade() {
+    let mut store = Harness::new();
+    let stored = |store: &Harness| {
+        let (head, rows) = store.reader.catalog_with_rows().unwrap();
+        (head.generation, Vec::from_iter(rows))
+    };
+    assert!(is_changed(&mut store, set_catalog(1, "whole")));
+    let conversion = set_rows(2, &[("a", Some("1")), ("b", Some("2"))]);
+    assert_eq!(store.run_bytes(conversion.clone().by(Caller::Server).to_bytes()), Err(KvError::Undecodable));
+    assert_eq!(stored(&store), (1, vec![]));
+
+    store.upgrade();
+    assert!(is_changed(&mut store, conversion));
+    assert!(!is_changed(&mut store, set_rows(2, &[("a", None), ("c", Some("late"))])));
+    assert_eq!(stored(&store), (2, vec![(bytes("a"), bytes("1")), (bytes("b"), bytes("2"))]));
+    assert!(is_changed(&mut store, set_rows(3, &[("a", None)])));
+    assert_eq!(stored(&store), (3, vec![(bytes("b"), bytes("2"))]));
+    assert_eq!(store.show(range("\0", "\0")), "");
+}
+
+#[test]
 fn a_copy_of_the_users_is_enforced_and_never_replaced_by_an_older_one() {
     let (mut original, mut other) = (with_users(), Harness::new());
     let older = copy(&original, false);
@@ -79,6 +109,10 @@ fn the_bytes_of_cluster_changes_are_the_specified_ones() {
     store.run(Command::Auth(AuthChange::RoleAdd { name: "x".into() })).unwrap();
     for (command, expected) in [
         (set_catalog(2, "c"), &b"\x0d\x01\x01\x02\0\0\0\0\0\0\0\x01\0\0\0c"[..]),
+        (
+            set_rows(2, &[("a", None), ("b", Some("v"))]),
+            b"\x0d\x03\x02\0\0\0\0\0\0\0\x01\0\0\0h\x02\0\0\0\x01\0\0\0a\0\x01\0\0\0b\x01\x01\0\0\0v",
+        ),
         (copy(&store, false), b"\x0d\x02\0\x02\0\0\0\0\0\0\0\x01\0\0\0\x02\0\0\0rx\x04\0\0\0\0\0\0\0"),
     ] {
         assert_eq!(command.to_bytes(), expected);

@@ -239,6 +239,13 @@ fn cluster() -> Scenario {
         let catalog = StoredCatalog { generation, bytes: bytes(&format!("catalog {generation}")) };
         log.run(&Command::Cluster(ClusterChange::SetCatalog { version: 1, catalog }).by(Caller::Server));
     }
+    for (generation, key, value) in
+        [(3, "a", Some("1")), (3, "b", Some("late")), (4, "b", Some("2")), (5, "a", None)]
+    {
+        let head = StoredCatalog { generation, bytes: bytes("head") };
+        let rows = vec![kv::CatalogRow { key: bytes(key), value: value.map(bytes) }];
+        log.run(&Command::Cluster(ClusterChange::SetCatalogRows { head, rows }).by(Caller::Server));
+    }
     let put = Command::Put(PutRequest { key: bytes("a"), ..PutRequest::default() });
     for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
         for is_raised in [true, true, false, false] {

@@ -21,6 +21,7 @@ use crate::scenarios::{self, Scenario};
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
 const UNRELEASED: &[&str] = &[
     "kv::Command::LeaseCheckpoint { .. }",
+    "kv::Command::Cluster(ClusterChange::SetCatalogRows { .. })",
     "Request::Reshard(Step::Share(_))",
     "Request::Script(_)",
     "Request::Follow { .. }",
@@ -131,6 +132,7 @@ variants! { kv_name, KV, kv::Command:
     kv::Command::Auth(AuthChange::RoleGrantPermission { .. }),
     kv::Command::Auth(AuthChange::RoleRevokePermission { .. }),
     kv::Command::Cluster(ClusterChange::SetCatalog { .. }),
+    kv::Command::Cluster(ClusterChange::SetCatalogRows { .. }),
     kv::Command::Cluster(ClusterChange::CopyAuth(_)),
     kv::Command::Branch(BranchCommand::Prepare(_)),
     kv::Command::Branch(BranchCommand::Finish { .. }),

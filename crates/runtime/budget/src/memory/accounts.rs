@@ -19,6 +19,13 @@ const HEARD_FOR: Duration = Duration::from_secs(5);
 /// A keyspace may always have this much, so that locks and sessions work on a full member.
 const KEYSPACE_BYTES_MIN: u64 = 4 << 20;
 
+/// With more keyspaces than this, they divide that many minimums.
+const MINIMUMS_MAX: u64 = 16;
+
+/// A keyspace's room is divided into at most this many parts. With one for each of a thousand shards, a single busy shard would use up
+/// its part between two measurements.
+const ROOM_PARTS_MAX: u64 = 16;
+
 env::process_local! {
     static ACCOUNTS: Mutex<Vec<Weak<Account>>> = Mutex::new(Vec::new());
     static HEARD: Mutex<BTreeMap<String, (Instant, Vec<Allowance>)>> = Mutex::new(BTreeMap::new());
@@ -109,25 +116,31 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
     lock(&ACCOUNTS).retain(|account| account.strong_count() > 0);
     let accounts: Vec<_> = lock(&ACCOUNTS).iter().filter_map(Weak::upgrade).collect();
     let sizes: Vec<_> = accounts.iter().map(|it| (it.keyspace.as_str(), it.shard, (it.size)())).collect();
+    let totals = totals(&sizes);
     let mut own = allowances(&sizes, capacity);
     for it in &mut own {
         // One byte less, so that a shard without headroom is above its allowance.
         let resident_max = it.size_bytes.saturating_add(headroom).saturating_sub(1);
-        it.bytes_max = it.bytes_max.min(resident_max.max(KEYSPACE_BYTES_MIN));
+        it.bytes_max = it.bytes_max.min(resident_max.max(bytes_min(totals.len())));
     }
     let mut heard = lock(&HEARD);
     heard.retain(|_, (at, _)| at.elapsed() < HEARD_FOR);
     let of_peers = heard.iter().flat_map(|(member, (_, all))| all.iter().map(move |it| (Some(member), it)));
-    let all: Vec<_> = of_peers.chain(own.iter().map(|it| (None, it))).collect();
-    for account in &accounts {
-        let same = all.iter().filter(|(_, it)| it.keyspace == account.keyspace && it.shard == account.shard);
-        account.bytes_max.store(same.map(|(_, it)| it.bytes_max).min().unwrap_or(u64::MAX), Relaxed);
+    let mut lowest = BTreeMap::new();
+    for (_, it) in of_peers.clone() {
+        let bytes_max = lowest.entry((it.keyspace.as_str(), it.shard)).or_insert(u64::MAX);
+        *bytes_max = it.bytes_max.min(*bytes_max);
     }
+    for (account, it) in accounts.iter().zip(&own) {
+        let elsewhere = lowest.get(&(it.keyspace.as_str(), it.shard)).copied().unwrap_or(u64::MAX);
+        account.bytes_max.store(it.bytes_max.min(elsewhere), Relaxed);
+    }
+    let all = of_peers.chain(own.iter().map(|it| (None, it)));
 
     let mut shortages = BTreeMap::new();
     let mut note =
         |keyspace: &str, resource, cause| shortages.insert(keyspace.to_owned(), Shortage { resource, cause });
-    for (member, Allowance { keyspace, .. }) in all.iter().filter(|(_, it)| it.size_bytes > it.bytes_max) {
+    for (member, Allowance { keyspace, .. }) in all.filter(|(_, it)| it.size_bytes > it.bytes_max) {
         let member = member.map_or("the member".to_owned(), |name| format!("member {name}"));
         note(
             keyspace,
@@ -135,8 +148,7 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
             format!("keyspace {keyspace} has used up its share of the memory of {member}"),
         );
     }
-    for (keyspace, ..) in &sizes {
-        let size = size_of_keyspace(&sizes, keyspace);
+    for (keyspace, (size, _)) in totals {
         // The next checkpoint is written beside the last one.
         if let Some(cause) = disk::shortage(size) {
             note(keyspace, Resource::Disk, cause);
@@ -150,14 +162,12 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
 
 /// A keyspace may have 7/8 of what the others leave. Its shards divide its room equally, and its excess by their sizes.
 fn allowances(sizes: &[(&str, usize, u64)], capacity: u64) -> Vec<Allowance> {
-    let total: u64 = sizes.iter().map(|(.., size)| size).sum();
+    let (total, totals) = (sizes.iter().map(|(.., size)| size).sum::<u64>(), totals(sizes));
     let allowance = |&(keyspace, shard, size_bytes): &(&str, usize, u64)| {
-        let own = size_of_keyspace(sizes, keyspace);
-        let share = (capacity.saturating_sub(total - own) / 8 * 7).max(KEYSPACE_BYTES_MIN);
+        let (own, shards) = totals[keyspace];
+        let share = (capacity.saturating_sub(total - own) / 8 * 7).max(bytes_min(totals.len()));
         let bytes_max = match share.checked_sub(own) {
-            Some(room) => {
-                size_bytes + room / sizes.iter().filter(|(name, ..)| *name == keyspace).count() as u64
-            }
+            Some(room) => size_bytes + room / shards.min(ROOM_PARTS_MAX),
             None => (u128::from(size_bytes) * u128::from(share) / u128::from(own)) as u64,
         };
         Allowance { keyspace: keyspace.to_owned(), shard, size_bytes, bytes_max: bytes_max.max(1) }
@@ -165,8 +175,18 @@ fn allowances(sizes: &[(&str, usize, u64)], capacity: u64) -> Vec<Allowance> {
     sizes.iter().map(allowance).collect()
 }
 
-fn size_of_keyspace(sizes: &[(&str, usize, u64)], keyspace: &str) -> u64 {
-    sizes.iter().filter(|(name, ..)| *name == keyspace).map(|(.., size)| size).sum()
+/// The size of each keyspace, and its number of shards.
+fn totals<'a>(sizes: &[(&'a str, usize, u64)]) -> BTreeMap<&'a str, (u64, u64)> {
+    let mut totals = BTreeMap::new();
+    for (keyspace, _, size) in sizes {
+        let (bytes, shards) = totals.entry(*keyspace).or_insert((0, 0));
+        (*bytes, *shards) = (*bytes + size, *shards + 1);
+    }
+    totals
+}
+
+fn bytes_min(keyspaces: usize) -> u64 {
+    KEYSPACE_BYTES_MIN * MINIMUMS_MAX / MINIMUMS_MAX.max(keyspaces as u64)
 }
 
 impl fmt::Debug for Account {
@@ -188,6 +208,15 @@ mod tests {
         assert_eq!(divide(&[("a", 0, 100 * MIB), ("a", 1, 0)]), [400, 300]);
         assert_eq!(divide(&[("a", 0, 360 * MIB), ("a", 1, 360 * MIB), ("b", 0, 0)]), [350, 350, 70]);
         assert_eq!(divide(&[("a", 0, 900 * MIB), ("b", 0, 0)]), [700, 4]);
+    }
+
+    #[test]
+    fn one_of_a_thousand_shards_has_room_to_grow_and_a_thousand_minimums_fit() {
+        let shards = Vec::from_iter((0..1000).map(|shard| ("a", shard, 0)));
+        assert_eq!(allowances(&shards, 800 * MIB)[0].bytes_max, 700 * MIB / 16);
+        let names = Vec::from_iter((0..1000).map(|number| format!("k{number}")));
+        let keyspaces = Vec::from_iter(names.iter().map(|name| (name.as_str(), 0, 0)));
+        assert!(allowances(&keyspaces, 0).iter().map(|it| it.bytes_max).sum::<u64>() <= 64 * MIB);
     }
 
     #[test]

@@ -221,8 +221,7 @@ impl KeyspaceRoutes {
 
     fn describe_shard(&self, keyspace: &Keyspace, shard: usize) -> GroupInfo {
         let group = &keyspace.groups[shard];
-        let location =
-            self.keyspaces.locate(&keyspace.name).and_then(|located| located.shards.into_iter().nth(shard));
+        let location = self.keyspaces.locate_group(&keyspace.name, group.id);
         if keyspace.replicas.is_none() || location.as_ref().is_some_and(|location| location.local.is_some()) {
             return self.describe_group(group.id);
         }
@@ -236,7 +235,7 @@ impl KeyspaceRoutes {
     }
 
     fn describe_group(&self, id: GroupId) -> GroupInfo {
-        let running = self.keyspaces.groups().into_iter().find(|group| group.id == id);
+        let running = self.keyspaces.group(id);
         let members = running.as_ref().map(|group| group.node.members()).unwrap_or_default();
         let (voters, learners): (Vec<_>, Vec<_>) = members.into_iter().partition(keyspaces::is_voter);
         let names = |members: Vec<MemberInfo>| members.iter().map(|member| self.member(member.id)).collect();

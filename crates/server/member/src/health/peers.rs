@@ -48,7 +48,7 @@ pub struct Peers(BTreeMap<NodeId, Peer>);
 #[derive(Default)]
 struct Peer {
     missed_rounds: u32,
-    /// `None` if it does not say.
+    /// Ascending by group. `None` if it does not say.
     replicas: Option<Vec<PeerReplica>>,
 }
 
@@ -56,9 +56,7 @@ impl Peers {
     /// A group's replicas on the members that answered in the last round.
     pub fn replicas(&self, group: GroupId) -> impl Iterator<Item = &PeerReplica> {
         let answering = self.0.values().filter(|peer| peer.missed_rounds == 0);
-        answering
-            .flat_map(|peer| peer.replicas.iter().flatten())
-            .filter(move |replica| replica.group == group)
+        answering.filter_map(move |peer| find(peer.replicas.as_ref()?, group))
     }
 
     /// The members that have not answered for several rounds.
@@ -68,13 +66,19 @@ impl Peers {
 
     /// The members that are silent, or say that they have no replica of `group` in sync.
     pub fn out_of_sync(&self, group: GroupId) -> Vec<NodeId> {
-        let is_in_sync = |replica: &PeerReplica| replica.group == group && replica.is_in_sync;
         let is_out = |peer: &Peer| {
             peer.missed_rounds >= MISSED_ROUNDS
-                || peer.replicas.as_ref().is_some_and(|replicas| !replicas.iter().any(is_in_sync))
+                || peer
+                    .replicas
+                    .as_ref()
+                    .is_some_and(|replicas| find(replicas, group).is_none_or(|it| !it.is_in_sync))
         };
         self.0.iter().filter(|(_, peer)| is_out(peer)).map(|(id, _)| *id).collect()
     }
+}
+
+fn find(replicas: &[PeerReplica], group: GroupId) -> Option<&PeerReplica> {
+    replicas.binary_search_by_key(&group, |replica| replica.group).ok().map(|position| &replicas[position])
 }
 
 /// Under BFT nothing is exchanged: a lie could take correct replicas out of service.

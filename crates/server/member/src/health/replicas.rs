@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use keyspaces::{DEFAULT, GroupId, RunningGroup};
+use keyspaces::{DEFAULT, GroupId, LISTED_GROUPS_MAX, RunningGroup};
 use node::Outage;
 use serving::health::Condition;
 
@@ -30,8 +30,10 @@ pub async fn run(context: Context) {
     let (mut watch, mut looked) =
         (Watch { context, progress: BTreeMap::new(), was_ready: false }, Instant::now());
     loop {
-        watch.look(std::mem::replace(&mut looked, Instant::now()).elapsed().min(ELAPSED_MAX));
-        tokio::time::sleep(if watch.was_ready { INTERVAL } else { STARTING_INTERVAL }).await;
+        let elapsed = std::mem::replace(&mut looked, Instant::now()).elapsed();
+        watch.look(elapsed.min(watch.context.keyspaces.scaled(ELAPSED_MAX)));
+        let interval = if watch.was_ready { INTERVAL } else { STARTING_INTERVAL };
+        tokio::time::sleep(watch.context.keyspaces.scaled(interval)).await;
     }
 }
 
@@ -40,9 +42,10 @@ impl Watch {
         // First, since the groups are all there only afterwards.
         let mut unready = if self.was_ready { None } else { self.awaited() };
         let (groups, mut conditions) = (self.context.keyspaces.groups(), Vec::new());
-        self.progress.retain(|id, _| groups.iter().any(|group| group.id == *id));
+        self.progress.retain(|id, _| groups.binary_search_by_key(id, |group| group.id).is_ok());
+        let mut changed = Vec::new();
         for group in &groups {
-            self.judge(group, elapsed);
+            changed.extend(self.judge(group, elapsed).map(|outage| (outage, &**group)));
             let progress = &self.progress[&group.id];
             let is_awaited = !self.was_ready && progress.is_starting() && !group.node.has_failed();
             let found = conditions_of(group, progress);
@@ -54,9 +57,10 @@ impl Watch {
                 conditions.extend(found);
             }
         }
+        log_changes(&changed);
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
-        self.context.health.state().of_replicas = conditions;
+        self.context.health.state().of_replicas = summarized(conditions);
         self.context.health.unready.send_replace(unready);
     }
 
@@ -72,12 +76,12 @@ impl Watch {
 
     /// Whether clients are sent to this replica. They are not while it is being created, or moved here or away.
     fn is_in_use(&self, group: &RunningGroup) -> bool {
-        let shards = self.context.keyspaces.locate(&group.keyspace).map(|it| it.shards).unwrap_or_default();
-        group.keyspace == DEFAULT
-            || shards.iter().any(|shard| shard.group == group.id && shard.local.is_some())
+        let location = self.context.keyspaces.locate_group(&group.keyspace, group.id);
+        group.keyspace == DEFAULT || location.is_some_and(|it| it.local.is_some())
     }
 
-    fn judge(&mut self, group: &Arc<RunningGroup>, elapsed: Duration) {
+    /// Returns the replica's outage if that has changed.
+    fn judge(&mut self, group: &Arc<RunningGroup>, elapsed: Duration) -> Option<Option<Outage>> {
         let Context { config, health, host, .. } = &self.context;
         let progress =
             self.progress.entry(group.id).or_insert_with(|| Progress::new(config.election_timeout));
@@ -85,29 +89,52 @@ impl Watch {
         progress.observe(sample(group, &health.state().peers), elapsed);
         let (outage, out_of_sync) = (progress.outage(), health.state().peers.out_of_sync(group.id));
         if env::is_planted("stalled-zookeeper-follower") && group.keyspace == "zookeeper" {
-            return;
+            return None;
         }
         // As in etcd, its clients say themselves whether they wait for a leader.
         let refuses = outage == Some(Outage::Stalled)
             || (group.kv().is_none() && !env::is_planted("abandoned-command-runs"));
         group.node.set_health(node::Health { outage, refuses, out_of_sync });
-        match outage {
-            _ if outage == before => {}
-            None => tracing::info!(keyspace = name_of(group), "the replica serves again"),
-            Some(Outage::CutOff) => {
-                tracing::warn!(keyspace = name_of(group), "the replica reaches no leader")
-            }
-            Some(Outage::Stalled) => {
-                tracing::warn!(
-                    keyspace = name_of(group),
-                    "the replica has fallen behind, and refuses clients"
-                );
-                // A leader that does not apply expires no lease or session.
-                let (node, timeout) = (group.node.clone(), config.election_timeout);
-                host.spawn(async move { node.hand_over(timeout).await });
+        if outage != before && outage == Some(Outage::Stalled) {
+            // A leader that does not apply expires no lease or session.
+            let (node, timeout) = (group.node.clone(), config.election_timeout);
+            host.spawn(async move { node.hand_over(timeout).await });
+        }
+        (outage != before).then_some(outage)
+    }
+}
+
+/// Logs the replicas whose outage has begun or ended. Of many with the same news, it names only the first.
+fn log_changes(changed: &[(Option<Outage>, &RunningGroup)]) {
+    for outage in [None, Some(Outage::CutOff), Some(Outage::Stalled)] {
+        let mut groups: Vec<_> = changed.iter().filter(|(new, _)| *new == outage).collect();
+        let others = (groups.len() > LISTED_GROUPS_MAX).then(|| groups.drain(1..).count());
+        for keyspace in groups.into_iter().map(|(_, group)| name_of(group)) {
+            match outage {
+                None => tracing::info!(keyspace, others, "the replica serves again"),
+                Some(Outage::CutOff) => tracing::warn!(keyspace, others, "the replica reaches no leader"),
+                Some(Outage::Stalled) => {
+                    tracing::warn!(keyspace, others, "the replica has fallen behind, and refuses clients")
+                }
             }
         }
     }
+}
+
+/// Replaces many conditions of the same name and keyspace by the first of them.
+fn summarized(conditions: Vec<Condition>) -> Vec<Condition> {
+    let kind = |condition: &Condition| (condition.name.clone(), condition.keyspace.clone());
+    let mut counts = BTreeMap::<_, usize>::new();
+    conditions.iter().for_each(|condition| *counts.entry(kind(condition)).or_default() += 1);
+    let summarize = |mut condition: Condition| {
+        let count = *counts.get(&kind(&condition))?;
+        if count > LISTED_GROUPS_MAX {
+            counts.remove(&kind(&condition));
+            condition.cause += &format!(" (likewise {} more shards)", count - 1);
+        }
+        Some(condition)
+    };
+    conditions.into_iter().filter_map(summarize).collect()
 }
 
 fn sample(group: &RunningGroup, peers: &Peers) -> Sample {
@@ -163,5 +190,22 @@ pub fn name_of(group: &RunningGroup) -> String {
     match group.shard {
         0 => group.keyspace.clone(),
         shard => format!("{}/{shard}", group.keyspace),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_same_condition_in_many_shards_is_reported_once() {
+        let cut_off = |keyspace, shard| {
+            Condition::critical("replica_cut_off", format_args!("{keyspace}/{shard}"), "wait")
+                .in_keyspace(keyspace)
+        };
+        let all =
+            (0..900).map(|shard| cut_off("large", shard)).chain((0..2).map(|shard| cut_off("small", shard)));
+        let causes: Vec<_> = summarized(all.collect()).into_iter().map(|condition| condition.cause).collect();
+        assert_eq!(causes, ["large/0 (likewise 899 more shards)", "small/0", "small/1"]);
     }
 }

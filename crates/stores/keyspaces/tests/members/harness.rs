@@ -1,6 +1,7 @@
 //! Starts and stops the members of a test.
 
 use std::net::TcpListener;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -56,9 +57,11 @@ impl Members {
     }
 
     fn config(&self, index: usize) -> Config {
-        let name = format!("n{index}");
-        let storage = Storage::Directory(self.directory.path().join(&name));
-        Config::new(name, self.cluster.clone(), storage)
+        Config::new(format!("n{index}"), self.cluster.clone(), Storage::Directory(self.data_dir(index)))
+    }
+
+    pub fn data_dir(&self, index: usize) -> PathBuf {
+        self.directory.path().join(format!("n{index}"))
     }
 
     pub fn spawn(&mut self, index: usize) {

@@ -4,4 +4,5 @@
 
 mod additions;
 mod harness;
+mod rows;
 mod upgrade;

@@ -18,8 +18,8 @@ use crate::shard::Shard;
 /// Between two attempts to find a replica.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Between two checks that a host is still the right one.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Between two checks that a host knows a leader.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a host of the shard waits for its own replica before it uses another's. Changing over disconnects subscribers.
 const LOCAL_START_WAIT: Duration = Duration::from_secs(10);
@@ -63,7 +63,7 @@ impl Attacher {
                 }
                 None => {}
             }
-            sleep(RETRY_INTERVAL).await;
+            sleep(self.keyspaces.scaled(RETRY_INTERVAL)).await;
         }
     }
 
@@ -86,7 +86,7 @@ impl Attacher {
         self.route.switch_to(Some(Replica::Local(shard.clone())));
         let mut changes = self.keyspaces.changes();
         while self.replicas().and_then(|replicas| replicas.local).is_some_and(|local| local.is_same(&shard)) {
-            timeout(4 * CHECK_INTERVAL, changes.next()).await.ok();
+            changes.next().await;
         }
         drop(relay);
         self.detach();
@@ -113,11 +113,11 @@ impl Attacher {
 
     /// Returns when another replica should be used.
     async fn outgrown(&self, remote: &Remote) {
-        let mut last_led = Instant::now();
+        let (mut changes, mut last_led) = (self.keyspaces.changes(), Instant::now());
         let is_right =
             |replicas: Replicas| replicas.local.is_none() && replicas.hosts.contains(&remote.member);
         while self.replicas().is_some_and(is_right) && last_led.elapsed() < LEADERLESS_MAX {
-            sleep(CHECK_INTERVAL).await;
+            timeout(self.keyspaces.scaled(CHECK_INTERVAL), changes.next()).await.ok();
             if remote.leadership().leader.is_some() {
                 last_led = Instant::now();
             }

@@ -15,7 +15,7 @@ use types::NodeId;
 
 use self::attach::Attacher;
 pub use self::attach::Observer;
-use self::route::{Replica, Route};
+use self::route::{Replica, Route, Use};
 use crate::pieces::{ExportScope, Pieces};
 use crate::remote::{CallError, Leadership, Remote};
 use crate::shard::{Mode, RunError, Shard, Summary, TIMEOUT};
@@ -110,6 +110,7 @@ impl Link {
     /// # Errors
     /// [`RunError`].
     pub async fn run(&self, request: &mut Request, mode: Mode) -> Result<Outcome, RunError> {
+        let _use = Use(&self.route);
         loop {
             let remote = match self.replica().await? {
                 Replica::Local(shard) => return shard.run(request, mode).await,
@@ -125,6 +126,11 @@ impl Link {
                 Err(CallError::Closed | CallError::Lost) => {}
             }
         }
+    }
+
+    /// Waits until a request has been [run](Link::run) since this last returned. Only one task may call it. Cancel safe.
+    pub async fn used(&self) {
+        self.route.used().await;
     }
 
     /// Settings, figures, and what the shard remembers of `client` and its front-end. It may lag behind the leader.

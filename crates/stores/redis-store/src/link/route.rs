@@ -1,8 +1,9 @@
 //! The replica that a link uses at the moment.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::remote::Remote;
 use crate::shard::{ChangeReports, Shard, lock};
@@ -17,7 +18,13 @@ pub(super) enum Replica {
 pub(super) struct Route {
     current: watch::Sender<Option<Replica>>,
     tracking: Mutex<Tracking>,
+    /// Whether a request has ended since [`Route::used`] last returned. Only the first one notifies.
+    is_used: AtomicBool,
+    first_use: Notify,
 }
+
+/// Marks the route as used when a request ends, however it does.
+pub(super) struct Use<'a>(pub(super) &'a Route);
 
 /// Client tracking, which has to be on in a replica before a request reaches it.
 #[derive(Default)]
@@ -51,6 +58,12 @@ impl Route {
         }
     }
 
+    pub(super) async fn used(&self) {
+        while !self.is_used.swap(false, Ordering::SeqCst) {
+            self.first_use.notified().await;
+        }
+    }
+
     pub(super) fn switch_to(&self, replica: Option<Replica>) {
         let mut tracking = lock(&self.tracking);
         tracking.apply_to(replica.as_ref());
@@ -61,6 +74,14 @@ impl Route {
         let mut tracking = lock(&self.tracking);
         if std::mem::replace(&mut tracking.is_wanted, is_wanted) != is_wanted {
             tracking.apply_to(self.current.borrow().as_ref());
+        }
+    }
+}
+
+impl Drop for Use<'_> {
+    fn drop(&mut self) {
+        if !self.0.is_used.load(Ordering::SeqCst) && !self.0.is_used.swap(true, Ordering::SeqCst) {
+            self.0.first_use.notify_one();
         }
     }
 }

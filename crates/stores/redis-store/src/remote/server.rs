@@ -46,7 +46,7 @@ impl Server {
     async fn close_stale_sessions(self: Arc<Self>) {
         let mut changes = self.keyspaces.changes();
         loop {
-            tokio::time::timeout(POLL_HOLD, changes.next()).await.ok();
+            tokio::time::timeout(self.keyspaces.scaled(POLL_HOLD), changes.next()).await.ok();
             let is_served = |session: &Session| {
                 self.replica(&session.opened).is_some_and(|it| it.is_same(&session.shard))
             };
@@ -70,7 +70,7 @@ impl Server {
         let body = match operation {
             Operation::Open(_) => return None,
             Operation::Fetch(download) => return session.fetch(download).await.map(Answer::Done),
-            Operation::Poll(known) => Ok(session.poll(known).await?.to_bytes()),
+            Operation::Poll(known) => Ok(session.poll(&self.keyspaces, known).await?.to_bytes()),
             Operation::Summarise(client) => Ok(session.shard.summary(client).await.to_bytes()),
             Operation::Run(mode, request) => {
                 let mut request = Request::from_bytes(request).ok()?;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
+use keyspaces::Keyspaces;
 use redis::{Event, EventKind, Origin};
 use tokio::sync::Notify;
 use types::Wire;
@@ -17,9 +18,6 @@ use crate::shard::{ChangeReports, Shard, lock};
 
 /// A session that is this far behind with its events is closed. One event of any size may be under way.
 const BACKLOG_BYTES_MAX: usize = 64 << 20;
-
-/// How often a poll looks for a new leader.
-const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(super) struct Session {
     pub(super) opened: Open,
@@ -70,21 +68,22 @@ impl Session {
     }
 
     /// Waits for events or another leader. `None` if events were missed.
-    pub(super) async fn poll(&self, known: Leadership) -> Option<Polled> {
-        let started = Instant::now();
+    pub(super) async fn poll(&self, keyspaces: &Keyspaces, known: Leadership) -> Option<Polled> {
+        let (started, hold, mut changes) = (Instant::now(), keyspaces.scaled(POLL_HOLD), keyspaces.changes());
         loop {
             let events = {
                 let mut backlog = lock(&self.backlog);
                 backlog.last_poll = started;
                 (!backlog.has_gap).then(|| Bytes::from(std::mem::take(&mut backlog.events)))?
             };
-            if !events.is_empty()
-                || self.shard.node().leader() != known.leader
-                || started.elapsed() >= POLL_HOLD
-            {
+            if !events.is_empty() || self.shard.node().leader() != known.leader || started.elapsed() >= hold {
                 return Some(Polled { leadership: Leadership::of(&self.shard), events });
             }
-            tokio::time::timeout(LEADER_CHECK_INTERVAL, self.has_news.notified()).await.ok();
+            tokio::select! {
+                () = self.has_news.notified() => {}
+                _ = changes.next() => {}
+                () = tokio::time::sleep_until((started + hold).into()) => {}
+            }
         }
     }
 

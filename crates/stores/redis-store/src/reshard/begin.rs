@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::BoxFuture;
 use keyspaces::{Catalog, DEFAULT, Feature, Keyspace, KeyspaceError, Keyspaces};
-use redis::SLOTS;
 use redis::reshard::Layout;
 use service_kit::Host;
 use types::Wire;
@@ -118,9 +117,10 @@ fn check(keyspace: &Keyspace, shards: usize) -> Result<Layout, ReshardError> {
             to: reshard.wanted.shard_count(),
         });
     }
-    if !(1..=SLOTS).contains(&shards) {
+    if !(1..=keyspaces::SHARDS_MAX).contains(&shards) {
         return Err(ReshardError::Impossible(format!(
-            "the number of shards must be from 1 to {SLOTS}, not {shards}"
+            "the number of shards must be from 1 to {}, not {shards}",
+            keyspaces::SHARDS_MAX
         )));
     }
     if shards < RedisModel::AUTO_SHARDS_MIN as usize && RedisModel::is_elastic(&keyspace.options) {

@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use keyspaces::{
-    Catalog, CatalogError, GROUPS_MAX, GroupId, Keyspace, Keyspaces, Mode, Outlook, Reason, ShardLoad,
-    Topology,
+    Catalog, CatalogError, GroupId, Keyspace, Keyspaces, Mode, Outlook, Reason, ShardLoad, Topology,
 };
 use redis::SLOTS;
 use redis::reshard::{Layout, Reshard, SlotMap};
@@ -30,9 +29,6 @@ const OVERLOAD_TIME: Duration = Duration::from_secs(20);
 
 /// Between two attempts to split a shard that could not be split.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
-
-/// Splits leave a quarter of each member's groups free, for the replicas of a dead member and for new keyspaces.
-const SPLIT_GROUPS_MAX: usize = GROUPS_MAX * 3 / 4;
 
 /// The bytes in each slot of a group.
 const SLOT_SIZES: Method<GroupId, Vec<u64>> = Method::new("redis.slot-sizes", Codec::WIRE, Codec::WIRE);
@@ -72,7 +68,7 @@ impl Resizer {
     async fn run(mut self) {
         let mut changes = self.keyspaces.changes();
         let is_elastic =
-            |keyspace: &&Keyspace| layout_of(keyspace).is_some() && RedisModel::is_elastic(&keyspace.options);
+            |keyspace: &&Keyspace| RedisModel::is_elastic(&keyspace.options) && layout_of(keyspace).is_some();
         loop {
             while !self.keyspaces.catalog().keyspaces().iter().any(|keyspace| is_elastic(&keyspace)) {
                 changes.next().await;
@@ -89,11 +85,12 @@ impl Resizer {
             self.note_idle(&outlook);
             if !is_calm(&outlook) {
                 self.overloading_since.clear();
+                continue;
             }
-            for keyspace in
-                outlook.topology.catalog.keyspaces().iter().filter(is_elastic).filter(|_| is_calm(&outlook))
-            {
-                if self.resize(keyspace, &outlook).await {
+            let Outlook { topology, live, signals } = &outlook;
+            let unbalancing = topology.catalog.shards_to_split(&topology.members, live, signals);
+            for keyspace in topology.catalog.keyspaces().iter().filter(is_elastic) {
+                if self.resize(keyspace, &outlook, &unbalancing).await {
                     break;
                 }
             }
@@ -119,7 +116,12 @@ impl Resizer {
     }
 
     /// Returns whether it began a reshard.
-    async fn resize(&mut self, keyspace: &Keyspace, Outlook { topology, live, signals }: &Outlook) -> bool {
+    async fn resize(
+        &mut self,
+        keyspace: &Keyspace,
+        Outlook { topology, signals, .. }: &Outlook,
+        unbalancing: &[keyspaces::Split],
+    ) -> bool {
         let Some(layout) = layout_of(keyspace).filter(|it| it.reshard.is_none() && keyspace.is_ready())
         else {
             return false;
@@ -130,14 +132,13 @@ impl Resizer {
             requests: option(RedisModel::SHARD_REQUESTS_OPTION).unwrap_or(Limits::DEFAULT.requests),
         };
         let loads: Vec<_> = keyspace.groups.iter().map(|group| signals.load(group.id)).collect();
-        let unbalancing =
-            topology.catalog.shards_to_split(&topology.members, live, signals).into_iter().filter_map(|it| {
-                Some(Split {
-                    shard: keyspace.groups.iter().position(|group| group.id == it.group)?,
-                    reason: it.reason,
-                    parts: it.parts,
-                })
-            });
+        let unbalancing = unbalancing.iter().filter_map(|it| {
+            Some(Split {
+                shard: keyspace.groups.iter().position(|group| group.id == it.group)?,
+                reason: it.reason,
+                parts: it.parts,
+            })
+        });
         let unbalancing = self.lasting(&keyspace.name, unbalancing.collect());
         for split in limits.splits(&loads).into_iter().chain(unbalancing) {
             let (id, ShardLoad { bytes, requests }) = (keyspace.groups[split.shard].id, loads[split.shard]);
@@ -204,7 +205,8 @@ impl Resizer {
         split: Split,
         topology: &Topology,
     ) -> Result<usize, String> {
-        let crowded = topology.catalog.clone().with_groups_max(SPLIT_GROUPS_MAX);
+        // Splits leave a quarter of each member's groups free, for the replicas of a dead member and for new keyspaces.
+        let crowded = topology.catalog.clone().with_groups_max(topology.catalog.groups_max() * 3 / 4);
         let has_room =
             |parts: &usize| crowded.add_shards(&keyspace.name, *parts as u32 - 1, &topology.members).is_ok();
         let parts =
@@ -222,7 +224,7 @@ impl Resizer {
     }
 
     async fn bytes_by_slot(&self, keyspace: &Keyspace, shard: usize) -> Option<Vec<u64>> {
-        let location = self.keyspaces.locate(&keyspace.name)?.shards.into_iter().nth(shard)?;
+        let location = self.keyspaces.locate_group(&keyspace.name, keyspace.groups[shard].id)?;
         match location.local {
             Some(_) => slot_sizes(self.keyspaces.clone(), location.group).await,
             None => self.host.rpc().call(location.leader?, &SLOT_SIZES, &location.group, TIMEOUT).await.ok(),

@@ -1,0 +1,38 @@
+//! Keeps the background work of a member with many groups cheap, and its log readable.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use catalog::Catalog;
+use futures_util::stream::{self, Stream, StreamExt};
+
+use crate::cluster::Keyspaces;
+
+/// What happens to more groups than this at once gets one log line, or one condition, for all of them.
+pub const LISTED_GROUPS_MAX: usize = 16;
+
+/// Polling slows down by one step for this many groups, and by at most [`SLOWDOWN_MAX`].
+const GROUPS_PER_STEP: usize = 250;
+const SLOWDOWN_MAX: usize = 4;
+
+/// How many replicas are started, stopped or handed over at a time. Each start or stop takes a thread while it syncs its files.
+const CONCURRENCY: usize = 16;
+
+impl Keyspaces {
+    /// The time for something that visits every group: `base`, or up to four times as much in a cluster with hundreds of groups.
+    pub fn scaled(&self, base: Duration) -> Duration {
+        base * self.0.slowdown.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn scale_to(&self, catalog: &Catalog) {
+        let groups: usize = catalog.keyspaces().iter().map(|keyspace| keyspace.groups.len()).sum();
+        self.0
+            .slowdown
+            .store(groups.div_ceil(GROUPS_PER_STEP).clamp(1, SLOWDOWN_MAX) as u32, Ordering::Relaxed);
+    }
+}
+
+/// Begins the `jobs` in order, a few at a time, and yields each outcome as it comes.
+pub(crate) fn few_at_a_time<F: Future>(jobs: Vec<F>) -> impl Stream<Item = F::Output> + Unpin {
+    stream::iter(jobs).buffer_unordered(CONCURRENCY)
+}
