@@ -44,6 +44,8 @@ pub enum Part {
     Encryption,
     /// Forwarding, and six members in three zones that grow, drain, reshard and lose a zone under load
     Placement,
+    /// Three members with 1,000 groups: their cost while idle, and the recovery from a crash; needs 5 GiB of disk
+    Groups,
     /// Patroni and PostgreSQL across a restart of all members
     Patroni,
     /// The registry, judged by py-consul's tests beside Consul, npm's consul, dig, Prometheus, Traefik, Envoy and grpcio
@@ -199,6 +201,10 @@ impl Part {
                 suite(&["plug", "--encrypted"])
             }
             Part::Keyspaces => keyspaces(),
+            Part::Groups => {
+                let script = command::root().join("testing/e2e/groups/main.py");
+                command::run(Command::new("python3").arg("-B").arg(script).arg(tasks::whole()?))
+            }
             Part::Backup => {
                 debian::install(&["python3-venv"])?;
                 suite(&["backup"])?;

@@ -1,14 +1,18 @@
 // A map of the replicas: a row for each shard, and a column for each member, grouped by zone.
 
+import { useState } from "preact/hooks";
 import { Badge, Card, type Tone } from "../components/basics";
 import { Loaded, Notice } from "../components/states";
-import { leads, type Member, type Overview, replicasOf } from "../lib/cluster";
-import { bytes, plural } from "../lib/format";
+import { leads, type Member, type Overview, type Replica } from "../lib/cluster";
+import { bytes, integer, plural } from "../lib/format";
 import { link } from "../lib/location";
 import { usePoll } from "../lib/poll";
 import type { PageProps } from "./props";
 
 const INTERVAL_MS = 3000;
+
+/** More shards than this are shown on request. */
+const ROWS_MAX = 100;
 
 interface Named {
   id: string;
@@ -67,10 +71,14 @@ function ShardMap({ overview, placement }: { overview: Overview; placement: Plac
   const inZone = (zone: string | null) => overview.members.filter((member) => member.zone === zone);
   const members = zones.flatMap(inZone);
   const shards = overview.keyspaces.flatMap(({ name, leaders }) => leaders.map((_, shard) => ({ keyspace: name, shard, title: leaders.length > 1 ? `${name}/${shard}` : name })));
+  const [isExpanded, setExpanded] = useState(false);
+  const rows = isExpanded ? shards : shards.slice(0, ROWS_MAX);
+  const [placed, loads] = [byShard(placement.shards), byShard(placement.loads)];
+  const replicas = new Map(members.map(({ id, figures }) => [id, byShard(figures?.replicas ?? [])]));
   // A shard that is not placed is on every member.
-  const hosts = ({ keyspace, shard }: Shard): Named[] => placement.shards.find((placed) => placed.keyspace === keyspace && placed.shard === shard)?.hosts ?? members;
-  const load = ({ keyspace, shard }: Shard) => {
-    const found = placement.loads.find((measured) => measured.keyspace === keyspace && measured.shard === shard);
+  const hosts = (shard: Shard): Named[] => placed(shard)?.hosts ?? members;
+  const load = (shard: Shard) => {
+    const found = loads(shard);
     return found && <small class="muted">{plural(found.requests_per_second, "request")}/s</small>;
   };
   return (
@@ -96,14 +104,14 @@ function ShardMap({ overview, placement }: { overview: Overview; placement: Plac
             </tr>
           </thead>
           <tbody>
-            {shards.map((shard) => (
+            {rows.map((shard) => (
               <tr key={shard.title}>
                 <td>
                   <span class="strong">{shard.title}</span> {load(shard)}
                 </td>
                 {members.map((member) => (
                   <td key={member.id}>
-                    <ReplicaCell overview={overview} member={member} shard={shard} isHost={hosts(shard).some(({ id }) => id === member.id)} />
+                    <ReplicaCell overview={overview} member={member} shard={shard} replica={replicas.get(member.id)?.(shard)} isHost={hosts(shard).some(({ id }) => id === member.id)} />
                   </td>
                 ))}
               </tr>
@@ -112,12 +120,19 @@ function ShardMap({ overview, placement }: { overview: Overview; placement: Plac
           </tbody>
         </table>
       </div>
+      {rows.length < shards.length && <p class="blank"><button class="text-button" onClick={() => setExpanded(true)}>Show all {integer(shards.length)}</button></p>}
     </Card>
   );
 }
 
-function ReplicaCell({ overview, member, shard, isHost }: { overview: Overview; member: Member; shard: Shard; isHost: boolean }) {
-  const replica = replicasOf(member.figures, shard.keyspace).find((own) => own.shard === shard.shard);
+/** Looks up the item of a shard in constant time. */
+function byShard<T extends Shard>(items: T[]): (shard: Shard) => T | undefined {
+  const key = ({ keyspace, shard }: Shard) => `${keyspace}/${shard}`;
+  const index = new Map(items.map((item) => [key(item), item]));
+  return (shard) => index.get(key(shard));
+}
+
+function ReplicaCell({ overview, member, shard, replica, isHost }: { overview: Overview; member: Member; shard: Shard; replica: Replica | undefined; isHost: boolean }) {
   if (!replica) {
     return isHost ? <Badge tone="bad">{member.state === "up" ? "Not running" : "Unreachable"}</Badge> : null;
   }

@@ -1,12 +1,19 @@
+import { useState } from "preact/hooks";
 import { Badge, Card, type Column, Meter, Sparkline, Table } from "../../components/basics";
 import { type Keyspace, leadersOf, type Overview, recent, replicasOf, type Step } from "../../lib/cluster";
-import { bytes, NONE, rate, sum } from "../../lib/format";
+import { bytes, integer, NONE, rate, sum } from "../../lib/format";
 import { link } from "../../lib/location";
 
 /** As in `althing doctor`. */
 const QUOTA_USED_MAX = 0.8;
 
+/** More keyspaces than this are shown on request. */
+const ROWS_MAX = 50;
+
 export function Keyspaces({ overview, history }: { overview: Overview; history: Step[] }) {
+  const [isExpanded, setExpanded] = useState(false);
+  const rows = isExpanded ? overview.keyspaces : overview.keyspaces.slice(0, ROWS_MAX);
+  const more = <button class="text-button" onClick={() => setExpanded(true)}>Show all {integer(overview.keyspaces.length)}</button>;
   const columns: Column<Keyspace>[] = [
     { title: "Name", cell: ({ name }) => (name === "system" ? name : <a href={link("keys", { keyspace: name })}>{name}</a>), class: "strong" },
     { title: "Model", cell: ({ model }) => model, class: "optional" },
@@ -17,8 +24,8 @@ export function Keyspaces({ overview, history }: { overview: Overview; history: 
     { title: "Size", cell: ({ name }) => <Size overview={overview} keyspace={name} />, class: "number" },
   ];
   return (
-    <Card title="Keyspaces">
-      <Table label="Keyspaces" columns={columns} rows={overview.keyspaces} rowKey={({ name }) => name} />
+    <Card title="Keyspaces" aside={rows.length < overview.keyspaces.length ? more : undefined}>
+      <Table label="Keyspaces" columns={columns} rows={rows} rowKey={({ name }) => name} />
     </Card>
   );
 }
@@ -46,8 +53,9 @@ function Commits({ history, keyspace }: { history: Step[]; keyspace: string }) {
 /** Each shard at the member where it is largest. */
 function Size({ overview, keyspace }: { overview: Overview; keyspace: string }) {
   const copies = overview.members.flatMap((member) => replicasOf(member.figures, keyspace));
-  const largest = (shard: number) => Math.max(...copies.filter((copy) => copy.shard === shard).map((copy) => copy.size_bytes));
-  const size = sum([...new Set(copies.map((copy) => copy.shard))].map(largest));
+  const largest = new Map<number, number>();
+  copies.forEach(({ shard, size_bytes }) => largest.set(shard, Math.max(size_bytes, largest.get(shard) ?? 0)));
+  const size = sum([...largest.values()]);
   const quota = Math.max(0, ...copies.map((copy) => copy.quota_bytes));
   return (
     <span class="gauge" title={quota > 0 ? `The quota is ${bytes(quota)}` : undefined}>
