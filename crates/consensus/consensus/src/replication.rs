@@ -35,6 +35,12 @@ pub trait Consensus:
     /// the same entry there, although their records may differ, for example in the ballot.
     fn entry(record: &Self::Record) -> Option<Entry>;
 
+    /// Whether `meta`, written together with new records, differs from `stored` only in what a crash may lose. A driver may then make
+    /// the records durable without it.
+    fn is_lazy_meta(_stored: &Self::Meta, _meta: &Self::Meta) -> bool {
+        false
+    }
+
     /// How many more bytes of commands this replica accepts before it answers [`Refusal::Busy`]. The server sheds load by this number,
     /// not by the length of a queue.
     fn credit(&self) -> u64;

@@ -95,6 +95,11 @@ pub trait Core:
         false
     }
 
+    /// This is [`consensus::Consensus::is_lazy_meta`]. Only Multi-Paxos writes its meta record with every entry.
+    fn is_lazy(_stored: &Self::Meta, _meta: &Self::Meta) -> bool {
+        false
+    }
+
     /// Converts a committed record for the state machine. The result must be the same on every replica.
     fn committed(record: Record) -> CommittedEntry {
         CommittedEntry { epoch: record.epoch, entry: record.entry }

@@ -104,6 +104,10 @@ macro_rules! protocol {
                 (!<Self as $crate::Core>::is_blank(record)).then(|| record.entry.clone())
             }
 
+            fn is_lazy_meta(stored: &$meta, meta: &$meta) -> bool {
+                <Self as $crate::Core>::is_lazy(stored, meta)
+            }
+
             fn credit(&self) -> u64 {
                 self.proposal_credit()
             }

@@ -158,6 +158,10 @@ impl Core for MultiPaxos {
         is_blank(record)
     }
 
+    fn is_lazy(stored: &Meta, meta: &Meta) -> bool {
+        meta.only_advances(stored)
+    }
+
     /// Hides the ballot from the state machine. Replicas may have accepted the same value in different ballots, and their state
     /// machines must still be identical.
     fn committed(record: Record) -> CommittedEntry {

@@ -21,6 +21,16 @@ pub struct Meta {
 
 types::wire_fields! { Meta { promised, chosen, hard_state } }
 
+impl Meta {
+    /// Whether only `chosen` and the latest timestamp have moved on since `stored`. A restart learns both again.
+    pub(crate) fn only_advances(&self, stored: &Meta) -> bool {
+        let hard_state = HardState { wall: stored.hard_state.wall, ..self.hard_state };
+        (self.promised, hard_state) == (stored.promised, stored.hard_state)
+            && Slot::ZERO < stored.chosen
+            && stored.chosen <= self.chosen
+    }
+}
+
 /// The placeholder for a slot at which nothing was accepted: a no-op in ballot 0, which no proposer uses.
 ///
 /// It exists because neither the log on disk nor the list in a `Promise` can have gaps.

@@ -9,7 +9,8 @@ use std::path::Path;
 use bytes::Bytes;
 use encryption::{Cipher, Key, Keyring, Unauthentic};
 use storage::{
-    Disk, DiskError, Identity, Log, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, WriteLogError,
+    Disk, DiskError, Identity, JournalEntry, JournalMark, Log, LogOp, LogOptions, OpenLogError, ReadLogError,
+    Recovery, WriteLogError,
 };
 use types::{Slot, SlotState};
 
@@ -208,6 +209,22 @@ impl<D: Disk> KeyedLog<D> {
     /// As [`Log::sync`].
     pub fn sync(&mut self) -> Result<(), WriteLogError> {
         self.log.sync()
+    }
+
+    /// As [`Log::sync_with`].
+    pub fn sync_with(&mut self, mark: Option<JournalMark>) -> Result<(), WriteLogError> {
+        self.log.sync_with(mark)
+    }
+
+    /// As [`Log::journal_entry`]. Its records are sealed, so the journal needs no key.
+    pub fn journal_entry(&mut self) -> JournalEntry {
+        self.log.journal_entry()
+    }
+
+    /// As [`Log::set_meta_lazily`].
+    pub fn set_meta_lazily(&mut self, meta: Bytes) {
+        let sealed = self.cipher.as_ref().map(|cipher| cipher.seal(META_PLACE, &meta).into());
+        self.log.set_meta_lazily(sealed.unwrap_or(meta));
     }
 
     /// As [`Log::read`].

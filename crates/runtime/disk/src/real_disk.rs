@@ -103,6 +103,14 @@ impl RealDisk {
     /// [`OpenDiskError`].
     pub fn open(path: &Path) -> Result<RealDisk, OpenDiskError> {
         create_directories(path).map_err(|source| refused(path, source))?;
+        RealDisk::open_existing(path)
+    }
+
+    /// As [`open`](RealDisk::open), but a missing directory is an error.
+    ///
+    /// # Errors
+    /// [`OpenDiskError`].
+    pub fn open_existing(path: &Path) -> Result<RealDisk, OpenDiskError> {
         let directory = File::open(path).map_err(|source| refused(path, source))?;
         let lock_path = path.join(LOCK_NAME);
         let lock = OpenOptions::new()

@@ -73,6 +73,17 @@ impl Backlog {
         self.deferred.take_if(|wanted| *wanted == allowed);
     }
 
+    /// Counts the puts in `ops`, in place of [`adjust`](Backlog::adjust).
+    pub(crate) fn count_puts(&mut self, ops: &[LogOp]) {
+        for op in ops {
+            if let LogOp::Put(slot, record) = op
+                && self.bytes_max > 0
+            {
+                self.count(*slot, record.len() as u64);
+            }
+        }
+    }
+
     /// Whether a compaction waits for the archive.
     pub(crate) fn is_deferring(&self) -> bool {
         self.deferred.is_some()

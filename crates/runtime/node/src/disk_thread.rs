@@ -6,6 +6,8 @@
 //!        during the last sync                                   └──▶ Durable 6 ──▶ core thread
 //! ```
 //!
+//! While several groups are busy, the member's journal syncs their appends together ([`shared_syncs`]).
+//!
 //! Invariants:
 //! - `WritesInOrder`: the core's writes arrive in the order of their sequence numbers, so one number stands for all before it.
 //! - `GatedOutput`: a message that names write `n` is released only after a sync that covers `n` has returned, unless the group skips
@@ -14,7 +16,11 @@
 //!   sends in response follows them.
 //! - `WriteFailureIsCrash`: a failed write or sync stops the node, and nothing more is released.
 
-use std::ops::RangeInclusive;
+mod shared_syncs;
+#[cfg(test)]
+mod tests;
+mod traced_syncs;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -22,11 +28,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use consensus::{GateQueue, StoreOp, WriteSeq};
 use disk::KeyedLog;
-use spans::SyncLog;
 use storage::{Disk, LogOp, ReadLogError, WriteLogError};
+use tokio::sync::oneshot;
 use transport::Outbox;
 use types::{Slot, Wire, assert_invariant};
 
+use self::traced_syncs::TracedSyncs;
 use crate::backlog::Backlog;
 use crate::combining_lock::Worker;
 use crate::driven::Driven;
@@ -35,13 +42,17 @@ use crate::inputs::{CoreInput, DiskInput, HeldFrame, Mailboxes};
 use crate::mailbox::BlockingBudget;
 use crate::scrub::Scrubber;
 use crate::shared::Shared;
-use crate::sync_mode::SyncMode;
+use crate::sync_mode::{JournalEvent, SyncMode};
 use crate::tap::LogRequest;
 
 /// The disk thread's state.
 pub(crate) struct DiskThread<P: Driven, D: Disk> {
     log: KeyedLog<D>,
     mode: SyncMode,
+    /// The last write that was taken from the inbox.
+    written: WriteSeq,
+    /// The last meta record that had to be synced.
+    meta: Option<P::Meta>,
     backlog: Backlog,
     /// Apart from the archive's, so that either can overflow alone. `None` until a mirror has asked.
     mirror_backlog: Option<Backlog>,
@@ -51,31 +62,50 @@ pub(crate) struct DiskThread<P: Driven, D: Disk> {
     shared: Arc<Shared>,
     scrubber: Scrubber,
     /// For traces; `None` while tracing is off.
-    syncs: Option<Arc<SyncLog>>,
+    syncs: Option<TracedSyncs>,
     /// The log's directory, for error messages.
     path: String,
     /// Empty between batches; kept to reuse its allocation.
     inputs: Vec<DiskInput<P>>,
 }
 
+/// The inputs of one batch, merged.
+#[derive(Default)]
+struct Batch {
+    ops: Vec<LogOp>,
+    has_writes: bool,
+    /// The last write that the journal has synced.
+    journaled: WriteSeq,
+    /// The journal asks the log to sync itself.
+    must_flush: bool,
+    reads: Vec<(Slot, Slot, u64)>,
+    archive_reads: Vec<(Slot, Slot, u64, oneshot::Sender<Vec<Bytes>>)>,
+}
+
 impl<P: Driven, D: Disk> DiskThread<P, D> {
     pub(crate) fn new(
-        (log, mode): (KeyedLog<D>, SyncMode),
+        (log, mut mode): (KeyedLog<D>, SyncMode),
         outbox: Outbox,
         mailboxes: Mailboxes<P>,
         shared: Arc<Shared>,
         scrub_bytes_per_second: u64,
         path: String,
     ) -> DiskThread<P, D> {
+        if let SyncMode::Shared(stream) = &mut mode {
+            let inbox = mailboxes.disk.clone();
+            stream.listen(move |event| shared_syncs::tell(&inbox, event));
+        }
         let scrubber = Scrubber::new(Instant::now(), scrub_bytes_per_second);
         let (gates, inputs) = (GateQueue::default(), Vec::new());
         let keyspace = shared.keyspace.as_deref().unwrap_or("default");
-        let syncs = spans::recorder().is_enabled().then(|| SyncLog::register(shared.cluster_id(), keyspace));
+        let syncs = spans::recorder().is_enabled().then(|| TracedSyncs::new(shared.cluster_id(), keyspace));
         let backlog =
             Backlog::new(shared.tap.settings.backlog_bytes, log.stored().last(), log.stored().size_bytes());
         DiskThread {
             log,
             mode,
+            written: WriteSeq::NONE,
+            meta: None,
             backlog,
             mirror_backlog: None,
             gates,
@@ -97,14 +127,57 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         }
     }
 
+    /// Runs the next batch if it waits for no disk, and otherwise leaves it in the inbox. Returns `false` if the node has failed.
+    fn work_without_blocking(&mut self) -> bool {
+        let mut inputs = std::mem::take(&mut self.inputs);
+        self.mailboxes.disk.take_if(&mut inputs, |inputs| self.is_nonblocking(inputs));
+        let batch = self.collect(&mut inputs);
+        self.inputs = inputs;
+        let done = batch.and_then(|batch| {
+            if batch.has_writes {
+                self.count_for_backlogs(&batch.ops);
+                self.submit(&batch.ops)?;
+            }
+            self.release(batch.journaled, BlockingBudget::Short);
+            Ok(())
+        });
+        done.map_err(|error| self.shared.fail(error)).is_ok()
+    }
+
     fn batch(&mut self, inputs: &mut Vec<DiskInput<P>>, budget: BlockingBudget) -> Result<(), NodeError> {
-        let mut ops = Vec::new();
-        let mut written = None;
-        let (mut reads, mut archive_reads) = (Vec::new(), Vec::new());
+        let Batch { mut ops, has_writes, journaled, must_flush, reads, archive_reads } =
+            self.collect(inputs)?;
+        // Recovery compacts in the first write, to drop records that are damaged or outdated.
+        let is_first_write = self.gates.durable() == WriteSeq::NONE;
+        for backlog in [&mut self.backlog].into_iter().chain(&mut self.mirror_backlog) {
+            backlog.adjust(&mut ops, self.log.stored().first(), || {
+                is_first_write || budget::disk::shortage(0).is_some()
+            });
+        }
+        self.shared.tap.is_deferring.store(self.backlog.is_deferring(), Ordering::Relaxed);
+        let is_journaled = !must_flush && self.is_for_journal(&ops);
+        if is_journaled {
+            self.submit(&ops)?;
+        }
+        self.release(journaled, budget);
+        // The backlog may have added a compaction where the core has written nothing.
+        if !is_journaled && (has_writes || must_flush || !ops.is_empty()) {
+            self.write(&ops)?;
+            self.release(self.written, budget);
+        }
+        for (first, last, bytes_max, reply) in archive_reads {
+            reply.send(self.stored_records(first, last, bytes_max)?).ok(); // the archive may have given up
+        }
+        reads.into_iter().try_for_each(|(first, last, bytes_max)| self.read(first, last, bytes_max))
+    }
+
+    /// Merges the inputs, and sends the frames that need not wait.
+    fn collect(&mut self, inputs: &mut Vec<DiskInput<P>>) -> Result<Batch, NodeError> {
+        let mut batch = Batch::default();
         for input in inputs.drain(..) {
             match input {
-                DiskInput::Write { seq, ops: more } => {
-                    let before = written.unwrap_or(self.gates.durable());
+                DiskInput::Write { seq, mut ops } => {
+                    let before = std::mem::replace(&mut self.written, seq);
                     assert_invariant!(
                         seq > before,
                         WritesInOrder,
@@ -112,8 +185,9 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                         seq.0,
                         before.0
                     );
-                    written = Some(seq);
-                    ops.extend(more.into_iter().map(log_op::<P>));
+                    self.take_lazy_meta(&mut ops);
+                    batch.has_writes = true;
+                    batch.ops.extend(ops.into_iter().map(log_op::<P>));
                 }
                 DiskInput::Send { after, frame } => {
                     // Its write may be durable already. Then it need not wait for this batch's sync.
@@ -128,63 +202,83 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
                     self.mirror_backlog.get_or_insert_with(backlog).set_archived(slot);
                 }
                 DiskInput::Tap(LogRequest::Read { first, last, bytes_max, reply }) => {
-                    archive_reads.push((first, last, bytes_max, reply));
+                    batch.archive_reads.push((first, last, bytes_max, reply));
                 }
-                DiskInput::Journal(event) => match event {},
-                DiskInput::Read { first, last, bytes_max } => reads.push((first, last, bytes_max)),
+                DiskInput::Journal(JournalEvent::Durable(write)) => batch.journaled = WriteSeq(write),
+                // The log may have room where the journal has none.
+                DiskInput::Journal(JournalEvent::Flush | JournalEvent::Failed { is_full: true, .. }) => {
+                    batch.must_flush = self.is_pinned();
+                }
+                DiskInput::Journal(JournalEvent::Failed { reason, .. }) => {
+                    let reason = format!("the member's journal has failed: {reason}");
+                    return Err(NodeError::Log { path: self.path.clone(), reason });
+                }
+                DiskInput::Read { first, last, bytes_max } => batch.reads.push((first, last, bytes_max)),
             }
         }
         self.outbox.flush();
-        // Recovery compacts in the first write, to drop records that are damaged or outdated.
-        let is_first_write = self.gates.durable() == WriteSeq::NONE;
-        for backlog in [&mut self.backlog].into_iter().chain(&mut self.mirror_backlog) {
-            backlog.adjust(&mut ops, self.log.stored().first(), || {
-                is_first_write || budget::disk::shortage(0).is_some()
-            });
+        if batch.has_writes {
+            self.note_write();
         }
-        self.shared.tap.is_deferring.store(self.backlog.is_deferring(), Ordering::Relaxed);
-        // The backlog may have added a compaction where the core has written nothing.
-        if written.is_some() || !ops.is_empty() {
-            self.write(&ops)?;
-        }
-        if let Some(upto) = written {
-            self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
-            self.outbox.flush();
-            self.report(upto, budget);
-        }
-        for (first, last, bytes_max, reply) in archive_reads {
-            reply.send(self.stored_records(first, last, bytes_max)?).ok(); // the archive may have given up
-        }
-        reads.into_iter().try_for_each(|(first, last, bytes_max)| self.read(first, last, bytes_max))
+        Ok(batch)
     }
 
-    /// Reports a sync to the core. This thread already blocked on fsync, so it may apply small commands inline. A caller with a long
+    /// Counts the puts in `ops`. A compaction that has become due is left to the next batch that may block.
+    fn count_for_backlogs(&mut self, ops: &[LogOp]) {
+        for backlog in [&mut self.backlog].into_iter().chain(&mut self.mirror_backlog) {
+            backlog.count_puts(ops);
+        }
+    }
+
+    /// Everything up to write `upto` is durable: releases what waited for that.
+    fn release(&mut self, upto: WriteSeq, budget: BlockingBudget) {
+        if upto <= self.gates.durable() {
+            return;
+        }
+        if let Some(syncs) = &mut self.syncs {
+            syncs.end(upto);
+        }
+        self.gates.open(upto).for_each(|frame| push(&mut self.outbox, &frame));
+        self.outbox.flush();
+        self.report(upto, budget);
+    }
+
+    /// Reports a sync to the core. A pool's thread may block on fsync, so it may also apply small commands inline. A caller with a long
     /// budget dispatches the follow-up work later.
     fn report(&self, upto: WriteSeq, budget: BlockingBudget) {
-        let budget = budget.max(BlockingBudget::Medium);
+        let budget = if budget == BlockingBudget::Owner { BlockingBudget::Medium } else { budget };
         self.mailboxes.core.bring(CoreInput::Durable { upto }, budget);
         if budget == BlockingBudget::Medium {
             self.mailboxes.finish(budget);
         }
     }
 
+    /// Appends `ops`, and syncs the log itself, with all that it has journaled.
     fn write(&mut self, ops: &[LogOp]) -> Result<(), NodeError> {
         let started = Instant::now();
-        if let Some(syncs) = &self.syncs {
-            syncs.begin();
-        }
         if let SyncMode::Skipped(unsynced) = &mut self.mode {
             let failed =
                 |error: std::io::Error| NodeError::Log { path: self.path.clone(), reason: error.to_string() };
             unsynced.before_write(ops, &self.shared).map_err(failed)?;
         }
-        self.log.append(ops).and_then(|()| self.log.sync()).map_err(|error| self.failed(&error))?;
-        if let Some(syncs) = &self.syncs {
-            syncs.end(slots_put(ops));
-        }
+        // A log that has been idle since its mark leaves the journal.
+        let is_active = !ops.is_empty() || self.log.stored().pending_bytes() > 0;
+        self.append(ops)?;
+        let synced = match &mut self.mode {
+            SyncMode::Shared(stream) => stream.sync(is_active, |mark| self.log.sync_with(mark)),
+            SyncMode::Own | SyncMode::Skipped(_) => self.log.sync(),
+        };
+        synced.map_err(|error| self.failed(&error))?;
         self.shared.metrics.log_sync.record(started.elapsed());
-        self.shared.metrics.log_bytes.add(ops.iter().map(op_bytes).sum());
         Ok(())
+    }
+
+    fn append(&mut self, ops: &[LogOp]) -> Result<(), NodeError> {
+        if let Some(syncs) = self.syncs.as_mut().filter(|_| self.written > self.gates.durable()) {
+            syncs.begin(self.written, ops);
+        }
+        self.shared.metrics.log_bytes.add(ops.iter().map(op_bytes).sum());
+        self.log.append(ops).map_err(|error| self.failed(&error))
     }
 
     fn stored_records(&self, first: Slot, last: Slot, bytes_max: u64) -> Result<Vec<Bytes>, NodeError> {
@@ -223,6 +317,9 @@ impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
     const NAME: &'static str = "disk";
 
     fn work(&mut self, budget: BlockingBudget) -> bool {
+        if matches!(budget, BlockingBudget::Short | BlockingBudget::Medium) {
+            return self.work_without_blocking();
+        }
         let mut inputs = std::mem::take(&mut self.inputs);
         if !self.mailboxes.disk.take_now(&mut inputs) {
             return false;
@@ -237,11 +334,18 @@ impl<P: Driven, D: Disk> Worker for DiskThread<P, D> {
         self.scrubber.due()
     }
 
-    fn end(self) {
-        if let SyncMode::Skipped(unsynced) = self.mode
-            && !self.shared.has_failed()
-            && let Err(error) = unsynced.close()
-        {
+    fn end(mut self) {
+        let closed = match self.mode {
+            SyncMode::Skipped(unsynced) if !self.shared.has_failed() => {
+                unsynced.close().map_err(|error| error.to_string())
+            }
+            // Leaves a log that needs no journal. After a failure too, since the journal has been given these records anyway.
+            SyncMode::Shared(mut stream) if stream.is_pinned() && self.log.stored().is_all_journaled() => {
+                stream.sync(false, |mark| self.log.sync_with(mark)).map_err(|error| with_sources(&error))
+            }
+            _ => Ok(()),
+        };
+        if let Err(error) = closed {
             tracing::warn!(path = self.path, "the log was not synced: {error}");
         }
     }
@@ -259,12 +363,6 @@ fn log_op<P: Driven>(op: StoreOp<P>) -> LogOp {
         StoreOp::CompactTo(slot) => LogOp::CompactTo(slot),
         StoreOp::ResetTo { at } => LogOp::ResetTo { at },
     }
-}
-
-/// From the lowest to the highest slot that `ops` write.
-fn slots_put(ops: &[LogOp]) -> Option<RangeInclusive<u64>> {
-    let slots = ops.iter().filter_map(|op| if let LogOp::Put(slot, _) = op { Some(slot.0) } else { None });
-    Some(slots.clone().min()?..=slots.max()?)
 }
 
 fn op_bytes(op: &LogOp) -> u64 {

@@ -385,7 +385,7 @@ fn start_disk<P: Driven, D: Disk + Send + 'static>(
 ) {
     let disk =
         DiskThread::new(log, outbox, mailboxes.clone(), workers.shared.clone(), scrub_bytes_per_second, path);
-    workers.start(disk, &mailboxes.disk, Class::Disk, Some(BlockingBudget::Long));
+    workers.start(disk, &mailboxes.disk, Class::Disk, Some(BlockingBudget::Short));
 }
 
 /// The core's configuration, common to all protocols.

@@ -32,6 +32,7 @@ use crate::member_file::MemberIdentity;
 use crate::repair::rules::{NewEpoch, Rules};
 use crate::state::{OpenError, OpenState, Opener, State, open_machine};
 use crate::stores::{log_failure, log_owner};
+use crate::sync_mode::open_with_journal;
 use crate::unsynced_log::forget_lost_tail;
 
 /// What a stopped member's data holds.
@@ -51,7 +52,7 @@ pub struct Survey {
     pub last: Slot,
     /// The last slot that the state holds.
     pub applied: Slot,
-    /// Slots above `last` that are damaged, and would be given up.
+    /// Slots above `last` that are damaged, and would be given up. A lost end of unknown length counts as one.
     pub damaged: u64,
 }
 
@@ -320,11 +321,12 @@ fn open_log(
     let protocol = identity.protocol;
     let rules = rules::of(protocol).ok_or(RepairError::Protocol { protocol })?;
     let log_path = member.join("log");
-    let disk = RealDisk::open(&log_path).map_err(StartError::from)?;
-    let key = key_of_directory(&log_path, keys)?;
-    let (log, recovery) =
-        KeyedLog::open_with(disk, log_owner(&identity), LogOptions::default(), key.as_ref())
-            .map_err(|error| log_failure(error, &identity, directory))?;
+    let ((log, recovery), _) = open_with_journal(directory, LogOptions::default(), |options| {
+        let disk = RealDisk::open(&log_path).map_err(StartError::from)?;
+        let key = key_of_directory(&log_path, keys)?;
+        let opened = KeyedLog::open_with(disk, log_owner(&identity), options, key.as_ref());
+        Ok::<_, RepairError>(opened.map_err(|error| log_failure(error, &identity, directory))?)
+    })?;
     Ok((identity, rules, log, recovery))
 }
 
@@ -335,7 +337,7 @@ fn keep(
     recovery: Recovery,
     (applied, last_epoch): (Slot, Epoch),
 ) -> Result<Kept, RepairError> {
-    let first = recovery.first;
+    let (first, tail_damaged) = (recovery.first, recovery.tail_damaged);
     if first > applied.next() {
         return Err(RepairError::Gap { applied, first });
     }
@@ -364,11 +366,11 @@ fn keep(
             Ok(_) | Err(_) => break,
         }
     }
-    kept.damaged = ended.above(kept.last);
+    kept.damaged = ended.above(kept.last) + u64::from(tail_damaged);
     kept.clearing = match ended {
         // The state came from a checkpoint that the log has not followed yet.
         ended if ended < applied => Some(LogOp::ResetTo { at: applied }),
-        ended if ended > kept.last => Some(LogOp::TruncateFrom(kept.last.next())),
+        ended if ended > kept.last || tail_damaged => Some(LogOp::TruncateFrom(kept.last.next())),
         _ => None,
     };
     Ok(kept)
@@ -407,6 +409,12 @@ mod tests {
         assert_eq!(of(recovery(1, damaged), 1, 1), (2, 2, 2, Some(LogOp::TruncateFrom(Slot(3)))));
         // What is below the state's slot is in the state.
         assert_eq!(of(recovery(1, vec![SlotState::Damaged, noop(2)]), 2, 2), (2, 2, 0, None));
+    }
+
+    #[test]
+    fn a_lost_end_is_reported_and_given_up() {
+        let lost = Recovery { tail_damaged: true, ..recovery(1, vec![noop(1), noop(1)]) };
+        assert_eq!(of(lost, 1, 1), (2, 1, 1, Some(LogOp::TruncateFrom(Slot(3)))));
     }
 
     /// Records of an older epoch lie above the state when it came from a checkpoint that the log has not followed yet.

@@ -17,7 +17,7 @@ use crate::rebuild::{self, Rebuilder};
 use crate::recovery::IntactLog;
 use crate::staging::Staged;
 use crate::state::{OpenState, State};
-use crate::sync_mode::SyncMode;
+use crate::sync_mode::{SyncMode, open_with_journal};
 use crate::unsynced_log::{UnsyncedLog, may_have_lost_tail};
 
 /// The log of a node, wherever it is.
@@ -70,19 +70,29 @@ impl Stores {
         let Identified { identity, is_written } = identified;
         let member = directory.join("member");
         let (log_path, state_path) = (member.join("log"), member.join("state"));
-        // Lock the log's directory first. Its header names its owner, so another member's files are never changed.
-        let disk = RealDisk::open(&log_path)?;
-        if !is_written && !identity.is_initial_member {
-            identity.write(&member)?; // before the log exists, because the flags alone do not give a joining member's id
-        }
-        let mode = match config.durability == Durability::Memory {
-            true => SyncMode::Skipped(UnsyncedLog::new(disk.sync_switch(), &member)),
-            false => SyncMode::Own,
-        };
         let keys = config.encryption.as_ref();
-        let (log, index) =
-            KeyedLog::open_index(disk, log_owner(&identity), log_options(config.log_segment_bytes), keys)
-                .map_err(|error| log_failure(error, &identity, &log_path))?;
+        let options =
+            LogOptions { starts_small: config.group.is_some(), ..log_options(config.log_segment_bytes) };
+        let ((sync_switch, (log, index)), stream) = open_with_journal(directory, options, |options| {
+            // Lock the log's directory first. Its header names its owner, so another member's files are never changed.
+            let disk = RealDisk::open(&log_path)?;
+            if !is_written && !identity.is_initial_member {
+                identity.write(&member)?; // before the log exists, because the flags alone do not give a joining member's id
+            }
+            let sync_switch = disk.sync_switch();
+            let opened = KeyedLog::open_index(disk, log_owner(&identity), options, keys);
+            Ok::<_, StartError>((
+                sync_switch,
+                opened.map_err(|error| log_failure(error, &identity, &log_path))?,
+            ))
+        })?;
+        let mode = match stream {
+            _ if config.durability == Durability::Memory => {
+                SyncMode::Skipped(UnsyncedLog::new(sync_switch, &member))
+            }
+            Some(stream) if config.group.is_some() => SyncMode::Shared(stream),
+            _ => SyncMode::Own,
+        };
         if !is_written && identity.is_initial_member {
             identity.write(&member)?; // only after the log's header has confirmed the identity
         }

@@ -1,8 +1,11 @@
 //! What goes into the log and what comes out of it: plain data and errors.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use types::{Buggify, NodeId, Slot, SlotState};
 
+use super::continuation::JournalSource;
 #[cfg(feature = "planted")]
 use super::planted::Planted;
 use crate::DiskError;
@@ -42,6 +45,10 @@ pub enum LogOp {
 pub struct LogOptions {
     /// The largest size of a segment file in bytes; those of a small log are smaller. A batch that is larger gets a larger segment of its own.
     pub segment_bytes: u64,
+    /// Whether a new log's file begins small and doubles, for a member with many logs that stay almost empty.
+    pub starts_small: bool,
+    /// Where the log's newest records are if its last batch has a mark. Without it, such a log is refused.
+    pub journal: Option<Arc<dyn JournalSource>>,
     /// What is done more often than usual, for the simulator.
     pub buggify: Buggify,
     /// The bug to plant, for the simulator's bug bank.
@@ -60,6 +67,8 @@ impl LogOptions {
     pub fn with_segment_bytes(segment_bytes: u64) -> LogOptions {
         LogOptions {
             segment_bytes: segment_bytes.min(SEGMENT_BYTES_LIMIT),
+            starts_small: false,
+            journal: None,
             buggify: Buggify::default(),
             #[cfg(feature = "planted")]
             planted: None,

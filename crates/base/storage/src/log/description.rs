@@ -10,6 +10,7 @@
 use bytes::Bytes;
 use types::{Reader, Slot, SlotState, Wire, WireError};
 
+use super::continuation::JournalMark;
 use super::sector::CONTENT_LEN;
 
 /// How many batches back a description tells which slots they touched.
@@ -42,10 +43,19 @@ pub(super) struct Description {
 /// One change, with the record's place in the data left to the order of the puts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum BatchOp {
-    Put { slot: Slot, len: u32, crc: u32 },
+    Put {
+        slot: Slot,
+        len: u32,
+        crc: u32,
+    },
     TruncateFrom(Slot),
     CompactTo(Slot),
     ResetTo(Slot),
+    /// The records from slot `next` on may be in a journal. It is the last operation of its batch.
+    Mark {
+        mark: JournalMark,
+        next: Slot,
+    },
 }
 
 /// How many sectors the parts of a batch take.
@@ -87,6 +97,7 @@ impl BatchOp {
     pub fn low(self) -> u64 {
         match self {
             BatchOp::Put { slot, .. } | BatchOp::TruncateFrom(slot) => slot.0,
+            BatchOp::Mark { next, .. } => next.0,
             BatchOp::CompactTo(_) => LOW_NONE,
             BatchOp::ResetTo(_) => 0,
         }
@@ -168,12 +179,16 @@ impl Wire for BatchOp {
             BatchOp::TruncateFrom(slot) => (2, slot),
             BatchOp::CompactTo(slot) => (3, slot),
             BatchOp::ResetTo(slot) => (4, slot),
+            BatchOp::Mark { next, .. } => (5, next),
         };
         tag.encode(out);
         slot.encode(out);
         if let BatchOp::Put { len, crc, .. } = self {
             len.encode(out);
             crc.encode(out);
+        }
+        if let BatchOp::Mark { mark, .. } = self {
+            mark.encode(out);
         }
     }
 
@@ -184,6 +199,7 @@ impl Wire for BatchOp {
             2 => Ok(BatchOp::TruncateFrom(slot)),
             3 => Ok(BatchOp::CompactTo(slot)),
             4 => Ok(BatchOp::ResetTo(slot)),
+            5 => Ok(BatchOp::Mark { mark: JournalMark::decode(input)?, next: slot }),
             tag => Err(WireError::Tag { what: "log operation", tag }),
         }
     }

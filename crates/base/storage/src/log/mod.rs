@@ -25,6 +25,7 @@
 
 mod api;
 mod batch;
+mod continuation;
 mod description;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
@@ -46,11 +47,14 @@ use bytes::Bytes;
 use types::Slot;
 
 pub use api::{Identity, LogOp, LogOptions, OpenLogError, ReadLogError, Recovery, WriteLogError};
+pub use continuation::{JournalEntry, JournalMark, JournalSource, JournalStream};
 #[cfg(feature = "planted")]
 pub use planted::Planted;
 pub use scrub::{ScrubCursor, ScrubDamage, Scrubbed};
+pub(crate) use segment::remove_all;
 
-use crate::Disk;
+use crate::{Disk, DiskError};
+use continuation::Continuation;
 use segment::{HEADER_SECTORS, Segment};
 use state::{Chain, Location, State};
 use write::Pending;
@@ -69,6 +73,8 @@ pub struct Log<D: Disk> {
     chain: Chain,
     state: State<Entry>,
     pending: Pending,
+    /// `None` unless the last batch has a mark.
+    continuation: Option<Continuation>,
     /// Sectors whose damage was reported when the log was opened, by segment and number.
     faulty: BTreeSet<(u64, u64)>,
     /// Set while the disk is being written, and for ever if that fails, so that the log refuses everything afterwards.
@@ -110,11 +116,20 @@ impl<D: Disk> Log<D> {
             chain: Chain::START,
             state: State::default(),
             pending: Pending::default(),
+            continuation: None,
             faulty: BTreeSet::new(),
             failed: false,
             #[cfg(feature = "planted")]
             previous_meta: types::SlotState::Missing,
         }
+    }
+
+    /// Whose log `disk` holds; `None` if it has no segment with a readable header.
+    ///
+    /// # Errors
+    /// The directory or a file cannot be opened.
+    pub fn stored_identity(disk: &D) -> Result<Option<Identity>, DiskError> {
+        segment::stored_identity(disk)
     }
 
     /// The first slot that the log holds or will hold: one above what has been compacted or reset.

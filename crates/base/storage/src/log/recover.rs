@@ -12,6 +12,7 @@ use types::{Buggify, Slot, SlotState, buggify};
 
 use super::api::{Identity, LogOptions, OpenLogError, Recovery};
 use super::batch::{Found, Record, Residue, record_sectors};
+use super::continuation::JournalMark;
 use super::description::{BatchOp, LOWS};
 use super::planted::plants;
 use super::sector::{SECTOR_LEN, Sector};
@@ -38,6 +39,8 @@ struct Scan {
     /// Whether a batch has been read: before that the log's bounds are not known.
     started: bool,
     state: State<(Location, Bytes)>,
+    /// That of the last batch, unless later batches are lost.
+    mark: Option<JournalMark>,
     /// Records that could not be read.
     unreadable: u64,
     report: Vec<String>,
@@ -68,7 +71,7 @@ impl Repairs {
 impl<D: Disk> Log<D> {
     /// Opens the log in `disk`, or creates it there.
     ///
-    /// A torn end is erased, sectors with an intact copy are repaired, and everything that is returned is synced,
+    /// A torn end is erased, sectors with an intact copy are repaired, the journal is replayed, and everything that is returned is synced,
     /// so that opening twice, or crashing in between, finds the same. Damaged slots are found damaged again until
     /// they are written, truncated, compacted or reset; a damaged meta record until it is set; and `tail_damaged`
     /// until a `TruncateFrom` or `ResetTo`: who cuts the log says, in the meta record of the same batch, what it
@@ -112,15 +115,16 @@ impl<D: Disk> Log<D> {
     fn scan(
         disk: D,
         identity: Identity,
-        options: LogOptions,
+        mut options: LogOptions,
         keeps_records: bool,
     ) -> Result<(Log<D>, Recovery), OpenLogError> {
+        let journal = options.journal.take();
         let mut scan = Scan::new(&options, keeps_records);
         let mut segments = load(&disk, &mut scan.report, &options.buggify)?;
         let created = segments.is_empty();
         let mut log = Log::empty(disk, identity, options);
         if created {
-            let bytes = log.growth_bytes();
+            let bytes = log.grown_bytes(1);
             segments.push((1, segment::create(&log.disk, identity, 1, 1, bytes, &log.options)?));
         }
         let newest = segments.last().map_or(1, |(number, _)| *number);
@@ -150,8 +154,12 @@ impl<D: Disk> Log<D> {
             log.segments.insert(number, segment);
         }
         log.disk.sync_dir()?;
-        let (state, recovery) = scan.finish(created)?;
+        let mark = scan.mark;
+        let (state, mut recovery) = scan.finish(created)?;
         (log.state, log.chain) = state;
+        if let Some(mark) = mark {
+            log.replay(mark, journal.as_deref(), &mut recovery)?;
+        }
         Ok((log, recovery))
     }
 }
@@ -272,6 +280,7 @@ impl Scan {
             lost: 0,
             started: false,
             state: State::default(),
+            mark: None,
             unreadable: 0,
             report: Vec::new(),
             options: options.clone(),
@@ -419,6 +428,7 @@ impl Scan {
 
     fn replay(&mut self, found: &Found, records: &[(Slot, Location, Record)]) {
         let mut records = records.iter();
+        self.mark = None;
         for op in &found.description.ops {
             match *op {
                 BatchOp::Put { slot, .. } => match records.next() {
@@ -430,6 +440,7 @@ impl Scan {
                 BatchOp::TruncateFrom(slot) => self.state.truncate_from(slot),
                 BatchOp::CompactTo(slot) => self.state.compact_to(slot),
                 BatchOp::ResetTo(at) => self.state.reset_to(at),
+                BatchOp::Mark { mark, .. } => self.mark = Some(mark),
             }
         }
         let meta = found.description.meta.clone();
@@ -497,6 +508,7 @@ impl Scan {
         );
         self.state.lose_from(low);
         self.state.tail_damaged |= low <= self.state.last.0.saturating_add(1);
+        self.state.tail_damaged |= self.mark.take().is_some();
         self.state.meta = SlotState::Damaged;
         let here = u64::from(residue.end > at);
         for _ in 0..self.lost.saturating_add(here).min(LOWS as u64) {

@@ -128,6 +128,35 @@ pub(super) fn check_header(content: &[u8], number: u64, identity: Identity) -> R
     Ok(())
 }
 
+/// The identity in the first header that can be read.
+pub(super) fn stored_identity<D: Disk>(disk: &D) -> Result<Option<Identity>, DiskError> {
+    let decode = |content: &[u8]| {
+        let mut input = Reader::new(Bytes::copy_from_slice(content.strip_prefix(&MAGIC)?));
+        let (_format, cluster) = (u32::decode(&mut input).ok()?, u64::decode(&mut input).ok()?);
+        let (node, _number) = (NodeId::decode(&mut input).ok()?, u64::decode(&mut input).ok()?);
+        Some(Identity { cluster, node, protocol: u8::decode(&mut input).ok()? })
+    };
+    for number in disk.list()?.iter().filter_map(|name| number(name)) {
+        let mut header = [0; HEADER_SECTORS as usize * SECTOR_LEN];
+        read_what_can_be_read(&disk.open(&name(number))?, 0, &mut header);
+        for (at, bytes) in (0..).zip(header.chunks(SECTOR_LEN)) {
+            if let Sector::Valid(_, content) = sector::open(number, at, bytes) {
+                return Ok(decode(content));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Removes all segments, the oldest first, so that a crash never leaves what looks like a shorter log.
+pub(crate) fn remove_all<D: Disk>(disk: &D) -> Result<(), DiskError> {
+    for name in disk.list()?.iter().filter(|name| number(name).is_some()) {
+        disk.remove(name)?;
+        disk.sync_dir()?;
+    }
+    Ok(())
+}
+
 /// Says that neither copy of a header can be read.
 pub(super) fn unreadable_header(number: u64) -> String {
     format!("both copies of the header of {} are damaged", name(number))

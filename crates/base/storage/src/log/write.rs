@@ -4,6 +4,7 @@ use bytes::Bytes;
 use types::{Buggify, Slot, SlotState, Wire, assert_invariant, buggify};
 
 use super::api::{LogOp, WriteLogError};
+use super::continuation::{Continuation, JournalMark};
 use super::description::{BatchOp, Description};
 #[cfg(feature = "planted")]
 use super::planted::Planted;
@@ -17,11 +18,20 @@ use crate::{Disk, DiskError, DiskFile};
 /// Bytes of records that are written as one batch at most.
 pub(super) const BATCH_BYTES_MAX: u64 = 1 << 30;
 
+/// The first size of a log that [starts small](super::LogOptions::starts_small).
+const SMALL_BYTES: u64 = 64 << 10;
+
 /// What was appended since the last sync: the next batch on disk.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
-    ops: Vec<BatchOp>,
-    records: Vec<u8>,
+    pub ops: Vec<BatchOp>,
+    pub records: Vec<Bytes>,
+    /// Bytes of `records`.
+    pub records_len: usize,
+    /// How many of `ops` were handed to the journal.
+    pub journaled: usize,
+    /// Whether it sets the meta record, or replaces or forgets records other than by compaction.
+    pub rewrites: bool,
     /// Whether anything was appended: also a batch that only sets the meta record.
     any: bool,
     /// What the log was before.
@@ -61,19 +71,37 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Makes everything appended durable, with one write and one sync of a file.
+    /// Replaces the meta record by one that a crash may lose. The next batch stores it.
+    pub fn set_meta_lazily(&mut self, meta: Bytes) {
+        self.state.meta = SlotState::Ok(meta);
+    }
+
+    /// Makes everything appended durable, with one write and one sync of a file. The log needs no journal afterwards.
     ///
     /// # Errors
     /// [`WriteLogError::Disk`]. What is on the disk is then unknown for ever: the log refuses everything
     /// afterwards, and must be opened again. A sync that failed may not be tried again, because the system may
     /// have dropped the data ("Can Applications Recover from fsync Failures?", USENIX ATC 2020).
     pub fn sync(&mut self) -> Result<(), WriteLogError> {
+        self.sync_with(None)
+    }
+
+    /// As [`sync`](Log::sync), and says with `mark` that later records may be in a journal.
+    ///
+    /// # Errors
+    /// As there.
+    pub fn sync_with(&mut self, mark: Option<JournalMark>) -> Result<(), WriteLogError> {
         if self.failed {
             return Err(WriteLogError::Failed);
         }
-        if !self.pending.any {
+        if !self.pending.any && mark.is_none() && self.continuation.is_none() {
             return Ok(());
         }
+        self.pending.ops.extend(mark.map(|mark| BatchOp::Mark { mark, next: after(self.state.last) }));
+        self.continuation = mark.map(|JournalMark { stream, .. }| {
+            let was_marked = self.continuation.is_some_and(|before| before.stream == stream);
+            Continuation { stream, may_journal: was_marked && !self.pending.rewrites }
+        });
         self.failed = !plants!(self.options, FailureIsForgotten);
         self.write_batch()?;
         self.failed = false;
@@ -83,7 +111,7 @@ impl<D: Disk> Log<D> {
     /// Checks the preconditions of `ops` without applying them. Returns the first and the last slot that they will leave.
     fn check(&self, ops: &[LogOp]) -> Result<(Slot, Slot), WriteLogError> {
         let (mut first, mut last) = (self.state.first, self.state.last);
-        let mut bytes = self.pending.records.len() as u64;
+        let mut bytes = self.pending.records_len as u64;
         for op in ops {
             match op {
                 LogOp::SetMeta(meta) => bytes += meta.len() as u64,
@@ -131,6 +159,11 @@ impl<D: Disk> Log<D> {
     }
 
     fn take(&mut self, op: &LogOp) {
+        self.pending.rewrites |= match op {
+            LogOp::Put(slot, _) => *slot <= self.state.last,
+            LogOp::CompactTo(_) => false,
+            LogOp::SetMeta(_) | LogOp::TruncateFrom(_) | LogOp::ResetTo { .. } => true,
+        };
         let op = match op {
             LogOp::SetMeta(meta) => {
                 self.state.meta = SlotState::Ok(meta.clone());
@@ -139,7 +172,8 @@ impl<D: Disk> Log<D> {
             LogOp::Put(slot, record) => {
                 let index = self.pending.ops.len();
                 self.state.put(*slot, Entry::Pending { index, record: record.clone() });
-                self.pending.records.extend_from_slice(record);
+                self.pending.records.push(record.clone());
+                self.pending.records_len += record.len();
                 put(*slot, record)
             }
             LogOp::TruncateFrom(slot) => {
@@ -162,11 +196,15 @@ impl<D: Disk> Log<D> {
         let pending = std::mem::take(&mut self.pending);
         let description = self.describe(&pending);
         let (head, low) = (description.to_bytes(), description.low());
-        let total = batch::layout(&head, pending.records.len()).total();
+        let total = batch::layout(&head, pending.records_len).total();
         let compacts = pending.ops.iter().any(|op| matches!(op, BatchOp::CompactTo(_)));
         self.make_room(total, compacts && self.state.records.is_empty())?;
+        let records = match &pending.records[..] {
+            [only] => only.clone(),
+            several => several.concat().into(),
+        };
         let (stamp, data, bytes) =
-            batch::encode(self.current, self.next_sector, self.chain.next, (&head, low), &pending.records);
+            batch::encode(self.current, self.next_sector, self.chain.next, (&head, low), &records);
         assert_invariant!(
             bytes.len() as u64 == total * SECTOR_LEN as u64,
             SyncStoresAll,
@@ -195,7 +233,7 @@ impl<D: Disk> Log<D> {
             None => (self.state.first, self.state.last, self.state.tail_damaged),
         };
         Description {
-            data_len: u32::try_from(pending.records.len()).expect("a batch is limited in bytes"),
+            data_len: u32::try_from(pending.records_len).expect("a batch is limited in bytes"),
             prev_stamp: self.chain.stamp,
             tail_damaged,
             first,
@@ -245,7 +283,7 @@ impl<D: Disk> Log<D> {
         let end = (self.next_sector + sectors) * SECTOR_LEN as u64;
         let grown = match buggify!(self.options.buggify, "storage.grow.no_further") {
             true => end,
-            false => end.next_multiple_of(self.growth_bytes()),
+            false => self.grown_bytes(end),
         };
         match self.segments.get_mut(&self.current) {
             Some(segment) if segment.bytes < end => {
@@ -266,7 +304,13 @@ impl<D: Disk> Log<D> {
         (log_bytes / 4).max(4 * GROWTH_BYTES)
     }
 
-    pub(super) fn growth_bytes(&self) -> u64 {
+    /// The size to which a file grows that must hold `bytes`.
+    pub(super) fn grown_bytes(&self, bytes: u64) -> u64 {
+        let grown = bytes.next_multiple_of(self.growth_bytes());
+        if self.options.starts_small { grown.min(bytes.next_power_of_two().max(SMALL_BYTES)) } else { grown }
+    }
+
+    fn growth_bytes(&self) -> u64 {
         if buggify!(self.options.buggify, "storage.grow.by_a_sector") {
             return SECTOR_LEN as u64;
         }
@@ -310,10 +354,10 @@ impl<D: Disk> Log<D> {
             }
         }
         assert_invariant!(
-            offset as usize == pending.records.len(),
+            offset as usize == pending.records_len,
             SyncStoresAll,
             "a batch describes {offset} bytes of records, and holds {}",
-            pending.records.len()
+            pending.records_len
         );
     }
 

@@ -24,8 +24,11 @@ impl<P: Driven> CoreThread<P> {
         } else {
             self.outbox.flush();
         }
-        if !self.disk.is_empty() {
-            self.mailboxes.disk.pass(self.disk.drain(..), self.budget);
+        match self.budget {
+            _ if self.disk.is_empty() => {}
+            BlockingBudget::Long => self.mailboxes.disk.pass(self.disk.drain(..), self.budget),
+            // Writes for the journal are handed over by this thread.
+            _ => self.mailboxes.disk.bring_all(self.disk.drain(..), 0, BlockingBudget::Short),
         }
     }
 
