@@ -10,7 +10,7 @@ use crate::journal;
 use crate::setup::pick;
 use crate::site::{Lane, Site};
 
-/// Cuts the power, and damages the log or the state of one of the member's replicas.
+/// Cuts the power, and damages the member's journal, or the log or the state of one of its replicas.
 pub fn any_replica(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Result<()> {
     site.lose_power(node, lasts)?;
     let groups =
@@ -20,7 +20,10 @@ pub fn any_replica(site: &mut Site, node: usize, lasts: Duration) -> anyhow::Res
     replicas.push("member".to_owned());
     let replica = &replicas[site.rng.below(replicas.len() as u64) as usize];
     let directory = format!("{replica}/{}", pick(&mut site.rng, &["log", "state"]));
-    flip_bits(site, node, &directory, 1, lasts)
+    let shared = fs::read_dir(site.cluster.nodes[node].data_dir.join("journal")).into_iter().flatten();
+    // Beside its lock, it has a segment only while it is in use.
+    let hits_journal = shared.count() > 1 && site.rng.below(2) == 0;
+    flip_bits(site, node, if hits_journal { "journal" } else { &directory }, 1, lasts)
 }
 
 /// Does nothing while members change, or if another member has been damaged: two can lose the only copies of a write.

@@ -86,6 +86,7 @@ pub use errors::{JoinError, NodeError, StartError};
 pub use handle::{Handle, Health, MachineHandle, Outage};
 pub use identify::{holds_member, stored_token};
 pub use invariant_record::InvariantRecord;
+pub use journal::Journal;
 pub use member::{MemberInfo, Publication};
 pub use metrics::Metrics;
 pub use net::{BindError, bind_tcp};

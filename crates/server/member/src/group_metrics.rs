@@ -78,10 +78,23 @@ impl Collector for GroupMetrics {
         );
 
         let name = "althing_group_log_sync_duration_seconds";
-        text.family(name, "histogram", "How long syncs of the log took.");
+        text.family(name, "histogram", "How long syncs of the group's own log took.");
         for (labels, group) in &groups {
             let syncs = group.node.metrics().log_sync.snapshot();
             text.histogram(name, labels, syncs.buckets, syncs.count, syncs.sum_seconds);
         }
+
+        let node::Storage::Directory(data_dir) = &self.0.keyspaces.config().storage else { return };
+        let journal = node::Journal::of(data_dir);
+        let (name, journal) = ("althing_journal_sync_duration_seconds", journal.metrics());
+        let syncs = journal.syncs.snapshot();
+        text.family(name, "histogram", "How long syncs of the journal took, which busy groups share.");
+        text.histogram(name, "", syncs.buckets, syncs.count, syncs.sum_seconds);
+        text.counter(
+            "althing_journal_writes_total",
+            "Writes of groups that the journal synced.",
+            journal.writes.get(),
+        );
+        text.gauge("althing_journal_bytes", "Bytes of the journal on disk.", journal.size_bytes.get());
     }
 }

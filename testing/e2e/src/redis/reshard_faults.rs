@@ -116,7 +116,8 @@ fn lost_steps(althing: &Althing) -> anyhow::Result<()> {
     let (earlier, backup) = (cluster.dir().join("earlier"), cluster.dir().join("backup.rdb"));
     cluster.redis("redis", 0)?.call(&format!("set {TO_THIRD} outdated"))?;
     cluster.admin().run("keyspace reshard redis --shards 2")?;
-    cluster.kill(&[0])?;
+    // After a kill, the shard's directory would not be complete without the journal.
+    cluster.stop(0, Signal::TERM)?;
     tools::run(Command::new("cp").arg("-R").arg(&shard).arg(&earlier))?;
     members::restart(&mut cluster, &[0])?;
 
