@@ -59,7 +59,7 @@ async fn serve(client: &Client, args: &GatewayArgs) -> Outcome {
     let successor = handover::offer(&args.data_dir, own, predecessor.is_some());
     match predecessor {
         Some(predecessor) => predecessor.dismiss(),
-        None => notify::tell("READY=1"),
+        None => drop(tokio::spawn(tell_ready(gateway.monitor()))),
     }
     for port in args.listen.iter().chain(&args.tcp) {
         tracing::info!(address = port.address, "the gateway is listening");
@@ -103,6 +103,13 @@ fn bind_admin(address: &str, inherited: &mut Sockets, own: &mut Sockets) -> Resu
         .map_err(failure)?;
     own.keep(address, &socket)?;
     socket.set_nonblocking(true).and_then(|()| TcpListener::from_std(socket)).map_err(failure)
+}
+
+/// Tells systemd that the gateway is ready when it no longer answers 503 for lack of routes. A gateway that cannot reach the cluster
+/// tells it all the same, since systemd would otherwise stop it.
+async fn tell_ready(monitor: Monitor) {
+    wait_for_routes(&monitor).await.ok();
+    notify::tell("READY=1");
 }
 
 /// Meanwhile the predecessor serves.
