@@ -96,7 +96,7 @@ pub enum Part {
     Bugbank,
     /// The simulation of whole servers finds each planted fault of the releases
     ClusterBugbank,
-    /// The manual builds with mdBook; its tutorial and each service's first example run as written
+    /// The manual builds with mdBook; its tutorial, each service's first example and the runbooks run as written
     Manual,
     /// The tarball, unpacked outside the checkout: its own copy of the tutorial, and Patroni on it
     Package,
@@ -267,7 +267,9 @@ impl Part {
             Part::ClusterBugbank => command::run(Command::new(tasks::sim_cluster()?).arg("--bugbank")),
             Part::Manual => {
                 debian::install(&["python3-venv"])?;
-                book::build().and_then(|()| suite(&["manual"]))
+                book::build()?;
+                suite(&["manual"])?;
+                suite(&["runbooks", "--released", &released::build(released::LATEST)?])
             }
             Part::Package => try_tarball(&package::run(None)?),
         }

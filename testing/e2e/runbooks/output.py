@@ -5,11 +5,11 @@ import re
 # Values that differ from run to run. A page shows one real value, and any other of the same kind matches it.
 KINDS = {
     "time": r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d:\d\d(?:\.\d+)?Z?|\d{8}T\d{6}Z(?:-[0-9a-f]{4,8}\b)?",
+    "revision": r"(?<=revision )\d+",
     "id": r"\b[0-9a-f]{8,}\b|(?<![\w.-])(?:d|\d+)-\d+\b|\b0x[0-9a-f]+\b",
     "size": r"\b\d+(?:\.\d+)? ?(?:B|[KMG]iB|[kKMG]B|bytes)\b",
     "duration": r"\b\d+(?:\.\d+)? ?(?:µs|ms|s|m|h)\b",
-    "version": r"(?<![\d.])\d+\.\d+\.\d+(?!\.?\d)",
-    "revision": r"(?<=revision )\d+",
+    "version": r"(?<![\d.])\d+\.\d+\.\d+(?!\.?[\d…])",
 }
 # Further kinds, which a block asks for with `varies=`.
 OPTIONAL_KINDS = {"members": r"\bn\d\b(?: \(\w\))?", "numbers": r"(?<![\w.:])\d+(?:[.,]\d+)?(?!\.?\d)"}

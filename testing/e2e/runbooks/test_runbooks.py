@@ -56,6 +56,7 @@ class Outputs(unittest.TestCase):
         for right, wrong in (("2000", "2001"), ("4294967296", "2147483648"), ("10.0.0.1", "10.0.0.2"), ("12 B", "none")):
             self.assertIsNone(output.match(shown, printed.replace(right, wrong), []), wrong)
         self.assertIsNotNone(output.match(shown, printed.replace("2000", "2001"), ["numbers"]))
+        self.assertIsNotNone(output.match("ok, revision 31327065508297", "ok, revision 3", []))
 
     def test_every_line_counts_unless_the_page_leaves_it_out(self) -> None:
         self.assertIsNone(output.match("a", "warning\na", []))

@@ -71,6 +71,8 @@ enum Suite {
     Login(e2e::login::LoginOptions),
     /// The manual's tutorial, and the first example of each service's page, run from the Markdown.
     Manual(e2e::manual::ManualOptions),
+    /// The manual's operating and migrating pages, run from the Markdown on machines made of namespaces.
+    Runbooks(e2e::manual::runbooks::RunbooksOptions),
     /// PyPI's dtmcli runs a saga, a TCC and messages while the leader is killed, and then all members.
     Sagas,
     /// The service registry across crashes, and judged by Consul's clients, dig, Prometheus, Traefik, Envoy and grpcio.
@@ -138,6 +140,7 @@ fn main() -> anyhow::Result<()> {
         Suite::Locks => e2e::locks::run(&althing),
         Suite::Login(options) => e2e::login::run(&althing, &options),
         Suite::Manual(options) => e2e::manual::run(&althing, &options),
+        Suite::Runbooks(options) => e2e::manual::runbooks::run(&althing, &options),
         Suite::Sagas => e2e::sagas::run(&althing),
         Suite::Registry(options) => e2e::registry::run(&althing, &options),
         Suite::Gateway(options) => e2e::gateway::run(&althing, &options),

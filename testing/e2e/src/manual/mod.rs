@@ -3,6 +3,7 @@
 //! The examples use the standard ports, so they run in a network namespace of their own.
 
 pub(crate) mod examples;
+pub mod runbooks;
 pub(crate) mod shell;
 
 use std::path::{Path, PathBuf};

@@ -1,0 +1,67 @@
+//! Runs the manual's runbooks. This installs the programs that they need, and `testing/e2e/runbooks` does the rest.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
+
+use crate::registry::setup::conda_program;
+
+/// Files that the pages need, and their Debian packages.
+const PACKAGES: [(&str, &str); 10] = [
+    ("/usr/bin/curl", "curl"),
+    ("/usr/bin/dig", "bind9-dnsutils"),
+    ("/usr/bin/ip", "iproute2"),
+    ("/usr/bin/jq", "jq"),
+    ("/usr/bin/nc", "netcat-openbsd"),
+    ("/usr/bin/openssl", "openssl"),
+    ("/usr/bin/python3", "python3"),
+    ("/usr/bin/redis-server", "redis-server"),
+    ("/usr/sbin/nginx", "nginx-light"),
+    ("/usr/share/zookeeper/bin/zkServer.sh", "zookeeper"),
+];
+
+/// Options of the suite.
+#[derive(clap::Args)]
+pub struct RunbooksOptions {
+    /// Pages such as operating/members.md, or one scene such as operating/members.md#quorum [default: all]
+    pages: Vec<String>,
+    /// The last release's althing binary, for the page on upgrading; `cargo xtask full manual` builds it
+    #[arg(long, value_name = "FILE")]
+    released: PathBuf,
+    /// Write each output that differs into its page
+    #[arg(long)]
+    update: bool,
+}
+
+/// Runs the pages. One that fails does not stop the others.
+///
+/// # Errors
+/// A command fails, or prints something other than its page shows.
+pub fn run(althing: &Althing, options: &RunbooksOptions) -> anyhow::Result<()> {
+    for (file, package) in PACKAGES {
+        if !Path::new(file).is_file() {
+            tools::install(&[package])?;
+        }
+    }
+    let etcd = tools::etcd()?;
+    let programs = [
+        ("althing", althing.binary.clone()),
+        ("released", options.released.clone()),
+        ("consul", conda_program("consul")?),
+        ("etcd", etcd.join("etcd")),
+        ("etcdctl", etcd.join("etcdctl")),
+        ("etcdutl", etcd.join("etcdutl")),
+    ];
+    let status = Command::new("/usr/bin/python3")
+        .arg("-B")
+        .arg(tools::scripts_dir().join("runbooks/main.py"))
+        .args(programs.map(|(name, file)| format!("--program={name}={}", file.display())))
+        .args(options.update.then_some("--update"))
+        .args(&options.pages)
+        .status()
+        .context("cannot start python3")?;
+    ensure!(status.success(), "the runbooks ended with {status}");
+    Ok(())
+}
