@@ -19,6 +19,11 @@ pub const BUGS: &[Bug] = &[
         effect: "A restarted member serves its old state before it has caught up",
     },
     Bug {
+        name: "memory-replica-votes-at-once",
+        crates: "node",
+        effect: "A restarted replica of a memory-only keyspace votes as if it still had its log",
+    },
+    Bug {
         name: "delete-in-pieces",
         crates: "kv-store",
         effect: "A large range is deleted by two entries, so it is half there at one revision",
