@@ -286,6 +286,7 @@ fn keyspaces() -> anyhow::Result<()> {
         suite(&["keyspaces", part])?;
     }
     suite(&["keyspaces", "mixed-versions", "--released", &released::build(released::FIRST)?])?;
+    command::cargo(&["test", "--package", "storage", "--lib", "journal", "--", "--ignored"])?;
     command::cargo(&["test", "--package", "sim-keyspaces", "--", "--ignored"])
 }
 

@@ -49,6 +49,21 @@ pub const BUGS: &[Bug] = &[
         effect: "A restart that replays the log in pieces leaves out every fourth entry",
     },
     Bug {
+        name: "journal-acknowledges-early",
+        crates: "journal",
+        effect: "A group's write counts as durable before the journal has synced it",
+    },
+    Bug {
+        name: "journal-replay-stops-early",
+        crates: "journal",
+        effect: "After a crash, a log gets only the first half of its journaled writes",
+    },
+    Bug {
+        name: "journal-drops-needed-rounds",
+        crates: "journal",
+        effect: "The journal drops old rounds before every group has written them to its own log",
+    },
+    Bug {
         name: "script-reads-old-state",
         crates: "redis-store",
         effect: "A read-only script runs beside the log without waiting for earlier writes",
