@@ -7,7 +7,7 @@ use cluster::process::Process;
 use cluster::wait::eventually;
 use cluster::{Cluster, free_port, http, tools};
 
-use super::{Run, Unit};
+use super::{Run, Unit, without_disk};
 
 const CONNECTIONS: u32 = 32;
 
@@ -23,12 +23,23 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
         Ok(cluster)
     })?;
     let requests = 500 * run.extent.seconds;
-    for test in ["set", "get"] {
+    let mut compare = |workload, test| {
         let ours = clusters.iter().map(|it| it.port("memcached", 0));
-        run.compare(("memcached", test, Unit::PerSecond), port, ours, |port| {
+        run.compare(("memcached", workload, Unit::PerSecond), port, ours, |port| {
             requests_per_second(*port, test, requests)
         });
+    };
+    compare("set", "set");
+    compare("get", "get");
+    for cluster in &clusters {
+        let admin = cluster.admin();
+        admin.run("keyspace delete memcached --yes")?;
+        without_disk(|it| {
+            admin.run(&format!("keyspace create memcached --model redis --durability {it}")).map(drop)
+        })?;
+        eventually(|| requests_per_second(cluster.port("memcached", 0), "set", 1))?;
     }
+    compare("set, no log", "set");
     Ok(())
 }
 

@@ -45,6 +45,8 @@ pub struct Flags {
 enum Part {
     /// Throughput of one member and of three
     Valkey,
+    /// Throughput of 15 shards beside that of one
+    Shards,
     /// Throughput of one member
     Memcached,
     /// CPU time and memory of the gateway
@@ -82,6 +84,7 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
         let started = Instant::now();
         let measured = match part {
             Part::Valkey => valkey::measure(&mut run),
+            Part::Shards => valkey::measure_shards(&mut run),
             Part::Memcached => memcached::measure(&mut run),
             Part::Nginx => gateway::measure(&mut run),
             Part::Etcd => etcd::measure(&mut run),
@@ -106,6 +109,14 @@ pub fn run(flags: &Flags) -> anyhow::Result<()> {
     }
     ensure!(failures.is_empty(), "rows are missing: {}", failures.join("; "));
     Ok(())
+}
+
+/// Creates a keyspace with the least durability that a build has. A baseline may lack `none`.
+fn without_disk(create: impl Fn(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    create("none").or_else(|error| match format!("{error:#}").contains("invalid value") {
+        true => create("memory"),
+        false => Err(error),
+    })
 }
 
 impl Run {

@@ -1,14 +1,16 @@
-//! Redis keyspaces beside one Valkey, under `valkey-benchmark` and BullMQ.
+//! Redis keyspaces beside Valkey, under `valkey-benchmark` and BullMQ.
 
 use std::path::PathBuf;
 use std::process::Command;
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
+use cluster::redis::Connection;
+use cluster::wait::eventually;
 use cluster::{Cluster, tools};
 use e2e::redis::programs::{self, Redis};
 use e2e::redis::{bullmq, members};
 
-use super::{Run, Unit};
+use super::{Run, Unit, without_disk};
 
 pub const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -28,6 +30,9 @@ const ONE_MEMBER: [Load; 4] = [
 const IN_MEMORY: Load = ("SET, pipeline of 16, no log", SET, 16);
 const THREE_MEMBERS: [Load; 2] = [("SET, 3 members", SET, 1), ("GET, 3 members", GET, 1)];
 
+/// As many as fit beside `default` in a member of the releases that have 16 groups.
+const SHARDS: u32 = 15;
+
 pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     let valkey = start(&DURABLE)?;
     let single = run.start(|build| members::start(build, 1))?;
@@ -39,18 +44,54 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
     run.compare(("Valkey", "BullMQ job", Unit::PerSecond), valkey.port, ours, |port| {
         bullmq::jobs_per_second(*port, jobs)
     });
-    single.iter().try_for_each(|it| members::create_second(it, "--durability memory"))?;
+    for cluster in &single {
+        without_disk(|durability| members::create_second(cluster, &format!("--durability {durability}")))?;
+    }
     let without_log = start(&[])?;
     fill(run, without_log.port, &single, members::SECOND)?;
     compare(run, IN_MEMORY, vec![without_log.port], single.iter().map(|it| it.ports(members::SECOND)));
     drop((single, without_log));
 
     let clusters = run.start(|build| members::start(build, 3))?;
+    let _replicas = [replica_of(&valkey)?, replica_of(&valkey)?];
     fill(run, valkey.port, &clusters, "redis")?;
     for load in THREE_MEMBERS {
         compare(run, load, vec![valkey.port; 3], clusters.iter().map(|it| it.ports("redis")));
     }
     Ok(())
+}
+
+/// Three members with many shards, beside the same build with one. The baseline is shown against that too.
+pub fn measure_shards(run: &mut Run) -> anyhow::Result<()> {
+    let start = |build: &_, shards: u32| {
+        let cluster = Cluster::plan(build, 3)?.with_ports(&[members::SECOND])?.started()?;
+        members::create_second(&cluster, &format!("--shards {shards}"))?;
+        anyhow::Ok(cluster)
+    };
+    let (one, many) = (start(&run.builds[0], 1)?, run.start(|build| start(build, SHARDS))?);
+    let (seconds, keys) = (run.extent.seconds, run.extent.keys);
+    // A cluster client sends each key to its shard's leader, and needs its own hash tag for that.
+    let arguments = format!("-c 48 --duration {seconds} -r {keys} set key:{{tag}}:__rand_int__ xxx");
+    let label = ("Althing, 1 shard", "SET over 15 shards, 3 members", Unit::PerSecond);
+    let leader = one.port(members::SECOND, one.leader_of(members::SECOND)?);
+    let ours = many.iter().map(|it| (it.port(members::SECOND, 0), format!("--cluster {arguments}")));
+    run.compare(label, (leader, arguments.clone()), ours, |(port, arguments)| {
+        requests_per_second(*port, arguments)
+    });
+    Ok(())
+}
+
+/// An asynchronous replica that syncs its own log too, once it has caught up.
+fn replica_of(primary: &Redis) -> anyhow::Result<Redis> {
+    Connection::open(primary.port)?.call("config set repl-diskless-sync-delay 0")?;
+    let replica = start(&DURABLE)?;
+    Connection::open(replica.port)?.call(&format!("replicaof 127.0.0.1 {}", primary.port))?;
+    eventually(|| {
+        let link = Connection::open(replica.port)?.info("master_link_status")?;
+        ensure!(link == "up", "the link of Valkey's replica is {link}");
+        Ok(())
+    })?;
+    Ok(replica)
 }
 
 pub fn program(name: &str) -> anyhow::Result<PathBuf> {
