@@ -83,7 +83,8 @@ fn phases(site: &mut Site, schedule: Schedule, faults_began: &OnceLock<Duration>
         processes::set_login(None);
         net::set_token(None);
     }
-    check("doctor", doctor::finds_at_most(site, &damage::findings(site)))?;
+    let explained = [damage::findings(site), vec!["keyspace volatile lost its data".to_owned()]].concat();
+    check("doctor", doctor::finds_at_most(site, &explained))?;
     check("replicas are equal", digests::compare(&site.cluster))?;
     if let Some(ladder) = ladder {
         check("archive", archive::check(site, ladder))?;

@@ -11,7 +11,7 @@ use workloads::lifecycle::Lifecycle;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
-use workloads::redis::{RedisKeys, Scripts, Structures};
+use workloads::redis::{MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
@@ -42,6 +42,9 @@ impl Service {
         self.name != "etcd-clients" && SERVICES.iter().any(|workload| workload.name == self.name)
     }
 }
+
+/// The service whose keyspace has no files. A mirror does not copy it.
+pub const MEMORY_ONLY: &str = "memory-only";
 
 pub const SERVICES: &[Service] = &[
     Service {
@@ -79,6 +82,12 @@ pub const SERVICES: &[Service] = &[
         port: "scripts",
         create: Some("--model redis --replicas 3"),
         start: |cluster| Ok(Running::start("scripts", Scripts("scripts"), cluster)),
+    },
+    Service {
+        name: MEMORY_ONLY,
+        port: "volatile",
+        create: Some("--model redis --replicas 3 --durability none"),
+        start: |cluster| Ok(Running::start(MEMORY_ONLY, MemoryOnly::new("volatile", cluster), cluster)),
     },
     Service {
         name: "memcached",

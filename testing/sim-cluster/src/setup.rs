@@ -10,7 +10,7 @@ use types::Rng;
 
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
-use crate::services::{SERVICES, Service};
+use crate::services::{MEMORY_ONLY, SERVICES, Service};
 use crate::{archive, attrition};
 
 /// Holds the key of clusters that encrypt their data.
@@ -98,6 +98,7 @@ impl Setup {
         let mut services = choose_services(&mut rng, options, wants_authentication);
         if options.mirror {
             flags.push("--allow-anonymous-backups".to_owned());
+            services.retain(|service| service.name != MEMORY_ONLY);
         } else {
             services.extend(choose_dialogues(seed, options, wants_authentication));
         }

@@ -220,7 +220,8 @@ fn losses(catalog: &Catalog, survivors: &[NodeId], kept: &[GroupId]) -> Vec<Stri
         };
         Some(format!("keyspace {name}: {what} would be lost, because {why}"))
     };
-    catalog.keyspaces().iter().filter_map(loss).collect()
+    // A memory-only keyspace has ended with the processes anyway, and begins again by itself.
+    catalog.keyspaces().iter().filter(|keyspace| !keyspace.is_memory_only()).filter_map(loss).collect()
 }
 
 fn show(survey: &Survey, survivors: &[NodeId]) -> Outcome {

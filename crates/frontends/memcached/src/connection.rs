@@ -1,7 +1,10 @@
 //! One client: reads its requests, runs them in order, and writes the answers.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use budget::memory::{Buffer, admit_buffer};
@@ -232,11 +235,17 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
         if self.output.is_empty() {
             return Ok(());
         }
-        let write = async {
-            self.stream.write_all(&self.output).await?;
-            self.stream.flush().await
-        };
-        tokio::time::timeout(WRITE_TIMEOUT, write).await??;
+        {
+            let mut write = pin!(async {
+                self.stream.write_all(&self.output).await?;
+                self.stream.flush().await
+            });
+            // The socket nearly always has room, and a timer costs a look at the clock.
+            match poll_fn(|cx| Poll::Ready(write.as_mut().poll(cx))).await {
+                Poll::Ready(written) => written?,
+                Poll::Pending => tokio::time::timeout(WRITE_TIMEOUT, write).await??,
+            }
+        }
         self.output.clear();
         self.output.shrink_to(READ_BYTES);
         Ok(())

@@ -126,6 +126,11 @@ impl Login {
         verdict
     }
 
+    /// Whether [`authorise`](Self::authorise) allows this command with any arguments, and records nothing.
+    pub(crate) fn is_unobserved(&self, spec: &Spec) -> bool {
+        matches!(self.grant, Grant::Everything) && self.as_logged().user.is_none() && !is_administrative(spec)
+    }
+
     /// Waits for acknowledged changes of users and roles that this member may lack.
     pub(crate) async fn confirm(&self) {
         self.accounts.confirm().await;

@@ -131,7 +131,7 @@ impl Connection {
     async fn run_commands(&mut self) -> Result<(), Gone> {
         let mut start = 0;
         while self.session.blocked.is_none() && !self.session.is_closing {
-            let limits = if self.session.login.grant == Grant::Nothing {
+            let limits = if matches!(self.session.login.grant, Grant::Nothing) {
                 Limits::Unauthenticated
             } else {
                 Limits::UpTo(self.session.command_bytes_max)

@@ -25,6 +25,18 @@ pub(crate) struct Admitted {
 
 /// Handles a command as far as that needs no waiting. Returns it if it needs [`finish`].
 pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Option<Admitted> {
+    if let Some(spec) = session.pipeline.repeatable
+        && is(args[0], spec.name)
+        && spec.accepts(args.len())
+        && redis_store::admit_command(&session.hub.name, spec, args).is_ok()
+    {
+        session.last_command.1 = size;
+        session.hub.feed_monitors(&session.client, session.db, args);
+        session.pipeline.commands.push(args);
+        session.pipeline.repeat_step(Step { spec, is_muted: false });
+        return None;
+    }
+    session.pipeline.repeatable = None;
     session.is_muted = session.reply_mode != ReplyMode::On;
     if session.reply_mode == ReplyMode::SkipNext {
         session.reply_mode = ReplyMode::On;
@@ -66,7 +78,18 @@ pub(crate) fn begin(session: &mut Session, args: &[&[u8]], size: usize) -> Optio
         return Some(command);
     }
     enqueue(session, command, args);
+    session.pipeline.repeatable = is_repeatable(session, spec).then_some(spec);
     None
+}
+
+/// Whether the same command can follow in this pipeline with only its number of arguments and the member's memory checked. Pipelines
+/// mostly repeat one command.
+fn is_repeatable(session: &Session, spec: &Spec) -> bool {
+    let has_subcommands = spec.name == "command" || spec.name.bytes().any(|byte| byte == b'|');
+    !(has_subcommands || session.is_muted || session.tracking.by_default || session.shards.is_cluster())
+        && session.reply_mode == ReplyMode::On
+        && !session.pipeline.has_subscriptions
+        && session.login.is_unobserved(spec)
 }
 
 fn admit(session: &Session, spec: &'static Spec, args: &[&[u8]]) -> Result<Admitted> {

@@ -36,6 +36,8 @@ pub(crate) struct Pipeline {
     needs_barrier: bool,
     /// No command may follow in this batch: how it is handled depends on the outcome.
     pub(crate) is_sealed: bool,
+    /// The command of the last step, if the checks that it has passed hold for the same command with any other arguments.
+    pub(crate) repeatable: Option<&'static Spec>,
 }
 
 impl Pipeline {
@@ -46,6 +48,12 @@ impl Pipeline {
         self.needs_log |= step.spec.route() != Route::Read && !is_read_only_script;
         self.needs_barrier |= step.spec.group != "connection";
         self.is_sealed |= step.spec.has(flag::BLOCKING | flag::ADMIN) || step.spec.name == "watch";
+        self.repeat_step(step);
+    }
+
+    /// Adds a step whose command is that of the last one.
+    #[inline]
+    pub(crate) fn repeat_step(&mut self, step: Step) {
         self.is_sealed |= self.commands.size() >= BATCH_BYTES_MAX || self.steps.len() >= BATCH_STEPS_MAX;
         self.steps.push(step);
     }

@@ -93,6 +93,7 @@ impl Catalog {
     /// Whether a replica is gone for good, so that its files may be deleted. An outdated catalog errs only towards `false`.
     pub fn is_retired(&self, id: GroupId, replica: Replica) -> bool {
         match self.group(id) {
+            Some((keyspace, _)) if keyspace.is_being_emptied() => true,
             Some((keyspace, group)) => {
                 keyspace.is_placed()
                     && replica.serial <= group.last_serial
@@ -132,6 +133,7 @@ impl Catalog {
     /// # Errors
     /// [`CatalogError`] for a bad or used name, or a placement that cannot be met.
     pub fn create(&self, spec: &Spec, members: &[Member]) -> Result<Catalog, CatalogError> {
+        let spec = &self.completed(spec, members);
         let Spec { name, model, protocol, shards, mut replicas, leader_zone, options, secret } = spec.clone();
         check_name(&name).map_err(|rule| CatalogError::BadName { name: name.clone(), rule })?;
         if name == DEFAULT || self.keyspace(&name).is_some() {

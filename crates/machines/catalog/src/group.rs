@@ -106,12 +106,7 @@ impl Group {
     /// Whether a majority of its replicas are on members that are live. A move may have taken effect without being recorded, so
     /// that must also hold of the replicas after it.
     pub(crate) fn has_quorum(&self, is_live: impl Fn(NodeId) -> bool) -> bool {
-        let is_majority_live = |replicas: &[Replica]| {
-            2 * replicas.iter().filter(|replica| is_live(replica.member)).count() > replicas.len()
-        };
-        let source = self.moving.and_then(|moving| moving.from);
-        let after: Vec<_> = self.all_replicas().filter(|replica| Some(*replica) != source).collect();
-        is_majority_live(&self.replicas) && is_majority_live(&after)
+        self.majorities(is_live) == [true; 2]
     }
 
     pub(crate) fn set_hosts(&mut self, hosts: &[Member]) {

@@ -33,6 +33,7 @@ mod keyspace;
 mod keyspace_list;
 mod leaders;
 mod member;
+pub mod memory_only;
 mod planner;
 mod reason;
 mod reconcile;

@@ -70,6 +70,7 @@ pub use number::parse_i64;
 pub use output::Output;
 pub use rdb::{Comparison, Difference, Export, Import, Part, RdbError, RdbFile, RdbKey, RdbTrailer, Setting};
 pub use reader::cost::padded_bytes;
+pub use reader::publish::Publication;
 pub use reader::scripts::Interpreter;
 pub use reader::{ReadLimit, Reader, StateGuard, Statistics, TooLong};
 pub use request::{

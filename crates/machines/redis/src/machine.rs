@@ -117,6 +117,7 @@ impl StateMachine for Machine {
             self.replies.spend(outcome.replies.len());
             replies.push(self.effects.outbox.finish_request(outcome));
         }
+        self.shared.publish_sequence(self.effects.outbox.sequence());
         self.shared.publish_used_memory(&state);
         self.unsharing.after_writes(&state);
         self.has_stale_indexes = state.databases.iter().any(Database::has_stale_indexes);

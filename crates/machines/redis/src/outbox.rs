@@ -37,6 +37,10 @@ impl Outbox {
         self.sequence += 1;
     }
 
+    pub(crate) fn sequence(&self) -> u64 {
+        self.sequence
+    }
+
     pub(crate) fn finish_request(&mut self, outcome: Outcome) -> Outcome {
         let memcached_bytes: usize = outcome.memcached.iter().map(|reply| reply.item.value.len()).sum();
         if self.admit_reply(outcome.replies.len() + memcached_bytes) {

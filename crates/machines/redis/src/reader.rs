@@ -1,6 +1,8 @@
 //! Reads the state from any thread, without the log.
 
 pub(crate) mod cost;
+mod gets;
+pub(crate) mod publish;
 pub(crate) mod scripts;
 
 use std::ops::{Deref, DerefMut};
@@ -38,6 +40,7 @@ struct Shared {
     waiting: Mutex<Vec<Waker>>,
     reports_changes: AtomicBool,
     used_memory: AtomicU64,
+    sequence: AtomicU64,
     has_flagged_programs: AtomicBool,
 }
 
@@ -80,6 +83,15 @@ impl Reader {
     /// False if only commands that end in `_RO` call read-only scripts. It does not wait.
     pub fn has_flagged_programs(&self) -> bool {
         self.0.has_flagged_programs.load(Ordering::Relaxed)
+    }
+
+    /// The [`Outcome::sequence`] of the last request that was applied. It stands still while the state is locked.
+    pub fn sequence(&self) -> u64 {
+        self.0.sequence.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn publish_sequence(&self, sequence: u64) {
+        self.0.sequence.store(sequence, Ordering::Relaxed);
     }
 
     pub(crate) fn publish_used_memory(&self, state: &State) {
@@ -206,6 +218,7 @@ impl StateGuard<'_> {
             (Outcome::with_room_for(&batch.commands), Output::within(batch.is_resp3, limit.reply_bytes));
         out.bytes.reserve(batch.commands.size());
         let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
+        gets::read_gets(view, &mut cursor, limit.reply_bytes, &mut out, &mut outcome.ends);
         view.database().prefetch(cursor.likely_keys());
         while cursor.read(&mut args) {
             let spec = table_of(state.version()).resolve(&args).ok()?;
@@ -317,6 +330,11 @@ impl StateGuard<'_> {
     /// Whether any client of `origin` watches, waits or subscribes, so that it must send keep-alives.
     pub fn has_clients_of(&self, origin: Origin) -> bool {
         self.0.clients.of_origin(origin).next().is_some()
+    }
+
+    /// The newest front-end of `member` that the shard has heard from.
+    pub fn latest_origin(&self, member: u64) -> Option<Origin> {
+        self.0.clients.origins.keys().filter(|origin| origin.member == member).max().copied()
     }
 
     /// The time after which a [`Request::Tick`](crate::Request::Tick) has something to do.

@@ -189,7 +189,27 @@ impl<'a> Cursor<'a> {
         count > 0
     }
 
+    /// How many commands are left.
+    pub fn count(mut self) -> usize {
+        std::iter::from_fn(|| self.skip()).count()
+    }
+
+    /// Skips the next command if it is a `GET`, and returns its key.
+    #[inline]
+    pub(crate) fn take_get(&mut self) -> Option<&'a [u8]> {
+        let ([2, 0, 0, 0, 3, 0, 0, 0, b'g' | b'G', b'e' | b'E', b't' | b'T'], rest) =
+            self.0.split_first_chunk()?
+        else {
+            return None;
+        };
+        let mut rest = Cursor(rest);
+        let key = rest.argument()?;
+        *self = rest;
+        Some(key)
+    }
+
     /// Skips a command, and returns its name.
+    #[inline]
     pub(crate) fn skip(&mut self) -> Option<&'a [u8]> {
         let count = self.length()?;
         let name = self.argument()?;

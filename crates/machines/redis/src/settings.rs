@@ -132,7 +132,8 @@ impl Settings {
         EFFECTIVE.iter().chain(STORED).map(|(name, ..)| *name).chain(ALIASES.map(|(alias, _)| alias))
     }
 
-    pub(crate) fn changed(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// The settings that have been set, with their values.
+    pub fn changed(&self) -> impl Iterator<Item = (&str, &str)> {
         self.changed.iter().map(|(name, value)| (*name, value.as_str()))
     }
 

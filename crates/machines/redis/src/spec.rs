@@ -375,7 +375,7 @@ impl Table {
 
     /// The command that `args` call, without checking their number.
     pub fn identify(&self, args: &[&[u8]]) -> Result<&Spec> {
-        let Some(spec) = self.named(args[0]).filter(|_| !args[0].contains(&b'|')) else {
+        let Some(spec) = self.named(args[0]).filter(|_| args[0].iter().all(|byte| *byte != b'|')) else {
             return Err(unknown_command(args));
         };
         let has_subcommands = spec.is_container() || spec.name == "command";

@@ -16,7 +16,7 @@ use crate::script_cache::Scripts;
 use crate::settings::{Policy, Settings};
 use crate::slot::{ShardPosition, slot_of};
 use crate::spec::{Route, Spec, flag};
-use crate::store::Database;
+use crate::store::{Database, Size};
 
 /// What an empty keyspace is counted as taking.
 const BASE_SIZE: u64 = 1024;
@@ -73,7 +73,11 @@ impl State {
 
     /// The estimate that `maxmemory` and the quota limit.
     pub(crate) fn used_memory(&self) -> u64 {
-        let keys: u64 = self.databases.iter().map(|it| it.memory(self.version())).sum();
+        let keys = self
+            .databases
+            .iter()
+            .fold(Size::default(), |sum, it| sum + it.sizes())
+            .in_version(self.version());
         BASE_SIZE + keys + self.scripts.size() + self.libraries_size + self.clients.size()
     }
 

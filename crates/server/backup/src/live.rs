@@ -140,8 +140,11 @@ impl Cluster {
         &self.replicas.keyspaces
     }
 
-    /// How a keyspace takes part in cuts, if it does. `None` stands for `default`.
+    /// How a keyspace takes part in cuts, if it does. `None` stands for `default`. A memory-only keyspace keeps no log for others.
     pub fn history_of(&self, keyspace: Option<&Keyspace>) -> Option<Arc<dyn History>> {
+        if keyspace.is_some_and(Keyspace::is_memory_only) {
+            return None;
+        }
         self.keyspaces().model(keyspace.map_or(ETCD, |keyspace| &keyspace.model))?.history()
     }
 

@@ -57,6 +57,12 @@ async fn repair(replicas: Arc<Replicas>, caller: Identity, request: Request<Body
     let keyspace = catalog
         .keyspace(&name)
         .ok_or_else(|| ApiError::not_found(format_args!("there is no keyspace {name:?}")))?;
+    if keyspace.is_memory_only() {
+        return Err(ApiError::invalid(format_args!(
+            "keyspace {name:?} has no files to repair. It begins again by itself once most hosts of each shard are up; \
+             if they are gone for good, delete it and create it again"
+        )));
+    }
     if only.unwrap_or(0) >= keyspace.groups.len() {
         return Err(ApiError::invalid(format_args!(
             "keyspace {name:?} has {} shards",

@@ -197,6 +197,11 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
                 "it takes two keyspaces of one model, with shards, and neither may be system".to_owned(),
             ));
         }
+        if catalog.keyspace(&with).is_some_and(keyspaces::Keyspace::is_memory_only) {
+            return Err(KeyspaceError::Invalid(format!(
+                "keyspace {with:?} has no files, and would lose its data with its name"
+            )));
+        }
         Ok(catalog.replace(&name, &with)?)
     };
     let keyspaces = cluster.keyspaces();

@@ -110,11 +110,14 @@ impl Source for StoppedMembers {
             .catalog
             .is_none()
             .then(|| "its catalog is unreadable, so all other keyspaces are missing".to_owned());
-        migrate::manifest_of(
+        let mut manifest = migrate::manifest_of(
             &self.catalog.clone().unwrap_or_default(),
             self.group_0.survey.protocol.to_string(),
             Vec::from_iter(gap),
-        )
+        );
+        // Their data ended with the processes.
+        manifest.keyspaces.retain(|entry| !keyspaces::is_memory_only(&entry.options));
+        manifest
     }
 
     async fn export(&self, entry: &Entry) -> Result<Option<Export>, Failure> {

@@ -40,8 +40,12 @@ pub(crate) fn conform(
     Keyspaces { catalog, emptied }: &Keyspaces,
 ) -> Result<Catalog, CatalogError> {
     let mut next = own.clone();
-    for keyspace in own.keyspaces().iter().filter(|keyspace| keyspace.model != RELAY) {
+    // A former source keeps its memory-only keyspaces for a switch back, unless the new source needs their names.
+    let is_kept =
+        |it: &Keyspace| it.is_memory_only() && mirrored(catalog).all(|source| source.name != it.name);
+    for keyspace in own.keyspaces().iter().filter(|keyspace| keyspace.model != RELAY && !is_kept(keyspace)) {
         if emptied.contains(&keyspace.name)
+            || keyspace.is_memory_only()
             || mirrored(catalog)
                 .all(|source| (&source.name, &source.model) != (&keyspace.name, &keyspace.model))
         {

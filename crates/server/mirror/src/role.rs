@@ -142,7 +142,9 @@ impl std::fmt::Display for Shard {
 
 /// The keyspaces that a mirror copies.
 pub(crate) fn mirrored(catalog: &Catalog) -> impl Iterator<Item = &keyspaces::Keyspace> {
-    catalog.keyspaces().iter().filter(|keyspace| keyspace.is_ready() && keyspace.model != keyspaces::RELAY)
+    let has_log =
+        |keyspace: &&keyspaces::Keyspace| keyspace.model != keyspaces::RELAY && !keyspace.is_memory_only();
+    catalog.keyspaces().iter().filter(|keyspace| keyspace.is_ready()).filter(has_log)
 }
 
 /// Their groups that are ready, after group 0.

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use catalog::memory_only::{is_memory_only, is_recorded_option};
 use catalog::{
     Catalog, CatalogError, DEFAULT, EVENTUAL, Group, Keyspace, Member, SYSTEM, Spec, Update, check_zone,
 };
@@ -42,7 +43,11 @@ impl Keyspaces {
     pub async fn create(&self, spec: &Spec) -> Result<LocatedKeyspace, KeyspaceError> {
         self.check_spec(spec)?;
         self.check_feature(spec).await?;
-        if spec.replicas.is_some() || spec.leader_zone.is_some() || spec.model == EVENTUAL {
+        if spec.replicas.is_some()
+            || spec.leader_zone.is_some()
+            || spec.model == EVENTUAL
+            || is_memory_only(&spec.options)
+        {
             self.await_zones().await?;
         }
         let name = &spec.name;
@@ -86,6 +91,9 @@ impl Keyspaces {
         if update.options.contains_key(RESTORING_OPTION) {
             return invalid("only a restore sets the option restoring");
         }
+        if let Some(option) = update.options.keys().find(|option| is_recorded_option(option)) {
+            return invalid(&format!("only the cluster itself sets the option {option}"));
+        }
         let is_resized = |keyspace: &Keyspace, _: &Group| keyspace.name == name && update.replicas.is_some();
         loop {
             let (generation, seen) = self.observe(&is_resized).await?;
@@ -95,6 +103,9 @@ impl Keyspaces {
                 return invalid("keyspaces can be updated after `althing upgrade finalize`");
             }
             let spec = update.applied_to(keyspace);
+            if let Some(model) = self.model(&spec.model) {
+                model.check_update(keyspace, &spec).map_err(KeyspaceError::Invalid)?;
+            }
             self.check_spec(&spec)?;
             self.check_feature(&spec).await?;
             let next = seen.update(name, update)?;

@@ -25,6 +25,9 @@ pub(crate) fn group_config(
 ) -> node::Config {
     let default = keyspaces.default_store();
     let mut config = keyspaces.0.config.clone();
+    if keyspace.is_memory_only() {
+        config.storage = Storage::Ephemeral;
+    }
     if let Storage::Directory(path) = &mut config.storage {
         *path = directory::replica_directory(path, group.id, replica.serial);
     }

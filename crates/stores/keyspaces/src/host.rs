@@ -298,6 +298,9 @@ impl Host {
     /// The replica that this member should start without data.
     fn new_replica(&self, keyspace: &Keyspace, group: &Group) -> Option<Replica> {
         let replica = group.replica_on(self.member())?;
+        if keyspace.is_memory_only() {
+            return (!keyspace.is_being_emptied()).then_some(replica);
+        }
         if group.is_ready() && group.replicas == [replica] && !self.left.contains(&(group.id, replica)) {
             tracing::error!(
                 keyspace = keyspace.name,
@@ -418,6 +421,7 @@ impl<'a> Starting<'a> {
         let (id, model, catalog) = (group.id, self.model.clone(), catalog.clone());
         let (quota_bytes, data_dir) =
             (keyspaces.quota_bytes(keyspace), data_dir(&keyspaces.0.config).map(Path::to_owned));
+        let data_dir = data_dir.filter(|_| !keyspace.is_memory_only());
         let task = tokio::task::spawn_blocking(move || {
             let (keyspace, _) = catalog.group(id).expect("the group is from this catalog");
             let created = data_dir

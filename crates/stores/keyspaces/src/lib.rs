@@ -36,6 +36,7 @@ mod leadership;
 mod locate;
 mod measure;
 mod members;
+mod memory_only;
 mod mirror;
 mod model;
 mod observe;
@@ -58,6 +59,9 @@ mod upgrade;
 mod versions;
 
 pub use automation::Outlook;
+pub use catalog::memory_only::{
+    CONFIG_APPLIED_OPTION, DURABILITY_OPTION, SAVED_CONFIG_OPTION, is_memory_only, is_recorded_option,
+};
 pub use catalog::{
     Action, Catalog, CatalogError, DEFAULT, EVENTUAL, Group, GroupId, Keyspace, ListenerAddress, Load,
     Member, Mode, Move, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM, ShardLoad, Spec,

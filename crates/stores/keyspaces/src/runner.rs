@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 use crate::cluster::{Keyspaces, Settings};
 use crate::error::GroupFailure;
 use crate::host::Host;
-use crate::{addresses, leadership, measure, reconciler, remote, space, status, upgrade};
+use crate::{addresses, leadership, measure, memory_only, reconciler, remote, space, status, upgrade};
 
 /// Runs all replicas but that of group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
 #[derive(Debug)]
@@ -39,6 +39,7 @@ impl Runner {
         background.spawn(supervise("leadership transfers", keyspaces.clone(), leadership::run));
         background.spawn(supervise("peer addresses", keyspaces.clone(), addresses::run));
         background.spawn(supervise("freeing disk space", keyspaces.clone(), space::run));
+        background.spawn(supervise("memory-only keyspaces", keyspaces.clone(), memory_only::run));
         background.spawn(remote::serve(keyspaces.clone()));
         background.spawn(supervise(
             "version of a new cluster",

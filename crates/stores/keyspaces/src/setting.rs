@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use catalog::memory_only::{is_memory_only, is_recorded_option};
 use catalog::{SYSTEM, Spec};
 
 use crate::model::{QUOTA_OPTION, RESTORING_OPTION};
@@ -45,7 +46,9 @@ impl Setting {
     pub fn check_all(settings: &[Setting], spec: &Spec) -> Result<(), String> {
         let options =
             spec.options.iter().filter(|(name, _)| spec.name != SYSTEM || *name != RESTORING_OPTION);
-        for (name, value) in options {
+        for (name, value) in
+            options.filter(|(name, _)| !(is_recorded_option(name) && is_memory_only(&spec.options)))
+        {
             let Some(setting) = settings.iter().find(|setting| setting.name == name) else {
                 let known = match &settings.iter().map(|setting| setting.name).collect::<Vec<_>>()[..] {
                     [] => "it has none".to_owned(),

@@ -29,7 +29,7 @@ impl Listeners {
         listeners.push(listener);
     }
 
-    fn each(&self, notify: impl Fn(&dyn Listener)) {
+    pub(crate) fn each(&self, notify: impl Fn(&dyn Listener)) {
         self.lock().iter().filter_map(Weak::upgrade).for_each(|listener| notify(&*listener));
     }
 

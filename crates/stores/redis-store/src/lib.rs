@@ -22,6 +22,7 @@ mod reads;
 mod remote;
 mod reshard;
 mod rights;
+mod saved_config;
 mod service;
 mod shard;
 mod share;

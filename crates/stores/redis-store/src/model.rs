@@ -8,6 +8,7 @@ use keyspaces::export::Exporter;
 use keyspaces::history::History;
 use keyspaces::{
     Feature, Keyspace, Model, QUOTA_OPTION, ReplicaHandle, Setting, Spec, Started, Usage, Values, Version,
+    is_memory_only,
 };
 use node::{Config, Durability, Keyring, LeaseReads, Node, OfflineMember, RepairError, StartError};
 
@@ -28,8 +29,8 @@ const SIZE_LIMITS: std::ops::RangeInclusive<usize> = 1024..=30 << 20;
 pub struct RedisModel;
 
 impl RedisModel {
-    /// The option that says when a write counts as stored: `disk` or `memory`.
-    pub const DURABILITY_OPTION: &str = "durability";
+    /// The option that says when a write counts as stored: `disk`, `memory` or `none`.
+    pub const DURABILITY_OPTION: &str = keyspaces::DURABILITY_OPTION;
 
     /// The option that says how reads are made linearizable: `lease` or `quorum`.
     pub const READS_OPTION: &str = "reads";
@@ -71,7 +72,7 @@ impl RedisModel {
 
     /// The options of a Redis keyspace.
     pub const SETTINGS: &[Setting] = &[
-        Setting { name: Self::DURABILITY_OPTION, values: Values::OneOf(&["disk", "memory"]) },
+        Setting { name: Self::DURABILITY_OPTION, values: Values::OneOf(&["disk", "memory", "none"]) },
         Setting { name: Self::READS_OPTION, values: Values::OneOf(&["lease", "quorum"]) },
         Setting { name: Self::FOLLOWER_ROLE_OPTION, values: Values::OneOf(&["master", "replica"]) },
         Setting { name: Self::EVENTS_FROM_OPTION, values: Values::OneOf(&["primary", "all"]) },
@@ -136,7 +137,24 @@ impl Model for RedisModel {
         Ok(())
     }
 
+    /// Both options take a restart of every replica, which a keyspace without files does not survive.
+    fn check_update(&self, keyspace: &Keyspace, spec: &Spec) -> Result<(), String> {
+        let uses_lease = |options: &BTreeMap<String, String>| {
+            options.get(Self::READS_OPTION).is_none_or(|it| it == "lease")
+        };
+        if keyspace.is_memory_only() != is_memory_only(&spec.options) {
+            return Err("durability cannot be changed to or from none; create another keyspace".to_owned());
+        }
+        if keyspace.is_memory_only() && uses_lease(&keyspace.options) != uses_lease(&spec.options) {
+            return Err("reads cannot be changed with durability none; create another keyspace".to_owned());
+        }
+        Ok(())
+    }
+
     fn required_feature(&self, spec: &Spec) -> Option<Feature> {
+        if is_memory_only(&spec.options) {
+            return Some(Feature::MemoryOnlyKeyspaces);
+        }
         Self::ELASTIC_OPTIONS
             .iter()
             .any(|option| spec.options.contains_key(*option))
@@ -163,13 +181,19 @@ impl Model for RedisModel {
             |option: &str, value: &str| keyspace.options.get(option).is_some_and(|chosen| chosen == value);
         config.lease_reads =
             if is_chosen(Self::READS_OPTION, "quorum") { LeaseReads::Off } else { LeaseReads::On };
-        config.durability =
-            if is_chosen(Self::DURABILITY_OPTION, "memory") { Durability::Memory } else { Durability::Disk };
+        config.durability = match keyspace.is_memory_only() {
+            true => Durability::None,
+            false if is_chosen(Self::DURABILITY_OPTION, "memory") => Durability::Memory,
+            false => Durability::Disk,
+        };
         let listeners = Listeners::default();
         let (node, handle) = Node::start(&config, RedisBinding::new(shard, listeners.clone()))?;
         let reader = handle.reader().clone();
         let account = budget::memory::Account::open(&keyspace.name, shard, move || reader.used_memory());
-        let replica = Shard::new(handle, listeners, account, start_options(keyspace));
+        if keyspace.is_memory_only() {
+            account.set_without_disk();
+        }
+        let replica = Shard::new(handle, shard, listeners, account, start_options(keyspace));
         replica.update(keyspace, quota_bytes);
         Ok(Started { node, handle: Arc::new(replica) })
     }
@@ -194,7 +218,8 @@ impl ReplicaHandle for Shard {
 
     fn update(&self, keyspace: &Keyspace, quota_bytes: u64) -> bool {
         self.quota().set(quota_bytes, layout_of(keyspace).map_or(1, |layout| layout.quota_shares()));
-        *self.start_options() == start_options(keyspace)
+        // Only front-ends read the options that a memory-only keyspace can change.
+        self.is_memory_only() || *self.start_options() == start_options(keyspace)
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod long_script;
 mod mirror;
+pub(crate) mod publish;
 mod quota;
 mod traffic;
 
@@ -15,6 +16,7 @@ use node::{Feature, MachineHandle, ProposeError};
 use redis::{ClientId, Commands, Machine, Outcome, Reader, Request, Settings, StateGuard, Statistics};
 use spans::Span;
 
+use self::publish::Publisher;
 use self::quota::Quota;
 use crate::binding::{Listener, Listeners};
 use crate::reads::Reads;
@@ -98,7 +100,10 @@ pub struct Shard(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     handle: MachineHandle<Machine>,
+    /// Which shard of its keyspace it is, from 0.
+    position: usize,
     listeners: Listeners,
+    publisher: Publisher,
     quota: Quota,
     /// The options that it was started with, and cannot change.
     start_options: BTreeMap<String, String>,
@@ -115,6 +120,7 @@ pub(crate) struct ChangeReports(Shard);
 impl Shard {
     pub(crate) fn new(
         handle: MachineHandle<Machine>,
+        position: usize,
         listeners: Listeners,
         account: Arc<Account>,
         start_options: BTreeMap<String, String>,
@@ -122,7 +128,9 @@ impl Shard {
         let (quota, reads) = (Quota::default(), Reads::new());
         Shard(Arc::new(Shared {
             handle,
+            position,
             listeners,
+            publisher: Publisher::default(),
             quota,
             start_options,
             account,
@@ -145,6 +153,10 @@ impl Shard {
 
     pub(crate) fn start_options(&self) -> &BTreeMap<String, String> {
         &self.0.start_options
+    }
+
+    pub(crate) fn is_memory_only(&self) -> bool {
+        keyspaces::is_memory_only(&self.0.start_options)
     }
 
     /// Before that, members did not tell each other the sizes of their shards.
@@ -206,6 +218,12 @@ impl Shard {
             if let Some(outcome) = self.read(request).await {
                 return Ok(outcome);
             }
+        }
+        if let Request::Batch(batch) = request
+            && batch.may_only_publish()
+            && let Some(published) = Box::pin(self.publish(batch)).await
+        {
+            return published;
         }
         request.set_quota(self.bytes_max());
         let mut span = match request {

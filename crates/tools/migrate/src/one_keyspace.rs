@@ -144,7 +144,8 @@ async fn replace(
     }
     // The data goes back in time. Where it is placed does not.
     let entry = Entry { replicas: found.replicas, leader_zone: found.leader_zone.clone(), ..entry.clone() };
-    if found.groups.is_empty() {
+    // Neither an eventual keyspace nor a memory-only one can take another name.
+    if found.groups.is_empty() || keyspaces::is_memory_only(&entry.options) {
         delete(cluster, name).await?;
         return create_and_fill(cluster, &entry, file, Bump::given(bump)).await;
     }

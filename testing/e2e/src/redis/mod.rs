@@ -8,6 +8,7 @@ mod current;
 mod features;
 mod forwarding;
 pub mod members;
+mod memory_only;
 pub mod programs;
 mod redis_py;
 mod reshard_faults;
@@ -47,6 +48,8 @@ enum Part {
     Crashes,
     /// Blocked clients and pub/sub across members, eviction, the quota, limits, users, roles and TLS
     Features,
+    /// Restarts of a keyspace without files, and messages outside the log
+    MemoryOnly,
     /// A reshard under redis-py's Cluster client, with a kill of all members in the middle
     Reshard,
     /// Members that do not host a keyspace; waits, subscriptions, watches, backups and imports across reshards; a reshard that is held up
@@ -81,6 +84,7 @@ pub fn run(althing: &Althing, options: &RedisOptions) -> anyhow::Result<()> {
     options.parts.iter().try_for_each(|part| match part {
         Part::Crashes => crashes::run(althing, options.rounds),
         Part::Features => features::run(althing).and_then(|()| tls::run(althing)),
+        Part::MemoryOnly => memory_only::run(althing),
         Part::Reshard => resharding::crash(althing),
         Part::ReshardFeatures => resharding::features(althing).and_then(|()| reshard_faults::run(althing)),
         Part::Forwarding => forwarding::run(althing),

@@ -79,7 +79,7 @@ pub struct CreateArgs {
     /// The number of consensus groups that its keys are spread over, if its model allows several; `auto` follows the load [default: 1]
     #[arg(long, value_name = "N", value_parser = reshard::parse_shards)]
     shards: Option<Shards>,
-    /// Put each shard, or each key of the model eventual, on N members, spread over the zones [default: on every member; 3 for eventual]
+    /// Put each shard, or each key of the model eventual, on N members, spread over the zones [default: on every member; 3 for eventual and for --durability none]
     #[arg(long, value_name = "N")]
     replicas: Option<u32>,
     /// Keep its leaders in this zone while a replica there is up [default: spread over the members]
@@ -88,8 +88,8 @@ pub struct CreateArgs {
     /// Its size limit, such as 512MiB [default: each member's --quota-backend-bytes]
     #[arg(long, value_name = "SIZE", value_parser = report::size::parse)]
     quota: Option<u64>,
-    /// For the model redis: `memory` acknowledges writes without waiting for a sync, and can lose them in a power failure [default: disk]
-    #[arg(long, value_name = "MODE", value_parser = ["disk", "memory"])]
+    /// For the model redis: `memory` acknowledges writes without waiting for a sync, and can lose them in a power failure; `none` keeps nothing on disk, and is emptied if most replicas restart [default: disk]
+    #[arg(long, value_name = "MODE", value_parser = ["disk", "memory", "none"])]
     durability: Option<String>,
     /// For the model redis: `quorum` confirms every read with a majority, and so assumes nothing about clocks [default: lease]
     #[arg(long, value_name = "MODE", value_parser = ["lease", "quorum"])]

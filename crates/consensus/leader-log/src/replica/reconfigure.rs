@@ -150,7 +150,10 @@ impl Replica {
         // Slot 0 means that the configuration comes from the settings, and is in no log yet.
         let needs_initial_entry = !self.founded || self.configurations.slot() == Slot::ZERO;
         let is_changing = leading.queued_change.is_some() || self.membership().is_joint();
-        needs_initial_entry || is_changing || self.membership().with(Standing::Joining).any(has_joined)
+        needs_initial_entry
+            || is_changing
+            || self.membership().with(Standing::Joining).any(has_joined)
+            || self.readmission_step(now).is_some()
     }
 
     /// Returns the first configuration of a change, with the disks of new voters pinned, or the reason why the change cannot start now.
@@ -275,8 +278,37 @@ impl Replica {
             self.hand_over_after_removal(now, out);
             return true;
         }
-        self.promote_joining(now);
+        match self.readmission_step(now) {
+            Some(next) => self.append_membership(now, &next),
+            None => self.promote_joining(now),
+        }
         false
+    }
+
+    /// The next configuration on the way back to a vote for a member that replies from another disk than the pinned one.
+    ///
+    /// ```text
+    ///   voter, old pin ──joint consensus──▶ joining, old pin ──▶ joining, no pin ──caught up, joint consensus──▶ voter, new pin
+    /// ```
+    ///
+    /// The pin stays for as long as the member is in either half of a joint configuration, so the new disk never counts in a quorum
+    /// of the old one. Only one member is joining at a time, so the group never has fewer voters than its full number less one.
+    fn readmission_step(&self, now: Now) -> Option<Membership> {
+        let leading = self.leading.as_ref().filter(|_| self.config.readmits_new_disks)?;
+        let has_new_disk = |node: &NodeId| {
+            let stamp = leading.progress.get(node).and_then(|progress| progress.stamp);
+            stamp.is_some_and(|stamp| self.is_other_disk(*node, stamp.incarnation))
+        };
+        let current = self.membership();
+        if let Some(node) = current.with(Standing::Joining).next() {
+            let mut next = has_new_disk(&node).then(|| self.next_membership(now, &[]).ok())??;
+            next.members.get_mut(&node)?.incarnation = 0;
+            return Some(next);
+        }
+        let node = current.with(Standing::Voter).find(has_new_disk)?;
+        let mut next = self.next_membership(now, &[Change::Demote { node }]).ok()?;
+        next.members.get_mut(&node)?.standing = Standing::Joining;
+        Some(next)
     }
 
     /// Stops replicating to members whose removal is committed. It runs after the flush has sent them that commit index.

@@ -17,6 +17,8 @@ const LINE_LEN_MAX: usize = 8 << 10;
 const GET_LINE_LEN_MAX: usize = 1 << 20;
 /// Of the name and password in a login.
 const LOGIN_LEN_MAX: usize = 4096;
+/// A `cas` has this many.
+const USUAL_WORDS: usize = 7;
 
 #[derive(Default)]
 pub(crate) struct Text {
@@ -114,11 +116,10 @@ impl Text {
 
 fn parse(line: &Bytes) -> Request {
     let text = line.strip_suffix(b"\r\n").unwrap_or(&line[..line.len() - 1]);
-    let words: Vec<Bytes> = text
-        .split(|byte| *byte == b' ')
-        .filter(|word| !word.is_empty())
-        .map(|word| line.slice_ref(word))
-        .collect();
+    let mut words = Vec::with_capacity(USUAL_WORDS);
+    words.extend(
+        text.split(|byte| *byte == b' ').filter(|word| !word.is_empty()).map(|word| line.slice_ref(word)),
+    );
     let result = match words.split_first() {
         Some((name, args)) if matches!(**name, [b'm', _]) => meta::parse(name[1], args),
         Some((name, args)) => classic::parse(name, args),

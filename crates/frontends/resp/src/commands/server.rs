@@ -59,7 +59,7 @@ fn wait_for_disks(hub: &Hub, args: &[&[u8]], out: &mut Output) -> Result {
     let catalog = hub.keyspaces.catalog();
     let durability =
         catalog.keyspace(&hub.name).and_then(|it| it.options.get(redis_store::RedisModel::DURABILITY_OPTION));
-    let syncs = durability.is_none_or(|it| it != "memory");
+    let syncs = durability.is_none_or(|it| it == "disk");
     if local > 0 && !syncs {
         return Err(Error::new("WAITAOF cannot be used when numlocal is set but appendonly is disabled."));
     }

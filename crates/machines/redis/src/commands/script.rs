@@ -11,7 +11,7 @@ use crate::execute::execute;
 use crate::legacy;
 use crate::limits::{SCRIPT_GROWTH_MAX, redis_version};
 use crate::long_script::{command_fuel, fuel_after};
-use crate::lua::{Entry, Host, HostReply, MEMORY_MAX, Source, Stop, sha1_hex};
+use crate::lua::{Entry, Host, HostReply, MEMORY_MAX, Source, Stop};
 use crate::output::Output;
 use crate::script_cache::Scripts;
 use crate::spec::flag::{ADMIN, ALL_SHARDS, GROWS, NO_SCRIPT, READ, WRITE};
@@ -69,7 +69,7 @@ pub(super) fn parse_flags(shebang: &str) -> Result<Vec<String>> {
 
 /// Caches a script if it compiles, and returns its SHA-1.
 fn remember(cx: &mut Context<'_>, body: &[u8]) -> Result<String> {
-    let sha = sha1_hex(body);
+    let sha = cx.engine.sha_of(body);
     if cx.state.scripts.get(sha.as_bytes()).is_none() {
         cx.state.check_hard_limit()?;
         let (shebang, text) = split_shebang(body);

@@ -8,6 +8,7 @@ use std::collections::VecDeque;
 use std::fmt;
 
 use super::meter::{Abort, FirstAttempt, MEMORY_MAX, Mode};
+use super::natives::sha1_hex;
 use super::vm::{Entry, Failure, Host, HostReply, Invocation, Source, Vm};
 use crate::error::{Error, Result};
 use crate::output::Output;
@@ -23,6 +24,9 @@ const REFERENCES_MAX: usize = 1024;
 /// The used interpreter is replaced when it has compiled this much.
 const COMPILED_BYTES_MAX: usize = 4 << 20;
 
+/// The longest script whose text is kept for its SHA-1.
+const REMEMBERED_BYTES_MAX: usize = 64 << 10;
+
 #[derive(Default)]
 pub(crate) struct Engine {
     mode: Mode,
@@ -31,6 +35,8 @@ pub(crate) struct Engine {
     warm: Option<Box<Vm>>,
     /// The used interpreter's memory after its last collection.
     live_bytes: usize,
+    /// The last short script that was hashed, and its SHA-1. Clients of `EVAL` send the same text again and again.
+    last_hashed: Option<(Vec<u8>, String)>,
 }
 
 impl fmt::Debug for Engine {
@@ -80,6 +86,15 @@ impl Engine {
         let redis_version = crate::limits::redis_version(version.has(state_machine::Feature::Redis74));
         if redis_version != self.redis_version {
             *self = Engine { mode: self.mode.clone(), redis_version, ..Engine::default() };
+        }
+    }
+
+    /// A script's SHA-1, in hexadecimal.
+    pub(crate) fn sha_of(&mut self, body: &[u8]) -> String {
+        match &self.last_hashed {
+            Some((known, sha)) if known == body => sha.clone(),
+            _ if body.len() > REMEMBERED_BYTES_MAX => sha1_hex(body),
+            _ => self.last_hashed.insert((body.to_vec(), sha1_hex(body))).1.clone(),
         }
     }
 

@@ -330,17 +330,25 @@ fn call_host(
 ) -> mlua::Result<(Value, bool)> {
     let refuse = |message: &str| Ok((wrapped(lua, "err", message)?, true));
     let (mut buffer, mut spans) = (SmallVec::<[u8; 256]>::new(), SmallVec::<[_; 16]>::new());
+    // The arguments are paid for together, before anything else happens. That ends a script exactly where paying for each would.
+    let mut fuel = 0;
     for index in 1..=count {
         let start = buffer.len();
         match args.raw_get(index)? {
             Value::String(text) => buffer.extend_from_slice(&text.as_bytes()),
             other => match to_argument(&other) {
                 Some(number) => buffer.extend_from_slice(&number),
-                None => return refuse("ERR Lua redis lib command arguments must be strings or integers"),
+                None => {
+                    if fuel > 0 {
+                        charge(lua, fuel)?;
+                    }
+                    return refuse("ERR Lua redis lib command arguments must be strings or integers");
+                }
             },
         }
-        charge(lua, 1 + (buffer.len() - start) / BYTES_PER_FUEL)?;
+        fuel += 1 + (buffer.len() - start) / BYTES_PER_FUEL;
         if buffer.len() > COMMAND_BYTES_MAX {
+            charge(lua, fuel)?;
             return refuse("ERR the command exceeds proto-max-bulk-len");
         }
         spans.push(start..buffer.len());
@@ -350,16 +358,20 @@ fn call_host(
         return refuse("ERR Please specify at least one argument for this redis lib call");
     }
     let Some(protocol) = protocol else {
+        charge(lua, fuel)?;
         let is_allowed =
             host.may_call(&args).ok_or_else(|| failure("Invalid command passed to redis.acl_check_cmd()"))?;
         return Ok((Value::Boolean(is_allowed), false));
     };
-    charge(lua, CALL_FUEL)?;
+    charge(lua, fuel + CALL_FUEL)?;
     let Some(reply) = host.call(&args, protocol == 3) else { return abort(lua, Abort::DataGrowth) };
     let HostReply { bytes, fuel } = reply;
     note_reply(lua, bytes.len())?;
     charge(lua, bytes.len() * 4 / BYTES_PER_FUEL + fuel as usize)?;
-    Ok((converting(lua, bytes.len(), || from_reply(lua, &mut &bytes[..]))?, bytes.starts_with(b"-")))
+    let convert = || from_reply(lua, &mut &bytes[..]);
+    // An integer takes none of the interpreter's memory.
+    let value = if bytes.starts_with(b":") { convert() } else { converting(lua, bytes.len(), convert) };
+    Ok((value?, bytes.starts_with(b"-")))
 }
 
 #[cfg(test)]

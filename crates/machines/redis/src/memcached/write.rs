@@ -53,7 +53,9 @@ fn run(cx: &mut Context<'_>, operation: &Operation, rights: Option<&Rights>) -> 
     }
     expire_key(cx, key);
     let has_room = make_room(cx).is_ok();
-    let entry = cx.entry(key).cloned();
+    // A plain `set` does the same whatever the key holds.
+    let is_blind = matches!(operation.action, Action::Store(Store { mode: Mode::Set, cas: None, .. }));
+    let entry = if is_blind { None } else { cx.entry(key).cloned() };
     let old = entry.as_ref().and_then(Stored::of);
     match &operation.action {
         Action::Store(_) | Action::Join(..) | Action::Count(_) if !has_room => Err(Status::OutOfMemory),

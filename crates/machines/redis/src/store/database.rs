@@ -77,6 +77,23 @@ impl Database {
         self.size.in_version(version)
     }
 
+    #[inline]
+    pub(crate) fn sizes(&self) -> Size {
+        self.size
+    }
+
+    /// Looks up at most [`PREFETCH_MAX`] keys, with their cache misses overlapping.
+    pub(crate) fn get_many<'a>(&'a self, keys: &[&[u8]], entries: &mut [Option<&'a Entry>]) {
+        let mut hashes = [0; PREFETCH_MAX];
+        hashes.iter_mut().zip(keys).for_each(|(hash, key)| *hash = hash_of_key(key));
+        let likely = self.entries.prefetch(&hashes[..keys.len()]);
+        for (((entry, key), hash), (slot, likely_key)) in entries.iter_mut().zip(keys).zip(hashes).zip(likely)
+        {
+            let is_found = !key.is_empty() && likely_key == *key;
+            *entry = if is_found { slot.as_ref() } else { self.entries.get(hash, key) };
+        }
+    }
+
     pub(crate) fn get(&self, key: &[u8]) -> Option<&Entry> {
         self.entries.get(hash_of_key(key), key)
     }

@@ -186,8 +186,8 @@ impl KeyTree {
     }
 
     /// Brings the keys with these hashes into the processor's cache. It goes down one level at a time for all of them, and loads in
-    /// loops that do nothing else, so that their cache misses overlap.
-    pub(super) fn prefetch(&self, hashes: &[u32]) {
+    /// loops that do nothing else, so that their cache misses overlap. Returns the slot that each probably has, and the key in it.
+    pub(super) fn prefetch(&self, hashes: &[u32]) -> [(&Option<Entry>, &[u8]); PREFETCH_MAX] {
         let nodes = &mut [&self.root.node; PREFETCH_MAX][..hashes.len()];
         while let Some(Node::Branch(_)) = nodes.first() {
             for (node, hash) in nodes.iter_mut().zip(hashes) {
@@ -212,6 +212,7 @@ impl KeyTree {
             }
         }
         black_box(slots.iter().filter(|(slot, key)| slot.is_some() ^ (key.first() == Some(&0))).count());
+        slots
     }
 
     fn leaf_of(&self, mut rank: usize) -> (&Leaf, usize) {

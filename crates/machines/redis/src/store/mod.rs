@@ -35,6 +35,7 @@ pub(crate) use key_tree::PREFETCH_MAX;
 pub(crate) use list::{End, List};
 pub(crate) use live_fields::LiveFields;
 pub(crate) use set::Set;
+pub(crate) use size::Size;
 pub(crate) use sorted_set::SortedSet;
 pub(crate) use stream::{Stream, StreamId};
 pub(crate) use stream_entries::Fields;

@@ -4,7 +4,7 @@
 //! measurements, and every replica stops it at the same command. A replica cannot refuse what its group commits, so members tell each
 //! other their allowances, and the lowest holds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -43,6 +43,7 @@ pub struct Account {
     shard: usize,
     size: Box<dyn Fn() -> u64 + Send + Sync>,
     bytes_max: AtomicU64,
+    has_files: AtomicBool,
 }
 
 /// How far one member lets a shard grow.
@@ -66,10 +67,20 @@ impl Account {
         size: impl Fn() -> u64 + Send + Sync + 'static,
     ) -> Arc<Account> {
         let bytes_max = super::usage().map_or(u64::MAX, |usage| usage.keyspace_bytes_max).into();
-        let account =
-            Arc::new(Account { keyspace: keyspace.to_owned(), shard, size: Box::new(size), bytes_max });
+        let account = Arc::new(Account {
+            keyspace: keyspace.to_owned(),
+            shard,
+            size: Box::new(size),
+            bytes_max,
+            has_files: true.into(),
+        });
         lock(&ACCOUNTS).push(Arc::downgrade(&account));
         account
+    }
+
+    /// Says that its keyspace writes no checkpoints, so that the disk does not limit it.
+    pub fn set_without_disk(&self) {
+        self.has_files.store(false, Relaxed);
     }
 
     /// The lowest allowance of any member.
@@ -148,7 +159,10 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
             format!("keyspace {keyspace} has used up its share of the memory of {member}"),
         );
     }
-    for (keyspace, (size, _)) in totals {
+    let without_files = accounts.iter().filter(|it| !it.has_files.load(Relaxed));
+    let without_files: BTreeSet<_> = without_files.map(|it| it.keyspace.as_str()).collect();
+    for (keyspace, (size, _)) in totals.into_iter().filter(|(keyspace, _)| !without_files.contains(keyspace))
+    {
         // The next checkpoint is written beside the last one.
         if let Some(cause) = disk::shortage(size) {
             note(keyspace, Resource::Disk, cause);

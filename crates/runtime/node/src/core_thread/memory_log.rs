@@ -150,13 +150,10 @@ impl<P: Driven> CoreThread<P> {
         let (written, mut inputs) = (log.unreported.take(), std::mem::take(&mut log.reads));
         if log.unchecked_bytes >= CHECK_BYTES {
             log.unchecked_bytes = 0;
-            let is_short = log.held.is_over_share();
-            if is_short {
+            if log.held.is_over_share() {
                 // Their receivers start again from a later checkpoint.
                 let lost = std::mem::take(&mut log.transfers).into_iter();
                 inputs.extend(lost.map(|transfer| Input::Request(Request::ChunkLost { transfer })));
-            }
-            if is_short || self.core.status().membership.members.len() == 1 {
                 self.shorten_memory_log();
             }
         }
@@ -170,7 +167,10 @@ impl<P: Driven> CoreThread<P> {
 
     /// Has the core drop the records that are applied, also those that a lagging peer could have used.
     pub(super) fn shorten_memory_log(&mut self) {
-        if self.memory_log.as_ref().is_some_and(|log| log.bytes >= CHECK_BYTES / 8) {
+        let Some(log) = &self.memory_log else { return };
+        // A sole replica is asked all the time, and not only when it is idle.
+        let is_alone = self.core.status().membership.members.len() == 1;
+        if log.bytes >= if is_alone { CHECK_BYTES } else { CHECK_BYTES / 16 } {
             self.queue_for_apply(ApplyInput::FreeSpace, WriteSeq::NONE);
         }
     }

@@ -57,6 +57,7 @@ impl Watch {
                 conditions.extend(found);
             }
         }
+        conditions.extend(self.context.keyspaces.catalog().keyspaces().iter().filter_map(recent_loss));
         log_changes(&changed);
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
@@ -152,6 +153,21 @@ fn sample(group: &RunningGroup, peers: &Peers) -> Sample {
         applied_elsewhere: serving().map(|replica| replica.applied).max().unwrap_or_default(),
         is_served_elsewhere: serving().next().is_some(),
     }
+}
+
+/// The warning about a memory-only keyspace that was emptied a short while ago.
+fn recent_loss(keyspace: &keyspaces::Keyspace) -> Option<Condition> {
+    const SHOWN_SECONDS: u64 = 600;
+    let age = keyspace.last_emptied_unix_seconds()?.abs_diff(node::cluster_time::since_epoch().as_secs());
+    (age < SHOWN_SECONDS).then(|| {
+        let cause = format!(
+            "keyspace {} lost its data, because it has no files and too many replicas restarted",
+            keyspace.name
+        );
+        let advice =
+            "restart one member at a time, after althing members can-stop; this warning lasts ten minutes";
+        Condition::warning("keyspace_emptied", cause, advice).in_keyspace(&keyspace.name)
+    })
 }
 
 fn conditions_of(group: &RunningGroup, progress: &Progress) -> Vec<Condition> {

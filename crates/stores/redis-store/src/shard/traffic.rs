@@ -6,12 +6,9 @@ use redis::{Request, slot_of, table};
 pub(super) fn record(traffic: &Traffic, request: &Request) {
     match request {
         Request::Batch(batch) => {
-            let (mut cursor, mut args, mut count) = (batch.commands.cursor(), Vec::new(), 0);
-            while cursor.read(&mut args) {
-                count += 1;
-            }
+            let (mut cursor, mut args) = (batch.commands.cursor(), Vec::new());
+            let count = cursor.count() as u64;
             let Some(position) = traffic.count(count) else { return };
-            cursor = batch.commands.cursor();
             for _ in 0..=position {
                 cursor.read(&mut args);
             }
