@@ -7,12 +7,19 @@
 pub mod simulated;
 
 #[cfg(feature = "simulated")]
-pub use simulated::is_planted;
+pub use simulated::{is_planted, is_simulated};
 
 /// Whether the simulator has planted the bug with this name.
 #[cfg(not(feature = "simulated"))]
 #[inline(always)]
 pub fn is_planted(_bug: &str) -> bool {
+    false
+}
+
+/// Whether the calling thread belongs to a simulated process, where rare but legal behaviour may be made common.
+#[cfg(not(feature = "simulated"))]
+#[inline(always)]
+pub fn is_simulated() -> bool {
     false
 }
 

@@ -16,6 +16,11 @@ pub fn enter_process(process: usize) {
     PROCESS.set(process);
 }
 
+/// Whether the calling thread belongs to a simulated process, where rare but legal behaviour may be made common.
+pub fn is_simulated() -> bool {
+    PROCESS.get() != 0
+}
+
 /// Plants a bug in all simulated processes.
 ///
 /// # Panics

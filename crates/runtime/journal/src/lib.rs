@@ -71,25 +71,42 @@ pub struct Metrics {
     pub size_bytes: Counter,
 }
 
-/// When a group must write its journaled records to its own log.
+/// When groups use the journal, and when they must write their journaled records to their own logs.
 #[derive(Clone, Copy, Debug)]
 struct Limits {
-    /// Once the journal has grown by this much since its mark. At twice as much the journal is given up, which bounds a replay.
+    /// A group flushes once the journal has grown by this much since its mark. At twice as much the journal is given up, which bounds a replay.
     rollover_bytes: u64,
     /// Or once its mark is this old; longer if there are many groups. A journal that nobody has used for as long is removed.
     age: Duration,
     /// How long closed logs are left to be opened by their replicas, and the pause after a failure.
     grace: Duration,
+    /// Whether the journal is used only while several groups are busy.
+    needs_contention: bool,
 }
 
-const LIMITS: Limits =
-    Limits { rollover_bytes: 32 << 20, age: Duration::from_secs(5), grace: Duration::from_secs(3) };
+const LIMITS: Limits = Limits {
+    rollover_bytes: 32 << 20,
+    age: Duration::from_secs(5),
+    grace: Duration::from_secs(3),
+    needs_contention: true,
+};
+
+impl Limits {
+    /// Simulated clients write too seldom to need a journal, or to fill one.
+    fn of_this_process() -> Limits {
+        match env::is_simulated().then(|| rand::random::<u8>() % 4) {
+            None | Some(0) => LIMITS,
+            Some(1) => Limits { needs_contention: false, rollover_bytes: 32 << 10, ..LIMITS },
+            Some(_) => Limits { needs_contention: false, ..LIMITS },
+        }
+    }
+}
 
 impl Journal {
     /// The journal of this data directory, which all callers in the process share. Nothing is read or created yet. What a replay reads
     /// stays in memory for the next log while the value lives.
     pub fn of(data_dir: &Path) -> Arc<Journal> {
-        Journal::with_limits(data_dir, LIMITS)
+        Journal::with_limits(data_dir, Limits::of_this_process())
     }
 
     /// Its counters.

@@ -98,12 +98,8 @@ impl Stream {
 
     /// The log is about to be written. This decides whether it shares its syncs.
     pub fn note_write(&mut self) {
-        self.is_contended = lock(&self.journal.contention).note(self.id, Instant::now());
-    }
-
-    #[cfg(test)]
-    pub(crate) fn set_contended(&mut self) {
-        self.is_contended = true;
+        self.is_contended = !self.journal.limits.needs_contention
+            || lock(&self.journal.contention).note(self.id, Instant::now());
     }
 
     /// Whether appends should be [submitted](Stream::submit), if the log allows it.

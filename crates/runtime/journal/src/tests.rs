@@ -17,7 +17,7 @@ use crate::files::holds_segments;
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const NEVER: Duration = Duration::from_secs(3600);
 const SOON: Duration = Duration::from_millis(20);
-const LASTING: Limits = Limits { age: NEVER, grace: NEVER, ..LIMITS };
+const LASTING: Limits = Limits { age: NEVER, grace: NEVER, needs_contention: false, ..LIMITS };
 
 #[test]
 fn a_killed_member_finds_its_newest_records_in_the_journal_and_then_removes_it() {
@@ -158,7 +158,7 @@ impl Replica {
 
     /// Makes one record durable, as if other groups were busy. Returns whether the journal did.
     fn write(&mut self) -> bool {
-        self.stream.set_contended();
+        self.stream.note_write();
         let is_journaled = self.stream.is_sharing() && self.log.journal_slot().is_some();
         self.append(1000);
         if !is_journaled {
