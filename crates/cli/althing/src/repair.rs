@@ -50,6 +50,7 @@ pub fn run(args: &RepairArgs) -> Outcome {
     let survivor = Survivor::open(&args.data_dir, keys.as_ref()).map_err(failed)?;
     let (survey, catalog) = (survivor.member.survey(), &survivor.catalog);
     let stored = keyspaces::stored_groups(&args.data_dir).map_err(Failure::new)?;
+    let _journal = node::Journal::of(&args.data_dir); // so that it is read once, and not for each group
     let groups = open_groups(&stored, keys.as_ref())?;
     for (stored, group) in stored.iter().zip(&groups) {
         let Survey { last_epoch, last, damaged, .. } = group.survey();

@@ -13,7 +13,7 @@ use encryption::Keyring;
 use keyspaces::export::{Export, Exporter, Shards, Stopped};
 use keyspaces::{Catalog, Group, Keyspace, Model, Replica, Survivor};
 use migrate::Source;
-use node::Survey;
+use node::{Journal, Survey};
 use report::failure::{Failure, chain};
 use serving::routes::Pending;
 use tempfile::TempDir;
@@ -28,6 +28,8 @@ pub struct StoppedMembers {
     members: Vec<(NodeId, PathBuf)>,
     group_0: Choice,
     catalog: Option<Catalog>,
+    /// So that each copy's journal is read once, and not for each of its groups.
+    _journals: Vec<Arc<Journal>>,
     _scratch: TempDir,
 }
 
@@ -80,7 +82,8 @@ impl StoppedMembers {
         let members = replicas.iter().map(|(path, survey)| (survey.member, path.clone())).collect();
         let group_0 = Choice::among(&replicas).ok_or_else(|| Failure::new("no data directory was given"))?;
         let catalog = catalogs.remove(&group_0.path).flatten();
-        Ok(StoppedMembers { models, keys, members, group_0, catalog, _scratch: scratch })
+        let journals = replicas.iter().map(|(path, _)| Journal::of(path)).collect();
+        Ok(StoppedMembers { models, keys, members, group_0, catalog, _journals: journals, _scratch: scratch })
     }
 
     fn choose(&self, model: &dyn Model, group: &Group) -> io::Result<Choice> {
