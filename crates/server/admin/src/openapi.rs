@@ -181,6 +181,11 @@ pub(crate) fn doctor() -> Operation {
                                 "severity": {"enum": ["warning", "critical"]},
                                 "cause": {"type": "string"},
                                 "effects": {"type": "array", "items": {"type": "string"}},
+                                "routes": {
+                                    "type": "array",
+                                    "description": "The gateway's routes that fail because of it.",
+                                    "items": {"type": "string"}
+                                },
                                 "remedy": {"type": ["string", "null"]},
                                 "subject": {
                                     "type": ["object", "null"],

@@ -16,6 +16,9 @@ pub struct Condition {
     /// The service, saga or transaction that it concerns, if it concerns one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subject: Option<ConditionSubject>,
+    /// The gateway's route that fails because of it, if there is one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub route: Option<String>,
     /// What is wrong. Every user may read it. Readers add the member's name.
     pub cause: String,
     /// What to do about it.
@@ -63,6 +66,7 @@ impl Condition {
             severity: Severity::Warning,
             keyspace: None,
             subject: None,
+            route: None,
             cause,
             advice,
         }
@@ -83,6 +87,12 @@ impl Condition {
     #[must_use]
     pub fn about(self, kind: &'static str, id: &str) -> Condition {
         Condition { subject: Some(ConditionSubject { kind: kind.to_owned(), id: id.to_owned() }), ..self }
+    }
+
+    /// Says which route of the gateway fails because of it, so that the dashboard shows the route's errors as its effect.
+    #[must_use]
+    pub fn failing_route(self, route: &str) -> Condition {
+        Condition { route: Some(route.to_owned()), ..self }
     }
 }
 

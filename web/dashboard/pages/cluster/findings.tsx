@@ -23,6 +23,8 @@ export interface Diagnosis {
   severity: Severity;
   cause: string;
   effects: string[];
+  /** The routes of the gateway that fail because of it. */
+  routes: string[];
   remedy: string | null;
   subject: { kind: string; id: string } | null;
 }

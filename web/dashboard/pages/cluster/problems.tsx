@@ -22,6 +22,8 @@ export interface Problem {
   about: string;
   text: string;
   effects?: string[];
+  /** The routes that fail because of it. */
+  routes?: string[];
   detail?: string | null;
   href?: string;
   tone: "bad" | "warning";
@@ -42,14 +44,16 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     services.set(name, { about: "service", text, detail: output, href: link("services", { service: name }), tone: "bad" });
   }
   for (const diagnosis of doctor.data?.problems ?? []) {
-    const { about, severity, cause, effects, remedy, subject } = diagnosis;
+    const { about, severity, cause, effects, routes, remedy, subject } = diagnosis;
     const service = subject?.kind === "service" ? services.get(subject.id) : undefined;
     if (service) {
       service.effects = [cause, ...effects];
+      service.routes = routes;
     } else {
       const detail = remedy && `What to do: ${remedy}`;
+      const tone = severity === "critical" ? "bad" : "warning";
       const topic = about === "condition" && subject ? subject.kind : about;
-      problems.push({ about: topic, text: cause, effects, detail, href: linkTo(diagnosis), tone: severity === "critical" ? "bad" : "warning" });
+      problems.push({ about: topic, text: cause, effects, routes, detail, href: linkTo(diagnosis), tone });
     }
   }
   problems.push(...services.values());
@@ -59,7 +63,7 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
       continue;
     }
     const text = `${name}: ${percent(share)} of requests fail`;
-    const cause = problems.find((problem) => namesRoute(problem, name));
+    const cause = problems.find(({ routes }) => routes?.includes(name));
     if (cause) {
       cause.effects = [...(cause.effects ?? []), text];
     } else {
@@ -72,10 +76,6 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     }
   }
   return problems.toSorted((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
-}
-
-function namesRoute({ text, effects = [] }: Problem, route: string): boolean {
-  return [text, ...effects].some((line) => line.includes(`the route ${route} `));
 }
 
 function linkTo({ subject }: Diagnosis): string | undefined {

@@ -269,7 +269,9 @@ fn without_instance(name: &str, route: &ActiveRoute) -> Option<Condition> {
         let cause = format!("the route {name} has no healthy instance of {service}, and answers 503");
         let advice =
             format!("start or register an instance; althing service list {service} shows their checks");
-        Condition::critical("route_without_instance", cause, advice).about("service", service)
+        Condition::critical("route_without_instance", cause, advice)
+            .about("service", service)
+            .failing_route(name)
     })
 }
 

@@ -211,7 +211,7 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
 }
 
 fn of_condition(member: &Member, condition: &Condition) -> Finding {
-    let Condition { name, severity, keyspace, subject, cause, advice } = condition;
+    let Condition { name, severity, keyspace, subject, route, cause, advice } = condition;
     let finding = Finding::wrong("condition", format_args!("{}: {cause}", member.name), advice);
     let (finding, thing) = match (subject, keyspace) {
         (Some(subject), _) => (finding.concerning(&subject.kind, &subject.id), subject.id.as_str()),
@@ -223,7 +223,7 @@ fn of_condition(member: &Member, condition: &Condition) -> Finding {
         "requests_failing" => Origin::AnyOutage,
         _ => Origin::Shared(format!("{name} {thing}")),
     };
-    Finding { severity: Some(*severity), origin, ..finding }
+    Finding { severity: Some(*severity), origin, route: route.clone(), ..finding }
 }
 
 fn quota(facts: &Facts) -> Finding {

@@ -77,8 +77,11 @@ fn network(facts: &Facts) -> Finding {
     )
 }
 
-/// Round trips as the members themselves measure them.
+/// Round trips as the members themselves measure them. Probes of a member that is down count too, and then say nothing of the network.
 fn peers(facts: &Facts) -> Vec<Finding> {
+    if facts.members.iter().flatten().any(|member| member.state.is_err()) {
+        return Vec::new();
+    }
     let slow = |(member, state): (&Member, &State)| {
         let took =
             Duration::from_secs_f64(state.told.round_trip_p99_seconds.filter(|took| took.is_finite())?);
@@ -226,7 +229,7 @@ fn shared_authority(facts: &Facts) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::facts::testing::{change, disk, healthy, says, wrongs};
+    use super::super::facts::testing::{change, disk, healthy, says, silence, wrongs};
     use super::*;
 
     #[test]
@@ -258,6 +261,8 @@ mod tests {
         let mut facts = healthy();
         change(&mut facts, 3, |state| state.told.round_trip_p99_seconds = Some(0.2048));
         says(&facts, "network: the p99 round trip from n3 to its peers is 204.8ms");
+        silence(&mut facts, 2, "timed out");
+        assert_eq!(peers(&facts), []);
     }
 
     #[test]

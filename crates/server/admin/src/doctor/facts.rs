@@ -111,6 +111,8 @@ pub struct Finding {
     pub severity: Option<Severity>,
     pub(super) origin: Origin,
     pub(super) subject: Option<Subject>,
+    /// The gateway's route that fails because of it.
+    pub(super) route: Option<String>,
 }
 
 /// How a finding is related to the others.
@@ -163,7 +165,16 @@ impl Finding {
     /// All is well.
     pub fn fine(about: &'static str, what: impl ToString) -> Finding {
         let (verdict, what) = (Verdict::Fine, what.to_string());
-        Finding { about, verdict, what, remedy: None, severity: None, origin: Origin::Own, subject: None }
+        Finding {
+            about,
+            verdict,
+            what,
+            remedy: None,
+            severity: None,
+            origin: Origin::Own,
+            subject: None,
+            route: None,
+        }
     }
 
     /// Something is to be done.

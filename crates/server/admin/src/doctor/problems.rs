@@ -1,6 +1,7 @@
 //! Merges the findings that have one cause into one problem, and ranks the problems.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use serving::health::Severity;
@@ -86,7 +87,12 @@ impl Problem<'_> {
             others.iter().chain(&self.effects).map(|finding| finding.what.as_str()).collect();
         let subject = subject.as_ref().map(|Subject { kind, id, .. }| json!({ "kind": kind, "id": id }));
         let severity = self.severity().word();
-        json!({ "about": about, "severity": severity, "cause": cause, "effects": effects, "remedy": remedy, "subject": subject })
+        let routes: BTreeSet<&str> =
+            self.causes.iter().chain(&self.effects).filter_map(|finding| finding.route.as_deref()).collect();
+        json!({
+            "about": about, "severity": severity, "cause": cause, "effects": effects, "remedy": remedy, "subject": subject,
+            "routes": routes,
+        })
     }
 
     fn has_key(&self, key: &str) -> bool {
@@ -155,6 +161,18 @@ mod tests {
         assert_eq!([&full["cause"], &backup["cause"]], ["n1: cache is full", "n1: the backup failed"]);
         assert_eq!(full["subject"], json!({ "kind": "keyspace", "id": "cache" }));
         assert_eq!(full["effects"].as_array().unwrap().len(), 5);
+    }
+
+    #[test]
+    fn a_problem_lists_each_route_that_it_breaks_once() {
+        let mut facts = healthy();
+        for (id, route) in [(1, "shop"), (1, "api"), (2, "shop")] {
+            let condition = Condition::critical("route_without_instance", "no instance", "start one");
+            report(&mut facts, id, condition.about("service", "cart").failing_route(route));
+        }
+        report(&mut facts, 1, Condition::warning("backup_failed", "the backup failed", "look"));
+        let routes: Vec<Value> = ranked(&facts).iter().map(|problem| problem["routes"].clone()).collect();
+        assert_eq!(routes, [json!(["api", "shop"]), json!([])]);
     }
 
     #[test]
