@@ -6,11 +6,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, StatusCode};
+use saga::{Answer, Target, TransType, Transaction};
 use spans::{Context, Kind, Span};
 
 use crate::delivery::Delivery;
-use crate::progress::{Answer, Target};
-use crate::transaction::{TransType, Transaction};
 
 /// How much of an answer or an error is kept in the record.
 const EXCERPT_CHARS: usize = 200;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use saga::{Branch, Status, Transaction};
 use service_kit::{ApiError, Feature, Host, OutboundError};
 
 use crate::delivery::SERVICE_SCHEME;
@@ -12,7 +13,6 @@ use crate::records::{self, OPEN, Records, Writer};
 use crate::request::{BranchRequest, TransRequest};
 use crate::stats::Stats;
 use crate::topics;
-use crate::transaction::{Branch, Status, Transaction};
 
 /// The longest that `wait_result` holds an answer back.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -31,15 +31,17 @@ pub(crate) struct Commands<'c> {
 impl Commands<'_> {
     pub(crate) async fn prepare(&self, request: &TransRequest) -> Result<(), DtmError> {
         let trans_type = request.trans_type()?;
-        self.create_or_change(request, Status::Prepared, |transaction| transaction.prepare_again(trans_type))
-            .await
+        self.create_or_change(request, Status::Prepared, |transaction| {
+            Ok(transaction.prepare_again(trans_type)?)
+        })
+        .await
     }
 
     pub(crate) async fn submit(&self, request: &TransRequest) -> Result<(), DtmError> {
         let (trans_type, delay_seconds) = (request.trans_type()?, request.delay_seconds()?);
         self.create_or_change(request, Status::Submitted, |transaction| {
             request.add_headers(transaction)?;
-            transaction.submit(trans_type, delay_seconds)
+            Ok(transaction.submit(trans_type, delay_seconds)?)
         })
         .await?;
         if !request.wait_result {
@@ -54,7 +56,7 @@ impl Commands<'_> {
         self.set_parent(request.gid()?).await;
         self.change(request.gid()?, |transaction| {
             request.add_headers(transaction)?;
-            transaction.abort(trans_type, request.rollback_reason())
+            Ok(transaction.abort(trans_type, request.rollback_reason())?)
         })
         .await?;
         if request.wait_result {
@@ -66,14 +68,15 @@ impl Commands<'_> {
     pub(crate) async fn register_branch(&self, request: &BranchRequest) -> Result<(), DtmError> {
         let (trans_type, branch) = request.to_branch()?;
         self.check_urls(urls_of(&branch)).await?;
-        match self.change(request.gid()?, |transaction| transaction.register(trans_type, &branch)).await {
+        match self.change(request.gid()?, |transaction| Ok(transaction.register(trans_type, &branch)?)).await
+        {
             Err(error @ DtmError::UnknownGid) => Err(DtmError::Refused(error.to_string())),
             result => result,
         }
     }
 
     pub(crate) async fn force_stop(&self, gid: &str) -> Result<(), DtmError> {
-        self.change(gid, Transaction::force_stop).await
+        self.change(gid, |transaction| Ok(transaction.force_stop()?)).await
     }
 
     pub(crate) async fn retry_now(&self, gid: &str) -> Result<(), DtmError> {

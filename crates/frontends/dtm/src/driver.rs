@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kv::EventKind;
+use saga::{Answer, Millis, Step, Target, Transaction};
 use service_kit::Host;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, JoinSet};
@@ -16,10 +17,8 @@ use crate::delivery::{CatalogSource, Delivery};
 use crate::error::DtmError;
 use crate::lanes::Lanes;
 use crate::parents::Parents;
-use crate::progress::{Answer, Step, Target};
 use crate::records::{self, OPEN, Records, Writer};
 use crate::stats::{Counted, Stats};
-use crate::transaction::{Millis, Transaction};
 
 /// After the store has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(1);

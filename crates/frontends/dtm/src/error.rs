@@ -1,5 +1,6 @@
 //! Why a request fails.
 
+use saga::{BRANCHES_MAX, ChangeError};
 use service_kit::{ApiError, StoreError};
 
 #[derive(Debug, thiserror::Error)]
@@ -20,6 +21,15 @@ pub(crate) enum DtmError {
     TooLarge(usize),
     #[error(transparent)]
     Api(#[from] ApiError),
+}
+
+impl From<ChangeError> for DtmError {
+    fn from(error: ChangeError) -> DtmError {
+        match error {
+            ChangeError::Refused(reason) => DtmError::Refused(reason),
+            ChangeError::TooManyBranches => DtmError::TooManyBranches(BRANCHES_MAX),
+        }
+    }
 }
 
 impl From<StoreError> for DtmError {

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use saga::Transaction;
 use serving::health::Condition;
-
-use crate::transaction::Transaction;
 
 /// A service that restarts is back sooner.
 const FAILING_FOR_MAX: Duration = Duration::from_secs(30);

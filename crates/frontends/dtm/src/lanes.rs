@@ -4,9 +4,8 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use saga::Answer;
 use tokio::sync::Semaphore;
-
-use crate::progress::Answer;
 
 /// So that a takeover of many transactions does not use up the member's sockets.
 const CALLS_MAX: usize = 512;

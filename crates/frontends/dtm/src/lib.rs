@@ -6,7 +6,7 @@
 //!              the leader of `system`: driver ◀───────┘──▶ callback ──▶ the services' URLs
 //! ```
 //!
-//! A request only changes a record. The leader reads the record, makes the calls that `progress` names, and stores their answers
+//! A request only changes a record. The leader reads the record, makes the calls that the crate `saga` names, and stores their answers
 //! by compare-and-swap. A new leader goes on from the records, so a branch may be called twice and is never forgotten.
 
 mod callback;
@@ -18,14 +18,14 @@ mod failing;
 mod lanes;
 mod outlet;
 mod parents;
-mod progress;
 mod queries;
 mod records;
 mod request;
 mod routes;
 mod stats;
+#[cfg(test)]
+mod tests;
 mod topics;
-mod transaction;
 
 pub use delivery::CatalogSource;
 pub use outlet::TopicOutlet;

@@ -2,6 +2,7 @@
 
 use futures_util::future::join_all;
 use kv::{Scope, Verb};
+use saga::{RECORD_BYTES_MAX, Status, Transaction};
 use service_kit::outbox::{Destination, Message, Outlet, Queued};
 use service_kit::{ApiError, Host, Identity};
 use serving::routes::Pending;
@@ -10,7 +11,6 @@ use crate::error::DtmError;
 use crate::records::{self, Records, Writer};
 use crate::request::{Subscriptions, TransRequest};
 use crate::topics;
-use crate::transaction::{RECORD_BYTES_MAX, Status, Transaction};
 
 /// Leaves room in a gid for the rest of a message's id.
 const TOPIC_CHARS_MAX: usize = 64;

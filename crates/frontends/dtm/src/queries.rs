@@ -4,12 +4,12 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use saga::{Branch, Callback, Millis, Status, Transaction};
 use serde_json::{Value, json};
 
 use crate::delivery::without_password;
 use crate::error::DtmError;
 use crate::records::{OPEN, Record, Records, TRANSACTIONS};
-use crate::transaction::{Branch, Callback, Millis, Status, Transaction};
 
 /// Records that one `all` looks at. It may return fewer than its limit, and a position to go on from.
 const SCAN_MAX: usize = 10_000;

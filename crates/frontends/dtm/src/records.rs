@@ -8,10 +8,10 @@
 
 use bytes::Bytes;
 use kv::{KeyValue, RangeRequest, Revision, TxnRequest};
+use saga::{Millis, RECORD_BYTES_MAX, Status, Transaction, VERSION};
 use service_kit::{ApiError, Store, ops};
 
 use crate::error::DtmError;
-use crate::transaction::{Millis, RECORD_BYTES_MAX, Status, Transaction, VERSION};
 
 pub(crate) const TRANSACTIONS: &str = "dtm/transactions/";
 pub(crate) const OPEN: &str = "dtm/open/";

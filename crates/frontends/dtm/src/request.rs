@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING, UPGRADE};
-use serde::{Deserialize, Deserializer};
-
-use crate::error::DtmError;
-use crate::transaction::{
+use saga::{
     BRANCHES_MAX, Branch, Callback, Millis, Options, RECORD_BYTES_MAX, Status, TransType, Transaction,
     VERSION,
 };
+use serde::{Deserialize, Deserializer};
+
+use crate::error::DtmError;
 
 /// dtm's defaults and its limit on ids.
 const TIMEOUT_SECONDS: u32 = 35;

@@ -1,11 +1,10 @@
 //! The series that this service adds to `/metrics`.
 
 use metrics::Counter;
+use saga::{Answer, Status, TransType, Transaction};
 use serving::prometheus::Text;
 
 use crate::failing::Failing;
-use crate::progress::Answer;
-use crate::transaction::{Status, TransType, Transaction};
 
 const OUTCOMES: [Status; 2] = [Status::Succeed, Status::Failed];
 const RESULTS: [&str; 4] = ["success", "failure", "ongoing", "error"];

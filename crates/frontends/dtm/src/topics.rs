@@ -1,6 +1,7 @@
 //! Topics: named lists of URLs that a message fans out to. Each is the row `dtm/topics/NAME` of `system`.
 
 use kv::{KeyValue, RangeRequest, TxnRequest};
+use saga::BRANCHES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use service_kit::{ApiError, Store, ops};
@@ -9,7 +10,6 @@ use crate::delivery::without_password;
 use crate::error::DtmError;
 use crate::records;
 use crate::request::{Subscriptions, checked_id};
-use crate::transaction::BRANCHES_MAX;
 
 const TOPICS: &str = "dtm/topics/";
 const VERSION: u32 = 1;

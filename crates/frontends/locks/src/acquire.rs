@@ -4,15 +4,15 @@ use std::pin::pin;
 use std::time::Duration;
 
 use kv::{Compare, KvError, LeaseId, Need, RequestOp};
+use lock_queue::Queue;
+use lock_queue::entry::{self, Claim, Entry, Hold};
 use service_kit::{StoreError, ops};
 use spans::Span;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use crate::api::{Acquire, Kind, Lease, Standing, State};
-use crate::entry::{self, Claim, Entry, Hold};
 use crate::error::LockError;
-use crate::queue::Queue;
 use crate::table::{ENTRIES_MAX, Table};
 use crate::waiting::{self, Context, EntryId};
 use crate::{deadlock, release};
@@ -185,10 +185,8 @@ impl Attempt {
             operations.push(ops::put_leased(entry::key(name, lease), claim.delay().encode(), lease));
         }
         self.hold = Some(claim.add_hold(&self.request_id));
-        let key = entry::key(name, self.lease);
-        operations.push(ops::put_leased(key.clone(), claim.encode(), self.lease));
-        let condition = if *kind == Kind::Token { self.table().is_free() } else { ops::absent(key) };
-        Ok((vec![condition], operations))
+        operations.push(ops::put_leased(entry::key(name, self.lease), claim.encode(), self.lease));
+        Ok((vec![entry::may_join(name, *kind, self.lease)], operations))
     }
 
     /// A re-entry or a retry: the key, and with it the place and the fence, stay.

@@ -6,9 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kv::LeaseId;
+use lock_queue::entry;
 use service_kit::Store;
 
-use crate::entry;
 use crate::error::LockError;
 use crate::table::Table;
 use crate::wait_graph::find_cycle;

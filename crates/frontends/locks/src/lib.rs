@@ -1,7 +1,7 @@
 //! Locks with fences, as ordinary keys of an etcd keyspace, over HTTP.
 //!
 //! ```text
-//!   routes ──▶ acquire, release, waiting, listing ──▶ Table (the keys, with the caller's rights) ──▶ Queue (who holds)
+//!   routes ──▶ acquire, release, waiting, listing ──▶ Table (the keys, with the caller's rights) ──▶ lock_queue::Queue (who holds)
 //! ```
 //!
 //! A lock is the queue of keys below `NAME/`, in the order of their creation, as in etcd's own recipe. The server keeps nothing
@@ -11,17 +11,15 @@
 mod acquire;
 pub mod api;
 mod deadlock;
-mod entry;
 mod error;
 mod listing;
 mod notifier;
 mod openapi;
-mod queue;
 mod release;
 mod routes;
 mod table;
 mod wait_graph;
 mod waiting;
 
-pub use queue::Queue;
+pub use lock_queue::Queue;
 pub use routes::{Locks, PATH};

@@ -1,10 +1,10 @@
 //! Leaving a queue: by one's own release, after a time-out, or by an operator's hand.
 
 use kv::{CompareResult, CompareTarget, LeaseId};
+use lock_queue::entry::{Entry, Hold};
 use service_kit::ops;
 
 use crate::api::{Break, Broken, Release, Released, State};
-use crate::entry::{Entry, Hold};
 use crate::error::LockError;
 use crate::table::Table;
 

@@ -1,12 +1,12 @@
 //! Reads and changes the keys of one lock, with the caller's rights.
 
 use kv::{Compare, KvError, LeaseId, RangeRequest, RequestOp, ResponseOp, TxnRequest};
+use lock_queue::Queue;
+use lock_queue::entry::{self, Entry};
 use service_kit::{Store, StoreError, ops};
 use sha2::{Digest, Sha256};
 
-use crate::entry::{self, Entry};
 use crate::error::LockError;
-use crate::queue::Queue;
 
 /// Holders and waiters of one lock. Every change of a lock reads them all.
 pub(crate) const ENTRIES_MAX: usize = 4096;
@@ -58,12 +58,6 @@ impl Table {
         Ok((response.succeeded, self.queue_of(found)?))
     }
 
-    /// Holds if nobody holds the lock.
-    pub(crate) fn is_free(&self) -> Compare {
-        let RangeRequest { key, range_end, .. } = self.range();
-        Compare { range_end, ..ops::absent(key) }
-    }
-
     /// Deletes an entry and its lock-delay key. Their leases are left to expire: a session may be in use for other locks.
     pub(crate) fn delete(&self, entry: &Entry) -> Vec<RequestOp> {
         let delay = entry.claim.delay_lease.map(|lease| entry::key(&self.name, lease.0));
@@ -96,7 +90,7 @@ impl Table {
     }
 
     fn range(&self) -> RangeRequest {
-        RangeRequest { limit: KEYS_MAX, ..ops::prefix_range(entry::prefix(&self.name)) }
+        RangeRequest { limit: KEYS_MAX, ..entry::range(&self.name) }
     }
 
     fn queue_of(&self, found: kv::RangeResponse) -> Result<Queue, LockError> {

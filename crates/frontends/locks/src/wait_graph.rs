@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use kv::{LeaseId, Revision};
+use lock_queue::Queue;
 
 use crate::api::Lease;
-use crate::queue::Queue;
 
 /// One edge of the graph.
 #[derive(Clone, Debug)]
@@ -81,9 +81,20 @@ fn path_to(lease: LeaseId, mut reached_by: BTreeMap<LeaseId, Wait>) -> Vec<Wait>
 
 #[cfg(test)]
 mod tests {
+    use kv::KeyValue;
+    use lock_queue::Kind::{self, Read, Semaphore, Write};
+    use lock_queue::entry::{self, Claim};
+
     use super::*;
-    use crate::api::Kind::{Read, Semaphore, Write};
-    use crate::queue::tests::queue;
+
+    /// A queue of (lease, fence, kind). Semaphores have two permits.
+    fn queue(name: &str, entries: &[(LeaseId, Revision, Kind)]) -> Queue {
+        let pairs = entries.iter().map(|&(lease, create_revision, kind)| {
+            let value = Claim::new(kind, (kind == Semaphore).then_some(2), None).encode();
+            KeyValue { key: entry::key(name, lease), value, lease, create_revision, ..KeyValue::default() }
+        });
+        Queue::new(name, pairs)
+    }
 
     fn cycle(queues: &[Queue], lease: LeaseId, fence: Revision) -> Option<String> {
         let waits = find_cycle(queues.to_vec(), lease, fence)?;

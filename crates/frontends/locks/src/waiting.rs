@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use kv::{LeaseId, Revision};
+use lock_queue::Queue;
+use lock_queue::entry::Entry;
 use service_kit::Host;
 use tokio::time::Instant;
 
 use crate::api::{Member, Renew, Standing};
-use crate::entry::Entry;
 use crate::error::LockError;
 use crate::notifier::Notifier;
-use crate::queue::Queue;
 use crate::table::Table;
 
 /// The longest that `wait` blocks, which is below the time-outs of most HTTP clients and proxies.

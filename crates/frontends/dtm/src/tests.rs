@@ -1,11 +1,12 @@
+//! Transactions as clients request them, driven to their end without any I/O.
+
 use std::collections::BTreeSet;
 
+use saga::{Answer, Branch, Status, Step, Target, TransType, Transaction};
 use serde_json::{Value, json};
 use types::Rng;
 
-use super::*;
 use crate::request::TransRequest;
-use crate::transaction::Branch;
 
 #[test]
 fn a_saga_compensates_backwards_from_the_failed_step() {

@@ -1,4 +1,4 @@
-//! What the coordinator does next for a transaction, and what the answers of its branches mean. No I/O.
+//! What the coordinator does next for a transaction, and what the answers of its branches mean.
 //!
 //! Invariants:
 //!   DurableFirst  a call depends only on the stored record, so any leader makes the same calls, at least once
@@ -12,32 +12,42 @@ const RETRY_INTERVAL_MAX_SECONDS: u64 = 600;
 
 /// One of a transaction's callbacks. Branches are named by index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Target {
+pub enum Target {
+    /// The question to a prepared message's sender.
     CheckBack,
+    /// A branch's action, confirm or commit.
     Forward(usize),
+    /// A branch's compensate, cancel or rollback.
     Undo(usize),
 }
 
 /// What a call came to. The text is for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub enum Answer {
+    /// It is done.
     Success,
+    /// The service refuses for good.
     Failure(String),
+    /// The service is still working on it.
     Ongoing,
+    /// No answer came, or an error. The call may have taken effect.
     Unknown(String),
 }
 
+/// What the driver has to do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub enum Step {
     /// Make these calls, all at once.
     Call(Vec<Target>),
+    /// Nothing is due before this time.
     SleepUntil(Millis),
+    /// Nothing is left to do.
     Finished,
 }
 
 impl Transaction {
     /// Records the answers of one round of calls, then makes the changes of status that need no call.
-    pub(crate) fn advance(&mut self, answers: &[(Target, Answer)], now: Millis) {
+    pub fn advance(&mut self, answers: &[(Target, Answer)], now: Millis) {
         // A client or another leader may have moved the transaction on since the calls were made.
         let pending = self.pending();
         let answers: Vec<_> = answers.iter().filter(|(target, _)| pending.contains(target)).collect();
@@ -61,7 +71,7 @@ impl Transaction {
     }
 
     /// What to do after [`Transaction::advance`].
-    pub(crate) fn next_step(&self, now: Millis) -> Step {
+    pub fn next_step(&self, now: Millis) -> Step {
         let pending = self.pending();
         let due: Vec<Target> = pending.iter().copied().filter(|target| self.due_at(*target) <= now).collect();
         if !due.is_empty() {
@@ -71,28 +81,30 @@ impl Transaction {
     }
 
     /// When the next call or time-out is due.
-    pub(crate) fn wakes_at(&self) -> Option<Millis> {
+    pub fn wakes_at(&self) -> Option<Millis> {
         self.pending().into_iter().map(|target| self.due_at(target)).chain(self.rolls_back_at()).min()
     }
 
     /// Whether nothing more happens before a retry or a delay is over.
-    pub(crate) fn is_stalled(&self, now: Millis) -> bool {
+    pub fn is_stalled(&self, now: Millis) -> bool {
         let pending = self.pending();
         !pending.is_empty() && pending.into_iter().all(|target| self.due_at(target) > now)
     }
 
-    pub(crate) fn is_retrying(&self) -> bool {
+    /// Whether a call has to be repeated.
+    pub fn is_retrying(&self) -> bool {
         self.pending().into_iter().any(|target| self.callback(target).retry.is_some())
     }
 
     /// The error of a call that failed and will be made again. A branch that says it is still running has not failed.
-    pub(crate) fn last_failure(&self) -> Option<&str> {
+    pub fn last_failure(&self) -> Option<&str> {
         let mut retries =
             self.pending().into_iter().filter_map(|target| self.callback(target).retry.as_ref());
         retries.find(|retry| retry.doublings > 0).map(|retry| retry.last_error.as_str())
     }
 
-    pub(crate) fn callback(&self, target: Target) -> &Callback {
+    /// The URL of a call, and what has come of it.
+    pub fn callback(&self, target: Target) -> &Callback {
         match target {
             Target::CheckBack => &self.check_back,
             Target::Forward(index) => &self.branches[index].forward,
@@ -214,6 +226,3 @@ impl Callback {
         error.clone_into(&mut retry.last_error);
     }
 }
-
-#[cfg(test)]
-mod tests;

@@ -1,4 +1,4 @@
-//! The stored record of a global transaction, and the changes that clients may ask for. No I/O.
+//! The stored record of a global transaction, and the changes that clients may ask for.
 //!
 //! ```text
 //!   prepared ──submit──▶ submitted ──every forward call succeeded──▶ succeed
@@ -12,76 +12,115 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::error::DtmError;
-
 /// Milliseconds since the Unix epoch.
-pub(crate) type Millis = u64;
+pub type Millis = u64;
 
 /// Of a stored [`Transaction`].
-pub(crate) const VERSION: u32 = 1;
+pub const VERSION: u32 = 1;
 
 /// What clients may make a record grow to. The rest of a request's usual limit is for the results of calls.
-pub(crate) const RECORD_BYTES_MAX: usize = 512 << 10;
+pub const RECORD_BYTES_MAX: usize = 512 << 10;
 
 /// Branches of one transaction, after topics are expanded.
-pub(crate) const BRANCHES_MAX: usize = 256;
+pub const BRANCHES_MAX: usize = 256;
 
+/// Why a client's change does not apply to a transaction.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// It does not fit the transaction's type, status or branches.
+    #[error("{0}")]
+    Refused(String),
+    /// See [`BRANCHES_MAX`].
+    #[error("a transaction has at most {BRANCHES_MAX} branches")]
+    TooManyBranches,
+}
+
+/// The kind of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum TransType {
+pub enum TransType {
+    /// Steps with a compensation each.
     Saga,
+    /// Try, then confirm or cancel.
     Tcc,
+    /// Two-phase commit in the services' databases.
     Xa,
+    /// A message that is delivered if its sender's local transaction commits.
     Msg,
 }
 
+/// How far a transaction, or one of its calls, has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Status {
+pub enum Status {
+    /// Created, and not decided yet.
     #[default]
     Prepared,
+    /// The forward calls are being made.
     Submitted,
+    /// The branches are being undone.
     Aborting,
+    /// Every forward call has succeeded.
     Succeed,
+    /// Refused, undone or stopped.
     Failed,
 }
 
+/// A global transaction, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Transaction {
+pub struct Transaction {
     /// The user who created it. It comes first, where the shares of `system` look for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// See [`VERSION`].
     pub version: u32,
+    /// Its id, which the client chooses.
     pub gid: String,
+    /// Its kind.
     pub trans_type: TransType,
+    /// How far it has got.
     pub status: Status,
+    /// When it was first stored.
     pub created_at: Millis,
+    /// When it was last stored.
     pub updated_at: Millis,
+    /// Why it is rolled back, if it is.
     pub rollback_reason: Option<String>,
+    /// What the client chose.
     pub options: Options,
     /// Asks a prepared message's sender whether its local transaction committed.
     pub check_back: Callback,
+    /// Its steps, in order.
     pub branches: Vec<Branch>,
 }
 
+/// What the client chose for a transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Options {
+pub struct Options {
     /// From creation until a prepared transaction or a running saga times out.
     pub timeout_seconds: Option<u32>,
+    /// The first wait before a call is repeated.
     pub retry_interval_seconds: u32,
+    /// How long one call may take.
     pub request_timeout_seconds: u32,
     /// Retries of a saga's actions before it is rolled back.
     pub retry_limit: Option<u32>,
     /// From creation until a message is delivered.
     pub delay_seconds: u32,
+    /// Whether a saga's steps wait only for those in [`Branch::after`].
     pub is_concurrent: bool,
+    /// Sent with every call.
     pub headers: BTreeMap<String, String>,
+    /// dtm's `custom_data`, as the client sent it.
     pub custom_data: String,
 }
 
+/// One step of a transaction, at one service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Branch {
+pub struct Branch {
+    /// dtm's `branch_id`.
     pub id: String,
+    /// The body of its calls.
     pub payload: String,
     /// Indexes of the steps that a concurrent saga finishes first.
     pub after: Vec<usize>,
@@ -95,30 +134,38 @@ pub(crate) struct Branch {
 
 /// A URL to call until it gives a final answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Callback {
+pub struct Callback {
+    /// An empty one succeeds without a call.
     pub url: String,
     /// `Prepared` until it is `Succeed` or `Failed`.
     pub status: Status,
+    /// When it gave its final answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub finished_at: Option<Millis>,
+    /// Set once a call has given no final answer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry: Option<Retry>,
 }
 
 /// The calls that gave no final answer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Retry {
+pub struct Retry {
+    /// How many there were.
     pub attempts: u32,
     /// How often the interval has doubled.
     pub doublings: u32,
+    /// When to call again.
     pub due_at: Millis,
+    /// What the last one came to.
     pub last_error: String,
 }
 
 impl TransType {
-    pub(crate) const ALL: [TransType; 4] = [TransType::Saga, TransType::Tcc, TransType::Xa, TransType::Msg];
+    /// Every kind.
+    pub const ALL: [TransType; 4] = [TransType::Saga, TransType::Tcc, TransType::Xa, TransType::Msg];
 
-    pub(crate) fn name(self) -> &'static str {
+    /// Its name in dtm's API.
+    pub fn name(self) -> &'static str {
         match self {
             TransType::Saga => "saga",
             TransType::Tcc => "tcc",
@@ -128,7 +175,7 @@ impl TransType {
     }
 
     /// dtm's `op` of a branch's forward call.
-    pub(crate) fn forward_op(self) -> &'static str {
+    pub fn forward_op(self) -> &'static str {
         match self {
             TransType::Saga | TransType::Msg => "action",
             TransType::Tcc => "confirm",
@@ -137,7 +184,7 @@ impl TransType {
     }
 
     /// dtm's `op` of the call that undoes a branch.
-    pub(crate) fn undo_op(self) -> Option<&'static str> {
+    pub fn undo_op(self) -> Option<&'static str> {
         match self {
             TransType::Saga => Some("compensate"),
             TransType::Tcc => Some("cancel"),
@@ -148,7 +195,8 @@ impl TransType {
 }
 
 impl Status {
-    pub(crate) fn name(self) -> &'static str {
+    /// Its name in dtm's API.
+    pub fn name(self) -> &'static str {
         match self {
             Status::Prepared => "prepared",
             Status::Submitted => "submitted",
@@ -158,19 +206,22 @@ impl Status {
         }
     }
 
-    pub(crate) fn is_final(self) -> bool {
+    /// Whether it can no longer change.
+    pub fn is_final(self) -> bool {
         matches!(self, Status::Succeed | Status::Failed)
     }
 }
 
 impl Callback {
-    pub(crate) fn to(url: String) -> Callback {
+    /// A callback that has not been called.
+    pub fn to(url: String) -> Callback {
         Callback { url, ..Callback::default() }
     }
 }
 
 impl Branch {
-    pub(crate) fn new(id: String, payload: String, forward: String, undo: String) -> Branch {
+    /// A branch that has not been called.
+    pub fn new(id: String, payload: String, forward: String, undo: String) -> Branch {
         let (forward, undo) = (Callback::to(forward), Callback::to(undo));
         Branch { id, payload, after: Vec::new(), forward, undo, needs_undo: false }
     }
@@ -178,12 +229,12 @@ impl Branch {
 
 impl Transaction {
     /// Handles a `prepare` of a transaction that exists.
-    pub(crate) fn prepare_again(&self, trans_type: TransType) -> Result<(), DtmError> {
+    pub fn prepare_again(&self, trans_type: TransType) -> Result<(), ChangeError> {
         self.require(trans_type, &[Status::Prepared], "prepare")
     }
 
     /// Handles a `submit` of a transaction that exists. Clients send a message's delay only with the submit.
-    pub(crate) fn submit(&mut self, trans_type: TransType, delay_seconds: u32) -> Result<(), DtmError> {
+    pub fn submit(&mut self, trans_type: TransType, delay_seconds: u32) -> Result<(), ChangeError> {
         self.require(trans_type, &[Status::Prepared, Status::Submitted], "submit")?;
         if self.status == Status::Prepared {
             self.status = Status::Submitted;
@@ -192,7 +243,8 @@ impl Transaction {
         Ok(())
     }
 
-    pub(crate) fn abort(&mut self, trans_type: TransType, reason: Option<String>) -> Result<(), DtmError> {
+    /// Handles an `abort`.
+    pub fn abort(&mut self, trans_type: TransType, reason: Option<String>) -> Result<(), ChangeError> {
         let allowed: &[Status] = match trans_type {
             TransType::Tcc | TransType::Xa => &[Status::Prepared, Status::Aborting],
             TransType::Msg => &[Status::Prepared],
@@ -206,18 +258,18 @@ impl Transaction {
     }
 
     /// Adds a branch of a TCC or XA transaction. A repeat changes nothing.
-    pub(crate) fn register(&mut self, trans_type: TransType, branch: &Branch) -> Result<(), DtmError> {
+    pub fn register(&mut self, trans_type: TransType, branch: &Branch) -> Result<(), ChangeError> {
         self.require(trans_type, &[Status::Prepared], "register a branch of")?;
         match self.branches.iter().find(|known| known.id == branch.id) {
             Some(known) if known == branch => {}
             Some(_) => {
-                return Err(DtmError::Refused(format!(
+                return Err(ChangeError::Refused(format!(
                     "branch {} is registered with other URLs or data",
                     branch.id
                 )));
             }
             None if self.branches.len() == BRANCHES_MAX => {
-                return Err(DtmError::TooManyBranches(BRANCHES_MAX));
+                return Err(ChangeError::TooManyBranches);
             }
             None => self.branches.push(branch.clone()),
         }
@@ -225,7 +277,7 @@ impl Transaction {
     }
 
     /// Gives up without undoing anything.
-    pub(crate) fn force_stop(&mut self) -> Result<(), DtmError> {
+    pub fn force_stop(&mut self) -> Result<(), ChangeError> {
         self.require(self.trans_type, &[Status::Prepared, Status::Submitted, Status::Aborting], "stop")?;
         self.status = Status::Failed;
         self.rollback_reason = Some("stopped by forceStop".to_owned());
@@ -236,7 +288,7 @@ impl Transaction {
     ///
     /// A finished record must not change: each write of one schedules a removal, and the second could hit a new transaction
     /// with the same gid.
-    pub(crate) fn retry_now(&mut self, now: Millis, after: Millis) {
+    pub fn retry_now(&mut self, now: Millis, after: Millis) {
         if self.status.is_final() {
             return;
         }
@@ -287,13 +339,13 @@ impl Transaction {
         }
     }
 
-    fn require(&self, trans_type: TransType, allowed: &[Status], verb: &str) -> Result<(), DtmError> {
+    fn require(&self, trans_type: TransType, allowed: &[Status], verb: &str) -> Result<(), ChangeError> {
         let (own_type, status) = (self.trans_type.name(), self.status.name());
         if trans_type != self.trans_type {
-            return Err(DtmError::Refused(format!("the gid belongs to a transaction of type {own_type}")));
+            return Err(ChangeError::Refused(format!("the gid belongs to a transaction of type {own_type}")));
         }
         if !allowed.contains(&self.status) {
-            return Err(DtmError::Refused(format!(
+            return Err(ChangeError::Refused(format!(
                 "cannot {verb} a transaction of type {own_type} with status '{status}'"
             )));
         }

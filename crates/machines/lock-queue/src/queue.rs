@@ -1,4 +1,4 @@
-//! The queue of one lock, and the rule that says who holds it. No I/O.
+//! The queue of one lock, and the rule that says who holds it.
 //!
 //! Nothing records a grant: an entry holds the lock once the entries ahead of it allow that.
 //!
@@ -9,8 +9,8 @@
 
 use kv::{KeyValue, LeaseId, Revision};
 
-use crate::api::{Kind, Lease, Lock, Member, State};
 use crate::entry::{self, Entry};
+use crate::view::{Kind, Lease, Lock, Member, State};
 
 /// The entries of a lock, oldest first.
 #[derive(Clone, Debug)]
@@ -38,54 +38,61 @@ impl Queue {
         Some(&holder.key)
     }
 
-    pub(crate) fn name(&self) -> &str {
+    /// The lock's name.
+    pub fn name(&self) -> &str {
         &self.name
     }
 
-    pub(crate) fn entries(&self) -> &[Entry] {
+    /// The holders, then the waiters.
+    pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
 
-    pub(crate) fn holders(&self) -> &[Entry] {
+    /// The entries that hold the lock.
+    pub fn holders(&self) -> &[Entry] {
         &self.entries[..self.holders]
     }
 
-    pub(crate) fn waiters(&self) -> &[Entry] {
+    /// The entries that wait, the next one first.
+    pub fn waiters(&self) -> &[Entry] {
         &self.entries[self.holders..]
     }
 
-    pub(crate) fn entry_of(&self, lease: LeaseId) -> Option<&Entry> {
+    /// The lease's entry, if it holds the lock or waits for it.
+    pub fn entry_of(&self, lease: LeaseId) -> Option<&Entry> {
         let key = entry::key(&self.name, lease);
         self.entries.iter().find(|entry| entry.key == key && !entry.claim.is_delay)
     }
 
     /// 0 for a holder, 1 for the first waiter, and so on.
-    pub(crate) fn place(&self, entry: &Entry) -> usize {
+    pub fn place(&self, entry: &Entry) -> usize {
         self.waiters().partition_point(|waiter| waiter.fence <= entry.fence)
     }
 
     /// Whether a new entry would hold the lock at once.
-    pub(crate) fn admits(&self, kind: Kind, permits: Option<u32>) -> bool {
+    pub fn admits(&self, kind: Kind, permits: Option<u32>) -> bool {
         self.waiters().is_empty() && shares_with(self.holders(), kind, permits)
     }
 
     /// The entries ahead of a waiter that it may have to wait for, oldest first.
-    pub(crate) fn blockers<'q>(&'q self, waiter: &'q Entry) -> impl DoubleEndedIterator<Item = &'q Entry> {
+    pub fn blockers<'q>(&'q self, waiter: &'q Entry) -> impl DoubleEndedIterator<Item = &'q Entry> {
         let both_read = |other: &Entry| waiter.claim.kind == Kind::Read && other.claim.kind == Kind::Read;
         self.entries.iter().filter(move |other| other.fence < waiter.fence && !both_read(other))
     }
 
     /// Entries of which one must leave before the waiter can hold the lock: the nearest, or as many as there are permits.
-    pub(crate) fn predecessors<'q>(&'q self, waiter: &'q Entry) -> impl Iterator<Item = &'q Entry> {
+    pub fn predecessors<'q>(&'q self, waiter: &'q Entry) -> impl Iterator<Item = &'q Entry> {
         self.blockers(waiter).rev().take(waiter.claim.permits.unwrap_or(1) as usize)
     }
 
-    pub(crate) fn retain(&mut self, keep: impl FnMut(&Entry) -> bool) {
+    /// Removes the other entries, as if they had left.
+    pub fn retain(&mut self, keep: impl FnMut(&Entry) -> bool) {
         self.entries.retain(keep);
         self.holders = count_holders(&self.entries);
     }
 
-    pub(crate) fn describe(&self) -> Lock {
+    /// The lock as a listing shows it.
+    pub fn describe(&self) -> Lock {
         Lock {
             name: self.name.clone(),
             holders: self.holders().iter().map(|entry| self.describe_entry(entry)).collect(),
@@ -93,7 +100,8 @@ impl Queue {
         }
     }
 
-    pub(crate) fn describe_entry(&self, entry: &Entry) -> Member {
+    /// An entry as its client sees it.
+    pub fn describe_entry(&self, entry: &Entry) -> Member {
         let place = self.place(entry);
         let state = match place {
             _ if entry.claim.is_delay => State::Expired,
@@ -134,7 +142,7 @@ fn shares_with(holders: &[Entry], kind: Kind, permits: Option<u32>) -> bool {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
+mod tests {
     use types::Rng;
 
     use super::*;
@@ -200,7 +208,7 @@ pub(crate) mod tests {
     }
 
     /// A queue of (lease, fence, kind). Semaphores have two permits.
-    pub(crate) fn queue(name: &str, entries: &[(LeaseId, Revision, Kind)]) -> Queue {
+    fn queue(name: &str, entries: &[(LeaseId, Revision, Kind)]) -> Queue {
         let pairs = entries.iter().map(|&(lease, fence, kind)| {
             pair(name, lease, fence, &Claim::new(kind, (kind == Kind::Semaphore).then_some(2), None))
         });

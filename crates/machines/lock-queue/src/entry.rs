@@ -10,31 +10,38 @@
 //! both. An expiry leaves the second key, which keeps the holder's place until its own lease expires.
 
 use bytes::Bytes;
-use kv::{KeyValue, LeaseId, Revision};
+use kv::{Compare, CompareResult, CompareTarget, KeyValue, LeaseId, RangeRequest, Revision};
 use serde::{Deserialize, Serialize};
 
-use crate::api::{Kind, Lease};
+use crate::view::{Kind, Lease};
 
 const VERSION: u32 = 1;
 
 /// One key of a lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
+pub struct Entry {
+    /// `NAME/`, and the lease in hexadecimal.
     pub key: Bytes,
+    /// The lease that the key is attached to.
     pub lease: LeaseId,
     /// The key's `create_revision`, which orders the queue.
     pub fence: Revision,
+    /// When the key was last written.
     pub mod_revision: Revision,
+    /// The key's value.
     pub claim: Claim,
 }
 
 /// The stored value of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Claim {
+pub struct Claim {
     version: u32,
+    /// The kind of lock that was asked for.
     pub kind: Kind,
+    /// How many may hold a semaphore.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub permits: Option<u32>,
+    /// Shown in listings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub label: Option<String>,
     /// One for each acquire that is not released yet.
@@ -50,7 +57,8 @@ pub(crate) struct Claim {
 
 /// One acquire.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Hold {
+pub struct Hold {
+    /// The same in every attempt of the acquire.
     pub request_id: String,
     /// Counts retries. An attempt that times out must not withdraw what a later one has reported as granted.
     pub attempt: u32,
@@ -58,7 +66,7 @@ pub(crate) struct Hold {
 
 impl Entry {
     /// Reads a key below the prefix of `name`. As for etcd, any key there is an exclusive entry unless its value says otherwise.
-    pub(crate) fn parse(name: &str, pair: KeyValue) -> Entry {
+    pub fn parse(name: &str, pair: KeyValue) -> Entry {
         let stored = (pair.key == key(name, pair.lease)).then(|| serde_json::from_slice(&pair.value).ok());
         let claim = stored.flatten().filter(|claim: &Claim| claim.version == VERSION);
         Entry {
@@ -72,7 +80,8 @@ impl Entry {
 }
 
 impl Claim {
-    pub(crate) fn new(kind: Kind, permits: Option<u32>, label: Option<String>) -> Claim {
+    /// A claim without any hold.
+    pub fn new(kind: Kind, permits: Option<u32>, label: Option<String>) -> Claim {
         Claim {
             version: VERSION,
             kind,
@@ -91,12 +100,12 @@ impl Claim {
     }
 
     /// The value of the lock-delay key that goes with this one.
-    pub(crate) fn delay(&self) -> Claim {
+    pub fn delay(&self) -> Claim {
         Claim { is_delay: true, ..Claim::new(self.kind, self.permits, self.label.clone()) }
     }
 
     /// Records an acquire, or one more attempt of it.
-    pub(crate) fn add_hold(&mut self, request_id: &str) -> Hold {
+    pub fn add_hold(&mut self, request_id: &str) -> Hold {
         if let Some(hold) = self.holds.iter_mut().find(|hold| hold.request_id == request_id) {
             hold.attempt = hold.attempt.wrapping_add(1);
             return hold.clone();
@@ -106,23 +115,39 @@ impl Claim {
         hold
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    /// The value to store.
+    pub fn encode(&self) -> Bytes {
         serde_json::to_vec(self).expect("a claim has only strings and numbers").into()
     }
 }
 
 /// What all keys of a lock start with.
-pub(crate) fn prefix(name: &str) -> Bytes {
+pub fn prefix(name: &str) -> Bytes {
     format!("{name}/").into()
 }
 
+/// A read of all keys of a lock.
+pub fn range(name: &str) -> RangeRequest {
+    // `0` is the character after the slash.
+    RangeRequest { key: prefix(name), range_end: format!("{name}0").into(), ..RangeRequest::default() }
+}
+
+/// The condition under which a lease may create its key. A token needs an empty queue, because it never waits.
+pub fn may_join(name: &str, kind: Kind, lease: LeaseId) -> Compare {
+    let RangeRequest { key, range_end, .. } = match kind {
+        Kind::Token => range(name),
+        _ => RangeRequest { key: key(name, lease), ..RangeRequest::default() },
+    };
+    Compare { key, range_end, result: CompareResult::Equal, target: CompareTarget::Mod(0) }
+}
+
 /// The key of a lease in a lock, as etcd names it.
-pub(crate) fn key(name: &str, lease: LeaseId) -> Bytes {
+pub fn key(name: &str, lease: LeaseId) -> Bytes {
     format!("{name}/{lease:x}").into()
 }
 
 /// The lock that `key`, which is attached to `lease`, is an entry of.
-pub(crate) fn lock_of(key: &[u8], lease: LeaseId) -> Option<&str> {
+pub fn lock_of(key: &[u8], lease: LeaseId) -> Option<&str> {
     let name = key.strip_suffix(format!("/{lease:x}").as_bytes())?;
     str::from_utf8(name).ok().filter(|_| lease != 0)
 }
