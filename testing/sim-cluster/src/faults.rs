@@ -30,6 +30,9 @@ pub fn is_supported(fault: &Fault) -> bool {
         | Fault::SlowCpu { .. }
         | Fault::SlowApply { .. }
         | Fault::Member { .. }
+        | Fault::Drop { .. }
+        | Fault::Timeout { .. }
+        | Fault::Request { .. }
         | Fault::Transfer { .. } => false,
         _ => true,
     }

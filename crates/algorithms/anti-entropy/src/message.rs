@@ -199,6 +199,16 @@ impl Message {
         }
     }
 
+    /// The keys that it lists, asks for or carries in a comparison of Merkle trees, for traces.
+    pub fn repaired_keys(&self) -> Vec<&Bytes> {
+        match &self.body {
+            Body::Keys { keys, .. } => keys.iter().map(|version| &version.key).collect(),
+            Body::Pull { keys } => keys.iter().collect(),
+            Body::Pulled { rows, .. } => rows.iter().map(|row| &row.key).collect(),
+            _ => Vec::new(),
+        }
+    }
+
     /// Whether it serves no client's request, and so may queue behind messages that do.
     pub fn is_background(&self) -> bool {
         !matches!(

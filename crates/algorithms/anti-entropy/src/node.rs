@@ -16,10 +16,11 @@ use crate::reaper::Reaper;
 use crate::repair::{self, Repair};
 use crate::replica;
 use crate::request::{Request, RequestId};
-use crate::ring::Ring;
+use crate::ring::{Ring, position_of};
 use crate::rollback::RollbackCheck;
 use crate::store::Store;
 use crate::transfer::Transfer;
+use crate::tree::Range;
 use crate::witness::Witness;
 
 /// One member of an eventually consistent keyspace. Every `Err` of its methods is fatal.
@@ -201,6 +202,12 @@ impl Node {
     /// While it is joining, the members that it has not copied from yet.
     pub fn members_to_copy(&self) -> Vec<NodeId> {
         joining::awaited(&self.local).collect()
+    }
+
+    /// The hash of the Merkle tree's leaf that `key` belongs to, or `None` if this node has no row there.
+    pub fn leaf_hash(&self, key: &[u8]) -> Option<u64> {
+        let summary = self.local.store.tree.summary(Range::leaf_at(position_of(key)));
+        (summary.rows > 0).then_some(summary.hash)
     }
 
     /// What it holds and has done.

@@ -56,6 +56,11 @@ impl Record {
         self.entries.is_empty()
     }
 
+    /// The version vector: each replica id that has written the key, with the number of its writes that this record has seen.
+    pub fn version_vector(&self) -> impl Iterator<Item = (u64, u64)> {
+        self.clock.dots().iter().map(|dot| (dot.replica, dot.counter))
+    }
+
     /// The record that deletes this one's values, and no later ones.
     #[must_use]
     pub fn tombstone(&self) -> Record {

@@ -30,6 +30,10 @@ impl VersionVector {
         self.position(replica).map_or(0, |index| self.latest[index].counter)
     }
 
+    pub fn dots(&self) -> &[Dot] {
+        &self.latest
+    }
+
     pub fn covers(&self, dot: Dot) -> bool {
         dot.counter <= self.counter(dot.replica)
     }

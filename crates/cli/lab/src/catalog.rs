@@ -8,10 +8,12 @@ pub const NODES_MAX: u64 = 50;
 
 /// The flags that every protocol takes. No flag in this file may name a file: addresses come from links.
 const COMMON: [&str; 3] = ["protocol", "seed", "nodes"];
-const OF_CONSENSUS: [&str; 3] = ["baseline", "clients", "buggify"];
+/// Of every protocol that takes requests from its schedule.
+const SCRIPTED: &str = "scripted";
+const OF_CONSENSUS: [&str; 4] = ["baseline", "clients", SCRIPTED, "buggify"];
 const OF_PROOF_OF_WORK: [&str; 4] = ["attack", "attacker-share", "confirmations", "gamma"];
 /// The flags that take no value.
-const SWITCHES: [&str; 2] = ["baseline", "buggify"];
+const SWITCHES: [&str; 3] = ["baseline", SCRIPTED, "buggify"];
 
 /// What the page needs to know about a protocol.
 #[derive(Debug, Serialize)]
@@ -21,6 +23,9 @@ pub struct Entry {
     nodes_max: u64,
     /// Its flags besides the common ones.
     flags: &'static [&'static str],
+    /// The requests that its schedules can make.
+    requests: &'static [&'static str],
+    can_force_timeouts: bool,
     known_flaw: Option<&'static str>,
 }
 
@@ -42,9 +47,17 @@ fn entry(protocol: Protocol) -> Entry {
     let (flags, known_flaw): (&[&str], _) = match protocol {
         Protocol::Consensus(_) => (&OF_CONSENSUS, None),
         Protocol::Algorithm(_) if protocol.name() == "pow" => (&OF_PROOF_OF_WORK, None),
+        Protocol::Algorithm(_) if !protocol.requests().is_empty() => (&[SCRIPTED], None),
         Protocol::Algorithm(algorithm) => (&[], algorithm.known_flaw()),
     };
-    Entry { name: protocol.name(), nodes_max: protocol.nodes_max().min(NODES_MAX), flags, known_flaw }
+    Entry {
+        name: protocol.name(),
+        nodes_max: protocol.nodes_max().min(NODES_MAX),
+        flags,
+        requests: protocol.requests(),
+        can_force_timeouts: matches!(protocol, Protocol::Consensus(_)),
+        known_flaw,
+    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `althing sim` for the protocols of `sim-algorithms`: atomic commit, gossip, proof of work and the state machines.
+//! `althing sim` for the protocols of `sim-algorithms`: atomic commit, gossip, proof of work and the services.
 
 pub mod search;
 mod summary;
@@ -65,9 +65,13 @@ fn why_skipped(options: &Options, nodes: u64, Timed { fault, .. }: &Timed) -> Op
         Fault::Crash { who, .. }
         | Fault::Disk { who, .. }
         | Fault::Pause { who }
+        | Fault::Request { who, .. }
         | Fault::SlowCpu { who, .. }
         | Fault::SlowDisk { who, .. } => who,
-        Fault::Cut { shape } | Fault::Clog { shape } | Fault::Storm { shape, .. } => match shape {
+        Fault::Cut { shape }
+        | Fault::Clog { shape }
+        | Fault::Storm { shape, .. }
+        | Fault::Drop { shape, .. } => match shape {
             Shape::Around { who, .. } | Shape::AllBut { who } => who,
             Shape::All | Shape::Groups(_) | Shape::OneWay { .. } => return None,
         },

@@ -41,6 +41,14 @@ impl Protocol {
         }
     }
 
+    /// The requests that its schedules can make, such as `write`.
+    pub fn requests(self) -> &'static [&'static str] {
+        match self {
+            Protocol::Consensus(_) => &["write", "read"],
+            Protocol::Algorithm(algorithm) => algorithm.requests(),
+        }
+    }
+
     /// All names, for help texts and errors.
     pub(crate) fn names() -> String {
         Protocol::all().map(Protocol::name).collect::<Vec<_>>().join(", ")

@@ -105,6 +105,33 @@ mod tests {
         assert!((hash, events) == run(false));
     }
 
+    #[test]
+    fn a_schedule_can_write_read_force_a_timeout_and_drop_one_message() {
+        let faults = "at 3s for 0s write leader\nat 3s for 1s drop leader>\nat 4s for 0s read follower\nat 5s for 0s timeout follower";
+        let options = Options {
+            nodes: Some(3),
+            clients: Some(0),
+            baseline: true,
+            trace_state: true,
+            schedule: faults.parse().ok(),
+            ..Options::default()
+        };
+        let file = tempfile::NamedTempFile::new().unwrap();
+        assert!(write_trace(&options, 1, file.path()).unwrap().is_ok());
+        let bytes = std::fs::read(file.path()).unwrap();
+        let events: Vec<_> = trace::Reader::new(bytes.as_slice()).unwrap().map(Result::unwrap).collect();
+        let in_second = |second: u64, kind: &str| -> Vec<String> {
+            let found = events
+                .iter()
+                .filter(|event| event.at.0 / 1_000_000_000 == second && event.kind.to_string() == kind);
+            found.map(|event| format!("{} {}", event.name, event.body)).collect()
+        };
+        assert_eq!(in_second(3, "drop").len(), 1);
+        assert!(in_second(3, "x.log").iter().any(|event| event.contains("put cart=milk")));
+        assert_eq!(in_second(4, "return"), ["ok {values: milk}"]);
+        assert!(in_second(5, "role")[0].starts_with("precandidate"));
+    }
+
     /// The same seed writes the same trace, byte for byte.
     #[test]
     fn the_same_seed_writes_the_same_trace() {

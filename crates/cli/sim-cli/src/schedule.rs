@@ -10,7 +10,9 @@ use std::time::Duration;
 use report::failure::Failure;
 use report::{input, output};
 use sim_consensus::compare::Scenario;
-use sim_consensus::{ByzantineNode, Fault, MemberChange, Options, Schedule, Setup, Shape, Target, Timed};
+use sim_consensus::{
+    ByzantineNode, Fault, MemberChange, Options, Request, Schedule, Setup, Shape, Target, Timed,
+};
 use types::{NodeId, Time};
 
 /// Some twenty thousand faults.
@@ -161,7 +163,11 @@ impl<'a> Run<'a> {
             Fault::Operator { .. } => {
                 skipped("only the simulation of the whole server has an operator".to_owned())
             }
+            Fault::Request { request: request @ (Request::Lock { .. } | Request::Saga { .. }), .. } => {
+                skipped(format!("{} has no `{}` request", self.options.protocol, request.kind()))
+            }
             Fault::Cut { shape }
+            | Fault::Drop { shape, .. }
             | Fault::Clog { shape }
             | Fault::Storm { shape, .. }
             | Fault::Reset { shape } => self.shape_problem(shape),
@@ -176,6 +182,8 @@ impl<'a> Run<'a> {
             | Fault::Member { who, .. }
             | Fault::Drift { who, .. }
             | Fault::Suspend { who }
+            | Fault::Timeout { who }
+            | Fault::Request { who, .. }
             | Fault::Strobe { who, .. }
             | Fault::Clock { who, .. } => self.target_problem(*who),
         }

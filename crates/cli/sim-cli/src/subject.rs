@@ -31,6 +31,9 @@ pub struct SubjectArgs {
     /// Number of clients of a consensus protocol, at most 20 [default: chosen by the seed, or 9 with --baseline]
     #[arg(long, value_name = "N", value_parser = count::<CLIENTS_MAX>)]
     clients: Option<u64>,
+    /// Make only the requests that the schedule lists, such as `at 2s for 0s write n1`, and no random ones
+    #[arg(long, conflicts_with = "clients")]
+    scripted: bool,
     /// A fault schedule as `althing sim schedule` prints it, or the name of an `althing sim compare` scenario [default:
     /// chosen by the seed]
     #[arg(long, value_name = "FILE")]
@@ -67,7 +70,7 @@ impl SubjectArgs {
         match subject {
             Subject::Consensus(mut options) => {
                 (options.baseline, options.buggify) = (self.baseline, self.buggify);
-                options.clients = self.clients;
+                options.clients = if self.scripted { Some(0) } else { self.clients };
                 (options.schedule, options.schedule_file) = (schedule, schedule_file);
                 schedule::check(&options, seeds)?;
                 Ok(Subject::Consensus(options))
@@ -83,7 +86,15 @@ impl SubjectArgs {
                 let what = format!("--clients is for consensus protocols, not for {}", self.protocol);
                 Err(Failure::new(what).exit_code(USAGE))
             }
+            Subject::Algorithm(options) if self.scripted && options.algorithm.requests().is_empty() => {
+                let what = format!(
+                    "--scripted is not for {}, which takes no requests from a schedule",
+                    self.protocol
+                );
+                Err(Failure::new(what).exit_code(USAGE))
+            }
             Subject::Algorithm(mut options) => {
+                options.scripted = self.scripted;
                 (options.schedule, options.schedule_file) = (schedule, schedule_file);
                 options.mining = mining;
                 algorithms::check_schedule(&options, seeds)?;

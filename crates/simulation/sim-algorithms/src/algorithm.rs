@@ -5,7 +5,7 @@ use std::fmt;
 use sim_kernel::schedule::{Fault, MemberChange};
 
 use crate::report::{Figure, Statistics};
-use crate::{commit, ensemble, eventual, gossip, pow, shard};
+use crate::{balancer, commit, ensemble, eventual, gossip, locks, pow, sagas, shard};
 
 /// An algorithm that the simulator runs besides the consensus protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +28,17 @@ pub enum Algorithm {
     ZooKeeper,
     /// An eventually consistent keyspace.
     Eventual,
+    /// Locks with fences, in the `kv` machine on Raft.
+    Locks,
+    /// A coordinator of sagas, and the services that it calls.
+    Saga,
+    /// A gateway that runs every balancing policy on the same requests.
+    Balancer,
 }
 
 impl Algorithm {
     /// All of them.
-    pub const ALL: [Algorithm; 9] = [
+    pub const ALL: [Algorithm; 12] = [
         Algorithm::TwoPhase,
         Algorithm::ThreePhase,
         Algorithm::TwoPhaseClassic,
@@ -42,6 +48,9 @@ impl Algorithm {
         Algorithm::Redis,
         Algorithm::ZooKeeper,
         Algorithm::Eventual,
+        Algorithm::Locks,
+        Algorithm::Saga,
+        Algorithm::Balancer,
     ];
 
     /// Its name on the command line and in traces.
@@ -56,6 +65,9 @@ impl Algorithm {
             Algorithm::Redis => "redis",
             Algorithm::ZooKeeper => "zookeeper",
             Algorithm::Eventual => "eventual",
+            Algorithm::Locks => "locks",
+            Algorithm::Saga => "saga",
+            Algorithm::Balancer => "balancer",
         }
     }
 
@@ -76,7 +88,11 @@ impl Algorithm {
     pub fn nodes_max(self) -> u64 {
         match self {
             Algorithm::Swim => 1000,
-            Algorithm::Redis | Algorithm::ZooKeeper => 9,
+            Algorithm::Redis
+            | Algorithm::ZooKeeper
+            | Algorithm::Locks
+            | Algorithm::Saga
+            | Algorithm::Balancer => 9,
             _ => 100,
         }
     }
@@ -89,6 +105,9 @@ impl Algorithm {
             Algorithm::Redis => &shard::INVARIANTS,
             Algorithm::ZooKeeper => &ensemble::INVARIANTS,
             Algorithm::Eventual => &eventual::INVARIANTS,
+            Algorithm::Locks => &locks::INVARIANTS,
+            Algorithm::Saga => &sagas::INVARIANTS,
+            Algorithm::Balancer => &balancer::INVARIANTS,
             _ => &commit::INVARIANTS,
         }
     }
@@ -101,7 +120,20 @@ impl Algorithm {
             Algorithm::Redis => shard::figures(statistics),
             Algorithm::ZooKeeper => ensemble::figures(statistics),
             Algorithm::Eventual => eventual::figures(statistics),
+            Algorithm::Locks => locks::figures(statistics),
+            Algorithm::Saga => sagas::figures(statistics),
+            Algorithm::Balancer => balancer::figures(statistics),
             _ => commit::figures(statistics),
+        }
+    }
+
+    /// The requests that its schedules can make, such as `write`.
+    pub fn requests(self) -> &'static [&'static str] {
+        match self {
+            Algorithm::Eventual => &["write", "read"],
+            Algorithm::Locks => &["lock"],
+            Algorithm::Saga => &["saga"],
+            _ => &[],
         }
     }
 
@@ -109,25 +141,32 @@ impl Algorithm {
     ///
     /// A participant has the only copy of its records, so no commit protocol survives their loss. Gossip uses no disk, and the
     /// disk of a miner or a replica only loses what was not synced. Session timeouts assume clocks that run alike. Only an
-    /// eventually consistent keyspace loses whole disks and changes its members.
+    /// eventually consistent keyspace loses whole disks. It and the balancer change their members.
     pub fn supports(self, fault: &Fault) -> bool {
-        let has_disk = !matches!(self, Algorithm::Swim | Algorithm::ProofOfWork);
-        let is_replicated = matches!(self, Algorithm::Redis | Algorithm::ZooKeeper);
+        let has_disk = !matches!(self, Algorithm::Swim | Algorithm::ProofOfWork | Algorithm::Balancer);
+        let is_replicated = matches!(self, Algorithm::Redis | Algorithm::ZooKeeper | Algorithm::Locks);
         let is_eventual = self == Algorithm::Eventual;
         match fault {
-            Fault::Wipe { .. } | Fault::Member { change: MemberChange::Add | MemberChange::Remove, .. } => {
-                is_eventual
+            Fault::Wipe { .. } => is_eventual,
+            Fault::Member { change: MemberChange::Add | MemberChange::Remove, .. } => {
+                is_eventual || self == Algorithm::Balancer
             }
+            Fault::Request { request, .. } => self.requests().contains(&request.kind()),
             Fault::Crash { rot, .. } => *rot == 0,
             Fault::Drift { .. } => self == Algorithm::Redis,
             Fault::Clock { .. } => is_replicated || is_eventual,
             Fault::Disk { armed, .. } => {
-                has_disk && !is_replicated && !is_eventual && !armed.fault.is_damage(armed.act)
+                has_disk
+                    && !is_replicated
+                    && !is_eventual
+                    && self != Algorithm::Saga
+                    && !armed.fault.is_damage(armed.act)
             }
             Fault::SlowDisk { .. } => has_disk,
             Fault::Pause { .. }
             | Fault::Cut { .. }
             | Fault::Clog { .. }
+            | Fault::Drop { .. }
             | Fault::Storm { .. }
             | Fault::SlowCpu { .. } => true,
             _ => false,

@@ -5,7 +5,7 @@ use std::time::Duration;
 use sim_kernel::clock::Clock;
 use sim_kernel::network::{Network, NetworkProfile};
 use sim_kernel::queue::Queue;
-use sim_kernel::schedule::CrashPoint;
+use sim_kernel::schedule::{CrashPoint, Request};
 use trace::{Details, Kind, MessageId, Recorder, Stamp};
 use types::{NodeId, Now, Time, WallTime};
 
@@ -14,6 +14,19 @@ use crate::Statistics;
 /// A message that can be shown in a trace.
 pub(crate) trait Traced: Clone {
     fn details(&self) -> Details;
+
+    /// False for a message that crosses the network like any other, but would only crowd the trace.
+    fn is_shown(&self) -> bool {
+        true
+    }
+}
+
+/// A request of the schedule.
+pub(crate) struct Scheduled {
+    pub request: Request,
+    pub lasts: Duration,
+    /// What it writes, if it is a write.
+    pub value: String,
 }
 
 /// An event of a system with messages `M` and timers `T`.
@@ -25,6 +38,12 @@ pub(crate) enum Event<M, T> {
         boot: u64,
         cause: Stamp,
         timer: T,
+    },
+    /// Lost if the node is down.
+    Request {
+        node: NodeId,
+        cause: Stamp,
+        scheduled: Scheduled,
     },
     Boot(NodeId),
     FaultBegins(usize),
@@ -164,7 +183,10 @@ impl<M: Traced, T> Environment<M, T> {
     pub fn send(&mut self, from: NodeId, to: NodeId, message: M) {
         self.statistics.messages += 1;
         let id = MessageId(self.statistics.messages);
-        let cause = self.record(from, Kind::Send, || message.details().peer(to).message(id));
+        let cause = match message.is_shown() {
+            true => self.record(from, Kind::Send, || message.details().peer(to).message(id)),
+            false => Stamp::NONE,
+        };
         let envelope = Envelope { from, to, id, cause, message };
         let fate = self.network.send(self.now(), (from, to));
         let Some(arrives) = fate.arrives else { return self.lose(&envelope) };
@@ -178,8 +200,10 @@ impl<M: Traced, T> Environment<M, T> {
 
     pub fn lose(&mut self, Envelope { from, to, id, cause, message }: &Envelope<M>) {
         self.statistics.lost += 1;
-        self.recorder
-            .record(self.queue.now(), *from, *cause, Kind::Drop, || message.details().peer(*to).message(*id));
+        if message.is_shown() {
+            let details = || message.details().peer(*to).message(*id);
+            self.recorder.record(self.queue.now(), *from, *cause, Kind::Drop, details);
+        }
     }
 
     /// Crashes the node if a fault waits for it at this point of its work.

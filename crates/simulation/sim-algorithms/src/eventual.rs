@@ -4,6 +4,7 @@
 //! whose requests and replies the `oracle` judges. A periodic look at the true state of nodes and links replaces gossip.
 
 mod cluster;
+mod inspector;
 mod membership;
 mod oracle;
 mod setup;

@@ -1,4 +1,4 @@
-//! Deterministic simulation of atomic commit, gossip, proof of work and the Redis and ZooKeeper machines under faults.
+//! Deterministic simulation of atomic commit, gossip, proof of work, locks, sagas, load balancing and the other stores under faults.
 //!
 //! ```text
 //!   Options + seed ──▶ schedule ──▶ Simulation (faults, crashes, pauses) ──▶ System (commit, gossip, pow, …) ──▶ Report
@@ -8,17 +8,20 @@
 //! trace. To add an algorithm, implement `System` and give it a variant.
 
 mod algorithm;
+mod balancer;
 mod commit;
 mod ensemble;
 mod environment;
 mod eventual;
 mod gossip;
 mod leaderless;
+mod locks;
 mod options;
 mod pow;
 mod replicated;
 mod report;
 mod run;
+mod sagas;
 mod shard;
 mod simulation;
 

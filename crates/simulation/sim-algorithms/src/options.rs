@@ -17,6 +17,8 @@ pub struct Options {
     pub schedule_file: Option<String>,
     /// The attacker and the depth, for proof of work.
     pub mining: Mining,
+    /// Whether clients make only the schedule's requests.
+    pub scripted: bool,
     /// Whether a trace also has each node's log and timers.
     pub trace_state: bool,
     /// The bug to plant.
@@ -52,6 +54,18 @@ pub enum Planted {
     LeaseNeverExpires,
     /// A Redis replica executes commands at its own time instead of the entry's.
     AppliesByLocalClock,
+    /// A lock's holder writes without comparing its fence.
+    UnguardedWrites,
+    /// The first waiter of a lock takes itself for the holder.
+    FirstWaiterHolds,
+    /// A saga's service carries out an action that arrives after its compensation.
+    NoBarrier,
+    /// A saga's coordinator takes a call without an answer for a success.
+    SilenceIsSuccess,
+    /// The gateway's hash of a key depends on the number of backends, as with `hash % n`.
+    HashDependsOnPoolSize,
+    /// The gateway does not tell its pools that a backend is down.
+    IgnoresHealthChecks,
 }
 
 /// Whether the driver has this bug: the constant `false` unless the feature is on.
@@ -78,6 +92,7 @@ impl Options {
             schedule: None,
             schedule_file: None,
             mining: Mining::default(),
+            scripted: false,
             trace_state: false,
             #[cfg(feature = "planted")]
             planted: None,
@@ -91,6 +106,9 @@ impl Options {
             line.push_str(&format!(" --nodes {nodes}"));
         }
         line.push_str(&self.mining.flags());
+        if self.scripted {
+            line.push_str(" --scripted");
+        }
         if self.schedule.is_some() {
             line.push_str(&format!(" --schedule {}", self.schedule_file.as_deref().unwrap_or("FILE")));
         }

@@ -1,5 +1,5 @@
-//! Simulates one consensus group that runs an in-memory state machine, with checkpoints and leader timers. The Redis and ZooKeeper
-//! scenarios each implement [`Service`] on top of it.
+//! Simulates one consensus group that runs an in-memory state machine, with checkpoints and leader timers. The Redis, ZooKeeper
+//! and lock scenarios each implement [`Service`] on top of it.
 //!
 //! The driver of `sim-consensus` cannot run these scenarios: it is tied to the `kv` machine and to the real log on a simulated disk.
 //! This one takes any machine, and keeps the log in a [`MemoryDisk`].
@@ -25,7 +25,7 @@ use self::service::Disk;
 pub(crate) use self::service::{Context, Message, MessageOf, Oracle, Service, Timer};
 pub(crate) use self::state::Applied;
 use crate::Options;
-use crate::environment::{Step, index};
+use crate::environment::{Scheduled, Step, index};
 use crate::simulation::{Env, Simulation, System};
 
 /// How long a group may take to answer again after the faults end, and then how long its replicas may take to converge.
@@ -86,6 +86,13 @@ impl<S: Service> System for Group<S> {
         Ok(())
     }
 
+    fn request(&mut self, env: &mut Env<Self>, id: NodeId, scheduled: Scheduled) {
+        if let (Some(Node { replica, service }), mut cx) = self.parts(env, id) {
+            service.request(replica, &mut cx, scheduled);
+            replica.settle(service, &mut cx);
+        }
+    }
+
     fn leader(&self) -> NodeId {
         let statuses = self.nodes.iter().flatten().map(|node| node.replica.core.status());
         let latest = statuses.filter(|status| status.role == Role::Leader).max_by_key(|status| status.epoch);
@@ -132,7 +139,7 @@ fn settle<S: Service>(simulation: &mut Simulation<Group<S>>) -> Result<(), Viola
     let stuck = |detail: &str| Violation { check: "Progress", detail: detail.to_owned() };
     let first = simulation.system.oracle.requests();
     simulation.settle(ELECTION_TIMEOUT, SETTLE_LIMIT, |group, _| {
-        let is_served = group.oracle.has_answered_write(first);
+        let is_served = group.options.scripted || group.oracle.has_answered_write(first);
         is_served.then_some(()).ok_or_else(|| stuck("no write is answered after the faults have ended"))
     })?;
     simulation.system.oracle.close();

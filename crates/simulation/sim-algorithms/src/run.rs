@@ -6,15 +6,17 @@ use sim_kernel::shrink::{Case, Tried};
 use trace::{Details, Header, Kind, Recorder, Stamp};
 use types::{NodeId, Time};
 
+use crate::balancer::{self, Balancer};
 use crate::commit::{self, Commit};
 use crate::ensemble::Member;
 use crate::eventual::{self, Eventual, Setup};
 use crate::gossip::{self, Gossip};
 use crate::pow::{self, Pow};
 use crate::replicated::{self, Group};
+use crate::sagas::{self, Sagas};
 use crate::shard::Frontend;
 use crate::simulation::{Simulation, System};
-use crate::{Algorithm, Comparison, Failure, Options, Report, Statistics};
+use crate::{Algorithm, Comparison, Failure, Options, Report, Statistics, locks};
 
 /// The smallest failing run that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +37,9 @@ pub fn run(options: &Options, seed: u64, recorder: Recorder) -> Report {
         Algorithm::Redis => run_system::<Group<Frontend>>(options, seed, recorder),
         Algorithm::ZooKeeper => run_system::<Group<Member>>(options, seed, recorder),
         Algorithm::Eventual => run_system::<Eventual>(options, seed, recorder),
+        Algorithm::Locks => run_system::<Group<locks::Client>>(options, seed, recorder),
+        Algorithm::Saga => run_system::<Sagas>(options, seed, recorder),
+        Algorithm::Balancer => run_system::<Balancer>(options, seed, recorder),
         _ => run_system::<Commit>(options, seed, recorder),
     }
 }
@@ -57,6 +62,9 @@ pub fn schedule_of(options: &Options, seed: u64) -> Schedule {
         Algorithm::Redis => replicated::schedule::<Frontend>(seed, nodes),
         Algorithm::ZooKeeper => replicated::schedule::<Member>(seed, nodes),
         Algorithm::Eventual => eventual::schedule(seed, nodes),
+        Algorithm::Locks => replicated::schedule::<locks::Client>(seed, nodes),
+        Algorithm::Saga => sagas::schedule(seed, nodes),
+        Algorithm::Balancer => balancer::schedule(seed, nodes),
         _ => commit::schedule(seed, nodes),
     };
     schedule.faults.retain(|timed| options.algorithm.supports(&timed.fault));

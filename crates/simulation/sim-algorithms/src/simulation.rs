@@ -1,18 +1,21 @@
 //! Runs a [`System`] under a fault schedule: boots, crashes, pauses and network faults are the same for all algorithms.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use sim_inspector::{TimerInspector, Timers};
-use sim_kernel::network::Disturbance;
+use sim_kernel::network::{Disturbance, Link};
 use sim_kernel::queue::Queue;
-use sim_kernel::schedule::{CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed};
+use sim_kernel::schedule::{CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed, written_value};
 use sim_kernel::{Scenario, Violation};
 use storage::SimDisk;
 use trace::{Details, Kind, Recorder, Stamp};
 use types::{NodeId, Time};
 
 use crate::Options;
-use crate::environment::{Clocks, Crashed, Envelope, Environment, Event, Machine, Step, Traced, index};
+use crate::environment::{
+    Clocks, Crashed, Envelope, Environment, Event, Machine, Scheduled, Step, Traced, index,
+};
 
 /// A crash that lasts this long is permanent: the node stays down when the other faults end.
 pub(crate) const PERMANENT: Duration = Duration::from_secs(3600);
@@ -46,6 +49,9 @@ pub(crate) trait System: Sized {
 
     /// Adds or removes a member. Called only if the algorithm supports the fault.
     fn change_member(&mut self, _: &mut Env<Self>, _: NodeId, _: MemberChange) {}
+
+    /// Makes a request at a running node. Called only for those that the algorithm lists.
+    fn request(&mut self, _: &mut Env<Self>, _: NodeId, _: Scheduled) {}
 
     fn deliver(&mut self, env: &mut Env<Self>, from: NodeId, to: NodeId, message: Self::Message) -> Step;
 
@@ -115,7 +121,10 @@ impl<S: System> Scenario for Simulation<S> {
 
     fn handle(&mut self, event: Self::Event) -> Result<(), Violation> {
         self.env.cause = Stamp::NONE;
-        if let Event::Deliver(Envelope { to: node, .. }) | Event::Timer { node, .. } = &event {
+        if let Event::Deliver(Envelope { to: node, .. })
+        | Event::Timer { node, .. }
+        | Event::Request { node, .. } = &event
+        {
             let paused_until = self.env.machine(*node).paused_until;
             if paused_until > self.env.now() {
                 self.env.last_arrival = self.env.last_arrival.max(paused_until);
@@ -129,6 +138,15 @@ impl<S: System> Scenario for Simulation<S> {
                 if self.env.is_up(node) && self.env.machine(node).boots == boot {
                     self.env.cause = cause;
                     self.step(node, |system, env| system.fire(env, node, timer));
+                }
+            }
+            Event::Request { node, cause, scheduled } => {
+                if self.env.is_up(node) {
+                    self.env.cause = cause;
+                    self.step(node, |system, env| {
+                        system.request(env, node, scheduled);
+                        Ok(())
+                    });
                 }
             }
             Event::Boot(node) => self.boot(node),
@@ -193,12 +211,18 @@ impl<S: System> Simulation<S> {
     }
 
     fn deliver(&mut self, envelope: Envelope<S::Message>) {
-        if !self.env.is_up(envelope.to) || self.env.network.is_cut((envelope.from, envelope.to)) {
+        let (link, is_shown) = ((envelope.from, envelope.to), envelope.message.is_shown());
+        if !self.env.is_up(envelope.to)
+            || self.env.network.is_cut(link)
+            || (is_shown && self.env.network.take_drop(link))
+        {
             return self.env.lose(&envelope);
         }
         let Envelope { from, to, id, cause, message } = envelope;
         self.env.cause = cause;
-        self.env.cause = self.env.record(to, Kind::Deliver, || message.details().peer(from).message(id));
+        if is_shown {
+            self.env.cause = self.env.record(to, Kind::Deliver, || message.details().peer(from).message(id));
+        }
         self.step(to, |system, env| system.deliver(env, from, to, message));
     }
 
@@ -238,6 +262,17 @@ impl<S: System> Simulation<S> {
             Fault::Cut { shape } => self.disturb(number, &shape, Disturbance::Cut),
             Fault::Clog { shape } => self.disturb(number, &shape, Disturbance::Clog(at + lasts)),
             Fault::Storm { shape, net } => self.disturb(number, &shape, Disturbance::Storm(net)),
+            Fault::Drop { shape, skip } => {
+                let links = self.links(&shape);
+                self.env.network.drop_one(number as u64, links, skip);
+            }
+            Fault::Request { who, request } => {
+                for node in self.resolve(who) {
+                    let scheduled =
+                        Scheduled { request, lasts, value: written_value(&self.faults[..number]) };
+                    self.env.queue.at(at, Event::Request { node, cause: self.env.cause, scheduled });
+                }
+            }
             Fault::Crash { who, point, .. } if S::CRASH_POINTS.contains(&point) => {
                 self.change(who, |machine| machine.armed = Some((point, lasts)));
             }
@@ -331,8 +366,12 @@ impl<S: System> Simulation<S> {
     }
 
     fn disturb(&mut self, number: usize, shape: &Shape, what: Disturbance) {
-        let nodes: Vec<NodeId> = self.env.nodes().collect();
-        let links = shape.links(&nodes, |target| self.resolve(target));
+        let links = self.links(shape);
         self.env.network.disturb(number as u64, links, what);
+    }
+
+    fn links(&self, shape: &Shape) -> BTreeSet<Link> {
+        let nodes: Vec<NodeId> = self.env.nodes().collect();
+        shape.links(&nodes, |target| self.resolve(target))
     }
 }

@@ -6,7 +6,8 @@ use anti_entropy::Planted as EventualBug;
 use atomic_commit::Planted as CommitBug;
 use proof_of_work::Planted as PowBug;
 use sim_algorithms::Algorithm::{
-    Eventual, ProofOfWork, Redis, Swim, ThreePhase, ThreePhaseClassic, TwoPhase, TwoPhaseClassic, ZooKeeper,
+    Balancer, Eventual, Locks, ProofOfWork, Redis, Saga, Swim, ThreePhase, ThreePhaseClassic, TwoPhase,
+    TwoPhaseClassic, ZooKeeper,
 };
 use sim_algorithms::{Algorithm, Options, Planted, Report, Statistics, run, schedule_of, shrink};
 use swim::Planted as SwimBug;
@@ -17,6 +18,8 @@ use znodes::Planted as ZnodesBug;
 mod eventual;
 #[path = "seeds/pow.rs"]
 mod pow;
+#[path = "seeds/services.rs"]
+mod services;
 
 /// Each bug with the algorithm that it is planted in, the check that catches it, and a seed with which it does.
 const BUGS: &[(Planted, Algorithm, &str, u64)] = &[
@@ -153,7 +156,9 @@ fn classic_two_phase_commit_blocks_and_classic_three_phase_commit_splits() {
 
 #[test]
 fn a_printed_schedule_repeats_its_run() {
-    for algorithm in [TwoPhase, ThreePhase, Swim, ProofOfWork, Redis, ZooKeeper, Eventual] {
+    for algorithm in
+        [TwoPhase, ThreePhase, Swim, ProofOfWork, Redis, ZooKeeper, Eventual, Locks, Saga, Balancer]
+    {
         let options = Options::new(algorithm);
         let schedule = schedule_of(&options, 3).to_string().parse().ok();
         assert_eq!(report(&Options { schedule, ..options.clone() }, 3), report(&options, 3));
@@ -162,7 +167,9 @@ fn a_printed_schedule_repeats_its_run() {
 
 #[test]
 fn the_smallest_clusters_hold() {
-    for algorithm in [TwoPhase, ThreePhase, Swim, ProofOfWork, Redis, ZooKeeper, Eventual] {
+    for algorithm in
+        [TwoPhase, ThreePhase, Swim, ProofOfWork, Redis, ZooKeeper, Eventual, Locks, Saga, Balancer]
+    {
         for nodes in [1, 2] {
             assert!(run_seeds(&Options { nodes: Some(nodes), ..Options::new(algorithm) }, 3).events > 0);
         }

@@ -26,6 +26,7 @@ use crate::node::Node;
 use crate::options::Options;
 use crate::oracle::Oracle;
 use crate::process::{Incoming, Process};
+use crate::scheduled::{describe_call, is_scheduled};
 use crate::setup::Setup;
 use crate::shared::{Event, Shared, Stop};
 use crate::twins::{Twins, member};
@@ -117,7 +118,8 @@ impl<P: Consensus> Scenario for Cluster<P> {
                 }
                 let details = || Details::none().peer(from).message(message);
                 let up = self.machine(to).is_some_and(|node| node.process.is_some());
-                if !up || self.shared.net.is_cut((from, member(to))) {
+                let link = (from, member(to));
+                if !up || self.shared.net.is_cut(link) || self.shared.net.take_drop(link) {
                     self.shared.counters.lost += 1;
                     self.shared.record(to, cause, Kind::Drop, details);
                     return Ok(());
@@ -278,9 +280,10 @@ impl<P: Consensus> Cluster<P> {
         let shared = &mut self.shared;
         let now = shared.now();
         shared.counters.asked += 1;
+        let details = if is_scheduled(client) { describe_call(&request.call) } else { Details::none() };
         let op = shared.history.invoke_at_level(client, now, request.call, request.level);
         shared.opened(op, client);
-        shared.record(None, Stamp::NONE, Kind::Invoke, || Details::none().peer(at).op(op));
+        shared.record(None, Stamp::NONE, Kind::Invoke, || details.peer(at).op(op));
         let mut timeout = now + shared.setup.workload.timeout + GRACE;
         if buggify!(shared.buggify, "client.gives_up_early") {
             timeout = now + GRACE / 10;

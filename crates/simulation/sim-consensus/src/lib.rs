@@ -36,6 +36,7 @@ pub mod regions;
 mod report;
 mod run;
 mod schedule;
+mod scheduled;
 mod setup;
 mod shadow;
 mod shared;
@@ -57,8 +58,8 @@ pub use shrink::{NothingFails, Shrunk, shrink};
 pub use sim_kernel::Violation;
 pub use sim_kernel::network::NetworkProfile;
 pub use sim_kernel::schedule::{
-    ByzantineNode, CrashPoint, Fault, FaultProfile, MemberChange, Schedule, ScheduleError, Shape, Target,
-    Timed,
+    ByzantineNode, CrashPoint, Fault, FaultProfile, MemberChange, Request, Schedule, ScheduleError, Shape,
+    Target, Timed,
 };
 pub use sim_kernel::shrink::Tried;
 pub use storage::DiskFault;

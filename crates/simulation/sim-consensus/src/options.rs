@@ -11,7 +11,7 @@ pub struct Options {
     pub protocol: ProtocolName,
     /// How many replicas; else the seed decides.
     pub nodes: Option<u64>,
-    /// How many clients; else the seed decides, or the baseline.
+    /// How many clients; else the seed decides, or the baseline. With 0, only the schedule makes requests.
     pub clients: Option<u64>,
     /// The fault schedule; else the seed decides.
     pub schedule: Option<Schedule>,
@@ -39,8 +39,10 @@ impl Options {
         if let Some(nodes) = self.nodes {
             line.push_str(&format!(" --nodes {nodes}"));
         }
-        if let Some(clients) = self.clients {
-            line.push_str(&format!(" --clients {clients}"));
+        match self.clients {
+            Some(0) => line.push_str(" --scripted"),
+            Some(clients) => line.push_str(&format!(" --clients {clients}")),
+            None => {}
         }
         if self.schedule.is_some() {
             line.push_str(&format!(" --schedule {}", self.schedule_file.as_deref().unwrap_or("FILE")));

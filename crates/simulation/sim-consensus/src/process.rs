@@ -22,7 +22,7 @@ use consensus::{
     TransferId, WriteSeq,
 };
 use kv::{CheckpointWriter, Kv};
-use sim_inspector::ReplicaInspector;
+use sim_inspector::{ReplicaInspector, describe_kv};
 use sim_kernel::clock::Clock;
 use sim_kernel::random::{self, Purpose};
 use sim_kernel::schedule::CrashPoint;
@@ -158,7 +158,7 @@ impl<P: Consensus> Process<P> {
         let seed = random::rng(shared.seed, Purpose::Node, [boot.id.0, boot.number, 0]).next_u64();
         let mut out = Out::default();
         let committed = boot.recovered.applied.0;
-        let inspector = shared.trace_state.then(|| ReplicaInspector::new(&boot.recovered));
+        let inspector = shared.trace_state.then(|| ReplicaInspector::new(&boot.recovered, describe_kv));
         let core = P::recover(boot.config, seed, boot.recovered, now, &mut out);
         let mut process = Process {
             id: boot.id,
@@ -260,6 +260,14 @@ impl<P: Consensus> Process<P> {
     /// Changes the speed of the monotonic clock.
     pub(crate) fn drift(&mut self, drift_ppm: i64, shared: &mut Shared) {
         self.clock.set_drift(shared.now(), drift_ppm);
+        self.timer_at = None;
+        self.set_timer(shared);
+    }
+
+    /// Moves the monotonic clock ahead to the core's next timeout.
+    pub(crate) fn force_timeout(&mut self, shared: &mut Shared) {
+        let Some(deadline) = self.core.deadline() else { return };
+        self.clock.advance_to(shared.now(), deadline);
         self.timer_at = None;
         self.set_timer(shared);
     }

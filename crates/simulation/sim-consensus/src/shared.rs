@@ -15,6 +15,7 @@ use types::{Buggify, Fingerprinter, NodeId, Time};
 use crate::meter::Meter;
 use crate::oracle::Oracle;
 use crate::report::Counters;
+use crate::scheduled::{is_scheduled, with_value_read};
 use crate::setup::Setup;
 use crate::twins::{Delivery, Twins, member};
 use crate::watchers::Watchers;
@@ -264,7 +265,8 @@ impl Shared {
                 Outcome::Refused => "refused",
                 Outcome::Unknown => "unknown",
             };
-            Details::named(word).op(op)
+            let details = Details::named(word).op(op);
+            if is_scheduled(client) { with_value_read(details, &outcome) } else { details }
         });
         self.history.complete(op, self.queue.now(), outcome);
         self.finished.push((op, client));

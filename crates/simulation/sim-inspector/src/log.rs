@@ -5,9 +5,10 @@ use std::hash::Hash;
 
 use consensus::{Consensus, EntryKind, Recovered, StoreOp};
 use trace::{Details, Kind, Value};
-use types::{Fingerprinter, Slot, SlotState, Wire};
+use types::{Batch, Fingerprinter, Slot, SlotState, Wire};
 
-use crate::Observation;
+use crate::command::describe_all;
+use crate::{Describe, Observation};
 
 /// Follows the writes that a core asks of its disk, whether or not they are synced yet.
 #[derive(Debug)]
@@ -17,23 +18,25 @@ pub(crate) struct LogInspector {
     unreported: BTreeMap<Slot, Summary>,
     /// The first, last and committed slot of the previous event.
     reported: Option<[Slot; 3]>,
+    describe: Describe,
 }
 
-/// What a slot holds: an epoch, and a word or a short digest.
-type Summary = (u64, String);
+/// What a slot holds: an epoch, a word or a short digest, and its commands in words if it has any.
+type Summary = (u64, String, Option<String>);
 
 impl LogInspector {
-    pub fn new<P: Consensus>(recovered: &Recovered<P>) -> LogInspector {
+    pub fn new<P: Consensus>(recovered: &Recovered<P>, describe: Describe) -> LogInspector {
         let summaries = recovered.log.iter().map(|slot| match slot {
-            SlotState::Ok(record) => summarise::<P>(record),
+            SlotState::Ok(record) => summarise::<P>(record, describe),
             SlotState::Missing => gap(),
-            SlotState::Damaged => (0, "lost".to_owned()),
+            SlotState::Damaged => (0, "lost".to_owned(), None),
         });
         LogInspector {
             first: recovered.first,
             last: recovered.first.prev().plus(recovered.log.len() as u64),
             unreported: (recovered.first.0..).map(Slot).zip(summaries).collect(),
             reported: None,
+            describe,
         }
     }
 
@@ -42,7 +45,7 @@ impl LogInspector {
             StoreOp::SetMeta(_) => {}
             StoreOp::Put(slot, record) => {
                 self.last = self.last.max(*slot);
-                self.unreported.insert(*slot, summarise::<P>(record));
+                self.unreported.insert(*slot, summarise::<P>(record, self.describe));
             }
             StoreOp::TruncateFrom(slot) => self.last = self.last.min(slot.prev()),
             StoreOp::CompactTo(slot) => self.first = self.first.max(slot.next()),
@@ -58,7 +61,14 @@ impl LogInspector {
         }
         let written: Vec<Value> = std::mem::take(&mut self.unreported)
             .into_iter()
-            .map(|(slot, (epoch, value))| Value::List(vec![slot.into(), epoch.into(), value.into()]))
+            .map(|(slot, (epoch, value, commands))| {
+                Value::List(
+                    [slot.into(), epoch.into(), value.into()]
+                        .into_iter()
+                        .chain(commands.map(Value::from))
+                        .collect(),
+                )
+            })
             .collect();
         let details =
             Details::none().field("first", self.first).field("last", self.last).field("committed", committed);
@@ -67,17 +77,24 @@ impl LogInspector {
 }
 
 /// The contract hides a record's epoch from drivers, so this decodes the two formats that exist.
-fn summarise<P: Consensus>(record: &P::Record) -> Summary {
+fn summarise<P: Consensus>(record: &P::Record, describe: Describe) -> Summary {
     let summary = if P::NAME == pbft::Pbft::NAME {
-        pbft::Record::from_bytes(record.to_bytes()).ok().and_then(|record| summarise_pbft(&record))
+        pbft::Record::from_bytes(record.to_bytes()).ok().and_then(|record| summarise_pbft(&record, describe))
     } else {
         P::entry(record).map(|entry| {
             let epoch =
                 leader_log::Record::from_bytes(record.to_bytes()).map_or(0, |record| record.epoch.number);
             match entry.kind {
-                EntryKind::Noop => (epoch, "noop".to_owned()),
-                EntryKind::Membership => (epoch, "conf".to_owned()),
-                EntryKind::Commands => (epoch, short_digest(&entry.payload)),
+                EntryKind::Noop => (epoch, "noop".to_owned(), None),
+                EntryKind::Membership => (epoch, "conf".to_owned(), None),
+                EntryKind::Commands => {
+                    let batch = Batch::from_bytes(entry.payload.clone()).ok();
+                    (
+                        epoch,
+                        short_digest(&entry.payload),
+                        batch.map(|batch| describe_all(&batch.commands, describe)),
+                    )
+                }
             }
         })
     };
@@ -85,21 +102,28 @@ fn summarise<P: Consensus>(record: &P::Record) -> Summary {
 }
 
 /// Views count from 0, and epochs from 1.
-fn summarise_pbft(record: &pbft::Record) -> Option<Summary> {
+fn summarise_pbft(record: &pbft::Record, describe: Describe) -> Option<Summary> {
     if record.membership.is_some() {
-        return Some((1, "conf".to_owned()));
+        return Some((1, "conf".to_owned(), None));
     }
     let proven = |proof: &Option<pbft::Certificate>| proof.as_ref().map(|proof| (proof.view, proof.digest));
     let accepted = record.accepted.map(|vote| (vote.view, vote.digest));
     let (view, digest) = proven(&record.committed).or(accepted).or(proven(&record.prepared))?;
-    Some((
-        view.saturating_add(1),
-        if digest == pbft::Digest::NULL { "noop".to_owned() } else { short_digest(&digest) },
-    ))
+    let epoch = view.saturating_add(1);
+    if digest == pbft::Digest::NULL {
+        return Some((epoch, "noop".to_owned(), None));
+    }
+    // A replica may have voted for a digest whose batch it still has to fetch.
+    let commands = record.batches.iter().find(|named| named.digest == digest).map(|named| {
+        let commands: Vec<_> =
+            named.batch.requests.iter().flat_map(|request| request.commands.clone()).collect();
+        describe_all(&commands, describe)
+    });
+    Some((epoch, short_digest(&digest), commands))
 }
 
 fn gap() -> Summary {
-    (0, "gap".to_owned())
+    (0, "gap".to_owned(), None)
 }
 
 fn short_digest(value: &impl Hash) -> String {

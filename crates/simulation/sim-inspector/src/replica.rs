@@ -4,7 +4,7 @@ use consensus::{Consensus, FaultModel, Recovered, Role, StoreOp};
 use types::Time;
 
 use crate::log::LogInspector;
-use crate::{Observation, TimerInspector};
+use crate::{Describe, Observation, TimerInspector};
 
 /// Follows one process of a replica, from its recovery to its crash.
 #[derive(Debug)]
@@ -15,8 +15,8 @@ pub struct ReplicaInspector {
 
 impl ReplicaInspector {
     /// Starts from what the replica found on its disk.
-    pub fn new<P: Consensus>(recovered: &Recovered<P>) -> ReplicaInspector {
-        ReplicaInspector { log: LogInspector::new(recovered), timers: TimerInspector::default() }
+    pub fn new<P: Consensus>(recovered: &Recovered<P>, describe: Describe) -> ReplicaInspector {
+        ReplicaInspector { log: LogInspector::new(recovered, describe), timers: TimerInspector::default() }
     }
 
     /// Notes the operations of a `Persist` action.

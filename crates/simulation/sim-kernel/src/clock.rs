@@ -39,6 +39,11 @@ impl Clock {
         *self = Clock { since: now, shown: self.mono(now), drift_ppm };
     }
 
+    /// Jumps ahead, if need be, so that it reads at least `mono` at `now`.
+    pub fn advance_to(&mut self, now: Time, mono: Time) {
+        *self = Clock { since: now, shown: self.mono(now).max(mono), ..*self };
+    }
+
     /// Ticks per million simulated nanoseconds; at least 1, so that the clock never stops.
     fn rate(&self) -> u128 {
         u128::try_from(1_000_000_i64.saturating_add(self.drift_ppm)).unwrap_or(0).max(1)

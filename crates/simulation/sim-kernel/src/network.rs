@@ -32,6 +32,8 @@ pub struct Network {
     seed: u64,
     base: NetworkProfile,
     effects: BTreeMap<u64, Effect>,
+    /// For each fault that loses one message: its links, and how many messages it still lets pass.
+    drops: BTreeMap<u64, (BTreeSet<Link>, u32)>,
     /// Messages that each link has taken in the current bucket of time.
     bucket: BTreeMap<Link, (u64, u64)>,
 }
@@ -68,7 +70,7 @@ const BUCKET: Duration = Duration::from_millis(1);
 impl Network {
     /// A network whose links all behave like `base` until they are disturbed.
     pub fn new(seed: u64, base: NetworkProfile) -> Network {
-        Network { seed, base, effects: BTreeMap::new(), bucket: BTreeMap::new() }
+        Network { seed, base, effects: BTreeMap::new(), drops: BTreeMap::new(), bucket: BTreeMap::new() }
     }
 
     /// Starts a disturbance on `links`. `fault` identifies it for [`clear`](Network::clear).
@@ -76,14 +78,30 @@ impl Network {
         self.effects.insert(fault, Effect { links, what });
     }
 
+    /// Loses one message that arrives over `links`, after `skip` others, unless [`clear`](Network::clear) comes first.
+    pub fn drop_one(&mut self, fault: u64, links: BTreeSet<Link>, skip: u32) {
+        self.drops.insert(fault, (links, skip));
+    }
+
+    /// Whether the message that arrives now is one that [`drop_one`](Network::drop_one) waits for. Ask once for each message.
+    pub fn take_drop(&mut self, link: Link) -> bool {
+        let before = self.drops.len();
+        self.drops.retain(|_, (links, skip)| {
+            !links.contains(&link) || skip.checked_sub(1).map(|left| *skip = left).is_some()
+        });
+        self.drops.len() < before
+    }
+
     /// Ends a disturbance.
     pub fn clear(&mut self, fault: u64) {
+        self.drops.remove(&fault);
         self.effects.remove(&fault);
     }
 
     /// Ends every disturbance among `core`, and makes all others on other links permanent.
     pub fn heal(&mut self, core: &BTreeSet<NodeId>) {
         self.base = NetworkProfile::RELIABLE;
+        self.drops.clear();
         for effect in self.effects.values_mut() {
             effect.links.retain(|(from, to)| !(core.contains(from) && core.contains(to)));
             if let Disturbance::Clog(until) = &mut effect.what {
@@ -187,6 +205,13 @@ mod tests {
         assert!(net.send(Time(0), BACK).arrives.unwrap() > Time(5_000_000_000));
         net.clear(1);
         assert!(net.send(Time(0), LINK).arrives.unwrap() < Time(1_000_000));
+    }
+
+    #[test]
+    fn a_drop_takes_one_message_of_its_link() {
+        let mut net = Network::new(7, NetworkProfile::RELIABLE);
+        net.drop_one(1, BTreeSet::from([LINK]), 1);
+        assert_eq!([BACK, LINK, LINK, LINK].map(|link| net.take_drop(link)), [false, false, true, false]);
     }
 
     #[test]

@@ -16,6 +16,7 @@
 mod byzantine;
 mod generate;
 mod profile;
+mod request;
 mod shape;
 mod text;
 
@@ -28,6 +29,7 @@ use crate::network::NetworkProfile;
 pub use byzantine::ByzantineNode;
 pub use generate::generate;
 pub use profile::{FaultProfile, ScheduleParameters};
+pub use request::{LOCK_KINDS, REQUEST_KEYS, Request, written_value};
 pub use shape::Shape;
 pub use text::ScheduleError;
 
@@ -187,6 +189,26 @@ pub enum Fault {
         /// By how much.
         step_ms: i64,
     },
+    /// `drop SHAPE [skip=COUNT]`: one message is lost: the next that arrives over these links while the fault lasts.
+    Drop {
+        /// Between whom.
+        shape: Shape,
+        /// How many messages are delivered first.
+        skip: u32,
+    },
+    /// `timeout WHO`: the monotonic clock jumps ahead to the node's next timeout, which fires at once. Like a large `drift`,
+    /// this is more than leases are made for.
+    Timeout {
+        /// Whose timer.
+        who: Target,
+    },
+    /// No fault, but a client's request. Seeds draw none.
+    Request {
+        /// The one node that the client asks.
+        who: Target,
+        /// What it asks.
+        request: Request,
+    },
 }
 
 /// What the operator asks for.
@@ -278,6 +300,9 @@ impl Fault {
             Fault::Member { .. } => "member",
             Fault::Operator { .. } => "operator",
             Fault::Transfer { .. } => "transfer",
+            Fault::Drop { .. } => "drop",
+            Fault::Timeout { .. } => "timeout",
+            Fault::Request { request, .. } => request.kind(),
         }
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use consensus::{ReadLevel, SubmitRequest};
 use sim_kernel::random::millis_between;
-use state_machine::StateMachine;
-use types::{NodeId, Time};
+use state_machine::{Applier, Header, StateMachine};
+use types::{NodeId, Time, Wire};
 use znodes::protocol::split_packet;
 use znodes::{Action, Connection, ConnectionId, ConnectionSettings, Credentials, Machine, Output, Status};
 
@@ -55,17 +55,28 @@ impl Service for Member {
     const LEASE_DRIFT_PPM: Option<u64> = None;
 
     #[cfg(feature = "planted")]
-    fn machine(options: &Options) -> Machine {
+    fn machine(options: &Options) -> Applier<Machine> {
         let mut machine = Machine::default();
         if let Some(crate::Planted::Znodes(bug)) = options.planted {
             machine.plant(bug);
         }
-        machine
+        Applier::new(machine, Header::default())
     }
 
     #[cfg(not(feature = "planted"))]
-    fn machine(_: &Options) -> Machine {
-        Machine::default()
+    fn machine(_: &Options) -> Applier<Machine> {
+        Applier::new(Machine::default(), Header::default())
+    }
+
+    fn describe(command: Bytes) -> Option<String> {
+        let words = match znodes::Command::from_bytes(command).ok()? {
+            znodes::Command::Connect(_) => "connect",
+            znodes::Command::Batch(_) => "client requests",
+            znodes::Command::Expire(_) => "expire sessions",
+            znodes::Command::Sweep { .. } => "sweep",
+            znodes::Command::Import(_) => "import",
+        };
+        Some(words.to_owned())
     }
 
     fn run_clients(&mut self, replica: &mut Replica, cx: &mut Context<'_>) {

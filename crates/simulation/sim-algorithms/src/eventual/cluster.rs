@@ -1,26 +1,28 @@
 //! Drives the cores: their disks, timers, failure detectors and clients.
 
-use std::collections::BTreeSet;
+mod clients;
+
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-use anti_entropy::{
-    Counters, Message, Node, Output, Record, RequestError, RequestId, Response, StoreError, local_record,
-};
+use anti_entropy::{Counters, Message, Node, Output, Record, StoreError, local_record};
 use protocol::WriteSeq;
 use sim_inspector::Timers;
 use sim_kernel::Violation;
 use sim_kernel::random::{self, Purpose, millis_between};
 use sim_kernel::schedule::{CrashPoint, MemberChange, Timed};
 use storage::{Engine, MemEngine, SimDisk};
-use trace::{Details, Kind, OpId, Stamp};
+use trace::{Details, Kind, OpId};
 use types::{NodeId, Now, Time};
 
+use self::clients::Pending;
+use super::inspector::{Inspector, values_of};
 use super::membership::Membership;
 use super::oracle::{CONVERGENCE, Oracle};
 use super::setup::{FAULT_PHASE, INTERVAL, Setup};
-use super::workload::{CART, Call, Client, KEYS};
+use super::workload::{CART, Client, KEYS};
 use crate::Options;
-use crate::environment::{Step, Traced, index};
+use crate::environment::{Scheduled, Step, Traced, index};
 use crate::simulation::{self, Simulation, System};
 
 type Env = simulation::Env<Eventual>;
@@ -48,6 +50,8 @@ pub(crate) struct Eventual {
     requests: u64,
     packets: u64,
     delivered: BTreeSet<u64>,
+    /// Set if the trace has the replicas' state.
+    inspector: Option<Inspector>,
 }
 
 /// What outlives a crash.
@@ -68,13 +72,8 @@ struct Process {
     unsynced: Option<WriteSeq>,
     believed_dead: BTreeSet<NodeId>,
     pending: Option<Pending>,
-}
-
-/// The client's request in progress.
-struct Pending {
-    number: u64,
-    call: Call,
-    began: Time,
+    /// Requests of the schedule that wait for the pending one.
+    scheduled: VecDeque<Scheduled>,
 }
 
 #[derive(Clone)]
@@ -91,6 +90,7 @@ pub(crate) enum Timer {
     Sync,
     Detector,
     Client,
+    Scheduled,
     /// The node learns the current members.
     Members,
 }
@@ -102,7 +102,6 @@ impl System for Eventual {
     const FAULT_PHASE: Duration = FAULT_PHASE;
     const CRASH_POINTS: &[CrashPoint] = &[CrashPoint::Sync, CrashPoint::Synced];
 
-    #[cfg_attr(not(feature = "planted"), expect(unused_variables))]
     fn new(options: Options, env: &Env) -> Eventual {
         let nodes = env.node_count() as u64;
         let host = |node: NodeId| Host {
@@ -125,7 +124,8 @@ impl System for Eventual {
             hosts: env.nodes().map(host).collect(),
             oracle: Oracle::default(),
             violation: None,
-            has_clients: true,
+            has_clients: !options.scripted,
+            inspector: options.trace_state.then(Inspector::default),
             requests: 0,
             packets: 0,
             delivered: BTreeSet::new(),
@@ -152,6 +152,7 @@ impl System for Eventual {
             unsynced: None,
             believed_dead: BTreeSet::new(),
             pending: None,
+            scheduled: VecDeque::new(),
         });
         #[cfg(feature = "planted")]
         if let Some(crate::Planted::Eventual(bug)) = self.planted {
@@ -198,6 +199,11 @@ impl System for Eventual {
         }
     }
 
+    fn request(&mut self, env: &mut Env, node: NodeId, scheduled: Scheduled) {
+        self.process(node).scheduled.push_back(scheduled);
+        self.send_scheduled_request(env, node);
+    }
+
     fn deliver(&mut self, env: &mut Env, from: NodeId, to: NodeId, packet: Packet) -> Step {
         let is_repeated = !packet.message.is_idempotent() && !self.delivered.insert(packet.number);
         if !is_repeated && packet.is_after_wipe == self.hosts[index(to)].is_wiped {
@@ -215,7 +221,8 @@ impl System for Eventual {
             }
             Timer::Sync => self.sync(env, node)?,
             Timer::Detector => self.detect(env, node),
-            Timer::Client => self.send_request(env, node),
+            Timer::Client => self.send_random_request(env, node),
+            Timer::Scheduled => self.send_scheduled_request(env, node),
             Timer::Members => {
                 let ring = self.membership().ring.clone();
                 self.process(node).core.set_ring(ring).expect(IN_MEMORY);
@@ -224,11 +231,11 @@ impl System for Eventual {
         Ok(())
     }
 
-    /// There is none; schedules that name it mean the first node.
     fn timers(&self, node: NodeId) -> Option<Timers> {
         Some(vec![("next timeout".to_owned(), self.hosts[index(node)].process.as_ref()?.core.next_timeout())])
     }
 
+    /// There is none; schedules that name it mean the first node.
     fn leader(&self) -> NodeId {
         NodeId(1)
     }
@@ -341,82 +348,23 @@ impl Eventual {
         env.set_timer(node, env.now() + DETECTION_INTERVAL, Timer::Detector);
     }
 
-    fn schedule_client(&mut self, env: &mut Env, node: NodeId) {
-        let think_time = Duration::from_millis(self.hosts[index(node)].client.think_time());
-        env.set_timer(node, env.now() + think_time, Timer::Client);
-    }
-
-    fn send_request(&mut self, env: &mut Env, node: NodeId) {
-        if !self.has_clients {
-            return;
-        }
-        if !self.membership().contains(node) {
-            return self.schedule_client(env, node);
-        }
-        self.requests += 1;
-        let number = self.requests;
-        let call = self.hosts[index(node)].client.next_call(number);
-        env.cause = Stamp::NONE;
-        env.cause = env.record(None, Kind::Invoke, || {
-            Details::named(call.verb()).peer(node).op(OpId(number)).field("key", call.key)
-        });
-        self.oracle.on_sent(&call);
-        let request = call.request();
-        self.process(node).pending = Some(Pending { number, call, began: env.now() });
-        self.step(env, node, |core, now| core.submit(now, RequestId(number), request));
-    }
-
-    fn on_reply(&mut self, env: &mut Env, node: NodeId, result: Result<Response, RequestError>) {
-        let pending = self.process(node).pending.take().expect("one reply to each request");
-        let outcome = match result {
-            Ok(response) => {
-                env.statistics.answered += 1;
-                let verdict = self.on_answer(env, &pending, &response);
-                self.violation = self.violation.take().or(verdict.err());
-                self.hosts[index(node)].client.learn(pending.call.key, &response);
-                "ok"
-            }
-            Err(RequestError::Unknown { .. }) => {
-                env.statistics.unknown += 1;
-                "unknown"
-            }
-            Err(_) => {
-                env.statistics.increase("refused", 1);
-                self.oracle.on_refused(&pending.call);
-                "refused"
-            }
-        };
-        env.record(None, Kind::Return, || Details::named(outcome).op(OpId(pending.number)));
-        self.schedule_client(env, node);
-    }
-
-    fn on_answer(
-        &mut self,
-        env: &mut Env,
-        Pending { call, began, .. }: &Pending,
-        response: &Response,
-    ) -> Result<(), Violation> {
-        env.statistics.increase("with_siblings", (response.record.siblings().len() > 1).into());
-        if self.checks_reads && call.update.is_none() {
-            env.statistics.increase("quorum_reads", 1);
-            self.oracle.check_quorum_read(call.key, &response.record, *began)?;
-        }
-        self.oracle.on_answered(env.now(), call, response)
-    }
-
     /// Records what a node durably holds for the cart, if that has changed.
     fn trace_cart(&mut self, env: &mut Env, node: NodeId) {
         if !env.is_traced() {
             return;
         }
         let host = &mut self.hosts[index(node)];
-        let siblings = host.record(CART).unwrap_or_default().siblings();
-        let values =
-            siblings.iter().map(|value| String::from_utf8_lossy(value)).collect::<Vec<_>>().join(" ");
+        let cart = host.record(CART).unwrap_or_default();
+        let values = values_of(&cart);
         if host.cart.replace(values.clone()).unwrap_or_default() != values {
             env.record(node, Kind::Extension("holds".into()), || {
                 Details::named(CART).field("values", values)
             });
+        }
+        if let (Some(inspector), Some(process)) = (&mut self.inspector, &host.process)
+            && let Some(details) = inspector.observe(node, &process.core, &cart)
+        {
+            env.record(node, Kind::Extension("replica".into()), || details);
         }
     }
 
@@ -455,7 +403,14 @@ impl Host {
 
 impl Traced for Packet {
     fn details(&self) -> Details {
-        Details::named(self.message.name())
+        let keys: Vec<String> = self
+            .message
+            .repaired_keys()
+            .into_iter()
+            .map(|key| String::from_utf8_lossy(key).into_owned())
+            .collect();
+        let details = Details::named(self.message.name());
+        if keys.is_empty() { details } else { details.field("keys", keys) }
     }
 }
 

@@ -1,11 +1,11 @@
 //! Judges replies and the final state by what clients wrote and saw. It knows nothing of dots or version vectors.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anti_entropy::{Record, Response, Update};
 use bytes::Bytes;
 use sim_kernel::Violation;
-use types::Time;
+use types::{NodeId, Time};
 
 use super::workload::{CART, COUNTER, Call, STRING, contents};
 
@@ -18,9 +18,6 @@ pub(super) const CONVERGENCE: &str = "Convergence";
 pub(crate) const INVARIANTS: [&str; 6] =
     [NO_LOST_WRITE, BOUNDED_SIBLINGS, DELETES_STAY, QUORUM_READS, REFUSALS, CONVERGENCE];
 
-/// The number of clients that write the cart.
-const CART_WRITERS: usize = 2;
-
 #[derive(Default)]
 pub(super) struct Oracle {
     /// The values and members that have been sent and not refused.
@@ -29,6 +26,8 @@ pub(super) struct Oracle {
     increments_sent: usize,
     increments_acknowledged: Vec<Time>,
     is_string_set: bool,
+    /// The nodes whose clients have written the cart.
+    cart_writers: BTreeSet<NodeId>,
 }
 
 struct Written {
@@ -47,7 +46,10 @@ struct Blame {
 }
 
 impl Oracle {
-    pub fn on_sent(&mut self, call: &Call) {
+    pub fn on_sent(&mut self, node: NodeId, call: &Call) {
+        if call.key == CART && call.adds.is_some() {
+            self.cart_writers.insert(node);
+        }
         if let Some(value) = &call.adds {
             self.values.insert(
                 value.clone(),
@@ -146,12 +148,12 @@ impl Oracle {
     fn check_siblings(&self, record: &Record) -> Result<(), Violation> {
         let mut siblings = record.siblings();
         siblings.retain(|value| self.values.get(value).is_some_and(|written| written.acknowledged.is_some()));
-        if siblings.len() <= CART_WRITERS {
+        if siblings.len() <= self.cart_writers.len() {
             return Ok(());
         }
         Err(Violation {
             check: BOUNDED_SIBLINGS,
-            detail: format!("{CART_WRITERS} writers have left {siblings:?}"),
+            detail: format!("{} writers have left {siblings:?}", self.cart_writers.len()),
         })
     }
 

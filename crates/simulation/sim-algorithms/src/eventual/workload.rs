@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use anti_entropy::{Record, Request, Response, Update, Value};
 use bytes::Bytes;
+use sim_kernel::schedule;
 use types::Rng;
+
+use crate::environment::Scheduled;
 
 /// Two clients put it, each with the context of its own last put. The lab shows it.
 pub(super) const CART: &str = "cart";
@@ -90,6 +93,15 @@ impl Client {
             13 => self.remove_member(),
             14 => plain(SET, None),
             _ => plain(COUNTER, None),
+        }
+    }
+
+    /// A scheduled write passes the context of this client's last answer, as its other writes do.
+    pub fn scheduled_call(&self, Scheduled { request, value, .. }: Scheduled) -> Call {
+        match request {
+            schedule::Request::Write { key } => self.put(key, value.into()),
+            schedule::Request::Read { key } => plain(key, None),
+            other => unreachable!("an eventual keyspace takes no {other:?}"),
         }
     }
 

@@ -75,7 +75,7 @@ impl<S: Service> Replica<S> {
         let (state, mut out) = (State::restore(S::machine(cx.options), &cx.disk.checkpoint), Out::default());
         let recovered = cx.disk.log.recovered(state.applied(), state.membership());
         Replica {
-            inspector: cx.options.trace_state.then(|| ReplicaInspector::new(&recovered)),
+            inspector: cx.options.trace_state.then(|| ReplicaInspector::new(&recovered, S::describe)),
             core: S::Core::recover(config, rng.next_u64(), recovered, cx.now, &mut out),
             submitter: Submitter::new(SessionId::of(cx.id, rng.next_u64()), SubmitterConfig::default()),
             state,
@@ -202,7 +202,7 @@ impl<S: Service> Replica<S> {
     }
 
     /// Ends a step: flushes the core, performs its actions, reports outcomes, and sets the next timer.
-    fn settle(&mut self, service: &mut S, cx: &mut Context<'_, S>) {
+    pub(super) fn settle(&mut self, service: &mut S, cx: &mut Context<'_, S>) {
         loop {
             for request in self.submitter.poll(cx.now.mono) {
                 self.core.step(cx.now, Input::Request(request), &mut self.out);

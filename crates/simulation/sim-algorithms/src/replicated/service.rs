@@ -6,14 +6,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{Config, Consensus, MemoryDisk, Protocol};
 use sim_kernel::Violation;
-use state_machine::{LeaderTimers, StateMachine};
+use state_machine::{Applier, LeaderTimers, StateMachine};
 use trace::Details;
 use types::{NodeId, Now, Time, WallTime};
 
 use super::checks::Checks;
 use super::replica::Replica;
 use super::state::Applied;
-use crate::environment::{Environment, Traced};
+use crate::environment::{Environment, Scheduled, Traced};
 use crate::{Options, Statistics};
 
 /// One node's simulated front-end and its clients. A crash discards it.
@@ -32,7 +32,13 @@ pub(crate) trait Service: Default {
     const LEASE_DRIFT_PPM: Option<u64>;
 
     /// Returns an empty machine.
-    fn machine(options: &Options) -> Self::Machine;
+    fn machine(options: &Options) -> Applier<Self::Machine>;
+
+    /// Puts an encoded command into a few words, for the trace.
+    fn describe(command: Bytes) -> Option<String>;
+
+    /// Takes a request of the schedule.
+    fn request(&mut self, _: &mut Replica<Self>, _: &mut Context<'_, Self>, _: Scheduled) {}
 
     /// Called at boot, and for each [`Timer::Client`] that it sets.
     fn run_clients(&mut self, replica: &mut Replica<Self>, cx: &mut Context<'_, Self>);

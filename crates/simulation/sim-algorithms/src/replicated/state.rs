@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus::{CommittedEntry, EntryKind, Event, Membership, Request, TransferId};
-use state_machine::{Applier, CheckpointWriter, Content, Header, Outcome, Output, StateMachine};
+use state_machine::{Applier, CheckpointWriter, Content, Outcome, Output, StateMachine};
 use types::{Batch, Epoch, Slot, WallTime, Wire};
 
 /// Small, so that a transfer takes several chunks.
@@ -28,8 +28,7 @@ pub(crate) struct Applied<M: StateMachine> {
 
 impl<M: StateMachine> State<M> {
     /// Loads `checkpoint` into a new machine. An empty checkpoint leaves the machine empty.
-    pub(super) fn restore(machine: M, checkpoint: &[Bytes]) -> Self {
-        let mut applier = Applier::new(machine, Header::default());
+    pub(super) fn restore(mut applier: Applier<M>, checkpoint: &[Bytes]) -> Self {
         if !checkpoint.is_empty() {
             applier.restore(&mut chunks(checkpoint)).expect("a checkpoint can be restored");
         }

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus::{AdminRequest, Consensus, ReadLevel, SubmitRequest};
 use redis::{EventKind, Machine, Origin, Request};
 use sim_kernel::random::millis_between;
-use state_machine::{LEASE_DRIFT_PPM, ReadLease, StateMachine};
-use types::{NodeId, Slot, Time, WallTime};
+use state_machine::{Applier, Header, LEASE_DRIFT_PPM, ReadLease, StateMachine};
+use types::{NodeId, Slot, Time, WallTime, Wire};
 
 use super::oracle::Oracle;
 use super::queue::QUEUE;
@@ -49,8 +50,23 @@ impl Service for Frontend {
     const FAULT_PHASE: Duration = Duration::from_secs(12);
     const LEASE_DRIFT_PPM: Option<u64> = Some(LEASE_DRIFT_PPM);
 
-    fn machine(_: &Options) -> Machine {
-        Machine::default()
+    fn machine(_: &Options) -> Applier<Machine> {
+        Applier::new(Machine::default(), Header::default())
+    }
+
+    fn describe(command: Bytes) -> Option<String> {
+        Some(match Request::from_bytes(command).ok()? {
+            Request::Batch(batch) => {
+                let (mut cursor, mut words, mut commands) = (batch.commands.cursor(), Vec::new(), Vec::new());
+                while cursor.read(&mut words) {
+                    commands.push(String::from_utf8_lossy(&words.join(&b' ')).into_owned());
+                }
+                commands.join("; ")
+            }
+            Request::KeepAlive(_) => "keep-alive".to_owned(),
+            Request::Tick => "tick".to_owned(),
+            _ => return None,
+        })
     }
 
     fn run_clients(&mut self, replica: &mut Replica, cx: &mut Context<'_>) {

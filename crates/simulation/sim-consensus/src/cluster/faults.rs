@@ -12,10 +12,10 @@ use trace::{Details, Kind, Stamp};
 use types::{NodeId, Time};
 
 use super::Cluster;
-use crate::convert;
 use crate::node::Node;
 use crate::process::Incoming;
 use crate::shared::{Event, Stop};
+use crate::{convert, scheduled};
 
 impl<P: Consensus> Cluster<P> {
     fn links(&self, shape: &Shape) -> BTreeSet<(NodeId, NodeId)> {
@@ -77,6 +77,24 @@ impl<P: Consensus> Cluster<P> {
             Fault::Member { who, change } => self.change_members(key, who, change)?,
             Fault::Transfer { to } => self.transfer_leadership(key, to)?,
             Fault::Operator { .. } => {}
+            Fault::Drop { shape, skip } => {
+                let links = self.links(&shape);
+                self.shared.net.drop_one(key, links, skip);
+            }
+            Fault::Timeout { who } => {
+                for id in self.resolve(who) {
+                    self.with_process(id, |process, shared| {
+                        process.force_timeout(shared);
+                        Ok(())
+                    })?;
+                }
+            }
+            Fault::Request { who, request } => {
+                let asked = scheduled::client_request(request, &self.schedule.faults[..number]);
+                if let Some((at, (client, request))) = self.resolve(who).first().zip(asked) {
+                    self.submit(client, *at, request)?;
+                }
+            }
             Fault::Pause { who } => self.pause(who, at + lasts),
             Fault::Reset { shape } => self.reset(&shape)?,
             Fault::Poison { who } => self.poison(key, who)?,
@@ -104,9 +122,13 @@ impl<P: Consensus> Cluster<P> {
             return;
         }
         match self.schedule.faults.get(number).map(|timed| timed.fault.clone()) {
-            Some(Fault::Cut { .. } | Fault::Clog { .. } | Fault::Storm { .. } | Fault::Suspend { .. }) => {
-                self.shared.net.clear(number as u64)
-            }
+            Some(
+                Fault::Cut { .. }
+                | Fault::Clog { .. }
+                | Fault::Storm { .. }
+                | Fault::Suspend { .. }
+                | Fault::Drop { .. },
+            ) => self.shared.net.clear(number as u64),
             // A slow leader may be nobody's leader any more: all are made fast again.
             Some(Fault::SlowCpu { .. }) => {
                 self.slow(Target::All, Duration::ZERO, |node| &mut node.extra_step)

@@ -8,7 +8,10 @@ use std::time::Duration;
 use storage::{Act, Armed, DiskFault};
 use types::{NodeId, Time};
 
-use super::{ByzantineNode, CrashPoint, Fault, MemberChange, Schedule, Shape, Target, Timed};
+use super::{
+    ByzantineNode, CrashPoint, Fault, LOCK_KINDS, MemberChange, REQUEST_KEYS, Request, Schedule, Shape,
+    Target, Timed,
+};
 use crate::network::NetworkProfile;
 
 /// Why a text is not a schedule.
@@ -96,6 +99,19 @@ impl fmt::Display for Fault {
             Fault::Member { who, change } => write!(f, "member {who} do={change}"),
             Fault::Operator { who, action } => write!(f, "operator {who} do={action}"),
             Fault::Transfer { to } => write!(f, "transfer {to}"),
+            Fault::Drop { shape, skip: 0 } => write!(f, "drop {shape}"),
+            Fault::Drop { shape, skip } => write!(f, "drop {shape} skip={skip}"),
+            Fault::Timeout { who } => write!(f, "timeout {who}"),
+            Fault::Request { who, request } => {
+                write!(f, "{} {who}", request.kind())?;
+                match request {
+                    Request::Write { key } | Request::Read { key } => write!(f, " key={key}"),
+                    Request::Lock { kind } => write!(f, " kind={kind}"),
+                    Request::Saga { refused_by } => {
+                        refused_by.iter().try_for_each(|node| write!(f, " refuse=n{}", node.0))
+                    }
+                }
+            }
         }
     }
 }
@@ -253,12 +269,36 @@ fn fault(kind: &str, who: &str, parameters: &[&str]) -> Result<Fault, String> {
             every: strobe_span(needed(&mut given, "every")?)?,
         },
         "clock" => Fault::Clock { who: target(who)?, step_ms: number(needed(&mut given, "step")?)? },
+        "drop" => Fault::Drop { shape: shape(who)?, skip: given.remove("skip").map_or(Ok(0), number)? },
+        "timeout" => Fault::Timeout { who: target(who)? },
+        "write" => request(who, Request::Write { key: one_of(&mut given, "key", &REQUEST_KEYS)? })?,
+        "read" => request(who, Request::Read { key: one_of(&mut given, "key", &REQUEST_KEYS)? })?,
+        "lock" => request(who, Request::Lock { kind: one_of(&mut given, "kind", &LOCK_KINDS)? })?,
+        "saga" => request(who, Request::Saga { refused_by: given.remove("refuse").map(node).transpose()? })?,
         other => return Err(format!("no fault is called `{other}`")),
     };
     match given.keys().next() {
         None => Ok(fault),
         Some(unknown) => Err(format!("`{kind}` has no parameter `{unknown}`")),
     }
+}
+
+fn request(who: &str, request: Request) -> Result<Fault, String> {
+    match target(who)? {
+        Target::All => Err(format!("`{}` goes to one node, not to all", request.kind())),
+        who => Ok(Fault::Request { who, request }),
+    }
+}
+
+/// The value of a parameter that has few choices, of which the first is the default.
+fn one_of(
+    given: &mut BTreeMap<&str, &str>,
+    name: &str,
+    choices: &[&'static str],
+) -> Result<&'static str, String> {
+    let word = given.remove(name).unwrap_or(choices[0]);
+    let chosen = choices.iter().copied().find(|choice| *choice == word);
+    chosen.ok_or_else(|| format!("`{name}=` must be one of {}", choices.join(", ")))
 }
 
 fn network_profile(parameters: &[&str]) -> Result<NetworkProfile, String> {
@@ -437,6 +477,24 @@ mod tests {
     }
 
     #[test]
+    fn requests_timeouts_and_drops_are_printed_as_they_are_parsed() {
+        let statements = [
+            "write leader key=a",
+            "read n2 key=cart",
+            "lock n3 kind=ticket",
+            "saga n1",
+            "saga n1 refuse=n4",
+            "timeout follower",
+            "drop n1>n2",
+            "drop n1>n2 skip=2",
+        ];
+        for statement in statements {
+            let schedule: Schedule = format!("at 1s for 0s {statement}").parse().unwrap();
+            assert_eq!(schedule.faults[0].fault.to_string(), statement);
+        }
+    }
+
+    #[test]
     fn mistakes_are_named_with_their_line() {
         for (text, reason) in [
             (
@@ -452,6 +510,8 @@ mod tests {
             ("at 1s for 1s disk n1 fault=torn act=read", "a `read` does not meet `torn`"),
             ("at 1s for 1s slowdisk n1", "`extra=` is missing"),
             ("at 1s for 1s member n4 do=marry", "no change of membership is called `marry`"),
+            ("at 1s for 0s write all", "`write` goes to one node, not to all"),
+            ("at 1s for 0s lock n1 kind=big", "`kind=` must be one of consensus, token, ticket"),
             ("net loss=200%", "`200%` is not a share such as 400ppm or 0.04%"),
             ("net loss", "`loss` is not NAME=VALUE"),
             ("net loss=1% loss=2%", "`loss=` is given twice"),
