@@ -108,7 +108,7 @@ async fn note_leadership(hub: Arc<Hub>) {
         for shard in hub.shards().links.iter().filter(|shard| shard.link.leader() == Some(hub.member())) {
             let Some(replica) = shard.link.local() else { continue };
             // A shard that is applying an entry must not hold up the others.
-            let state = replica.reader().poll_lock(&mut Context::from_waker(Waker::noop()));
+            let state = replica.reader().poll_lock(&Context::from_waker(Waker::noop()));
             let mut last_led = lock(&shard.last_led);
             let has_keys = match state {
                 Poll::Ready(state) => state.statistics().keys[0].0 > 0,

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
 use redis::{Commands, Error, Outcome, Output, Result, Route, Spec, flag, parse_i64, slot_of};
 use redis_store::Mode;
 
@@ -17,6 +18,10 @@ pub(crate) const CROSS_SLOT: Error = Error::fixed("CROSSSLOT Keys in request don
 
 /// A `SCAN` cursor holds the shard above the 32 bits that a shard uses.
 const CURSOR_SHARD_SHIFT: u32 = 32;
+
+/// A command for more shards than the first of these runs on the second at a time.
+const SEQUENTIAL_SHARDS_MAX: usize = 16;
+const SHARDS_AT_ONCE: usize = 32;
 
 /// How old the list of primaries may be that a client has when it connects.
 const CLIENT_MAP_AGE_MAX: Duration = Duration::from_secs(300);
@@ -94,21 +99,26 @@ pub(crate) async fn run(session: &mut Session, spec: &Spec, args: &[&[u8]]) {
 
 /// Runs a pipeline of subscriptions on every shard. The client gets the first shard's replies, or a shard's errors.
 pub(crate) async fn run_subscriptions(session: &mut Session) {
-    let (mut pipeline, mut chosen) = (std::mem::take(&mut session.pipeline), Outcome::default());
+    let (pipeline, mut chosen) = (std::mem::take(&mut session.pipeline), Outcome::default());
     let replies_of = |outcome: &Outcome| {
         Vec::from_iter([0].iter().chain(&outcome.ends).zip(&outcome.ends).map(|(start, end)| *start..*end))
     };
-    for shard in 0..session.shards.count() {
-        let outcome = match execute(session, shard, &mut pipeline.commands, Mode::Log).await {
-            Ok(outcome) if outcome.refusal.is_none() => outcome,
-            Ok(_) => return fail(session, Failure::Unknown),
-            Err(failure) => return fail(session, failure),
-        };
-        session.subscriptions = outcome.subscriptions;
-        if shard == 0
-            || replies_of(&outcome).into_iter().any(|reply| outcome.replies[reply].starts_with(b"-"))
+    let shards: Vec<_> = (0..session.shards.count()).collect();
+    for round in rounds(&shards) {
+        for (shard, outcome) in
+            round.iter().zip(run_round(session, round, &pipeline.commands, Mode::Log).await)
         {
-            chosen = outcome;
+            let outcome = match outcome {
+                Ok(outcome) if outcome.refusal.is_none() => outcome,
+                Ok(_) => return fail(session, Failure::Unknown),
+                Err(failure) => return fail(session, failure),
+            };
+            session.subscriptions = outcome.subscriptions;
+            if *shard == 0
+                || replies_of(&outcome).into_iter().any(|reply| outcome.replies[reply].starts_with(b"-"))
+            {
+                chosen = outcome;
+            }
         }
     }
     for (count, (step, reply)) in (1..).zip(pipeline.steps.iter().zip(replies_of(&chosen))) {
@@ -117,6 +127,27 @@ pub(crate) async fn run_subscriptions(session: &mut Session) {
         let interjections = pipeline.interjections.iter().filter(|(steps, _)| *steps == count);
         interjections.for_each(|(_, reply)| session.out.bytes.extend_from_slice(reply));
     }
+}
+
+/// The shards in the order in which a command reaches them. The first has a round of its own, so a command that it refuses runs nowhere.
+fn rounds(shards: &[usize]) -> Vec<&[usize]> {
+    let (first, others) = shards.split_at(shards.len().min(1));
+    let at_once = if shards.len() > SEQUENTIAL_SHARDS_MAX { SHARDS_AT_ONCE } else { 1 };
+    first.chunks(1).chain(others.chunks(at_once)).collect()
+}
+
+/// Runs `commands` on all shards of a round at once.
+async fn run_round(
+    session: &Session,
+    round: &[usize],
+    commands: &Commands,
+    mode: Mode,
+) -> Vec<std::result::Result<Outcome, Failure>> {
+    let mut runs = Vec::new();
+    for &shard in round {
+        runs.push(async move { execute(session, shard, &mut commands.clone(), mode).await });
+    }
+    join_all(runs).await
 }
 
 async fn attempt(
@@ -159,8 +190,11 @@ async fn run_on(
 ) -> std::result::Result<Outcome, Failure> {
     let mut commands = Commands::default();
     commands.push(args);
-    execute(session, shard, &mut commands, if spec.route() == Route::Read { Mode::Read } else { Mode::Log })
-        .await
+    execute(session, shard, &mut commands, mode_of(spec)).await
+}
+
+fn mode_of(spec: &Spec) -> Mode {
+    if spec.route() == Route::Read { Mode::Read } else { Mode::Log }
 }
 
 /// Splits off a reply's first line, and reads the number in it.
@@ -176,22 +210,27 @@ async fn gather(
     shards: &[usize],
     out: &mut Output,
 ) -> std::result::Result<Attempt, Failure> {
-    let mut replies = Vec::new();
-    for shard in shards {
-        let outcome = run_on(session, *shard, spec, args).await?;
-        if outcome.refusal.is_some() {
-            return Ok(Attempt::Outdated);
+    let (mut commands, mut replies) = (Commands::default(), Vec::new());
+    commands.push(args);
+    for round in rounds(shards) {
+        for (shard, outcome) in round.iter().zip(run_round(session, round, &commands, mode_of(spec)).await) {
+            let outcome = outcome?;
+            if outcome.refusal.is_some() {
+                return Ok(Attempt::Outdated);
+            }
+            session.subscriptions = outcome.subscriptions;
+            // One shard that had a script to kill is enough.
+            if outcome.replies.starts_with(b"-NOTBUSY")
+                && (Some(shard) != shards.last() || !replies.is_empty())
+            {
+                continue;
+            }
+            if outcome.replies.starts_with(b"-") {
+                out.bytes = outcome.replies;
+                return Ok(Attempt::Answered);
+            }
+            replies.push(outcome.replies);
         }
-        session.subscriptions = outcome.subscriptions;
-        // One shard that had a script to kill is enough.
-        if outcome.replies.starts_with(b"-NOTBUSY") && (Some(shard) != shards.last() || !replies.is_empty()) {
-            continue;
-        }
-        if outcome.replies.starts_with(b"-") {
-            out.bytes = outcome.replies;
-            return Ok(Attempt::Answered);
-        }
-        replies.push(outcome.replies);
     }
     let total = replies.iter().map(|reply| split_header(reply).0).sum::<i64>();
     match spec.name {

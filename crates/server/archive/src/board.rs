@@ -199,6 +199,11 @@ impl Archive {
         }
         let mut state = self.board.state();
         let State { cuts, progress: known, .. } = &mut *state;
+        // Equal catalogs then share their memory.
+        let cut = cut.map(|cut| match cuts.back() {
+            Some(last) if last.catalog == cut.catalog => Cut { catalog: last.catalog.clone(), ..cut },
+            _ => cut,
+        });
         cuts.extend(cut.filter(|cut| cuts.back().is_none_or(|last| last.time_ms < cut.time_ms)));
         if let Some(progress) =
             progress.filter(|new| known.as_ref().is_none_or(|old| old.end_ms <= new.end_ms))

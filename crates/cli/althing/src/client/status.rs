@@ -1,9 +1,11 @@
 //! `althing status`: how each endpoint is doing.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use keyspaces::LISTED_GROUPS_MAX;
 use serde_json::json;
 
 use crate::failure::{Failure, Outcome};
@@ -71,7 +73,7 @@ pub async fn run(client: &Client, args: &StatusArgs) -> Outcome {
                 all_well &= !own.is_stalled;
                 all_well &=
                     groups.iter().all(GroupStatus::is_serving) && rings.iter().all(RingStatus::is_serving);
-                group_rows.extend(groups.iter().map(|group| group_row(&endpoint, group, &own)));
+                group_rows.extend(rows_of_groups(&endpoint, &own));
                 group_rows.extend(rings.iter().map(|ring| ring_row(&endpoint, ring, &own)));
                 let mut member = as_json(&endpoint, &status);
                 (member["name"], member["release"]) = (json!(name), json!(own.release));
@@ -153,6 +155,36 @@ fn notes_of(endpoint: &str, own: &MemberStatus) -> Vec<String> {
     let conditions =
         own.conditions.iter().map(|it| format!("{} at {endpoint}: {}", it.severity.word(), it.cause));
     services.into_iter().chain(conditions).map(report::escape::controls).collect()
+}
+
+/// A row for each shard. A keyspace with many shards gets one for each role instead; `keyspace show` and `--json` list them all.
+fn rows_of_groups(endpoint: &str, own: &MemberStatus) -> Vec<(String, [Cell; 7])> {
+    let mut by_keyspace = BTreeMap::<_, Vec<_>>::new();
+    own.groups.iter().for_each(|group| by_keyspace.entry(&group.keyspace).or_default().push(group));
+    let mut rows = Vec::new();
+    for (keyspace, mut shards) in by_keyspace {
+        if shards.len() <= LISTED_GROUPS_MAX {
+            rows.extend(shards.iter().map(|group| group_row(endpoint, group, own)));
+            continue;
+        }
+        shards.sort_by_key(|group| group.role());
+        for alike in shards.chunk_by(|a, b| a.role() == b.role()) {
+            let role = Cell::verdict(
+                format!("{} ({} of {})", alike[0].role(), alike.len(), shards.len()),
+                alike[0].is_serving(),
+            );
+            let size = Cell::new(size(alike.iter().map(|group| group.size_bytes).sum()));
+            let (name, model) = (
+                Cell::new(format_args!("{keyspace}/*")),
+                Cell::new(own.model_of(keyspace).unwrap_or_default()),
+            );
+            rows.push((
+                keyspace.clone(),
+                [name, Cell::new(endpoint), role, size, Cell::new(""), Cell::new(""), model],
+            ));
+        }
+    }
+    rows
 }
 
 /// A row, with the name that it is sorted by.

@@ -9,6 +9,9 @@ use crate::output;
 use crate::table::Table;
 use client::{Client, members};
 
+/// Of more shards than this, only the busiest are listed.
+const LOADS_MAX: usize = 64;
+
 /// `althing keyspace plan`.
 #[derive(Debug, Args)]
 pub struct PlanArgs {
@@ -51,7 +54,14 @@ fn moves(placement: &Placement) -> String {
 /// `None` if the cluster measures none.
 fn loads(placement: &Placement) -> Option<String> {
     let mut shards = Table::new(&["shard", "size", "requests/s"]);
-    for ShardLoad { keyspace, shard, size_bytes, requests_per_second } in &placement.loads {
+    let mut listed: Vec<_> = placement.loads.iter().collect();
+    let mut note = String::new();
+    if listed.len() > LOADS_MAX {
+        listed.sort_by_key(|load| std::cmp::Reverse((load.requests_per_second, load.size_bytes)));
+        note = format!("\nthese are the {LOADS_MAX} busiest of {} shards; --json lists all", listed.len());
+        listed.truncate(LOADS_MAX);
+    }
+    for ShardLoad { keyspace, shard, size_bytes, requests_per_second } in listed {
         shards.add_row([format!("{keyspace}/{shard}"), size(*size_bytes), requests_per_second.to_string()]);
     }
     let mut members = Table::new(&["member", "placed size", "requests/s as leader"]);
@@ -62,5 +72,5 @@ fn loads(placement: &Placement) -> Option<String> {
             load.requests_per_second.to_string(),
         ]);
     }
-    (!placement.loads.is_empty()).then(|| format!("{shards}\n\n{members}"))
+    (!placement.loads.is_empty()).then(|| format!("{shards}{note}\n\n{members}"))
 }

@@ -67,10 +67,26 @@ impl SlotMap {
 
     /// What has to move to make this map `wanted`, in the order of the sources.
     pub fn transfers(&self, wanted: &SlotMap) -> Vec<Transfer> {
-        let mut transfers = Vec::new();
+        let (mut transfers, mut by_start) = (Vec::new(), Vec::new());
+        for (target, slots) in wanted.shards.iter().enumerate() {
+            by_start.extend(slots.ranges().iter().map(|range| (*range, target)));
+        }
+        by_start.sort_unstable_by_key(|(range, _)| range.start);
         for (source, owned) in self.shards.iter().enumerate() {
             let leaving = owned.without(&wanted.slots_of(source));
-            for (target, slots) in wanted.shards.iter().enumerate() {
+            let mut targets = Vec::new();
+            for range in leaving.ranges() {
+                let from = by_start.partition_point(|(slots, _)| slots.end <= range.start);
+                targets.extend(
+                    by_start[from..]
+                        .iter()
+                        .take_while(|(slots, _)| slots.start < range.end)
+                        .map(|(_, target)| *target),
+                );
+            }
+            targets.sort_unstable();
+            targets.dedup();
+            for (target, slots) in targets.into_iter().map(|target| (target, &wanted.shards[target])) {
                 let moving = leaving.intersection(slots);
                 transfers.extend(moving.ranges().iter().map(|&slots| Transfer { source, target, slots }));
             }

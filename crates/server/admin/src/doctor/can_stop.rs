@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use super::keyspaces::{keyspace_of, summarized};
 use api_types::groups::GroupStatus;
 use api_types::rings::RingStatus;
 use keyspaces::DEFAULT;
@@ -51,7 +52,13 @@ pub fn obstacles(facts: &Facts, stopped: u64) -> Vec<Obstacle> {
     }
     let groups = groups.into_iter().map(|(name, replicas)| (name, of_group(facts, &replicas, stopped)));
     let rings = rings.into_iter().map(|(name, views)| (name, of_ring(&views, stopped)));
+    let blocked = groups.filter(|(_, reason)| reason.is_some()).collect();
+    let groups = summarized(blocked, |(name, _)| keyspace_of(name).to_owned()).into_iter();
     groups
+        .map(|((name, reason), others)| match others {
+            0 => (name, reason),
+            _ => (name, reason.map(|reason| format!("{reason} (and {others} more shards of this keyspace)"))),
+        })
         .chain(rings)
         .chain(against_return(facts, stopped).into_iter().map(|reason| (DEFAULT.to_owned(), Some(reason))))
         .filter_map(|(keyspace, reason)| Some(Obstacle { keyspace, reason: reason? }))

@@ -7,6 +7,7 @@ use super::cluster::{BEHIND_MAX, QUOTA_USED_MAX};
 use super::facts::{Facts, Finding, Member};
 use api_types::groups::GroupStatus;
 use api_types::placement::PlacedShard;
+use keyspaces::LISTED_GROUPS_MAX;
 use report::output::size;
 
 const ABOUT: &str = "keyspace";
@@ -35,12 +36,39 @@ pub fn findings(facts: &Facts) -> Vec<Finding> {
             groups.entry(group.name()).or_default();
         }
     }
-    findings.extend(groups.iter().flat_map(|(name, replicas)| of_group(facts, name, replicas)));
+    let of_groups = groups
+        .iter()
+        .flat_map(|(name, replicas)| of_group(facts, name, replicas).into_iter().map(move |it| (name, it)));
+    let kind = |(name, finding): &(&String, Finding)| {
+        (keyspace_of(name).to_owned(), finding.severity.map(|it| it.word()), finding.remedy.clone())
+    };
+    for ((_, mut finding), others) in summarized(of_groups.collect(), kind) {
+        if others > 0 {
+            finding.what += &format!(" (and {others} more such findings in this keyspace)");
+        }
+        findings.push(finding);
+    }
     findings
 }
 
+/// Keeps only the first of many `items` of one `kind`. Each comes with the number of those that were left out for it.
+pub(super) fn summarized<T, K: Ord>(items: Vec<T>, kind: impl Fn(&T) -> K) -> Vec<(T, usize)> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    items.iter().for_each(|item| *counts.entry(kind(item)).or_default() += 1);
+    let keep = |item: T| match *counts.get(&kind(&item))? {
+        ..=LISTED_GROUPS_MAX => Some((item, 0)),
+        _ => counts.remove(&kind(&item)).map(|count| (item, count - 1)),
+    };
+    items.into_iter().filter_map(keep).collect()
+}
+
+/// The keyspace in a group's name.
+pub(super) fn keyspace_of(name: &str) -> &str {
+    name.split_once('/').map_or(name, |(keyspace, _)| keyspace)
+}
+
 fn of_group(facts: &Facts, name: &str, replicas: &[(&Member, &GroupStatus)]) -> Vec<Finding> {
-    let keyspace = name.split_once('/').map_or(name, |(keyspace, _)| keyspace);
+    let keyspace = keyspace_of(name);
     let mut findings = Vec::new();
     let wrong = |what: String, remedy: &str| {
         Finding::wrong(ABOUT, format!("{name}: {what}"), remedy).concerning("keyspace", keyspace)
@@ -153,6 +181,17 @@ mod tests {
     use super::*;
     use crate::doctor::facts::testing::{change, healthy, says, wrongs};
     use api_types::placement::{MemberName, Placement};
+
+    #[test]
+    fn a_thousand_shards_with_one_fault_are_one_finding() {
+        let mut facts = healthy();
+        let shard = |shard| GroupStatus { keyspace: "large".to_owned(), shard, ..GroupStatus::default() };
+        (1..=3).for_each(|id| {
+            change(&mut facts, id, |state| state.told.groups = (0..1000).map(shard).collect())
+        });
+        let said: Vec<_> = findings(&facts).into_iter().map(|finding| finding.what).collect();
+        assert_eq!(said, ["large: no leader (and 999 more such findings in this keyspace)"]);
+    }
 
     fn with_events() -> Facts {
         let mut facts = healthy();

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use futures_util::future::try_join_all;
 use keyspaces::{Catalog, CatalogError, GroupId, Keyspace, Keyspaces};
 use redis::Request;
 use redis::reshard::{Layout, MoveLimits, Mover, Side, Step, Transfer};
@@ -11,7 +12,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
 use types::Wire;
 
-use super::steps::{ShardError, check_owners, report_of, send};
+use super::steps::{SHARDS_AT_ONCE, ShardError, check_owners, report_of, send};
 use crate::layout::{Replicas, layout_of};
 use crate::link::Link;
 use crate::shard::{Mode, Shard};
@@ -116,26 +117,46 @@ impl Driver {
     async fn prepare(&self, keyspace: &Keyspace, layout: &Layout, first: &Shard) -> Result<(), Obstacle> {
         let links: Vec<_> = (0..keyspace.groups.len()).map(|shard| self.link(keyspace, shard)).collect();
         // Clients are refused from the first assignment until the last, so none is made while a shard is away.
-        for (shard, link) in links.iter().enumerate() {
-            send(link, shard, Step::Inspect).await?;
+        let shards: Vec<_> = (0..links.len()).collect();
+        for round in shards.chunks(SHARDS_AT_ONCE) {
+            try_join_all(Vec::from_iter(
+                round.iter().map(|&shard| send(&links[shard], shard, Step::Inspect)),
+            ))
+            .await?;
         }
-        for (shard, link) in links.iter().enumerate() {
-            if shard >= layout.map.shard_count() {
-                first.barrier().await.map_err(|error| ShardError::Silent(0, error))?;
-                for step in first.inspect(|state| state.seed_steps()).await {
-                    if !send(link, shard, step).await?.is_accepted {
-                        return Err(Obstacle(format!(
-                            "shard {shard} refuses the scripts, functions or settings of shard 0"
-                        )));
-                    }
-                }
-            }
-            let assign = Step::Assign { epoch: self.epoch, slots: layout.map.slots_of(shard) };
-            if !send(link, shard, assign).await?.is_accepted {
-                return Err(Obstacle("there are keys outside database 0; move or delete them".to_owned()));
-            }
+        self.assign(layout, first, &links[0], 0).await?;
+        for round in shards[1..].chunks(SHARDS_AT_ONCE) {
+            try_join_all(Vec::from_iter(
+                round.iter().map(|&shard| self.assign(layout, first, &links[shard], shard)),
+            ))
+            .await?;
         }
         self.record(None, Layout::mark_prepared).await
+    }
+
+    /// Brings one shard into the epoch. An added one is seeded from the `first` before.
+    async fn assign(
+        &self,
+        layout: &Layout,
+        first: &Shard,
+        link: &Link,
+        shard: usize,
+    ) -> Result<(), Obstacle> {
+        if shard >= layout.map.shard_count() {
+            first.barrier().await.map_err(|error| ShardError::Silent(0, error))?;
+            for step in first.inspect(|state| state.seed_steps()).await {
+                if !send(link, shard, step).await?.is_accepted {
+                    return Err(Obstacle(format!(
+                        "shard {shard} refuses the scripts, functions or settings of shard 0"
+                    )));
+                }
+            }
+        }
+        let assign = Step::Assign { epoch: self.epoch, slots: layout.map.slots_of(shard) };
+        match send(link, shard, assign).await?.is_accepted {
+            true => Ok(()),
+            false => Err(Obstacle("there are keys outside database 0; move or delete them".to_owned())),
+        }
     }
 
     async fn transfer(

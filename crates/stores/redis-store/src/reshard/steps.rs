@@ -1,6 +1,7 @@
 //! Sends the steps of a reshard to shards, and reads their reports.
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use keyspaces::{Keyspace, Keyspaces};
 use redis::reshard::{Layout, Report, Step};
 use redis::{Outcome, Request};
@@ -34,6 +35,9 @@ pub(super) fn report_of(shard: usize, outcome: Result<Outcome, RunError>) -> Res
     Report::from_bytes(Bytes::from(replies)).map_err(|error| ShardError::Unreadable(shard, error))
 }
 
+/// How many shards are sent a step at a time.
+pub(super) const SHARDS_AT_ONCE: usize = 32;
+
 /// Checks that the shards own exactly what the map of `layout` says. No slot may be moving, and each shard must have been assigned.
 ///
 /// Otherwise a reshard would take the outdated keys of a second owner for moved ones, or delete the shard with the only copy of a slot.
@@ -43,12 +47,19 @@ pub(super) async fn check_owners(
     keyspace: &Keyspace,
     layout: &Layout,
 ) -> Result<(), ShardError> {
-    for shard in 0..layout.map.shard_count() {
+    let check = |shard: usize| async move {
         let report = send(&Link::new(host, keyspaces, keyspace, shard, None), shard, Step::Inspect).await?;
         let is_layout_outdated = report.epoch > layout.epoch;
-        if !is_layout_outdated && report.owned != layout.map.slots_of(shard) {
-            return Err(ShardError::Inconsistent(shard));
+        if is_layout_outdated || report.owned == layout.map.slots_of(shard) {
+            Ok(())
+        } else {
+            Err(ShardError::Inconsistent(shard))
         }
+    };
+    let count = layout.map.shard_count();
+    for first in (0..count).step_by(SHARDS_AT_ONCE) {
+        let checks = Vec::from_iter((first..count.min(first + SHARDS_AT_ONCE)).map(check));
+        join_all(checks).await.into_iter().collect::<Result<(), _>>()?;
     }
     Ok(())
 }
