@@ -95,6 +95,7 @@ impl Version {
     pub const SUPPORTED: Version = Version(3);
 
     /// Whether `feature` is on in this version.
+    #[inline]
     pub fn has(self, feature: Feature) -> bool {
         self >= feature.since()
     }
@@ -125,6 +126,7 @@ impl Version {
 
 impl Feature {
     /// The first version that has it. This never changes once that version is released.
+    #[inline]
     const fn since(self) -> Version {
         match self {
             Feature::PeerRpc

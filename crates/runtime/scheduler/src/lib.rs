@@ -59,7 +59,7 @@ impl Scheduler {
             Pool::new(Limits { name, busy_max, threads_max: busy_max + spare, stall }, &timers)
         };
         let (core, workers, background) =
-            (pool("core", 4, 10), pool("worker", 48, 2), pool("background", 24, 20));
+            (pool("core", 4, 10), pool("worker", 48, 5), pool("background", 24, 20));
         Ok(Scheduler { core, workers, background, timers })
     }
 
