@@ -2,6 +2,7 @@
 
 use crate::envelope::Envelope;
 use crate::forecast::Forecast;
+use crate::shortfall::Shortfall;
 
 /// A score of at least this begins an incident.
 pub const ALARM_SCORE: f64 = 0.5;
@@ -18,8 +19,12 @@ const QUIET_SAMPLES: u64 = 100;
 const INCIDENT_FACTOR: f64 = 0.2;
 /// Forecast errors are learnt for this many samples before they count.
 const FORECAST_LEARNING_SAMPLES: u64 = 150;
+/// The forecast learns an incident too, and errs for about this many samples afterwards.
+const ECHO_SAMPLES: u64 = 1024;
 /// No envelope counts as narrower than this share of the values' range.
 const WIDTH_MIN_SHARE: f64 = 0.2;
+/// What a [`Shortfall`] adds to the weighted excess.
+const SHORTFALL_EXCESS: f64 = 1.0;
 
 /// What an envelope is kept of.
 #[derive(Clone, Copy, Debug)]
@@ -28,19 +33,23 @@ enum Signal {
     /// The distance from the previous value.
     Step,
     ForecastError,
+    /// The same error, over so many samples that it counts only long after the last incident.
+    ForecastDrift,
 }
 
-/// Signal, samples averaged, and weight. Chosen on the development half of the Numenta Anomaly Benchmark (`docs/services/anomalies.md`).
-const FEATURES: [(Signal, u32, f64); 9] = [
-    (Signal::Value, 1, 3.0),
-    (Signal::Value, 4, 1.0),
-    (Signal::Value, 16, 2.0),
-    (Signal::Value, 64, 1.0),
-    (Signal::Step, 1, 1.0),
-    (Signal::Step, 12, 0.5),
-    (Signal::Step, 48, 1.0),
-    (Signal::ForecastError, 4, 0.5),
-    (Signal::ForecastError, 16, 0.7),
+/// Signal, samples averaged, samples until a new extreme is known, and weight. Chosen on the development half of the Numenta Anomaly
+/// Benchmark (`docs/reference/benchmarks.md`).
+const FEATURES: [(Signal, u32, u32, f64); 10] = [
+    (Signal::Value, 1, 1, 3.0),
+    (Signal::Value, 4, 4, 1.0),
+    (Signal::Value, 16, 16, 2.0),
+    (Signal::Value, 64, 64, 1.0),
+    (Signal::Step, 1, 1, 1.0),
+    (Signal::Step, 12, 12, 0.5),
+    (Signal::Step, 48, 48, 1.0),
+    (Signal::ForecastError, 4, 4, 0.5),
+    (Signal::ForecastError, 16, 16, 0.7),
+    (Signal::ForecastDrift, 64, 512, 2.0),
 ];
 
 /// Learns one series and scores its samples.
@@ -48,7 +57,9 @@ const FEATURES: [(Signal, u32, f64); 9] = [
 pub struct Detector {
     envelopes: [Envelope; FEATURES.len()],
     forecast: Forecast,
-    previous: Option<f64>,
+    shortfall: Shortfall,
+    /// The time and the value of the last sample.
+    previous: Option<(i64, f64)>,
     samples: u64,
     forecasts: u64,
     /// The sample at which the current incident ends.
@@ -67,8 +78,9 @@ pub struct Verdict {
 impl Default for Detector {
     fn default() -> Detector {
         Detector {
-            envelopes: FEATURES.map(|(_, span, _)| Envelope::new(span)),
+            envelopes: FEATURES.map(|(_, span, lag, _)| Envelope::new(span, lag)),
             forecast: Forecast::new(),
+            shortfall: Shortfall::default(),
             previous: None,
             samples: 0,
             forecasts: 0,
@@ -84,7 +96,7 @@ impl Detector {
         if !(-VALUE_MAX..=VALUE_MAX).contains(&value) {
             return Verdict { score: 0.0, expected };
         }
-        let excess = self.excess(unix_seconds, value, (expected.1 - expected.0) * WIDTH_MIN_SHARE);
+        let excess = self.excess(unix_seconds, value);
         self.samples += 1;
         let score = if self.samples <= LEARNING_SAMPLES { 0.0 } else { self.score(excess) };
         Verdict { score, expected }
@@ -97,22 +109,36 @@ impl Detector {
 
     /// Whether a sample would begin an incident if none were under way. Learns nothing.
     pub(crate) fn would_alarm(&self, unix_seconds: i64, value: f64) -> bool {
-        let width_min = self.expected().map_or(0.0, |(low, high)| (high - low) * WIDTH_MIN_SHARE);
-        self.clone().excess(unix_seconds, value, width_min) >= ALARM_EXCESS
+        self.clone().excess(unix_seconds, value) >= ALARM_EXCESS
     }
 
-    fn excess(&mut self, unix_seconds: i64, value: f64, width_min: f64) -> f64 {
-        let step = self.previous.replace(value).map(|previous| (value - previous).abs());
+    /// The lowest and highest value that are usual at this time of day, if the series has lately stayed far below them.
+    pub(crate) fn missed_range(&self, unix_seconds: i64) -> Option<(f64, f64)> {
+        let (usual, tolerance) =
+            self.forecast.usual(unix_seconds).zip(self.shortfall.exceeded_tolerance())?;
+        Some((usual - tolerance, usual + tolerance))
+    }
+
+    fn excess(&mut self, unix_seconds: i64, value: f64) -> f64 {
+        let range = self.expected().map_or(0.0, |(low, high)| high - low);
+        let previous = self.previous.replace((unix_seconds, value));
+        let step = previous.map(|(_, previous)| (value - previous).abs());
         let error = self.forecast.error(unix_seconds, value);
         self.forecasts += u64::from(error.is_some());
-        let mut sum = 0.0;
-        for (envelope, (signal, _, weight)) in self.envelopes.iter_mut().zip(FEATURES) {
+        if let Some((usual, (before, _))) = self.forecast.usual(unix_seconds).zip(previous) {
+            self.shortfall.observe(unix_seconds.saturating_sub(before), usual - value, range);
+        }
+        let mut sum = if self.missed_range(unix_seconds).is_some() { SHORTFALL_EXCESS } else { 0.0 };
+        let has_forecast = self.forecasts > FORECAST_LEARNING_SAMPLES;
+        let is_calm = self.quiet_until == 0 || self.samples >= self.quiet_until + ECHO_SAMPLES;
+        for (envelope, (signal, _, _, weight)) in self.envelopes.iter_mut().zip(FEATURES) {
             let (input, counts) = match signal {
                 Signal::Value => (Some(value), true),
                 Signal::Step => (step, true),
-                Signal::ForecastError => (error, self.forecasts > FORECAST_LEARNING_SAMPLES),
+                Signal::ForecastError => (error, has_forecast),
+                Signal::ForecastDrift => (error, has_forecast && is_calm),
             };
-            let excess = input.map_or(0.0, |input| envelope.excess(input, width_min));
+            let excess = input.map_or(0.0, |input| envelope.excess(input, range * WIDTH_MIN_SHARE));
             sum += if counts { weight * excess } else { 0.0 };
         }
         sum
@@ -162,6 +188,34 @@ mod tests {
             .collect();
         let alarms = alarms_after(&values, 10 * DAY);
         assert!(matches!(alarms[..], [at] if (100..120).contains(&(at - 20 * DAY))), "{alarms:?}");
+    }
+
+    #[test]
+    fn each_day_without_its_usual_traffic_raises_an_alarm_by_noon_at_any_sampling_rate() {
+        const QUIET_DAYS: [i64; 2] = [11, 14];
+        for (seed, interval) in (0..12).zip([30, 60, 60, 300].into_iter().cycle()) {
+            let (mut rng, mut detector) = (Rng::new(seed), Detector::default());
+            let mut alarms = Vec::new();
+            for at in (0..15 * 86_400).step_by(interval) {
+                let (day, hour) = (at / 86_400, (at % 86_400) as f64 / 3600.0);
+                // Rises smoothly from 6 o'clock to a peak at 14, and is gone at 22.
+                let rise = (1.0 - (hour - 14.0).abs() / 8.0).max(0.0);
+                let traffic =
+                    if QUIET_DAYS.contains(&day) { 0.0 } else { 100.0 * rise * rise * (3.0 - 2.0 * rise) };
+                let verdict = detector.observe(at, 10.0 + traffic + rng.below(1000) as f64 / 100.0);
+                alarms.extend((verdict.score >= ALARM_SCORE).then_some((day, hour)));
+            }
+            for quiet in QUIET_DAYS {
+                assert!(
+                    alarms.iter().any(|(day, hour)| *day == quiet && *hour < 12.0),
+                    "seed {seed}: {alarms:?}"
+                );
+            }
+            assert!(
+                alarms.iter().all(|(day, _)| !(5..QUIET_DAYS[0]).contains(day)),
+                "seed {seed}: {alarms:?}"
+            );
+        }
     }
 
     #[test]

@@ -44,19 +44,20 @@ pub(crate) struct Envelope {
     mean: Average,
     /// The extremes so far; `None` until the average is full.
     extremes: Option<Interval>,
-    /// Follows `extremes` as slowly as the average follows the signal. Otherwise a slow average would set its records in steps
-    /// too small to notice.
+    /// Follows `extremes` over `lag` samples. Otherwise a slow average would set its records in steps too small to notice.
     pub(crate) known: Option<Interval>,
+    lag: u32,
 }
 
 impl Envelope {
     /// An envelope of the average over `span` samples.
-    pub(crate) fn new(span: u32) -> Envelope {
+    pub(crate) fn new(span: u32, lag: u32) -> Envelope {
         Envelope {
             smoothed: Average::new(span),
             mean: Average::new(MEAN_SAMPLES),
             extremes: None,
             known: None,
+            lag,
         }
     }
 
@@ -76,10 +77,9 @@ impl Envelope {
         let decayed = |extreme: f64| extreme - (extreme - self.mean.value) * DECAY;
         *extremes =
             Interval { low: decayed(extremes.low).min(value), high: decayed(extremes.high).max(value) };
-        let span = f64::from(self.smoothed.span);
-        known.low += (extremes.low - known.low) / span;
-        known.high += (extremes.high - known.high) / span;
-        let spans_seen = f64::from(self.mean.count) / span;
+        known.low += (extremes.low - known.low) / f64::from(self.lag);
+        known.high += (extremes.high - known.high) / f64::from(self.lag);
+        let spans_seen = f64::from(self.mean.count) / f64::from(self.smoothed.span);
         let confidence = spans_seen / (spans_seen + HALF_CONFIDENCE_SPANS);
         if distance > 0.0 { confidence * distance / width } else { 0.0 }
     }

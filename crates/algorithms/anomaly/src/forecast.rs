@@ -32,6 +32,11 @@ impl Forecast {
         let other_kind_of_day = (slot + SLOTS) % (2 * SLOTS);
         self.means[slot].or(self.means[other_kind_of_day]).map(|forecast| value - forecast)
     }
+
+    /// The usual value at this time, if it has been seen on this kind of day.
+    pub(crate) fn usual(&self, unix_seconds: i64) -> Option<f64> {
+        self.means[slot(unix_seconds)]
+    }
 }
 
 fn slot(unix_seconds: i64) -> usize {

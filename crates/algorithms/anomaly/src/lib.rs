@@ -4,7 +4,8 @@
 //!
 //! ```text
 //!   value ─┬─▶ itself, its step, three moving averages, its volatility ─┬─▶ an Envelope each ─▶ weighted sum ─▶ one alarm
-//!          └─▶ error of the forecast for this time of day ──────────────┘    (how far outside?)                 an incident
+//!          └─▶ error of the forecast for this time of day ──────────────┘    (how far outside?)        ▲        an incident
+//!                          └─▶ Shortfall (has the usual traffic not come?) ───────────────────────────┘
 //! ```
 //!
 //! In a cluster each member has an [`Observer`], and one of them turns the reports of all into events:
@@ -29,6 +30,7 @@ mod event;
 mod forecast;
 mod intrusion;
 mod metric;
+mod shortfall;
 
 pub use cluster::{Change, EVENTS_MAX, EventLog, Observer, PeerTraffic, Report};
 pub use detector::{ALARM_SCORE, Detector, LEARNING_SAMPLES, VALUE_MAX, Verdict};

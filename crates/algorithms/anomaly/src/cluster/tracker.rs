@@ -86,7 +86,8 @@ impl Tracker {
 
         let (sensitivity, seconds) = (self.metric.sensitivity(), (now_ms / 1000) as i64);
         let is_abnormal = value > sensitivity.ceiling
-            || (self.is_far_outside(value, &sensitivity) && self.detector.would_alarm(seconds, value));
+            || (self.is_far_outside(seconds, value, &sensitivity)
+                && self.detector.would_alarm(seconds, value));
         self.deviation.add(now_ms, is_abnormal, sensitivity.persistence);
         // Members' disks are alike as a rule. Their loads and their distances from each other are not.
         let is_high = self.metric == Metric::LogSync && value > sensitivity.margin;
@@ -115,7 +116,7 @@ impl Tracker {
             metric: self.metric,
             route,
             value: self.value.filter(|_| self.idle_ms(now_ms) < STALE_MS)?,
-            expected: self.expected(&sensitivity),
+            expected: self.expected((now_ms / 1000) as i64, &sensitivity),
             deviates_since_ms: self.deviation.confirmed(sensitivity.persistence),
             is_high_since_ms: self.high.confirmed(sensitivity.persistence),
             history: if self.is_suspect(now_ms) {
@@ -126,13 +127,16 @@ impl Tracker {
         })
     }
 
-    fn expected(&self, sensitivity: &Sensitivity) -> Option<Band> {
-        let (low, high) = self.detector.expected().filter(|_| self.learnt >= sensitivity.learning)?;
+    /// All that has been seen, or what is usual at this time of day while traffic stays far below that.
+    fn expected(&self, seconds: i64, sensitivity: &Sensitivity) -> Option<Band> {
+        let missed = self.detector.missed_range(seconds).filter(|_| sensitivity.is_two_sided);
+        let (low, high) =
+            missed.or(self.detector.expected()).filter(|_| self.learnt >= sensitivity.learning)?;
         Some(Band { low, high })
     }
 
-    fn is_far_outside(&self, value: f64, sensitivity: &Sensitivity) -> bool {
-        self.expected(sensitivity).is_some_and(|Band { low, high }| {
+    fn is_far_outside(&self, seconds: i64, value: f64, sensitivity: &Sensitivity) -> bool {
+        self.expected(seconds, sensitivity).is_some_and(|Band { low, high }| {
             sensitivity.is_far_above(value, high)
                 || (sensitivity.is_two_sided && sensitivity.is_far_above(low, value))
         })
@@ -175,6 +179,22 @@ pub(crate) fn median(mut values: Vec<f64>) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_request_rate_that_stays_at_its_nightly_level_deviates_during_the_day() {
+        let (mut tracker, mut rng) = (Tracker::new(Metric::RequestRate), types::Rng::new(1));
+        // From a Monday to a Thursday, on which the day's traffic does not come. It grows slowly, so that it is learnt.
+        let first_suspect = (4 * 86_400..8 * 86_400).step_by(10).find(|second: &u64| {
+            let rise = (1.0 - ((second % 86_400) as f64 / 3600.0 - 14.0).abs() / 8.0).max(0.0);
+            let traffic = if second / 86_400 == 7 { 0.0 } else { 1000.0 * rise };
+            tracker.observe(second * 1000, 20.0 + traffic + rng.below(10) as f64);
+            tracker.is_suspect(second * 1000)
+        });
+        let second = first_suspect.expect("a deviation");
+        assert!((7 * 24 + 6..7 * 24 + 12).contains(&(second / 3600)), "{second}");
+        let Reading { value, expected, .. } = tracker.reading(second * 1000, None).unwrap();
+        assert!(expected.unwrap().low > 3.0 * value);
+    }
 
     #[test]
     fn a_tracked_metric_takes_less_than_four_kilobytes() {
