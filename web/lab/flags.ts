@@ -14,7 +14,13 @@ export function flagsFor(protocol: Protocol, flags: Flags, protocols: Protocol[]
   const wanted = Object.entries(isSameKind ? flags : { ...flags, ...READABLE });
   const kept = wanted.filter(([name]) => COMMON.includes(name) || protocol.flags.includes(name));
   const nodes: Flags = Number(flags.nodes) > protocol.nodesMax ? { nodes: String(protocol.nodesMax) } : {};
-  return { protocol: protocol.name, ...Object.fromEntries(kept), ...nodes };
+  const result: Flags = { protocol: protocol.name, ...Object.fromEntries(kept), ...nodes };
+  return "scripted" in result ? scripted(result) : result;
+}
+
+/** Turns the random clients off, so that only the schedule makes requests. */
+export function scripted(flags: Flags): Flags {
+  return withFlag(withFlag(flags, "clients", undefined), "scripted", "");
 }
 
 /** Sets a flag, or removes it if there is no value. */

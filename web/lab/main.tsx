@@ -4,6 +4,7 @@ import "../shared/tokens.css";
 import "./styles/page.css";
 import "./styles/stage.css";
 import "./styles/node-table.css";
+import "./styles/services.css";
 import "./styles/panels.css";
 import { App } from "./views/App";
 

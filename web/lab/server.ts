@@ -9,6 +9,9 @@ export interface Protocol {
   nodesMax: number;
   /** The flags that it takes besides the common ones. */
   flags: string[];
+  /** The requests that its schedules can make, such as `write`. */
+  requests: string[];
+  canForceTimeouts: boolean;
   knownFlaw: string | null;
 }
 

@@ -2,7 +2,9 @@
 
 import { labelOf } from "../model/lanes";
 import { between } from "../model/search";
+import { wordingOf } from "../model/services";
 import { field, type TraceEvent } from "../model/trace";
+import { answerText, requestText } from "../model/words";
 import type { Color, Pen } from "./pen";
 import { AXIS, HEADROOM, pointOf, type Point, type Scene } from "./scene";
 
@@ -59,8 +61,12 @@ function captionOf({ run }: Scene, event: TraceEvent): string {
       return name;
     case "state":
       return event.peer === undefined ? "" : `${labelOf(run.lanes, event.peer)} ${name}`;
+    case "invoke":
+      return requestText(event).slice(0, 24);
+    case "return":
+      return event.node === undefined ? answerText(event).slice(0, 24) : "";
     default:
-      return "";
+      return wordingOf(event, labelOf(run.lanes, event.peer))?.caption.slice(0, 24) ?? "";
   }
 }
 

@@ -1,10 +1,11 @@
-// What the nodes hold at one moment, as rows of cells: a replicated log, a journal of transactions, or a member list.
+// What the nodes hold at one moment, as rows of cells: a replicated log, a journal of transactions or sagas, a member list, or a key with its version.
 
 import type { Moment } from "./interventions";
 import type { Lane } from "./lanes";
-import { valueAt } from "./observations";
+import { observedBy, valueAt } from "./observations";
 import type { Run } from "./run";
 import { countWhile } from "./search";
+import { wordingOf } from "./services";
 import { stateAt, type Tone } from "./states";
 import { epochText } from "./terms";
 import { field, type TraceEvent } from "./trace";
@@ -27,9 +28,13 @@ export interface Holdings {
 }
 
 /** The least width of a cell, in pixels. */
-const SLOT_WIDTH = 54;
-const RECORD_WIDTH = 112;
+const SLOT_WIDTH = 122;
+const RECORD_WIDTH = 122;
 const MEMBER_WIDTH = 76;
+const VERSION_WIDTH = 96;
+
+/** The keys whose Merkle hashes a trace has. */
+const HASHED_KEYS = ["cart", "a", "b"];
 
 const WORDS_OF_VALUE = new Map([
   ["noop", "an empty entry"],
@@ -38,7 +43,7 @@ const WORDS_OF_VALUE = new Map([
   ["lost", "a damaged record"],
 ]);
 
-/** As much as fits into `width` pixels. Missing if the protocol holds none of the three. */
+/** As much as fits into `width` pixels. Missing if the protocol holds none of these. */
 export function holdingsAt(moment: Moment, width: number): Holdings | undefined {
   const { run } = moment;
   const columns = (cellWidth: number) => Math.max(1, Math.floor(width / cellWidth));
@@ -48,13 +53,19 @@ export function holdingsAt(moment: Moment, width: number): Holdings | undefined 
   if (run.header.protocol === "swim") {
     return memberLists(moment, columns(MEMBER_WIDTH));
   }
+  if ([...run.observed.values()].some(({ replica }) => replica.length > 0)) {
+    return replicas(moment, columns(VERSION_WIDTH));
+  }
+  if (run.header.protocol === "saga") {
+    return sagaJournals(moment, columns(RECORD_WIDTH));
+  }
   return /^[23]pc/.test(run.header.protocol) ? journals(moment, columns(RECORD_WIDTH)) : undefined;
 }
 
 /** For each node, the events that its journal or its member list is made of. */
 export function findRecords(lanes: Run["lanes"]): Map<string, TraceEvent[]> {
   const isRecord = ({ kind, operation, peer }: TraceEvent) =>
-    kind === "restart" || (kind === "state" && peer !== undefined) || (["disk_write", "decide"].includes(kind) && operation !== undefined);
+    kind === "restart" || (kind === "state" && peer !== undefined) || (["disk_write", "decide", "x.saga", "x.step"].includes(kind) && operation !== undefined);
   return new Map([...lanes.values()].map(({ id, events }) => [id, events.filter(isRecord)]));
 }
 
@@ -80,13 +91,13 @@ function logs(moment: Moment, columns: number): Holdings {
       }
       const epoch = epochText(header.protocol, String(entry.epoch));
       const isFinal = slot <= committed;
-      const parts = [WORDS_OF_VALUE.get(entry.value) ?? `commands ${entry.value}`, epoch, isFinal ? "committed" : "pending"];
+      const parts = [entry.commands ?? WORDS_OF_VALUE.get(entry.value) ?? `commands ${entry.value}`, epoch, isFinal ? "committed" : "pending"];
       const colour = entry.epoch || (entry.value === "lost" ? "bad" : "plain");
-      return { text: epoch.split(" ")[1] ?? "", note: entry.value, description: `slot ${slot}: ${parts.filter(Boolean).join(", ")}`, colour, isFinal };
+      return { text: epoch.split(" ")[1] ?? "", note: entry.commands ?? entry.value, description: `slot ${slot}: ${parts.filter(Boolean).join(", ")}`, colour, isFinal };
     });
   };
   const [epochWord] = epochText(header.protocol, "1").split(" ");
-  return { legend: `Log: each slot's ${epochWord} and content. Filled once the node knows that it is committed.`, headings: slots.map(String), row };
+  return { legend: `Log: each slot's ${epochWord} and command. Filled once the node knows that it is committed.`, headings: slots.map(String), row };
 }
 
 function journals(moment: Moment, columns: number): Holdings {
@@ -98,6 +109,42 @@ function journals(moment: Moment, columns: number): Holdings {
   };
   const row = (lane: Lane) => recordsAt(moment, lane).filter(({ kind }) => kind !== "restart").slice(-columns).map(cell);
   return { legend: "Log: the last records that each node wrote. Green commits, and red aborts.", headings: Array<string>(columns).fill(""), row };
+}
+
+function sagaJournals(moment: Moment, columns: number): Holdings {
+  const cell = (event: TraceEvent): Cell => {
+    const { caption = event.name, tone = "plain" } = wordingOf(event, "") ?? {};
+    return { text: `S${event.operation}`, note: caption, description: `S${event.operation}: ${caption}`, colour: tone, isFinal: true };
+  };
+  const row = (lane: Lane) => recordsAt(moment, lane).filter(({ kind }) => kind !== "restart").slice(-columns).map(cell);
+  return { legend: "What the coordinator has recorded and each service has done, oldest first.", headings: Array<string>(columns).fill(""), row };
+}
+
+/** A hash is marked while two replicas that have the key disagree on it. */
+function replicas(moment: Moment, columns: number): Holdings {
+  const { lanes, observed } = moment.run;
+  const states = new Map([...lanes.keys()].map((id) => [id, observedBy(observed.get(id)?.replica, moment).at(-1)]));
+  const hashOf = (state: TraceEvent | undefined, key: string) => pairsOf(state?.body.hashes).find(([name]) => name === key)?.[1] ?? "";
+  const headings = ["cart", "its version vector", ...HASHED_KEYS.map((key) => `hash for ${key}`)].slice(0, columns);
+  const row = ({ id }: Lane) => {
+    const state = states.get(id);
+    const values = state ? field(state, "values").replaceAll(" ", " and ") : "";
+    const vector = pairsOf(state?.body.vector).map((pair) => pair.join(":")).join(" ");
+    const hashes = HASHED_KEYS.map((key): [string, Tone] => {
+      const all = new Set([...states.values()].map((other) => hashOf(other, key)).filter(Boolean));
+      return [hashOf(state, key), all.size > 1 ? "bad" : "good"];
+    });
+    const contents: [string, Tone][] = [[values, values.includes(" ") ? "waiting" : "plain"], [vector, "plain"], ...hashes];
+    return contents.slice(0, columns).map(([note, colour], column): Cell | undefined =>
+      note === "" ? undefined : { text: "", note, description: `${headings[column]}: ${note}`, colour, isFinal: true },
+    );
+  };
+  return { legend: "A hash is that of the key's leaf in the Merkle tree. It is red while the replicas differ.", headings, row };
+}
+
+function pairsOf(value: unknown): [string, string][] {
+  const entries = typeof value === "object" && value !== null ? Object.entries(value) : [];
+  return entries.map(([name, item]) => [name, typeof item === "string" ? item : JSON.stringify(item)]);
 }
 
 /** Where not all members fit, those in doubt are shown first. */

@@ -1,14 +1,27 @@
-// The faults that can be added or ended at a moment of a run. Each returns the new schedule, or nothing if it does not apply.
+// The faults and requests that can be added or ended at a moment of a run. Each returns the new schedule, or nothing if it does not apply.
 
 import type { Cut } from "./cuts";
 import type { Lane } from "./lanes";
 import type { Run } from "./run";
 import { nextMoment, withEnds, withFault, type Fault } from "./schedule";
+import { countWhile } from "./search";
 import { stateAt } from "./states";
-import { SECOND } from "./time";
+import { MICROSECOND, MILLISECOND, SECOND } from "./time";
+import type { TraceEvent } from "./trace";
 
 /** How long a new fault lasts in a run that a violation ended before its fault phase did. */
 const FALLBACK_DURATION = 10 * SECOND;
+/** Longer than an election timeout or a lease. */
+const PAUSE_DURATION = 2 * SECOND;
+const LOCK_DURATION = 3 * SECOND;
+
+/** For each request that a protocol may take: its buttons, each with the statement's parameters and duration. */
+const REQUEST_BUTTONS = new Map<string, [label: string, parameters: string, duration: number][]>([
+  ["write", [["Write", "", 0]]],
+  ["read", [["Read", "", 0]]],
+  ["lock", ["Token", "Ticket", "Consensus"].map((kind) => [`${kind} lock`, ` kind=${kind.toLowerCase()}`, LOCK_DURATION])],
+  ["saga", [["Start a saga", "", 0]]],
+]);
 
 /** A moment of a run. */
 export interface Moment {
@@ -32,6 +45,41 @@ export function crash(moment: Moment, chosen: Lane[]): string[] | undefined {
   return adding(moment, running.map((lane) => `crash ${lane.member}`));
 }
 
+export function pause(moment: Moment, chosen: Lane[]): string[] | undefined {
+  return adding(moment, active(moment, chosen).map((lane) => `pause ${lane.member}`), PAUSE_DURATION);
+}
+
+/** Makes the next timer of each chosen node fire now. */
+export function timeOut(moment: Moment, chosen: Lane[]): string[] | undefined {
+  return adding(moment, active(moment, chosen).map((lane) => `timeout ${lane.member}`), 0);
+}
+
+/** A client's request to each chosen node, by the label of its button. `kinds` are the requests that the protocol takes. */
+export function requests(moment: Moment, chosen: Lane[], kinds: string[]): Record<string, string[] | undefined> {
+  const buttons = kinds.flatMap((kind) =>
+    (REQUEST_BUTTONS.get(kind) ?? []).map(([label, parameters, duration]) => {
+      const statements = active(moment, chosen).map((lane) => `${kind} ${lane.member}${parameters}`);
+      return [label, adding(moment, statements, duration)] as const;
+    }),
+  );
+  return Object.fromEntries(buttons);
+}
+
+/** Loses the selected message at the moment when it would arrive. */
+export function drop({ run }: Moment, selected: TraceEvent | undefined): string[] | undefined {
+  const { send, outcome, isLost } = run.messages.byNumber.get(selected?.message ?? -1) ?? {};
+  const [from, to] = [send?.node, send?.peer].map((id) => run.lanes.get(id ?? ""));
+  if (!run.about || !outcome || isLost || !from || !to || from === to || from.isByzantine || to.isByzantine) {
+    return undefined;
+  }
+  // Schedules count in microseconds, and another message may arrive over the same link in this one.
+  const start = Math.floor(outcome.time / MICROSECOND) * MICROSECOND;
+  const earlier = run.events.slice(countWhile(run.events, ({ time }) => time < start), outcome.index);
+  const skip = earlier.filter(({ kind, node, message }) => kind === "deliver" && node === to.id && run.messages.byNumber.get(message ?? -1)?.send.node === from.id).length;
+  const text = `drop ${from.member}>${to.member}${skip > 0 ? ` skip=${skip}` : ""}`;
+  return start + MILLISECOND < run.faultPhaseEnd ? withFault(run.about.schedule, start, start + MILLISECOND, text) : undefined;
+}
+
 /** Separates the chosen nodes from the others. */
 export function partition(moment: Moment, chosen: Lane[]): string[] | undefined {
   const honest = [...moment.run.lanes.values()].filter((lane) => !lane.isByzantine);
@@ -50,6 +98,11 @@ export function heal(moment: Moment): string[] | undefined {
   return ending(moment, activeCuts(moment).flatMap(({ fault }) => (fault ? { ...fault, end } : [])));
 }
 
+/** The chosen nodes that are honest, and neither down nor paused. */
+function active({ run, cursor }: Moment, chosen: Lane[]): Lane[] {
+  return chosen.filter((lane) => !lane.isByzantine && stateAt(run.histories.get(lane.id), cursor).status === "up");
+}
+
 function isDown({ run, cursor }: Moment, lane: Lane): boolean {
   return stateAt(run.histories.get(lane.id), cursor).status === "down";
 }
@@ -66,14 +119,14 @@ function shortenedCrash({ run, time, cursor }: Moment, lane: Lane): Fault | unde
   return cause && { ...cause, end: cause.time + nextMoment(time) - crashed };
 }
 
-/** New faults last until the fault phase ends. */
-function adding(moment: Moment, faults: string[]): string[] | undefined {
+/** Without a duration, new faults last until the fault phase ends. */
+function adding(moment: Moment, faults: string[], duration = Infinity): string[] | undefined {
   const { run, time } = moment;
   if (!run.about || !acceptsFaults(moment) || faults.length === 0) {
     return undefined;
   }
   const start = nextMoment(time);
-  const end = Number.isFinite(run.faultPhaseEnd) ? run.faultPhaseEnd : start + FALLBACK_DURATION;
+  const end = Math.min(start + duration, Number.isFinite(run.faultPhaseEnd) ? run.faultPhaseEnd : start + FALLBACK_DURATION);
   return faults.reduce((schedule, text) => withFault(schedule, start, end, text), run.about.schedule);
 }
 

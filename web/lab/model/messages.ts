@@ -31,10 +31,12 @@ export interface Messages {
 const LAYER_OF_TYPE: [MessageLayer, RegExp][] = [
   ["background", /^(Heartbeat|Status$|Tip$|GetBlocks$|Exchange)/],
   ["election", /^(RequestVote|Vote( |$)|Canvass|Support|Promise|TimeoutNow|Query|(Get|New)?State$|Propose|Inquire)|View|Epoch/],
-  ["reply", /^(Appended|Accepted|Rejected|Vote\(|Done|PreCommitted|N?[Aa]ck$|ReadAnswer|Fetched|ChunkAck)/],
+  ["reply", /^(Appended|Accepted|Rejected|Vote\(|Done|PreCommitted|N?[Aa]ck$|ReadAnswer|Fetched|ChunkAck|Renewed|Response$|Success$|Failure$)/],
 ];
 
-/** What an eventual keyspace sends for its clients. The rest is repair, hand-over and the removal of tombstones. */
+/** The comparison of Merkle trees, which counts as recovery. */
+const EVENTUAL_REPAIRS = ["ListHashes", "Hashes", "ListKeys", "Keys", "Pull", "Pulled"];
+/** What an eventual keyspace sends for its clients. The rest is hand-over and the removal of tombstones. */
 const EVENTUAL_REQUESTS = ["Fetch", "Apply", "Store"];
 const EVENTUAL_REPLIES = ["Fetched", "Applied", "Refused", "Stored"];
 
@@ -99,6 +101,9 @@ function typeOf(send: TraceEvent): string {
 
 function layerOf(type: string, protocol: string): MessageLayer {
   if (protocol === "eventual") {
+    if (EVENTUAL_REPAIRS.includes(type)) {
+      return "election";
+    }
     return EVENTUAL_REQUESTS.includes(type) ? "request" : EVENTUAL_REPLIES.includes(type) ? "reply" : "background";
   }
   if (protocol === "multipaxos" && type === "Prepare") {

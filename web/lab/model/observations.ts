@@ -1,4 +1,4 @@
-// Each node's replicated log and timers at any moment, from the `x.log` and `x.timers` events of a trace.
+// Each node's replicated log and timers at any moment, and the other state that `--trace-state` adds to a trace.
 
 import { countWhile } from "./search";
 import type { TraceEvent } from "./trace";
@@ -7,6 +7,8 @@ export interface Entry {
   epoch: number;
   /** `noop`, `conf`, `gap`, `lost`, or a short digest of the commands. */
   value: string;
+  /** The commands in words. Traces of earlier releases lack them. */
+  commands: string | undefined;
 }
 
 export interface Bounds {
@@ -29,17 +31,33 @@ export interface Observed {
   bounds: Versions<Bounds>;
   slots: Map<number, Versions<Entry>>;
   timers: Versions<Timer[]>;
+  /** Its `x.replica` events, if it is a replica of an eventual keyspace. */
+  replica: TraceEvent[];
 }
+
+const ADDERS = new Map<string, (observed: Observed, event: TraceEvent) => void>([
+  ["x.log", addLog],
+  ["x.timers", addTimers],
+  ["x.replica", ({ replica }, event) => replica.push(event)],
+]);
 
 export function indexObservations(observations: TraceEvent[]): Map<string, Observed> {
   const nodes = new Map<string, Observed>();
   for (const event of observations) {
     const { node = "", kind } = event;
-    const observed = nodes.get(node) ?? { bounds: [], slots: new Map<number, Versions<Entry>>(), timers: [] };
-    nodes.set(node, observed);
-    (kind === "x.log" ? addLog : addTimers)(observed, event);
+    const add = ADDERS.get(kind);
+    if (add) {
+      const observed = nodes.get(node) ?? { bounds: [], slots: new Map<number, Versions<Entry>>(), timers: [], replica: [] };
+      nodes.set(node, observed);
+      add(observed, event);
+    }
   }
   return nodes;
+}
+
+/** Those of these observations that have been made at `time`, once the first `cursor` events have happened. */
+export function observedBy(observations: TraceEvent[] = [], { time, cursor }: { time: number; cursor: number }): TraceEvent[] {
+  return observations.slice(0, countWhile(observations, (event) => event.index <= cursor && event.time <= time));
 }
 
 /** The value at `time`, once the first `cursor` events have happened. */
@@ -53,10 +71,10 @@ function addLog({ bounds, slots }: Observed, from: TraceEvent): void {
   if (isCount(first) && isCount(last) && isCount(committed)) {
     bounds.push({ from, value: { first, last, committed } });
   }
-  for (const [slot, epoch, value] of asList(written).map(asList)) {
+  for (const [slot, epoch, value, commands] of asList(written).map(asList)) {
     if (isCount(slot) && isCount(epoch) && typeof value === "string") {
       const versions = slots.get(slot) ?? [];
-      versions.push({ from, value: { epoch, value } });
+      versions.push({ from, value: { epoch, value, commands: typeof commands === "string" ? commands : undefined } });
       slots.set(slot, versions);
     }
   }
@@ -71,10 +89,10 @@ function addTimers({ timers }: Observed, from: TraceEvent): void {
   timers.push({ from, value });
 }
 
-function isCount(value: unknown): value is number {
+export function isCount(value: unknown): value is number {
   return typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 }
 
-function asList(value: unknown): unknown[] {
+export function asList(value: unknown): unknown[] {
   return Array.isArray(value) ? value : [];
 }

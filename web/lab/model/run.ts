@@ -4,8 +4,10 @@ import { findBlocks, type Block } from "./blocks";
 import { findCuts, type Cut } from "./cuts";
 import { findRecords } from "./holdings";
 import { findLanes, type Lane } from "./lanes";
+import { findLock, type LockHistory } from "./locks";
 import { MESSAGE_LAYERS, pairMessages, type Messages } from "./messages";
 import { indexObservations, type Observed } from "./observations";
+import { findRounds, type Round } from "./rounds";
 import { faultsOf, statementsOf, type Fault } from "./schedule";
 import { clamp, countWhile } from "./search";
 import { recordHistories, type History } from "./states";
@@ -41,6 +43,11 @@ export interface Run extends Trace {
   records: Map<string, TraceEvent[]>;
   messages: Messages;
   operations: Operation[];
+  /** The operations that the schedule has asked for. */
+  requests: Operation[];
+  lock: LockHistory;
+  /** Of a load balancer. */
+  rounds: Round[];
   /** Where a participant records the outcome of a transaction. */
   outcomes: TraceEvent[];
   blocks: Map<string, Block>;
@@ -68,6 +75,7 @@ export function buildRun(trace: Trace, sha256: string, about?: About): Run {
   const lanes = findLanes(trace);
   const recorded = header.options.schedule;
   const end = Math.max(events.at(-1)?.time ?? 0, MILLISECOND);
+  const operations = findOperations(events);
   const derived = {
     ...trace,
     lanes,
@@ -84,7 +92,10 @@ export function buildRun(trace: Trace, sha256: string, about?: About): Run {
     observed: indexObservations(trace.observations),
     records: findRecords(lanes),
     cuts: findCuts(derived),
-    operations: findOperations(events),
+    operations,
+    requests: operations.filter(({ invoke }) => invoke.body.scheduled === true),
+    lock: findLock(trace),
+    rounds: findRounds(trace),
     outcomes: events.filter(isOutcome),
     blocks: findBlocks(events),
     notes: findNotes(events),

@@ -2,6 +2,7 @@
 
 import { labelOf, type Lane } from "./lanes";
 import { countWhile } from "./search";
+import { wordingOf } from "./services";
 import { roleName } from "./terms";
 import { field, type Trace, type TraceEvent } from "./trace";
 
@@ -48,6 +49,7 @@ const TONE_OF_ROLE = new Map<string, Tone>([
   ["primary", "leader"],
   ["coordinator", "leader"],
   ["seller", "leader"],
+  ["gateway", "leader"],
   ["candidate", "waiting"],
   ["precandidate", "waiting"],
   ["double-spender", "hostile"],
@@ -139,7 +141,7 @@ class Tracker {
     switch (event.kind) {
       case "spawn":
       case "restart":
-        return { status: "up", role: this.initialRole, epoch: "", ...this.forgetDoubts() };
+        return { status: "up", role: this.initialRole, epoch: "", ...(this.protocol === "locks" && { detail: "" }), ...this.forgetDoubts() };
       case "crash":
         this.unsynced = [];
         return { status: "down" };
@@ -150,7 +152,7 @@ class Tracker {
       case "role":
         return { role: roleName(this.protocol, event.name), epoch: field(event, "epoch") };
       case "apply":
-        return { detail: `applied ${field(event, "upto")}` };
+        return this.protocol === "locks" ? undefined : { detail: `applied ${field(event, "upto")}` };
       case "state":
         if (event.peer === undefined) {
           return tipChange(event);
@@ -166,8 +168,10 @@ class Tracker {
         return undefined;
       case "disk_done":
         return this.transactionChange();
-      default:
-        return undefined;
+      default: {
+        const { detail, tone } = wordingOf(event, "") ?? {};
+        return detail === undefined ? undefined : { detail, detailTone: tone };
+      }
     }
   }
 

@@ -2,6 +2,8 @@
 
 const EPOCH_WORDS = new Map([
   ["raft", "term"],
+  ["redis", "term"],
+  ["locks", "term"],
   ["multipaxos", "ballot"],
   ["vsr", "view"],
 ]);

@@ -29,7 +29,7 @@ export interface TraceEvent {
 export interface Trace {
   header: Header;
   events: TraceEvent[];
-  /** The logs and timers of `--trace-state`. They are no steps of the run: the index of each counts the events before it. */
+  /** The state that `--trace-state` adds. They are no steps of the run: the index of each counts the events before it. */
   observations: TraceEvent[];
 }
 
@@ -48,7 +48,7 @@ interface Line {
 
 /** Parsing lets the browser draw after this many lines. */
 const LINES_PER_TASK = 10_000;
-const OBSERVATION_KINDS = ["x.log", "x.timers"];
+const OBSERVATION_KINDS = ["x.log", "x.timers", "x.replica", "x.queue", "x.lease", "x.round"];
 const NO_BODY = {};
 
 export async function parseTrace(text: string): Promise<Trace> {
@@ -89,7 +89,7 @@ function parseEvent(line: string, index: number): TraceEvent {
 }
 
 /** One spelling for each hexadecimal number. */
-function nodeId(text: string): string {
+export function nodeId(text: string): string {
   return text.replace(/^[+0]+(?=.)/, "").toLowerCase();
 }
 

@@ -2,6 +2,7 @@
 
 import { labelOf, type Lane } from "./lanes";
 import type { Messages } from "./messages";
+import { wordingOf } from "./services";
 import type { Tone } from "./states";
 import { epochText, roleName } from "./terms";
 import { field, type Header, type TraceEvent } from "./trace";
@@ -77,8 +78,10 @@ export function describe(event: TraceEvent, context: Context): string {
       return `${node} holds ${field(event, "values").replaceAll(" ", " and ") || "nothing"} for ${name}`;
     case "x.attack":
       return `${node} ${ATTACK_STEPS.get(name) ?? name}`;
-    default:
-      return `${node}: ${kind.replace("x.", "").replace("_", " ")} ${name}`.trim();
+    default: {
+      const wording = wordingOf(event, labelOf(context.lanes, event.peer));
+      return wording ? `${node} ${wording.text}` : `${node}: ${kind.replace("x.", "").replace("_", " ")} ${name}`.trim();
+    }
   }
 }
 
@@ -87,7 +90,34 @@ export function describeFault(text: string): string {
   if (kind === "cut" && target.includes("|")) {
     return `Partition: ${target.replaceAll(",", " ").replaceAll("|", " │ ")}`;
   }
-  return `Fault: ${text.replace(" point=now", "")}`;
+  if (kind === "timeout") {
+    return `The timer of ${target} is made to fire`;
+  }
+  if (kind === "drop") {
+    return `One message ${target.replace(">", " → ")} is dropped`;
+  }
+  if (kind === "member") {
+    return `The operator asks to ${text.split("do=")[1]} ${target}`;
+  }
+  return `${isRequest(text) ? "Request" : "Fault"}: ${text.replace(" point=now", "")}`;
+}
+
+/** What an `invoke` asks, such as `put cart=milk`. Empty if the trace does not say. */
+export function requestText(invoke: TraceEvent): string {
+  const [key, value] = [field(invoke, "key"), field(invoke, "value")];
+  return key && `${invoke.name} ${key}${value && `=${value}`}`;
+}
+
+/** What a `return` answers: the values that were read, or else the outcome. */
+export function answerText(result: TraceEvent): string {
+  if ("values" in result.body) {
+    return field(result, "values").replaceAll(" ", " and ") || "nothing";
+  }
+  return result.name === "unknown" ? "timed out" : result.name;
+}
+
+export function isRequest(statement: string): boolean {
+  return /^(write|read|lock|saga) /.test(statement);
 }
 
 function describeMessage(event: TraceEvent, { lanes, messages }: Context): string {
@@ -133,10 +163,11 @@ function describeState(event: TraceEvent, { lanes }: Context): string {
 function describeOperation(event: TraceEvent, { lanes }: Context): string {
   const { kind, name, node, peer, operation } = event;
   if (node === undefined) {
-    const key = field(event, "key");
-    return kind === "invoke"
-      ? `A client sends request ${operation} to ${labelOf(lanes, peer)}${key && `: ${name} ${key}`}`
-      : `Request ${operation} ${CLIENT_OUTCOMES.get(name) ?? name}`;
+    const request = requestText(event);
+    if (kind === "invoke") {
+      return `A client sends request ${operation} to ${labelOf(lanes, peer)}${request && `: ${request}`}`;
+    }
+    return `Request ${operation} ${"values" in event.body ? `reads ${answerText(event)}` : (CLIENT_OUTCOMES.get(name) ?? name)}`;
   }
   if (kind === "invoke") {
     return `${labelOf(lanes, node)} begins ${name === "transaction" ? `transaction T${operation}` : `a request: ${name}`}`;
@@ -149,14 +180,19 @@ export function findNotes(events: TraceEvent[]): Note[] {
   const notes: Note[] = [];
   /** What each node last said about itself or a peer, so that only changes are mentioned. */
   const lastSaid = new Map<string, string>();
+  const scheduled = new Set<number | undefined>();
   for (const event of events) {
+    if (event.kind === "invoke" && event.body.scheduled === true) {
+      scheduled.add(event.operation);
+    }
     let previous: string | undefined;
     if (event.kind === "role" || event.kind === "state") {
       const subject = `${event.kind} ${event.node} ${event.peer}`;
       previous = lastSaid.get(subject);
       lastSaid.set(subject, event.name);
     }
-    const tone = noteTone(event, previous);
+    const isScheduled = event.node === undefined && scheduled.has(event.operation);
+    const tone = isScheduled ? requestTone(event) : noteTone(event, previous);
     if (tone) {
       notes.push({ event, time: event.time, tone });
     }
@@ -164,7 +200,12 @@ export function findNotes(events: TraceEvent[]): Note[] {
   return notes;
 }
 
-function noteTone({ kind, name, node }: TraceEvent, previous: string | undefined): Tone | undefined {
+function requestTone({ kind, name }: TraceEvent): Tone {
+  return kind === "invoke" ? "plain" : name === "ok" ? "good" : "bad";
+}
+
+function noteTone(event: TraceEvent, previous: string | undefined): Tone | undefined {
+  const { kind, name, node } = event;
   switch (kind) {
     case "crash":
     case "violation":
@@ -174,8 +215,8 @@ function noteTone({ kind, name, node }: TraceEvent, previous: string | undefined
     case "resume":
       return "good";
     case "net":
-      // The crash itself follows.
-      return name.startsWith("crash ") ? undefined : name === "heal" ? "good" : "bad";
+      // The crash or the request itself follows.
+      return name.startsWith("crash ") || isRequest(name) ? undefined : name === "heal" ? "good" : name.startsWith("member ") ? "plain" : "bad";
     case "role":
       return roleTone(name, previous);
     case "state":
@@ -189,8 +230,10 @@ function noteTone({ kind, name, node }: TraceEvent, previous: string | undefined
       return name === "withheld" ? "hostile" : "plain";
     case "x.attack":
       return name === "payment-reversed" ? "bad" : name === "goods-delivered" ? "good" : "hostile";
-    default:
-      return undefined;
+    default: {
+      const wording = wordingOf(event, "");
+      return wording?.isRoutine ? undefined : wording?.tone;
+    }
   }
 }
 

@@ -1,19 +1,25 @@
-// One run: its verdict, the ring with the buttons that inject faults, the diagram, and the logs and timers.
+// One run: its verdict, the ring with the buttons that inject faults and requests, the diagram, and the logs and timers.
 
 import { useState } from "preact/hooks";
 import { Diagram } from "../diagram/Diagram";
-import { acceptsFaults, crash, heal, partition, restart, type Moment } from "../model/interventions";
+import { acceptsFaults, crash, drop, heal, partition, pause, requests, restart, timeOut, type Moment } from "../model/interventions";
 import type { Lane } from "../model/lanes";
 import type { Run } from "../model/run";
 import { formatTime } from "../model/time";
 import type { TraceEvent } from "../model/trace";
+import type { Protocol } from "../server";
 import type { Player } from "../usePlayer";
+import { Balancing } from "./Balancing";
 import { BlockTree } from "./BlockTree";
+import { LockQueue } from "./LockQueue";
 import { NodeTable } from "./NodeTable";
+import { Requests } from "./Requests";
 import { Ring } from "./Ring";
 
 interface Props {
   moment: Moment;
+  /** Missing for a trace file of an unknown protocol. */
+  protocol: Protocol | undefined;
   player: Player;
   selected: TraceEvent | undefined;
   /** Whether it is one of two, and the one that steps and the panels refer to. */
@@ -23,7 +29,7 @@ interface Props {
   onIntervene: (schedule: string[]) => void;
 }
 
-export function Pane({ moment, player, selected, isMarked, isLoading, onSelect, onIntervene }: Props) {
+export function Pane({ moment, protocol, player, selected, isMarked, isLoading, onSelect, onIntervene }: Props) {
   const { run } = moment;
   const { keyspace } = run.header.options;
   const [chosenIds, setChosenIds] = useState<string[]>([]);
@@ -36,10 +42,14 @@ export function Pane({ moment, player, selected, isMarked, isLoading, onSelect, 
     }
   };
   const actions = Object.entries({
+    ...requests(moment, chosen, protocol?.requests ?? []),
+    "Time out": protocol?.canForceTimeouts ? timeOut(moment, chosen) : undefined,
+    "Pause node": pause(moment, chosen),
     Crash: crash(moment, chosen),
     Restart: restart(moment, chosen),
     "Cut off": partition(moment, chosen),
     "Heal network": heal(moment),
+    "Drop message": drop(moment, selected),
   }).filter(([, schedule]) => schedule);
 
   return (
@@ -51,12 +61,16 @@ export function Pane({ moment, player, selected, isMarked, isLoading, onSelect, 
         </span>
         <Verdict run={run} onSelect={onSelect} />
       </header>
+      {run.requests.length > 0 && <Requests moment={moment} onSelect={onSelect} />}
+      {run.lock.queues.length > 0 && <LockQueue moment={moment} />}
+      {run.rounds.length > 0 && <Balancing moment={moment} />}
       <div class="cluster">
         <Ring
           moment={moment}
           hidden={player.view.hidden}
           chosen={chosen}
           onToggle={toggle}
+          onSelect={onSelect}
           onDivide={acceptsFaults(moment) ? (side) => intervene(partition(moment, side)) : undefined}
         />
         <div class="actions">
@@ -70,7 +84,7 @@ export function Pane({ moment, player, selected, isMarked, isLoading, onSelect, 
       </div>
       <Diagram run={run} player={player} selected={selected} onSelect={onSelect} />
       {run.observed.size > 0 && <NodeTable moment={moment} />}
-      {!run.about && run.observed.size + run.blocks.size === 0 && (
+      {!run.about && run.observations.length + run.blocks.size === 0 && (
         <p class="node-table muted">
           This trace has no logs or timers. Record them with <code>althing sim --trace-state</code>.
         </p>
@@ -102,5 +116,5 @@ function hint(moment: Moment, chosen: Lane[]): string {
   if (chosen.some((lane) => lane.isByzantine)) {
     return "Faults affect only honest nodes.";
   }
-  return "Click a node to crash it, or drag to draw a partition.";
+  return "Click a node or a message, or drag to draw a partition.";
 }

@@ -9,12 +9,14 @@ import type { Layer } from "../model/run";
 import { stateAt, toneOf } from "../model/states";
 import { epochText } from "../model/terms";
 import { timersAt } from "../model/timers";
+import type { TraceEvent } from "../model/trace";
 
 interface Props {
   moment: Moment;
   hidden: Layer[];
   chosen: Lane[];
   onToggle: (lane: Lane) => void;
+  onSelect: (event: TraceEvent) => void;
   /** Called with the nodes on one side of a line that was drawn. Missing if no fault can be added. */
   onDivide: ((side: Lane[]) => void) | undefined;
 }
@@ -28,7 +30,7 @@ const BROKEN_LINKS_MAX = 200;
 /** A shorter drag is a click. */
 const LINE_LENGTH_MIN = 30;
 
-export function Ring({ moment, hidden, chosen, onToggle, onDivide }: Props) {
+export function Ring({ moment, hidden, chosen, onToggle, onSelect, onDivide }: Props) {
   const [line, setLine] = useState<[Point, Point] | undefined>(undefined);
   const lanes = [...moment.run.lanes.values()];
   const place = (lane: Lane) => placeOf(lane.row, lanes.length);
@@ -36,7 +38,7 @@ export function Ring({ moment, hidden, chosen, onToggle, onDivide }: Props) {
   const side = isLong ? smallerSide(lanes, (lane) => isLeftOf(line, place(lane))) : chosen;
 
   const onDown = (event: PointerEvent & { currentTarget: SVGSVGElement }) => {
-    if (onDivide && !(event.target instanceof Element && event.target.closest(".node"))) {
+    if (onDivide && !(event.target instanceof Element && event.target.closest(".node, .message"))) {
       event.currentTarget.setPointerCapture(event.pointerId);
       setLine([pointIn(event), pointIn(event)]);
     }
@@ -61,7 +63,7 @@ export function Ring({ moment, hidden, chosen, onToggle, onDivide }: Props) {
     >
       <Links moment={moment} lanes={lanes} />
       {inFlight(moment, hidden).map((message) => (
-        <MessageDot key={message.send.id} message={message} moment={moment} />
+        <MessageDot key={message.send.id} message={message} moment={moment} onClick={() => onSelect(message.send)} />
       ))}
       {lanes.map((lane) => (
         <Node key={lane.id} lane={lane} moment={moment} isChosen={side.includes(lane)} onToggle={() => onToggle(lane)} />
@@ -90,7 +92,7 @@ function Links({ moment, lanes }: { moment: Moment; lanes: Lane[] }) {
   );
 }
 
-function MessageDot({ message, moment: { run, time } }: { message: Message; moment: Moment }) {
+function MessageDot({ message, moment: { run, time }, onClick }: { message: Message; moment: Moment; onClick: () => void }) {
   const [from, to] = [message.send.node, message.send.peer].map((id) => run.lanes.get(id ?? ""));
   if (!from || !to || from === to) {
     return null;
@@ -102,8 +104,9 @@ function MessageDot({ message, moment: { run, time } }: { message: Message; mome
   const travelled = margin + (length - 2 * margin) * progress * (message.isLost ? LOST_AT : 1);
   const degrees = (Math.atan2(end.y - start.y, end.x - start.x) * 180) / Math.PI;
   return (
-    <g class={`message layer-${message.layer}`} transform={`translate(${start.x} ${start.y}) rotate(${degrees}) translate(${travelled} 0)`}>
+    <g class={`message layer-${message.layer}`} transform={`translate(${start.x} ${start.y}) rotate(${degrees}) translate(${travelled} 0)`} onClick={onClick}>
       <title>{message.type}</title>
+      <circle class="target" r={11} />
       <path class="trail" d="M0-3.5-18 0 0 3.5z" />
       <circle class={message.isLost ? "is-lost" : undefined} r={message.layer === "background" ? 3.5 : 5} />
     </g>

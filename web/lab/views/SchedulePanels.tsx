@@ -30,7 +30,7 @@ export function SchedulePanel({ run, requested, warnings, time, onChange }: Sche
   if (draft !== undefined) {
     return (
       <section class="panel card schedule" aria-label="Faults">
-        <h2>Faults</h2>
+        <h2>Faults and requests</h2>
         <textarea aria-label="Fault schedule" spellcheck={false} value={draft} onInput={(event) => setDraft(event.currentTarget.value)} />
         <p class="muted">
           One to a line, such as <code>at 2s for 1s pause leader</code>
@@ -48,7 +48,7 @@ export function SchedulePanel({ run, requested, warnings, time, onChange }: Sche
   }
   return (
     <section class="panel card schedule" aria-label="Faults">
-      <h2>Faults</h2>
+      <h2>Faults and requests</h2>
       <div class="scroll">
         <ul>
           {statements.map((statement, index) => {
@@ -56,7 +56,7 @@ export function SchedulePanel({ run, requested, warnings, time, onChange }: Sche
             return (
               <li key={index} class={fault && fault.time <= time && time < fault.end ? "is-active" : undefined}>
                 <code>{fault?.text.replace(" point=now", "") ?? statement.replace(/ \w+=0(ppm|ms)?\b(?!\.)/g, "")}</code>
-                <time>{fault ? `at ${formatTime(fault.time)} for ${formatDuration(fault.end - fault.time)}` : ""}</time>
+                <time>{fault ? `at ${formatTime(fault.time)}${fault.end > fault.time ? ` for ${formatDuration(fault.end - fault.time)}` : ""}` : ""}</time>
                 <IconButton icon="close" label={`Remove ${statement}`} onClick={() => onChange(statements.toSpliced(index, 1))} />
               </li>
             );

@@ -2,7 +2,7 @@
 
 import { useState } from "preact/hooks";
 import type { Simulation } from "../address";
-import { flagsFor, withFlag } from "../flags";
+import { flagsFor, scripted, withFlag } from "../flags";
 import type { Protocol } from "../server";
 import { IconButton } from "./icons";
 
@@ -30,7 +30,7 @@ export function Settings({ simulation: { flags, versus }, protocols, onChange }:
       <Choice label="Protocol" value={flags.protocol} choices={names} onChange={setProtocol} />
       <Choice label="Compare with" value={versus} choices={names} none="nothing" onChange={(versus) => onChange({ flags, versus })} />
       <Entry label="Nodes" value={flags.nodes} onChange={set("nodes")} />
-      {takes("clients") && <Entry label="Clients" value={flags.clients} onChange={set("clients")} />}
+      {takes("clients") && !("scripted" in flags) && <Entry label="Clients" value={flags.clients} onChange={set("clients")} />}
       {takes("attack") && <Choice label="Attack" value={flags.attack} choices={["double-spend", "selfish"]} none="none" onChange={(attack) => onChange({ flags: withAttack(flags, attack), versus })} />}
       {flags.attack && <Entry label="Attacker's share" value={flags["attacker-share"]} onChange={set("attacker-share")} />}
       {flags.attack === "selfish" && <Entry label="Gamma" value={flags.gamma} onChange={set("gamma")} />}
@@ -43,6 +43,16 @@ export function Settings({ simulation: { flags, versus }, protocols, onChange }:
         <label title="Use the server's default timeouts and healthy machines, instead of those that the seed chooses">
           <input type="checkbox" checked={"baseline" in flags} onChange={(event) => set("baseline")(event.currentTarget.checked ? "" : undefined)} />
           Default tuning
+        </label>
+      )}
+      {takes("scripted") && (
+        <label title="Without them, the only requests are those that you or the guide send">
+          <input
+            type="checkbox"
+            checked={!("scripted" in flags)}
+            onChange={(event) => onChange({ flags: event.currentTarget.checked ? withFlag(flags, "scripted", undefined) : scripted(flags), versus })}
+          />
+          Random requests
         </label>
       )}
       {protocol?.knownFlaw && <span>Known flaw: {protocol.knownFlaw}.</span>}

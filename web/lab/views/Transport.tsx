@@ -4,6 +4,7 @@ import { useEffect, useMemo, useRef } from "preact/hooks";
 import { LAYERS, type Layer, type Run } from "../model/run";
 import { countWhile } from "../model/search";
 import { formatDuration, formatTime } from "../model/time";
+import { isRequest } from "../model/words";
 import type { Player } from "../usePlayer";
 import { IconButton } from "./icons";
 
@@ -95,7 +96,7 @@ function Activity({ run, end }: { run: Run; end: number }) {
   const most = Math.max(1, counts.toSorted((one, other) => one - other)[Math.floor(OVERVIEW_BARS * 0.9)] ?? 0);
   const barWidth = OVERVIEW_WIDTH / OVERVIEW_BARS;
   const bars = counts.map((count, bar) => `M${(bar + 0.5) * barWidth} ${OVERVIEW_HEIGHT}v${-Math.min(count / most, 1.5) * 14}`);
-  const faults = run.faults.map((fault) => `M${x(fault.time)} 0H${x(Math.min(fault.end, run.end))}v${OVERVIEW_HEIGHT}H${x(fault.time)}z`);
+  const faults = run.faults.filter(({ text }) => !isRequest(text)).map((fault) => `M${x(fault.time)} 0H${x(Math.min(fault.end, run.end))}v${OVERVIEW_HEIGHT}H${x(fault.time)}z`);
   const ticks = new Map(run.notes.map((note) => [x(note.time), note.tone]));
   return (
     <svg viewBox={`0 0 ${OVERVIEW_WIDTH} ${OVERVIEW_HEIGHT}`} preserveAspectRatio="none" aria-hidden="true">

@@ -91,6 +91,7 @@ export function Workbench({ initial, protocols }: { initial: Address; protocols:
             <Pane
               key={pane}
               moment={moment}
+              protocol={protocols.find(({ name }) => name === moment.run.header.protocol)}
               player={player}
               selected={pane === view.pane ? selected : undefined}
               isMarked={runs.length > 1 && pane === view.pane}

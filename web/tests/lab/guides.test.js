@@ -1,74 +1,11 @@
-// Walks through each guide, and checks what each step says against the page and against the trace of the command that it shows.
+// The guides to the protocols: what each step says must be on the page, or in the trace.
 
 import assert from "node:assert/strict";
-import { test } from "node:test";
-import { screenshot } from "../support/browser.js";
-import { button, clock, nodes, table, useLab } from "./support.js";
+import { assertNodes, SECOND, useGuides } from "./walk.js";
 
-const lab = useLab();
+const guide = useGuides();
 
-const SECOND = 1e9;
 const [N1A, N1B] = [1001, 2001].map((twin) => twin.toString(16));
-
-/** The events of a run up to some moment. */
-class Past {
-  constructor(events, now) {
-    this.events = events.filter((event) => event.t <= now);
-  }
-
-  since(seconds) {
-    return new Past(this.events.filter((event) => event.t >= seconds * SECOND), Infinity);
-  }
-
-  /** The events with these fields. `y` and `text`, which is a message's content, may be patterns. */
-  all(fields) {
-    const matches = (event, [key, wanted]) => {
-      const value = key === "text" ? event.b?.text : event[key];
-      return wanted instanceof RegExp ? wanted.test(value ?? "") : value === wanted;
-    };
-    return this.events.filter((event) => Object.entries(fields).every((field) => matches(event, field)));
-  }
-
-  has(fields) {
-    return this.all(fields).length > 0;
-  }
-
-  /** The distinct values of a key among these events, sorted and joined. */
-  list(key, fields) {
-    return [...new Set(this.all(fields).map((event) => event[key]))].sort().join();
-  }
-}
-
-/** Runs one check for each step of a guide. */
-function guide(name, checks) {
-  test(`the guide "${name}" shows what it says`, async (t) => {
-    const page = await lab.open(t, `#guide=${name}`, { reducedMotion: "reduce" });
-    const isDouble = (await page.locator(".pane").count()) === 2;
-    const events = await lab.events(page);
-    const otherEvents = isDouble ? await lab.events(page, 1) : [];
-    for (const [index, check] of checks.entries()) {
-      if (index > 0) {
-        await button(page, "Next").click();
-      }
-      await page.getByText(`${index + 1}/${checks.length}`, { exact: true }).waitFor();
-      await screenshot(page, `lab-${name}-${index + 1}`);
-      const now = await clock(page);
-      check({
-        ring: await nodes(page),
-        rows: await table(page),
-        past: new Past(events, now),
-        whole: new Past(events, Infinity),
-        otherRing: isDouble ? await nodes(page, 1) : {},
-        otherPast: new Past(otherEvents, now),
-        verdicts: await page.locator(".verdict").allTextContents(),
-      });
-    }
-  });
-}
-
-function assertNodes(ring, names, pattern) {
-  names.split(" ").forEach((name) => assert.match(ring[name], pattern, name));
-}
 
 const applied = (node) => Number(/applied (\d+)/.exec(node)[1]);
 

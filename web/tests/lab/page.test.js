@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { createHash } from "node:crypto";
 import { test } from "node:test";
 import { NARROW, screenshot } from "../support/browser.js";
-import { button, clock, hashes, loaded, nodes, rerun, startLab, table, useLab } from "./support.js";
+import { button, chips, clock, hashes, loaded, nodes, rerun, startLab, table, useLab } from "./support.js";
 
 const lab = useLab();
 
@@ -128,8 +128,9 @@ test("in every protocol, the command repeats the run, and a crash at time T chan
       }
       assert.equal(await page.locator(".pane h2").textContent(), protocol);
       await screenshot(page, `lab-${protocol}`);
-      assert.equal(await page.locator(".timer").count() > 0, protocol !== "pow", "timers are shown");
-      assert.equal(await page.locator(".cell").count() > 0, !["pow", "eventual"].includes(protocol), "logs are shown");
+      // No saga is open at this moment, so its coordinator has no timer.
+      assert.equal(await page.locator(".timer").count() > 0, !["pow", "balancer", "saga"].includes(protocol), "timers are shown");
+      assert.equal(await page.locator(".cell").count() > 0, !["pow", "balancer"].includes(protocol), "logs are shown");
       const time = await clock(page);
       const before = await traceOfCommand();
       await clickNode(page, "n2");
@@ -147,6 +148,27 @@ test("in every protocol, the command repeats the run, and a crash at time T chan
       assert.equal(await clock(page), time, "the browser's Back undoes the fault");
     });
   }
+});
+
+test("a reader sends a write, drops one of its messages, reads, and forces a timeout", async (t) => {
+  const page = await lab.open(t, "#protocol=raft&seed=1&nodes=3&baseline&scripted&faults=net+delay=20ms&t=3");
+  const actAt = async (seconds, click, label) => {
+    await seek(page, seconds);
+    await click();
+    await intervene(page, () => button(page, label).click());
+  };
+  await actAt(3, () => clickNode(page, "n1"), "Write");
+  await actAt(3.011, () => page.locator(".message.layer-request circle:not(.target)").first().click(), "Drop message");
+  await actAt(4, () => clickNode(page, "n3"), "Read");
+  await actAt(5, () => clickNode(page, "n2"), "Time out");
+  await seek(page, 5.002);
+  assert.deepEqual(await chips(page), ["n1: put cart=milk → ok", "n3: get cart → milk"]);
+  assert.match((await nodes(page)).n2, /^precandidate/);
+  Object.values(await table(page)).forEach((row) => assert.ok(Object.values(row).includes("put cart=milk, term 1, committed")));
+
+  const events = (await lab.events(page)).filter((event) => event.t > 2 * SECOND && event.t < 6 * SECOND);
+  const lost = events.filter((event) => event.k === "drop").map(({ m }) => events.find((event) => event.k === "send" && event.m === m));
+  assert.deepEqual(lost.map(({ n, b }) => [n, b.text.split(" ")[0]]), [["1", "(Append"]]);
 });
 
 test("a line drawn across the ring is a partition, until it is healed", async (t) => {
@@ -240,7 +262,7 @@ test("a malformed or oversized address is explained", async (t) => {
     ["protocol=2pc&nodes=3&faults=at+1s+for+1s+crash+n9", /no fault in the schedule can happen\n.*there is no node n9/],
     ["protocol=2pc&versus=4pc", /4pc: no such protocol/],
     ["protocol=2pc&t=-1", /t in the address must be a number of seconds/],
-    ["guide=cooking", /unknown guide; there are election/],
+    ["guide=cooking", /unknown guide; there are write, election/],
     ["file", /does not contain the trace/],
     [`faults=${"x".repeat(70_000)}`, /larger than the limit of 64 KiB/],
   ]) {

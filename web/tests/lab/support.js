@@ -87,12 +87,17 @@ export async function nodes(page, pane = 0) {
   return Object.fromEntries(labels.map((label) => [label.split(", ")[0], label.split(", ").slice(1).join(", ")]));
 }
 
-/** Each node's row of the first pane, such as `{ n1: { timers: "election in 1 s", "slot 2": "an empty entry, term 1, pending" } }`. */
-export function table(page) {
-  return page.locator(".pane").first().locator("[data-node]").evaluateAll((rows) => {
+/** Each node's row of a pane, such as `{ n1: { timers: "election in 1 s", "slot 2": "an empty entry, term 1, pending" } }`. */
+export function table(page, pane = 0) {
+  return page.locator(".pane").nth(pane).locator("[data-node]").evaluateAll((rows) => {
     const cells = (row) => Object.fromEntries([...row.querySelectorAll(".cell")].map((cell) => cell.title.split(": ")));
     return Object.fromEntries(rows.map((row) => [row.dataset.node, { timers: row.querySelector(".timers").title, ...cells(row) }]));
   });
+}
+
+/** What a pane shows above its ring: its requests with their answers, or its lock's queue and the guarded key. */
+export function chips(page, pane = 0) {
+  return page.locator(".pane").nth(pane).locator(".chip").allTextContents();
 }
 
 /** The time on the page's clock, in nanoseconds. */

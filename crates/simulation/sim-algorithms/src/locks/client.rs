@@ -117,6 +117,9 @@ impl Service for Client {
                 let is_alive = replica.timers.0.renew(lease, cx.now.mono).is_some();
                 if is_alive {
                     trace_lease(cx, lease);
+                } else if replica.state.applied().0 < replica.core.status().committed {
+                    // The grant may be among the entries that it has not applied yet.
+                    return;
                 }
                 self.send(replica, cx, from, Message::Renewed { lease, is_alive });
             }
@@ -156,7 +159,7 @@ impl Service for Client {
                 replica.propose(cx, &Command::LeaseGrant { id: lease, ttl_seconds: TTL_SECONDS }),
             ),
             Stage::GettingLease(_) => {
-                attempt.renew_at = Some(cx.now.mono);
+                attempt.renew_at = Some(cx.now.mono + TTL / 3);
                 let value = Claim::new(kind, None, None).encode();
                 let put = PutRequest { key: entry::key(LOCK, lease), value, lease, ..PutRequest::default() };
                 Stage::Joining(replica.propose(cx, &put_if(vec![entry::may_join(LOCK, kind, lease)], put)))

@@ -1,0 +1,29 @@
+// The lock as the store has it, which a paused node may not know: the holder, the waiters, and the key that the lock guards.
+
+import type { Moment } from "../model/interventions";
+import { labelOf } from "../model/lanes";
+import { lockAt } from "../model/locks";
+import { formatTime } from "../model/time";
+import { field, type TraceEvent } from "../model/trace";
+
+export function LockQueue({ moment }: { moment: Moment }) {
+  const { lanes, lock } = moment.run;
+  const { entries, accepted, refused } = lockAt(lock, moment);
+  const writer = (write: TraceEvent) => `${labelOf(lanes, write.peer)} with fence ${field(write, "fence")}`;
+  return (
+    <div class="strip lock" role="group" aria-label="Lock">
+      <span class="muted">{entries.length > 0 ? "The lock's queue" : "The lock is free"}</span>
+      {entries.map(({ node, kind, fence, left }, place) => (
+        <span key={fence} class={`chip entry tone-${place === 0 ? "good" : "waiting"}`}>
+          <b>{`${labelOf(lanes, node)} ${place === 0 ? "holds" : "waits"}`}</b>
+          {` · ${kind} · fence ${fence}${left === undefined ? "" : ` · lease ${formatTime(left, 1)}`}`}
+        </span>
+      ))}
+      <span class="muted guarded">
+        The guarded key <code>report</code>
+      </span>
+      <span class="chip write tone-plain">{accepted ? `written by ${writer(accepted)}` : "not written yet"}</span>
+      {refused && <span class="chip write tone-bad">{`refused ${writer(refused)}`}</span>}
+    </div>
+  );
+}
