@@ -209,6 +209,8 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
     keyspaces.announce_deletion(&name, caller.name()).await;
     keyspaces.update_catalog(|catalog, _| exchange(catalog)).await.map_err(refusal)?;
     caller.audit(format_args!("replaced the keyspace {name} with {with}"));
+    // Otherwise a member could still acknowledge a write to the old data after this answer.
+    keyspaces.await_gone(&with).await;
     Ok(json::ok(&serde_json::json!({})))
 }
 

@@ -35,8 +35,20 @@ pub struct Scalar {
 /// Parses YAML, of which JSON is a part.
 ///
 /// # Errors
-/// It is neither.
-pub fn parse(text: &str) -> Result<Node, serde_saphyr::Error> {
+/// It is neither, or has several documents.
+pub fn parse(text: &str) -> Result<Node, String> {
+    parse_document(text).map_err(|error| match error {
+        serde_saphyr::Error::MultipleDocuments { location, .. } => {
+            format!(
+                "a second YAML document begins at line {}; a file holds one, so remove the \"---\"",
+                location.line()
+            )
+        }
+        error => error.to_string(),
+    })
+}
+
+fn parse_document(text: &str) -> Result<Node, serde_saphyr::Error> {
     let options = || {
         let mut options = Options::default();
         options.duplicate_keys = DuplicateKeyPolicy::PassThrough;

@@ -1,4 +1,4 @@
-//! What an operator asks of a keyspace's replicas on whichever members they are: their key samples, and transfers of leadership.
+//! What an operator asks of a keyspace's replicas on whichever members they are: their key samples, transfers of leadership, and their end.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,6 +25,9 @@ const SAMPLES: Method<String, Vec<ShardSamples>> = Method::new("keyspaces.sample
 const TRANSFER: Method<(u64, u64), Result<(), String>> =
     Method::new("keyspaces.transfer", Codec::JSON, Codec::JSON);
 
+/// Is answered once the member's catalog has no keyspace of this name.
+const GONE: Method<String, bool> = Method::new("keyspaces.gone", Codec::WIRE, Codec::WIRE);
+
 /// The keys that one replica has sampled.
 #[derive(Clone, Debug)]
 pub struct ShardSamples {
@@ -50,6 +53,28 @@ impl Keyspaces {
             let (answers, own) = tokio::join!(join_all(calls), self.clone().own_samples(request.clone()));
             answers.into_iter().flatten().chain(own).flatten().collect()
         })
+    }
+
+    /// Waits a while until every connected member has acted on the change of the catalog that took the name `name` away. The replicas
+    /// that this change has retired have then stopped, and can acknowledge no more writes.
+    pub fn await_gone<'a>(&'a self, name: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            let (request, mut others) = (name.to_owned(), self.0.default.members());
+            others.retain(|member| member.id != self.0.default.id() && self.rpc().is_connected(member.id));
+            let calls: Vec<_> = others
+                .iter()
+                .map(|member| self.rpc().call(member.id, &GONE, &request, self.timeout()))
+                .collect();
+            tokio::join!(join_all(calls), self.clone().await_gone_here(request.clone()));
+        })
+    }
+
+    async fn await_gone_here(self, name: String) -> Option<bool> {
+        let mut running = self.0.running.subscribe();
+        let gone = running.wait_for(|running| {
+            running.catalog.as_ref().is_none_or(|catalog| catalog.keyspace(&name).is_none())
+        });
+        Some(tokio::time::timeout(self.timeout(), gone).await.is_ok())
     }
 
     /// Makes `member` the leader of one shard of a keyspace other than `default`. Returns who led it before.
@@ -149,6 +174,8 @@ impl Keyspaces {
 pub(crate) async fn serve(keyspaces: Keyspaces) {
     let (sampled, leading) = (keyspaces.clone(), keyspaces.clone());
     let _samples = keyspaces.rpc().serve(&SAMPLES, move |name| sampled.clone().own_samples(name));
+    let watching = keyspaces.clone();
+    let _gone = keyspaces.rpc().serve(&GONE, move |name| watching.clone().await_gone_here(name));
     let _transfers = keyspaces.rpc().serve(&TRANSFER, move |(group, to)| {
         let keyspaces = leading.clone();
         async move { Some(keyspaces.transfer(GroupId(group), NodeId(to)).await) }

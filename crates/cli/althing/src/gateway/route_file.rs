@@ -41,7 +41,7 @@ fn check(text: &str, routes: Vec<Spec>) -> Result<Vec<Spec>, String> {
 }
 
 fn parse(text: &str) -> Result<Vec<Spec>, String> {
-    let routes = match yaml::parse(text).map_err(|error| error.to_string())? {
+    let routes = match yaml::parse(text)? {
         Node::List(routes) => routes,
         Node::Map(entries) if entries.iter().any(|(key, _)| key == "routes") => listed(entries)?,
         route @ Node::Map(_) => vec![route],
