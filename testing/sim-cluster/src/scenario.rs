@@ -18,6 +18,7 @@ use workloads::{Running, digests, net};
 use crate::child::Failure;
 use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
+use crate::services::MEMORY_ONLY;
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
 use crate::{archive, attrition, damage, faults, first_start, journal, mirror, mirror_loss, restore};
@@ -132,6 +133,10 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
+    if setup.services.iter().any(|it| it.name == MEMORY_ONLY) {
+        // If the first start was interrupted, the cluster has not enabled the feature by itself.
+        admin.insist("upgrade finalize", "pbft stays at version")?;
+    }
     if setup.services.iter().any(|it| {
         ["registry", "sagas", "transactions", "outbox", "admin-api", "coordinator-api"].contains(&it.name)
     }) {

@@ -247,7 +247,10 @@ pub trait Core:
     fn receive_common(&mut self, now: Now, from: NodeId, message: Common, out: &mut Out<Self>) {
         // The sender need not be a known member: a joining replica knows no members, and this replica's configuration may be out of date.
         // But a leader is ignored if the configuration records another disk for it, because it has then lost its state.
-        let is_other_disk = message.leader_disk().is_some_and(|disk| self.is_other_disk(from, disk));
+        // Where new disks are readmitted, that record proves nothing: a follower that replays the log passes through the leader's
+        // earlier pins. The election has checked the leader's disk.
+        let is_other_disk = !self.config.readmits_new_disks
+            && message.leader_disk().is_some_and(|disk| self.is_other_disk(from, disk));
         let may_lead = message.epoch().is_none_or(|epoch| Self::may_lead_in(epoch, from));
         let is_impostor = is_other_disk || (message.is_from_leader() && !may_lead);
         if is_impostor || !message.is_sensible() || !self.is_current(now, from, &message, out) {

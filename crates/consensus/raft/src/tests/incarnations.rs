@@ -90,6 +90,26 @@ fn a_new_voter_counts_only_with_the_disk_it_was_promoted_with() {
     assert_eq!(cluster.applied(1), [""; 0], "only nodes 1 and 2 count, of four voters");
 }
 
+/// The last replica to restart replays configurations that pin an earlier disk of the leader.
+#[test]
+fn a_readmitted_replica_can_lead_those_that_restart_after_it() {
+    let mut cluster = Cluster::with(3, |config| config.readmits_new_disks = true);
+    cluster.elect(1);
+    for id in [2, 3, 1, 2, 3] {
+        // Enough for the log to be sent in several messages.
+        let leader = (1..=3).find(|id| cluster.role(*id) == Role::Leader).unwrap();
+        for _ in 0..40 {
+            cluster.propose(leader, &"x".repeat(64 << 10));
+            cluster.deliver_all();
+        }
+        cluster.wipe(id);
+        cluster.run_for(Duration::from_secs(20));
+        assert_eq!(cluster.voters(id), [1, 2, 3]);
+        assert_eq!(disks(&cluster, id), [1, 2, 3].map(|id| own_disk(&cluster, id)));
+    }
+    cluster.assert_safe();
+}
+
 /// The disk loses writes that it had synced. The node cannot detect that, but the leader sees the restart and resends them.
 #[test]
 fn writes_that_a_disk_lost_are_resent_within_the_term() {
