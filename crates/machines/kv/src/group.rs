@@ -150,7 +150,8 @@ impl<V: View> Group<V> {
             Command::Auth(AuthChange::Credential { .. }) => self.meta.active.has(Feature::Credentials),
             Command::LeaseCheckpoint { .. } => self.meta.active.has(Feature::LeaseCheckpoints),
             Command::Cluster(ClusterChange::SetCatalogRows { .. }) => {
-                self.meta.active.has(Feature::CatalogRows)
+                // A mirror's own entries have no time. They run under its source's version, which may be older, but its catalog is its own.
+                self.meta.active.has(Feature::CatalogRows) || self.meta.wall == WallTime(i64::MIN)
             }
             _ => true,
         }

@@ -1,6 +1,7 @@
 //! The catalog in group 0, and the copy of its users in other stores.
 
 use kv::*;
+use state_machine::mirror::{Action, MirrorCommand, StepNumber};
 use types::Wire;
 
 use crate::harness::*;
@@ -80,6 +81,17 @@ fn rows_of_the_catalog_change_together_with_its_head_and_only_after_the_upgrade(
     assert!(is_changed(&mut store, set_rows(3, &[("a", None)])));
     assert_eq!(stored(&store), (3, vec![(bytes("b"), bytes("2"))]));
     assert_eq!(store.show(range("\0", "\0")), "");
+}
+
+#[test]
+fn a_mirror_changes_its_catalog_before_it_has_reached_its_sources_upgrade() {
+    let mut store = Harness::new();
+    store.upgrade();
+    for (generation, action) in [(1, Action::Clear), (2, Action::ClearAndFollow)] {
+        let step = MirrorCommand::Step(StepNumber { generation, sequence: 0 }, action);
+        store.run_bytes(step.to_command()).ok(); // a step has no reply
+        assert!(is_changed(&mut store, set_rows(generation, &[("a", Some("1"))])));
+    }
 }
 
 #[test]
