@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use keyspaces::LISTED_GROUPS_MAX;
 use redis::{Batch, ORIGIN_TIMEOUT_MS, Request};
 use redis_store::{Mode, layout_of};
 use tokio::task::JoinSet;
@@ -19,6 +20,9 @@ use crate::tracking::Tracker;
 const INTERVAL: Duration = Duration::from_millis(100);
 const REMOTE_SETTINGS_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(ORIGIN_TIMEOUT_MS as u64 / 5);
+
+/// In a keyspace with many shards, the first keep-alives are this far apart. Each wakes its shard.
+const FIRST_KEEP_ALIVE_GAP: Duration = Duration::from_millis(5);
 
 /// Starts the work. It ends when the result is dropped.
 pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
@@ -78,6 +82,12 @@ async fn invalidate_caches(hub: Arc<Hub>, added: Arc<ShardLink>) {
 async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
     let mut request = Request::KeepAlive(hub.origin);
     // The first one makes the machine forget the clients that this member had before it restarted.
+    if hub.shards().count() > LISTED_GROUPS_MAX {
+        tokio::select! {
+            () = shard.offered.notified() => {}
+            () = first_is_due(&hub, &shard) => {}
+        }
+    }
     loop {
         while shard.link.run(&mut request, Mode::Log).await.is_err() {
             sleep(hub.keyspaces.scaled(INTERVAL)).await;
@@ -86,6 +96,18 @@ async fn keep_alive(hub: Arc<Hub>, shard: Arc<ShardLink>) {
             () = shard.offered.notified() => {}
             () = has_clients_later(&hub, &shard) => {}
         }
+    }
+}
+
+/// Returns when one of many shards should get its first keep-alive. One with no deadline at all has no clients to forget.
+async fn first_is_due(hub: &Hub, shard: &ShardLink) {
+    let turn = shard.link.group().0 % hub.shards().count() as u64;
+    sleep(FIRST_KEEP_ALIVE_GAP * turn as u32).await;
+    shard.link.attached().await;
+    if let Some(replica) = shard.link.local()
+        && replica.inspect(|state| state.next_tick_ms().is_none()).await
+    {
+        has_clients_later(hub, shard).await;
     }
 }
 

@@ -73,9 +73,11 @@ async fn pass(
     join_all(copies).await; // one that fails is tried again in the next pass
 
     let (generation, glance) = keyspaces.glance()?;
-    if publish_self(keyspaces, generation, &glance).await? || new_groups.hand_over(keyspaces, &glance).await {
+    if publish_self(keyspaces, generation, &glance).await? {
         return Ok(true);
     }
+    // The pass goes on, so that new groups are marked as ready a few at a time, and before they fall asleep.
+    let mut has_progressed = new_groups.hand_over(keyspaces, &glance).await;
     if keyspaces.may_return(&glance.catalog, back_since) {
         if keyspaces.replace_catalog(generation, &glance.catalog.with_returned(default.id())).await? {
             tracing::info!("this member counted as dead, and takes replicas again");
@@ -87,7 +89,6 @@ async fn pass(
     let leads = |id: GroupId| {
         (id != GroupId(0) || may_plan) && find_group(&groups, id).is_some_and(|group| group.is_leader())
     };
-    let mut has_progressed = false;
     let due = glance.steps(leads);
     if !due.is_empty() {
         let changed: BTreeSet<_> = due.iter().filter_map(changed_group).collect();

@@ -176,7 +176,9 @@ async fn create(client: &Client, args: &CreateArgs) -> Outcome {
         leader_zone: args.leader_zone.clone(),
         options: from_files.into_iter().chain(args.set.clone()).chain(options).collect(),
     };
-    let patient = client.with_timeout(CHANGE_TIMEOUT);
+    // The member waits a tenth of a second longer for each shard.
+    let patient = client
+        .with_timeout(CHANGE_TIMEOUT + std::time::Duration::from_millis(100) * request.shards.unwrap_or(1));
     let created: KeyspaceInfo = patient.api_send(Method::POST, PATH, &request).await.map_err(failure)?;
     let mut json = serde_json::json!(created);
     if let Some(Config::Zookeeper(config)) = &config {
