@@ -33,7 +33,10 @@ impl Groups {
     }
 
     fn raise(&self, version: Version) {
-        self.cluster.configs.iter().for_each(|config| config.port.version.raise(version).unwrap());
+        self.cluster
+            .configs
+            .iter()
+            .for_each(|config| config.port.version.raise(version).expect("the version is stored"));
     }
 
     fn start(&mut self, group: usize, member: usize) {
@@ -54,11 +57,11 @@ impl Groups {
                 ..Membership::default()
             },
         });
-        self.replicas[group][member] = Some(Node::start(&config).unwrap());
+        self.replicas[group][member] = Some(Node::start(&config).expect("the replica starts"));
     }
 
     fn handle(&self, group: usize, member: usize) -> Handle {
-        self.replicas[group][member].as_ref().unwrap().handle()
+        self.replicas[group][member].as_ref().expect("the replica runs").handle()
     }
 
     /// The member that leads `group`, if all of its running replicas agree on one that runs.

@@ -34,8 +34,10 @@ impl Calls {
 /// Only the owner takes this item.
 const HEAVY: u32 = 90;
 
+type Deadline = Arc<Mutex<Option<Instant>>>;
+
 /// An idle worker whose deadline is the one in the returned cell.
-fn started(needs: BlockingBudget) -> (Arc<Mailbox<u32>>, Calls, Arc<Mutex<Option<Instant>>>) {
+fn started(needs: BlockingBudget) -> (Arc<Mailbox<u32>>, Calls, Deadline) {
     let (mailbox, calls, deadline) =
         (Arc::new(Mailbox::new(10, 10)), Calls::default(), Arc::new(Mutex::new(None)));
     let (inbox, batches, own_deadline) = (Arc::downgrade(&mailbox), calls.clone(), deadline.clone());
