@@ -57,7 +57,11 @@ pub(super) async fn run(
 }
 
 fn describe(ShardReport { shard, survivors, lost, repaired_from, error }: &ShardReport) -> String {
-    let list = |names: &[String]| if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let list = |names: &[String]| {
+        let mut names = names.to_vec();
+        names.sort();
+        if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+    };
     let state = match (repaired_from, error) {
         (Some(member), _) => format!("repaired from {member}"),
         (None, Some(error)) => format!("not repaired: {error}"),
