@@ -36,7 +36,7 @@ export const BYZANTINE: Guide = {
       hide: ["background"],
     },
     {
-      title: "The cluster works, with the liar still in it",
+      title: "The cluster works, with the Byzantine node still in it",
       text: "Writes succeed, and the three honest members apply the same entries. The simulator checks that after every step of the run.",
       at: 1.32,
       span: 0.3,

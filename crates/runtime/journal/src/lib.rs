@@ -52,7 +52,7 @@ pub struct Journal {
     state: Mutex<State>,
     /// Wakes the journal's thread.
     has_work: Condvar,
-    /// Wakes whoever waits for that thread: it has replayed a log, or has ended.
+    /// Signalled when that thread has replayed a log, or has ended.
     has_finished: Condvar,
     contention: Mutex<Contention>,
     /// Whether new marks and entries are welcome.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   send ──▶ [ inbox ] ──▶ worker idle? ──yes──▶ the sender runs the batch, or queues it for a pool
-//!                                └──no──▶ whoever runs it checks the inbox before it stops
+//!                                └──no──▶ the running thread checks the inbox before it stops
 //! ```
 //!
 //! Waking a thread takes longer than most batches, and often as long as an fsync (`docs/decisions/0012-combining-lock.md`).
