@@ -1,4 +1,4 @@
-# docker build --file Containerfile --tag althing:0.3.0 .
+# docker build --file Containerfile --tag althing:0.4.0 .
 # Both stages are Debian 12, so the binary finds the glibc that it was linked against.
 FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /src
