@@ -3,10 +3,11 @@
 use std::fmt::{self, Display};
 
 use anyhow::Context;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 /// How often, how long and with what each cluster is measured.
-#[derive(Clone, Debug, clap::Args, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+#[cfg_attr(test, derive(Default))]
 pub struct Extent {
     /// How often each is measured
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]

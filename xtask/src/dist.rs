@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The compiler then knows which branches are taken and which functions are worth inlining. What that comes to:
-//! `cargo xtask bench etcd --althing target/dist/althing`.
+//! `cargo xtask bench peers etcd --althing target/dist/althing`.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -147,15 +147,10 @@ pub fn nemesis(arguments: &[String]) -> anyhow::Result<()> {
 /// A cluster does not start, a request fails, or the build fails.
 pub fn bench(what: &str, arguments: &[String]) -> anyhow::Result<()> {
     Profile::Release.build(&["--package", "althing", "--package", "bench"])?;
-    if matches!(what, "etcd" | "peers") {
+    if what == "peers" {
         debian::provide_protoc()?;
         Profile::Release.build(&["--package", "stock-client", "--features", "etcd-client"])?;
-    }
-    if what == "peers" {
-        debian::install(&["memcached", "libmemcached-tools"])?;
-    }
-    if matches!(what, "gateway" | "peers") {
-        debian::install(&["nginx-light", "haproxy", "nghttp2-client"])?;
+        debian::install(&["memcached", "libmemcached-tools", "nginx-light", "nghttp2-client"])?;
     }
     // Where temporary files often are, in memory, a durable write costs nothing.
     let data = Profile::Release.dir().join("bench-data");

@@ -18,7 +18,7 @@ use e2e::zookeeper::ensemble::Ensemble;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use super::{Run, Unit, valkey};
+use super::{Kind, Run, valkey};
 
 /// Attempts overlap, because a server may hold a write until it has a leader, or lose it to the dead one.
 const ATTEMPT_EVERY: Duration = Duration::from_millis(20);
@@ -31,20 +31,20 @@ const DOWN_AFTER_MS: u32 = 1000;
 type WriteOnce = fn(TcpStream) -> anyhow::Result<()>;
 
 pub fn measure(run: &mut Run) {
-    compare(run, "etcd", of_etcd, "default", put);
-    compare(run, "ZooKeeper", of_zookeeper, "zookeeper", open_session);
-    compare(run, "Sentinel", of_sentinel, "redis", set);
+    compare(run, ("etcd", "put"), of_etcd, "default", put);
+    compare(run, ("ZooKeeper", "new session"), of_zookeeper, "zookeeper", open_session);
+    compare(run, ("Valkey", "`SET`, with Sentinel"), of_sentinel, "redis", set);
 }
 
 fn compare(
     run: &mut Run,
-    peer: &'static str,
+    (peer, workload): (&'static str, &'static str),
     theirs: fn() -> anyhow::Result<f64>,
     keyspace: &str,
     write: WriteOnce,
 ) {
     let builds = run.builds.clone();
-    run.compare((peer, "failover", Unit::Milliseconds), None, builds.iter().map(Some), |build| {
+    run.compare((Kind::Failover, peer, workload), None, builds.iter().map(Some), |build| {
         build.map_or_else(theirs, |build| of_althing(build, keyspace, write))
     });
 }

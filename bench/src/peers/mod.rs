@@ -1,11 +1,14 @@
-//! Every service beside the system whose protocol it speaks, in one run and under stock clients.
+//! Every service beside the system whose protocol it speaks, for one build and under stock clients.
 
 mod etcd;
 mod failover;
-mod gateway;
+mod idle;
 mod memcached;
+mod memory;
+mod nginx;
+pub mod page;
 mod results;
-mod threads;
+mod run;
 mod valkey;
 mod zookeeper;
 
@@ -15,10 +18,13 @@ use std::time::Instant;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use cluster::tools::{Althing, AlthingArgs};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde::{Deserialize, Serialize};
 
-use self::results::{Label, Results, Row, Unit};
+use self::results::{Build, Kind, Results};
+use self::run::Run;
 use crate::machine;
-use crate::turns::{Extent, median};
+use crate::turns::Extent;
 
 /// `cargo xtask bench peers`.
 #[derive(Debug, clap::Args)]
@@ -30,140 +36,115 @@ pub struct Flags {
     extent: Extent,
     #[command(flatten)]
     althing: AlthingArgs,
+    /// The commit that the measured binary was built from, which the page then names beside its version
+    #[arg(long, value_name = "HASH")]
+    commit: Option<String>,
     /// Another althing binary to measure too, such as the last release
     #[arg(long, value_name = "FILE")]
     baseline: Option<PathBuf>,
-    /// Print JSON instead of a table
+    /// Print JSON instead of tables
     #[arg(long)]
     json: bool,
-    /// Update bench/results/peers.json and the manual's table and picture. Named parts replace only their own rows
-    #[arg(long)]
+    /// After each part, update bench/results/peers.json, the manual and the README. Saved rows of another build are dropped
+    #[arg(long, conflicts_with = "quick")]
     save: bool,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
+/// In the order of the page's rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 enum Part {
-    /// Throughput of one member and of three
+    /// Throughput of one member, with and without a disk
     Valkey,
+    /// Throughput of three members
+    Replicated,
     /// Throughput of 15 shards beside that of one
     Shards,
-    /// Throughput of one member
+    /// Throughput of one member, with and without a disk
     Memcached,
-    /// CPU time and memory of the gateway
-    Nginx,
-    /// CPU time of three members, fresh and aged
+    /// CPU time of three members
     Etcd,
     /// CPU time of three members
     Zookeeper,
+    /// CPU time of idle members, with few groups and with 1,000
+    Idle,
+    /// Memory for each Redis key
+    Memory,
+    /// CPU time and memory of the gateway
+    Nginx,
     /// The time from a leader's SIGKILL to the next acknowledged write
     Failover,
-    /// The threads of a member under `althing dev`
-    Threads,
-}
-
-/// What the parts share.
-struct Run {
-    /// The build under test, and then the baseline if there is one.
-    builds: Vec<Althing>,
-    extent: Extent,
-    rows: Vec<Row>,
-    failures: Vec<String>,
 }
 
 /// # Errors
 /// A program is missing, or a request fails. The other rows are still measured, printed and saved.
 pub fn run(flags: &Flags) -> anyhow::Result<()> {
+    // For idle connections and many groups. The servers inherit it.
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
     let mut builds = vec![flags.althing.find()?];
     if let Some(path) = &flags.baseline {
         let binary = path.canonicalize().with_context(|| format!("cannot find {}", path.display()))?;
         builds.push(Althing { binary, consensus: builds[0].consensus });
     }
-    let machine = machine::measure()?.to_string();
-    let mut run = Run { builds, extent: flags.extent.settled(), rows: Vec::new(), failures: Vec::new() };
-    for part in if flags.parts.is_empty() { Part::value_variants() } else { &flags.parts } {
-        let started = Instant::now();
-        let measured = match part {
-            Part::Valkey => valkey::measure(&mut run),
-            Part::Shards => valkey::measure_shards(&mut run),
-            Part::Memcached => memcached::measure(&mut run),
-            Part::Nginx => gateway::measure(&mut run),
-            Part::Etcd => etcd::measure(&mut run),
-            Part::Zookeeper => zookeeper::measure(&mut run),
-            Part::Failover => {
-                failover::measure(&mut run);
-                Ok(())
-            }
-            Part::Threads => threads::measure(&mut run),
-        };
-        if let Err(error) = measured {
-            run.add(Err(error.context(format!("the part {part:?} failed"))));
+    let extent = flags.extent.settled();
+    let mut results = Results {
+        build: Build::of(&builds[0], flags.commit.clone())?,
+        baseline: builds.get(1).map(|baseline| Build::of(baseline, None)).transpose()?,
+        machine: machine::measure()?,
+        extent: extent.clone(),
+        rows: Vec::new(),
+    };
+    if flags.save && !flags.parts.is_empty() {
+        results = results.continuing(Results::load()?)?;
+    }
+    let parts = if flags.parts.is_empty() { Part::value_variants() } else { &flags.parts };
+    let mut failures = Vec::new();
+    for (number, &part) in (1..).zip(parts) {
+        eprintln!("part {number} of {}: {}", parts.len(), part.name());
+        let (started, mut run) = (Instant::now(), Run::new(part, builds.clone(), extent.clone()));
+        if let Err(error) = part.measure(&mut run) {
+            run.fail(&error);
         }
-        eprintln!("{part:?} took {} s", started.elapsed().as_secs());
+        eprintln!("{} took {} s", part.name(), started.elapsed().as_secs());
+        let (rows, failed) = run.finish();
+        failures.extend(failed);
+        if rows.is_empty() {
+            continue;
+        }
+        results.update(rows);
+        if flags.save
+            && let Err(error) = results.save().and_then(|()| page::write())
+        {
+            failures.push(format!("cannot save {}: {error:#}", part.name()));
+        }
     }
-    let Run { extent: Extent { rounds, seconds, .. }, rows, failures, .. } = run;
-    let results = Results { machine, rounds, seconds, rows };
-    print!("{}", if flags.json { results.json()? } else { results.text() });
-    if flags.save {
-        let results = if flags.parts.is_empty() { results } else { results.over_saved()? };
-        results.save()?;
-    }
-    ensure!(failures.is_empty(), "rows are missing: {}", failures.join("; "));
+    print!("{}", if flags.json { results.json()? } else { page::tables(&results) });
+    ensure!(failures.is_empty(), "figures are missing:\n{}", failures.join("\n"));
     Ok(())
 }
 
-/// Creates a keyspace with the least durability that a build has. A baseline may lack `none`.
-fn without_disk(create: impl Fn(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    create("none").or_else(|error| match format!("{error:#}").contains("invalid value") {
-        true => create("memory"),
-        false => Err(error),
-    })
-}
-
-impl Run {
-    /// Starts something with each build.
-    fn start<T>(&self, start: impl FnMut(&Althing) -> anyhow::Result<T>) -> anyhow::Result<Vec<T>> {
-        self.builds.iter().map(start).collect()
-    }
-
-    /// For etcd and ZooKeeper, which would take longer to fill than to measure.
-    fn with_fewer_keys(&self) -> Extent {
-        Extent { keys: self.extent.keys.div_ceil(5), ..self.extent.clone() }
-    }
-
-    fn add(&mut self, row: anyhow::Result<Row>) {
-        match row {
-            Ok(row) => self.rows.push(row),
-            Err(error) => {
-                eprintln!("{error:#}");
-                self.failures.push(error.to_string());
+impl Part {
+    fn measure(self, run: &mut Run) -> anyhow::Result<()> {
+        match self {
+            Part::Valkey => valkey::measure_one_member(run),
+            Part::Replicated => valkey::measure_three_members(run),
+            Part::Shards => valkey::measure_shards(run),
+            Part::Memcached => memcached::measure(run),
+            Part::Etcd => etcd::measure(run),
+            Part::Zookeeper => zookeeper::measure(run),
+            Part::Idle => idle::measure(run),
+            Part::Memory => memory::measure(run),
+            Part::Nginx => nginx::measure(run),
+            Part::Failover => {
+                failover::measure(run);
+                Ok(())
             }
         }
     }
 
-    /// Adds a row. `theirs` is the peer, and `ours` has one subject for each build. Each round starts with another of them.
-    fn compare<S>(
-        &mut self,
-        label @ (peer, workload, unit): Label,
-        theirs: S,
-        ours: impl IntoIterator<Item = S>,
-        mut measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
-    ) {
-        let mut subjects: Vec<S> = std::iter::once(theirs).chain(ours).collect();
-        let count = subjects.len();
-        let mut samples = vec![Vec::new(); count];
-        for round in 0..self.extent.rounds as usize {
-            for index in (round..round + count).map(|turn| turn % count) {
-                let name = [peer, "Althing", "the baseline"][index];
-                match measure(&mut subjects[index]) {
-                    Ok(sample) => samples[index].push(sample),
-                    Err(error) => {
-                        return self.add(Err(error.context(format!("{workload} failed on {name}"))));
-                    }
-                }
-            }
-        }
-        eprintln!("{peer}, {workload}: {samples:.1?} {}", unit.symbol());
-        let medians: Vec<f64> = samples.into_iter().map(|rounds| median(rounds.into_iter())).collect();
-        self.rows.push(Row::new(label, Some(medians[0]), &medians[1..]));
+    /// As on the command line.
+    fn name(self) -> String {
+        format!("{self:?}").to_lowercase()
     }
 }

@@ -1,185 +1,172 @@
-//! The figures as text, JSON and a picture.
+//! The figures of one build, as `bench/results/peers.json` keeps them.
 
 use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use anyhow::Context;
-use report::plot::Bars;
-use report::table::Table;
+use anyhow::{Context, ensure};
+use cluster::tools::{self, Althing};
 use serde::{Deserialize, Serialize};
 
-use crate::client::number;
-use crate::results_dir;
-
-/// Stands before and after the table in the manual.
-const MARKER: &str = "<!-- cargo xtask bench peers --save -->\n";
-
-/// The peer, the workload and the unit.
-pub type Label = (&'static str, &'static str, Unit);
+use super::Part;
+use crate::machine::Machine;
+use crate::turns::Extent;
 
 #[derive(Serialize, Deserialize)]
 pub struct Results {
-    pub machine: String,
-    pub rounds: u32,
-    pub seconds: u32,
+    pub build: Build,
+    pub baseline: Option<Build>,
+    pub machine: Machine,
+    pub extent: Extent,
     pub rows: Vec<Row>,
+}
+
+/// A measured binary.
+#[derive(Serialize, Deserialize)]
+pub struct Build {
+    pub version: String,
+    pub commit: Option<String>,
+    /// Of the file, to tell whether a later run measures the same one.
+    sha256: Option<String>,
 }
 
 /// The medians of one workload.
 #[derive(Serialize, Deserialize)]
 pub struct Row {
-    peer: String,
-    workload: String,
-    unit: Unit,
-    theirs: Option<f64>,
-    ours: f64,
-    baseline: Option<f64>,
+    pub(super) part: Part,
+    pub kind: Kind,
+    pub peer: String,
+    pub workload: String,
+    pub theirs: Option<f64>,
+    pub ours: f64,
+    pub baseline: Option<f64>,
 }
 
-#[derive(Clone, Copy, Serialize, Deserialize)]
+/// What a row measures, and so the table that it stands in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Unit {
-    PerSecond,
-    /// Of all servers together, for one operation.
-    CpuMicroseconds,
-    Milliseconds,
-    Bytes,
-    Threads,
+pub enum Kind {
+    /// Operations a second.
+    Throughput,
+    /// Microseconds of all servers together, for one operation.
+    Cpu,
+    /// Bytes.
+    Memory,
+    /// Milliseconds.
+    Failover,
+    /// It has no peer, and its workload names the unit.
+    Shards,
 }
 
-impl Unit {
-    pub fn symbol(self) -> &'static str {
-        match self {
-            Unit::PerSecond => "per second",
-            Unit::CpuMicroseconds => "µs of CPU",
-            Unit::Milliseconds => "ms",
-            Unit::Bytes => "bytes",
-            Unit::Threads => "threads",
-        }
+impl Build {
+    pub fn of(althing: &Althing, commit: Option<String>) -> anyhow::Result<Build> {
+        let version = tools::run(Command::new(&althing.binary).arg("--version"))?;
+        let version = version.split_whitespace().nth(1).context("--version prints no version")?.to_owned();
+        let digest = tools::run(Command::new("sha256sum").arg(&althing.binary))?;
+        Ok(Build { version, commit, sha256: digest.split_whitespace().next().map(str::to_owned) })
     }
 }
 
 impl Row {
-    /// `ours` has a figure for each build.
-    pub fn new((peer, workload, unit): Label, theirs: Option<f64>, ours: &[f64]) -> Row {
-        Row {
-            peer: peer.to_owned(),
-            workload: workload.to_owned(),
-            unit,
-            theirs,
-            ours: ours[0],
-            baseline: ours.get(1).copied(),
-        }
+    /// Althing's figure divided by the peer's.
+    pub fn ratio(&self) -> Option<f64> {
+        Some(self.ours / self.theirs?)
     }
 
-    /// Above 1 if `figure` is better than the peer's, whatever the unit.
-    fn advantage(&self, figure: f64) -> Option<f64> {
-        let ratio = figure / self.theirs?;
-        Some(if matches!(self.unit, Unit::PerSecond) { ratio } else { ratio.recip() })
-            .filter(|it| it.is_finite())
-    }
-
-    fn cells(&self) -> [String; 8] {
-        let show = |figure: Option<f64>| {
-            figure.map(|it| number(it).trim_end_matches(".00").to_owned()).unwrap_or_default()
-        };
-        let ratio = |figure: Option<f64>| {
-            figure.zip(self.theirs).map(|(ours, theirs)| format!("{:.2}", ours / theirs)).unwrap_or_default()
-        };
-        let (ours, unit) = (Some(self.ours), self.unit.symbol().to_owned());
-        [
-            self.peer.clone(),
-            self.workload.clone(),
-            unit,
-            show(self.theirs),
-            show(ours),
-            ratio(ours),
-            show(self.baseline),
-            ratio(self.baseline),
-        ]
+    /// Above 1 if Althing is better than the peer, whatever the unit.
+    pub fn advantage(&self) -> Option<f64> {
+        self.ratio().map(|ratio| if self.kind == Kind::Throughput { ratio } else { ratio.recip() })
     }
 }
 
 impl Results {
+    pub fn load() -> anyhow::Result<Results> {
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path())?)?);
+        read().with_context(|| format!("cannot read {}", path().display()))
+    }
+
+    pub fn save(&self) -> anyhow::Result<()> {
+        Ok(fs::write(path(), self.json()?)?)
+    }
+
     pub fn json(&self) -> anyhow::Result<String> {
         Ok(serde_json::to_string_pretty(self)? + "\n")
     }
 
-    pub fn text(&self) -> String {
-        let mut table = Table::new(self.titles());
-        for row in &self.rows {
-            table.add_row(row.cells().into_iter().take(self.titles().len()));
+    /// What a run of some parts adds its rows to: the saved results if they are of the same build, or else itself.
+    ///
+    /// # Errors
+    /// The same build was measured in another way, so that the page could not describe all rows at once.
+    pub fn continuing(self, mut saved: Results) -> anyhow::Result<Results> {
+        if saved.build.sha256 != self.build.sha256 {
+            eprintln!("The saved rows are of another build, and are dropped.");
+            return Ok(self);
         }
-        format!("{}\n{table}\n", self.caption())
+        let digest = |results: &Results| results.baseline.as_ref().and_then(|it| it.sha256.clone());
+        for (what, is_same) in [
+            ("with another baseline", digest(&saved) == digest(&self)),
+            ("on another machine", saved.machine.is_like(&self.machine)),
+            ("with other rounds, seconds or sizes", saved.extent == self.extent),
+        ] {
+            ensure!(
+                is_same,
+                "the saved rows of this build were measured {what}: repeat that, or measure all parts"
+            );
+        }
+        saved.build.commit = self.build.commit.or(saved.build.commit);
+        Ok(saved)
     }
 
-    /// These rows, and the saved ones that they do not replace.
-    pub fn over_saved(self) -> anyhow::Result<Results> {
-        let Ok(saved) = fs::read(results_dir()?.join("peers.json")) else { return Ok(self) };
-        let Results { mut rows, .. } = serde_json::from_slice(&saved)?;
-        for row in self.rows {
-            match rows.iter_mut().find(|old| old.peer == row.peer && old.workload == row.workload) {
+    /// Adds rows, each in the place of an earlier one for the same workload.
+    pub fn update(&mut self, rows: Vec<Row>) {
+        for row in rows {
+            let is_same = |old: &&mut Row| {
+                (old.part, old.kind, &old.peer, &old.workload)
+                    == (row.part, row.kind, &row.peer, &row.workload)
+            };
+            match self.rows.iter_mut().find(is_same) {
                 Some(old) => *old = row,
-                None => rows.push(row),
+                None => self.rows.push(row),
             }
         }
-        Ok(Results { rows, ..self })
-    }
-
-    pub fn save(&self) -> anyhow::Result<()> {
-        fs::write(results_dir()?.join("peers.json"), self.json()?)?;
-        let docs = results_dir()?.join("../../docs");
-        fs::write(docs.join("images/peers.svg"), self.svg())?;
-        let path = docs.join("reference/benchmarks.md");
-        let page = fs::read_to_string(&path)?;
-        let ((before, _), (_, after)) = page
-            .split_once(MARKER)
-            .zip(page.rsplit_once(MARKER))
-            .context("the manual has no marker for the table")?;
-        Ok(fs::write(path, [before, &self.markdown(), after].join(MARKER))?)
-    }
-
-    fn markdown(&self) -> String {
-        let (titles, count) = (self.titles().join(" | "), self.titles().len());
-        let rows: Vec<_> =
-            self.rows.iter().map(|row| format!("| {} |", row.cells()[..count].join(" | "))).collect();
-        let table = format!("| {titles} |\n{}|\n{}", "|---".repeat(count), rows.join("\n"));
-        format!("\n{table}\n\n{}\n\n![The ratios as bars](../images/peers.svg)\n\n", self.caption())
-    }
-
-    fn svg(&self) -> String {
-        let rows = || self.rows.iter().filter(|row| row.theirs.is_some());
-        let bars = |name: &str, figure: fn(&Row) -> Option<f64>| {
-            (name.to_owned(), rows().map(|row| row.advantage(figure(row)?)).collect())
-        };
-        let mut series = vec![bars("Althing", |row| Some(row.ours))];
-        series.extend(self.has_baseline().then(|| bars("baseline", |row| row.baseline)));
-        let groups = rows().map(|row| format!("{}: {}", row.peer, row.workload)).collect();
-        let x = "the peer is 1; longer is better";
-        Bars { title: "Althing beside its peers", x, missing: "not measured", groups, series }.svg()
-    }
-
-    fn caption(&self) -> String {
-        format!("Medians of {} rounds of {} s on {}.", self.rounds, self.seconds, self.machine)
-    }
-
-    fn titles(&self) -> &'static [&'static str] {
-        let all = &["peer", "workload", "unit", "theirs", "Althing", "÷ peer", "baseline", "÷ peer"];
-        if self.has_baseline() { all } else { &all[..6] }
-    }
-
-    fn has_baseline(&self) -> bool {
-        self.rows.iter().any(|row| row.baseline.is_some())
+        self.rows.sort_by_key(|row| row.part);
     }
 }
 
+fn path() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("results/peers.json")
+}
+
 #[cfg(test)]
-mod tests {
+pub mod tests {
     use super::*;
 
+    pub fn row(kind: Kind, workload: &str, ours: f64) -> Row {
+        let (peer, workload) = ("Valkey".to_owned(), workload.to_owned());
+        Row { part: Part::Valkey, kind, peer, workload, theirs: Some(10.0), ours, baseline: None }
+    }
+
+    pub fn results(digest: &str, rows: Vec<Row>) -> Results {
+        let build = Build { version: "1.0.0".to_owned(), commit: None, sha256: Some(digest.to_owned()) };
+        Results { build, baseline: None, machine: Machine::default(), extent: Extent::default(), rows }
+    }
+
+    fn saved() -> Results {
+        results("a", vec![row(Kind::Throughput, "SET", 1.0), row(Kind::Throughput, "GET", 2.0)])
+    }
+
     #[test]
-    fn more_throughput_and_less_time_are_both_advantages() {
-        let row = |unit| Row::new(("", "", unit), Some(10.0), &[0.0]);
-        assert_eq!(row(Unit::PerSecond).advantage(20.0), Some(2.0));
-        assert_eq!(row(Unit::Milliseconds).advantage(20.0), Some(0.5));
+    fn a_part_of_the_same_build_replaces_only_its_own_rows() {
+        let mut merged = results("a", Vec::new()).continuing(saved()).unwrap();
+        merged.update(vec![row(Kind::Throughput, "SET", 3.0)]);
+        assert_eq!(merged.rows.iter().map(|row| row.ours).collect::<Vec<_>>(), [3.0, 2.0]);
+    }
+
+    #[test]
+    fn rows_of_another_build_or_method_are_never_mixed_in() {
+        assert!(results("b", Vec::new()).continuing(saved()).unwrap().rows.is_empty());
+        let mut longer = results("a", Vec::new());
+        longer.extent.rounds += 1;
+        assert!(longer.continuing(saved()).is_err());
     }
 }

@@ -1,16 +1,20 @@
 //! Redis keyspaces beside Valkey, under `valkey-benchmark` and BullMQ.
 
 use std::path::PathBuf;
-use std::process::Command;
+use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
+use cluster::Cluster;
 use cluster::redis::Connection;
+use cluster::tools::{self, Althing};
 use cluster::wait::eventually;
-use cluster::{Cluster, tools};
+use e2e::redis::members::SECOND;
 use e2e::redis::programs::{self, Redis};
 use e2e::redis::{bullmq, members};
 
-use super::{Run, Unit, without_disk};
+use super::run::{client, without_disk};
+use super::{Kind, Run};
+use crate::turns::Extent;
 
 pub const DURABLE: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "always"];
 
@@ -18,67 +22,141 @@ const SET: &str = "set key:__rand_int__ xxx";
 const GET: &str = "get key:__rand_int__";
 const EVAL: &str = "eval return(redis.call('incr',KEYS[1])) 1 counter:__rand_int__";
 
-/// A load's name, its command, and the pipeline's depth.
-type Load = (&'static str, &'static str, u32);
+/// A load's name, its command, its connections, and the depth of their pipelines.
+type Load = (&'static str, &'static str, usize, u32);
 
 const ONE_MEMBER: [Load; 4] = [
-    ("SET", SET, 1),
-    ("SET, pipeline of 16", SET, 16),
-    ("GET, pipeline of 16", GET, 16),
-    ("EVAL, pipeline of 16", EVAL, 16),
+    ("`SET`", SET, 50, 1),
+    ("`SET`, pipeline of 16", SET, 50, 16),
+    ("`GET`, pipeline of 16", GET, 50, 16),
+    ("`EVAL`, pipeline of 16", EVAL, 50, 16),
 ];
-const IN_MEMORY: Load = ("SET, pipeline of 16, no log", SET, 16);
-const THREE_MEMBERS: [Load; 2] = [("SET, 3 members", SET, 1), ("GET, 3 members", GET, 1)];
+const WITHOUT_DISK: Load = ("`SET`, pipeline of 16, no disk", SET, 50, 16);
+const AT_LEADER: [Load; 2] =
+    [("`SET`, leader of 3 members", SET, 48, 1), ("`GET`, leader of 3 members", GET, 48, 1)];
+const AT_ALL: [Load; 2] = [("`SET`, all 3 members", SET, 48, 1), ("`GET`, all 3 members", GET, 48, 1)];
 
 /// As many as fit beside `default` in a member of the releases that have 16 groups.
 const SHARDS: u32 = 15;
+/// For the leaders of new shards to reach their places.
+const SETTLE: Duration = Duration::from_secs(3);
 
-pub fn measure(run: &mut Run) -> anyhow::Result<()> {
+/// Where the clients connect.
+enum Target<'a> {
+    /// One client process for each port. They share the connections.
+    Ports(Vec<u16>),
+    /// The member that leads this keyspace's only shard.
+    Leader(&'a Cluster, &'static str),
+}
+
+pub fn measure_one_member(run: &mut Run) -> anyhow::Result<()> {
+    let extent = run.extent.clone();
     let valkey = start(&DURABLE)?;
-    let single = run.start(|build| members::start(build, 1))?;
-    fill(run, valkey.port, &single, "redis")?;
+    fill(valkey.port, &extent)?;
+    let ours = run.start(|build| start_filled(build, 1, &extent))?;
     for load in ONE_MEMBER {
-        compare(run, load, vec![valkey.port], single.iter().map(|it| it.ports("redis")));
+        compare(run, load, vec![valkey.port], ours.iter().map(|it| Target::Ports(it.ports("redis"))));
     }
-    let (jobs, ours) = (2_500 * run.extent.seconds, single.iter().map(|it| it.port("redis", 0)));
-    run.compare(("Valkey", "BullMQ job", Unit::PerSecond), valkey.port, ours, |port| {
+    let (jobs, ports) = (1_500 * extent.seconds, ours.iter().map(|it| it.port("redis", 0)));
+    run.compare((Kind::Throughput, "Valkey", "BullMQ job"), valkey.port, ports, |port| {
         bullmq::jobs_per_second(*port, jobs)
     });
-    for cluster in &single {
-        without_disk(|durability| members::create_second(cluster, &format!("--durability {durability}")))?;
-    }
-    let without_log = start(&[])?;
-    fill(run, without_log.port, &single, members::SECOND)?;
-    compare(run, IN_MEMORY, vec![without_log.port], single.iter().map(|it| it.ports(members::SECOND)));
-    drop((single, without_log));
+    drop((valkey, ours));
 
-    let clusters = run.start(|build| members::start(build, 3))?;
+    let valkey = start(&[])?;
+    fill(valkey.port, &extent)?;
+    let ours = run.start(|build| {
+        let cluster = Cluster::plan(build, 1)?.with_ports(&[SECOND])?.started()?;
+        without_disk(|durability| members::create_second(&cluster, &format!("--durability {durability}")))?;
+        fill(cluster.port(SECOND, 0), &extent)?;
+        Ok(cluster)
+    })?;
+    compare(run, WITHOUT_DISK, vec![valkey.port], ours.iter().map(|it| Target::Ports(it.ports(SECOND))));
+    Ok(())
+}
+
+pub fn measure_three_members(run: &mut Run) -> anyhow::Result<()> {
+    let extent = run.extent.clone();
+    let valkey = start(&DURABLE)?;
     let _replicas = [replica_of(&valkey)?, replica_of(&valkey)?];
-    fill(run, valkey.port, &clusters, "redis")?;
-    for load in THREE_MEMBERS {
-        compare(run, load, vec![valkey.port; 3], clusters.iter().map(|it| it.ports("redis")));
+    fill(valkey.port, &extent)?;
+    let ours = run.start(|build| {
+        let cluster = start_filled(build, 3, &extent)?;
+        pause_balancing(&cluster)?;
+        Ok(cluster)
+    })?;
+    for load in AT_LEADER {
+        compare(run, load, vec![valkey.port], ours.iter().map(|it| Target::Leader(it, "redis")));
+    }
+    for load in AT_ALL {
+        compare(run, load, vec![valkey.port; 3], ours.iter().map(|it| Target::Ports(it.ports("redis"))));
     }
     Ok(())
 }
 
-/// Three members with many shards, beside the same build with one. The baseline is shown against that too.
+/// Three members with many shards, beside three of the same build with one.
 pub fn measure_shards(run: &mut Run) -> anyhow::Result<()> {
-    let start = |build: &_, shards: u32| {
-        let cluster = Cluster::plan(build, 3)?.with_ports(&[members::SECOND])?.started()?;
+    let extent = run.extent.clone();
+    let start = |build: &Althing, shards: u32| {
+        let cluster = Cluster::plan(build, 3)?.with_ports(&[SECOND])?.started()?;
         members::create_second(&cluster, &format!("--shards {shards}"))?;
         anyhow::Ok(cluster)
     };
-    let (one, many) = (start(&run.builds[0], 1)?, run.start(|build| start(build, SHARDS))?);
-    let (seconds, keys) = (run.extent.seconds, run.extent.keys);
-    // A cluster client sends each key to its shard's leader, and needs its own hash tag for that.
-    let arguments = format!("-c 48 --duration {seconds} -r {keys} set key:{{tag}}:__rand_int__ xxx");
-    let label = ("Althing, 1 shard", "SET over 15 shards, 3 members", Unit::PerSecond);
-    let leader = one.port(members::SECOND, one.leader_of(members::SECOND)?);
-    let ours = many.iter().map(|it| (it.port(members::SECOND, 0), format!("--cluster {arguments}")));
-    run.compare(label, (leader, arguments.clone()), ours, |(port, arguments)| {
-        requests_per_second(*port, arguments)
+    let pairs = run.start(|build| {
+        let pair = [start(build, SHARDS)?, start(build, 1)?];
+        std::thread::sleep(SETTLE);
+        pair.iter().try_for_each(pause_balancing)?;
+        Ok(pair)
+    })?;
+    // A cluster client puts a random hash tag into each key, so nearly all its keys are new. The other's must be new too.
+    let subjects = pairs.iter().flat_map(|[many, one]| {
+        [
+            (Target::Leader(one, SECOND), format!("-r 100000000 {SET}")),
+            (
+                Target::Ports(vec![many.port(SECOND, 0)]),
+                "--cluster -r 100000000 set key:{tag}:__rand_int__ xxx".to_owned(),
+            ),
+        ]
     });
+    let rates = run.medians("`SET` over shards", subjects.collect(), |(target, arguments)| {
+        target.requests_per_second(48, arguments, &extent)
+    })?;
+    let (many, ratios): (Vec<_>, Vec<_>) = rates.chunks(2).map(|pair| (pair[1], pair[1] / pair[0])).unzip();
+    run.add((Kind::Shards, "", "`SET`s a second over 15 shards"), None, &many);
+    run.add((Kind::Shards, "", "The rate over 15 shards ÷ that over one"), None, &ratios);
     Ok(())
+}
+
+pub fn program(name: &str) -> anyhow::Result<PathBuf> {
+    Ok(programs::valkey()?.join(name))
+}
+
+pub fn start(flags: &[&str]) -> anyhow::Result<Redis> {
+    Redis::start_program(&program("valkey-server")?, flags)
+}
+
+/// Runs `command` once for each of so many keys.
+pub fn write_each(port: u16, keys: u32, command: &str, extent: &Extent) -> anyhow::Result<()> {
+    benchmark(port, &format!("-n {keys} -r {keys} -P 16 --sequential {command}"), extent).map(drop)
+}
+
+/// Writes every key, so that no server gains from misses.
+fn fill(port: u16, extent: &Extent) -> anyhow::Result<()> {
+    write_each(port, extent.keys, SET, extent)
+}
+
+fn start_filled(build: &Althing, count: usize, extent: &Extent) -> anyhow::Result<Cluster> {
+    let cluster = members::start(build, count)?;
+    fill(cluster.port("redis", 0), extent)?;
+    Ok(cluster)
+}
+
+/// Under load the balancer would move a leader away from its clients. A baseline may have no balancer.
+fn pause_balancing(cluster: &Cluster) -> anyhow::Result<()> {
+    match cluster.admin().run("automation pause") {
+        Err(error) if !format!("{error:#}").contains("unrecognized subcommand") => Err(error),
+        _ => Ok(()),
+    }
 }
 
 /// An asynchronous replica that syncs its own log too, once it has caught up.
@@ -94,43 +172,56 @@ fn replica_of(primary: &Redis) -> anyhow::Result<Redis> {
     Ok(replica)
 }
 
-pub fn program(name: &str) -> anyhow::Result<PathBuf> {
-    Ok(programs::valkey()?.join(name))
-}
-
-pub fn start(flags: &[&str]) -> anyhow::Result<Redis> {
-    Redis::start_program(&program("valkey-server")?, flags)
-}
-
-/// Writes every key, so that no server gains from misses.
-fn fill(run: &Run, theirs: u16, ours: &[Cluster], keyspace: &str) -> anyhow::Result<()> {
-    let arguments = format!("-n {0} -r {0} -P 16 --sequential {SET}", run.extent.keys);
-    let mut ports = ours.iter().map(|it| it.port(keyspace, 0)).chain([theirs]);
-    ports.try_for_each(|port| requests_per_second(port, &arguments).map(drop))
-}
-
-/// Runs one client process for each port of a subject, all for the same time. They share 50 connections.
-fn compare(
+fn compare<'a>(
     run: &mut Run,
-    (name, command, depth): Load,
+    (name, command, connections, depth): Load,
     theirs: Vec<u16>,
-    ours: impl Iterator<Item = Vec<u16>>,
+    ours: impl Iterator<Item = Target<'a>>,
 ) {
-    let (clients, seconds, keys) = (50 / theirs.len(), run.extent.seconds, run.extent.keys);
-    let arguments = &format!("-c {clients} --duration {seconds} -P {depth} -r {keys} {command}");
-    run.compare(("Valkey", name, Unit::PerSecond), theirs, ours, |ports| {
-        std::thread::scope(|scope| {
-            let clients: Vec<_> =
-                ports.iter().map(|port| scope.spawn(move || requests_per_second(*port, arguments))).collect();
-            clients.into_iter().map(|client| client.join().ok().context("a client has panicked")?).sum()
-        })
+    let extent = run.extent.clone();
+    let arguments = format!("-P {depth} -r {} {command}", extent.keys);
+    run.compare((Kind::Throughput, "Valkey", name), Target::Ports(theirs), ours, |target| {
+        target.requests_per_second(connections, &arguments, &extent)
     });
 }
 
-/// The client's own figure, which leaves out its start and end. It fails at the first error reply.
-fn requests_per_second(port: u16, arguments: &str) -> anyhow::Result<f64> {
+impl Target<'_> {
+    /// Runs the load for one round.
+    fn requests_per_second(
+        &self,
+        connections: usize,
+        arguments: &str,
+        extent: &Extent,
+    ) -> anyhow::Result<f64> {
+        let load = &|port, connections| {
+            benchmark(port, &format!("-c {connections} --duration {} {arguments}", extent.seconds), extent)
+        };
+        match self {
+            Target::Ports(ports) => std::thread::scope(|scope| {
+                let each = connections / ports.len();
+                let clients: Vec<_> =
+                    ports.iter().map(|port| scope.spawn(move || load(*port, each))).collect();
+                clients.into_iter().map(|it| it.join().ok().context("a client has panicked")?).sum()
+            }),
+            Target::Leader(cluster, keyspace) => {
+                for _ in 0..2 {
+                    let leader = cluster.leader_of(keyspace)?;
+                    let rate = load(cluster.port(keyspace, leader), connections)?;
+                    if cluster.leader_of(keyspace)? == leader {
+                        return Ok(rate);
+                    }
+                    eprintln!("  the leader has changed during a round");
+                }
+                bail!("the leader keeps changing")
+            }
+        }
+    }
+}
+
+/// The client's own rate, which leaves out its start and end. It fails at the first error reply.
+fn benchmark(port: u16, arguments: &str, extent: &Extent) -> anyhow::Result<f64> {
     let arguments = format!("-h 127.0.0.1 -p {port} --csv {arguments}");
-    let output = tools::run(Command::new(program("valkey-benchmark")?).args(arguments.split(' ')))?;
+    let output = tools::run(client(program("valkey-benchmark")?, extent).args(arguments.split(' ')))?;
     let rate = output.lines().find_map(|line| line.split("\",\"").nth(1)?.parse().ok());
     rate.with_context(|| format!("valkey-benchmark printed no rate: {output}"))
 }

@@ -1,30 +1,58 @@
 //! Three members beside three servers of ZooKeeper, under its Java client.
 
+use anyhow::Context;
 use cluster::Cluster;
 use e2e::zookeeper::ensemble::Ensemble;
+use e2e::zookeeper::java::JavaClient;
 use e2e::zookeeper::members;
 
-use super::{Run, Unit};
-use crate::zookeeper::{SERVER_JVM_FLAGS, Subject, WARM_UP_TURNS, WRITES_IN_FLIGHT};
+use super::{Kind, Run};
+use crate::usage::{cpu_time, pids};
+
+/// The heap limit of ZooKeeper's own start script.
+const SERVER_JVM_FLAGS: [&str; 1] = ["-Xmx1000m"];
+/// The client shares the cores with the servers, so its compiler and collector should be quiet.
+const CLIENT_JVM_FLAGS: [&str; 2] = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"];
+const WRITES_IN_FLIGHT: u32 = 48;
+/// ZooKeeper's JVMs compile their code for as long as this many rounds take.
+const WARM_UP_ROUNDS: u32 = 8;
+
+/// Running servers and their client.
+struct Subject {
+    pids: Vec<u32>,
+    client: JavaClient,
+}
 
 pub fn measure(run: &mut Run) -> anyhow::Result<()> {
+    let (nodes, millis) = (run.with_fewer_keys().keys, 1000 * run.extent.seconds);
     let ensemble = Ensemble::start(3, &SERVER_JVM_FLAGS, "")?;
-    let clusters = run.start(|build| {
+    let mut ours = run.start(|build| {
         let cluster = Cluster::plan(build, 3)?.with_ports(&["zookeeper"])?.started()?;
         members::wait_until_serving(&cluster, &cluster.all())?;
-        Ok(cluster)
+        Ok((Subject::warm(pids(&cluster), &cluster.ports("zookeeper"), nodes, millis / 2)?, cluster))
     })?;
-    let mut theirs = Subject::of_ensemble(&ensemble)?;
-    let mut ours = clusters.iter().map(Subject::of_cluster).collect::<anyhow::Result<Vec<_>>>()?;
-    let millis = 1000 * run.extent.seconds;
-    for subject in ours.iter_mut().chain([&mut theirs]) {
-        subject.ask(format!("nodes {}", run.with_fewer_keys().keys))?;
-    }
-    // For the compilers of the JVMs, the clients' included.
-    theirs.write(WRITES_IN_FLIGHT, WARM_UP_TURNS * millis)?;
-    ours.iter_mut().try_for_each(|subject| subject.write(WRITES_IN_FLIGHT, millis / 2).map(drop))?;
-    run.compare(("ZooKeeper", "setData", Unit::CpuMicroseconds), theirs, ours, |subject| {
-        subject.write(WRITES_IN_FLIGHT, millis)
-    });
+    let mut theirs = Subject::warm(ensemble.pids(), &ensemble.ports, nodes, WARM_UP_ROUNDS * millis)?;
+    let subjects = ours.iter_mut().map(|(subject, _)| subject);
+    run.compare((Kind::Cpu, "ZooKeeper", "`setData`"), &mut theirs, subjects, |it| it.write(millis));
     Ok(())
+}
+
+impl Subject {
+    /// Starts a client, creates the nodes, and writes to them for a while.
+    fn warm(pids: Vec<u32>, ports: &[u16], nodes: u32, millis: u32) -> anyhow::Result<Subject> {
+        let hosts: Vec<String> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        let client = JavaClient::start("Load", &CLIENT_JVM_FLAGS, &[&hosts.join(",")])?;
+        let mut subject = Subject { pids, client };
+        subject.client.ask(&format!("nodes {nodes}"))?;
+        subject.write(millis)?;
+        Ok(subject)
+    }
+
+    /// Returns the microseconds of CPU time that all servers together took for one write.
+    fn write(&mut self, millis: u32) -> anyhow::Result<f64> {
+        let before = cpu_time(&self.pids)?;
+        let answer = self.client.ask(&format!("write {WRITES_IN_FLIGHT} {millis}"))?;
+        let writes: f64 = answer.parse().context("the client's answer is no number")?;
+        Ok(cpu_time(&self.pids)?.saturating_sub(before).as_secs_f64() * 1e6 / writes)
+    }
 }

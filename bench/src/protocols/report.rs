@@ -72,7 +72,7 @@ pub fn json(extent: &Extent, machine: &Machine, compared: &Compared) -> Value {
         cluster
     });
     json!({
-        "machine": machine.json(),
+        "machine": machine,
         "extent": extent,
         "clusters": clusters.collect::<Vec<_>>(),
     })

@@ -16,8 +16,8 @@ use tokio::runtime::Runtime;
 
 use self::clients::{Client, Connections};
 use crate::machine;
-use crate::scaling::usage::cpu_time;
 use crate::turns::{by_turns, median};
+use crate::usage::cpu_time;
 
 const ACCOUNTS: u64 = 10_000;
 const ROUNDS: u32 = 3;

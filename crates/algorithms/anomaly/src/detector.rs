@@ -38,7 +38,7 @@ enum Signal {
 }
 
 /// Signal, samples averaged, samples until a new extreme is known, and weight. Chosen on the development half of the Numenta Anomaly
-/// Benchmark (`docs/reference/benchmarks.md`).
+/// Benchmark (`docs/services/anomaly-detect.md`).
 const FEATURES: [(Signal, u32, u32, f64); 10] = [
     (Signal::Value, 1, 1, 3.0),
     (Signal::Value, 4, 4, 1.0),

@@ -1,4 +1,4 @@
-//! 64 members and 5,000 shards. `cargo test -p catalog large -- --nocapture` prints the figures of `docs/reference/benchmarks.md`.
+//! 64 members and 5,000 shards. `cargo test -p catalog large -- --nocapture` prints the figures of `docs/internals/services.md`.
 
 use types::NodeId;
 

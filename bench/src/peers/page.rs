@@ -1,0 +1,244 @@
+//! Writes the saved results into the manual's page, its chart and the README.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use clap::ValueEnum;
+use report::plot::Bars;
+
+use super::Part;
+use super::results::{Kind, Results, Row};
+
+/// Stands before and after the generated part of a document.
+const MARKER: &str = "<!-- cargo xtask bench peers --save -->\n";
+
+/// A table that compares Althing with its peers.
+struct Comparison {
+    kind: Kind,
+    title: &'static str,
+    /// What is compared, inside a sentence.
+    noun: &'static str,
+    introduction: &'static str,
+}
+
+const COMPARISONS: [Comparison; 4] = [
+    Comparison {
+        kind: Kind::Throughput,
+        title: "Throughput",
+        noun: "throughput",
+        introduction: "The figures are operations a second, so a higher ratio is better.",
+    },
+    Comparison {
+        kind: Kind::Cpu,
+        title: "CPU time",
+        noun: "CPU time",
+        introduction: "The figures are the microseconds that all servers together spend on one operation, so a lower ratio is better.",
+    },
+    Comparison {
+        kind: Kind::Memory,
+        title: "Memory",
+        noun: "memory",
+        introduction: "The figures are bytes of one server, so a lower ratio is better.",
+    },
+    Comparison {
+        kind: Kind::Failover,
+        title: "Failover",
+        noun: "failover time",
+        introduction: "The figures are the milliseconds for which no write succeeds after the leader is killed, so a lower ratio is better.",
+    },
+];
+
+/// Rewrites everything that is generated from the saved results.
+pub fn write() -> anyhow::Result<()> {
+    for (path, text) in files(&Results::load()?)? {
+        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}
+
+/// What was measured, and a table in Markdown for each kind of figure.
+pub fn tables(results: &Results) -> String {
+    format!("{}\n{}", setup(results), sections(results))
+}
+
+/// One line about a row that has just been measured.
+pub fn progress(row: &Row) -> String {
+    let peer =
+        row.theirs.map(|theirs| format!("{} {}, ratio {}", row.peer, figure(theirs), ratio(row.ratio())));
+    let baseline = row.baseline.map(|baseline| format!("baseline {}", figure(baseline)));
+    let figures: Vec<_> = [Some(figure(row.ours)), peer, baseline].into_iter().flatten().collect();
+    format!("{}: {}", row.workload, figures.join("; "))
+}
+
+/// Each file with its whole new text.
+fn files(results: &Results) -> anyhow::Result<[(PathBuf, String); 3]> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let between_markers = |name: &str, text: String| {
+        let old = fs::read_to_string(root.join(name))?;
+        let mut pieces = old.split(MARKER);
+        let (before, after) = pieces
+            .next()
+            .zip(pieces.nth(1))
+            .with_context(|| format!("{name} lacks the two lines {MARKER}"))?;
+        anyhow::Ok((root.join(name), format!("{before}{MARKER}\n{text}\n{MARKER}{after}")))
+    };
+    let picture = "![The ratios of the tables below, as bars](../images/peers.svg)";
+    let page = format!("{}\n{picture}\n{}", setup(results), sections(results));
+    Ok([
+        between_markers("docs/reference/benchmarks.md", page)?,
+        between_markers("README.md", summary(results))?,
+        (root.join("docs/images/peers.svg"), chart(results)),
+    ])
+}
+
+fn setup(results: &Results) -> String {
+    let Results { build, baseline, machine, extent, rows } = results;
+    let commit = build.commit.as_ref().map(|it| format!(", at commit `{it}`")).unwrap_or_default();
+    let mut text = format!("All figures are of **Althing {}**{commit}.", build.version);
+    if let Some(baseline) = baseline {
+        text +=
+            &format!(" The last column of each table shows Althing {} in the same run.", baseline.version);
+    }
+    text += &format!(
+        "\nServers and clients shared {machine}.\nUnless the method says otherwise, a figure is the median of {} rounds of {} s.\n",
+        extent.rounds, extent.seconds
+    );
+    let missing = Part::value_variants().iter().filter(|part| rows.iter().all(|row| row.part != **part));
+    let missing: Vec<_> = missing.map(|part| format!("`{}`", part.name())).collect();
+    if !missing.is_empty() {
+        text += &format!("These parts have not been measured for this build: {}.\n", missing.join(", "));
+    }
+    text
+}
+
+fn sections(results: &Results) -> String {
+    let baseline = results.baseline.as_ref().map(|it| it.version.as_str());
+    let mut text = String::new();
+    for Comparison { kind, title, introduction, .. } in COMPARISONS {
+        let titles = ["Workload", "Peer", "Its figure", "Althing", "Althing ÷ peer"].map(str::to_owned);
+        let titles = titles.into_iter().chain(baseline.map(|version| format!("{version} ÷ peer")));
+        let rows = of_kind(results, kind).map(|row| {
+            vec![
+                row.workload.clone(),
+                row.peer.clone(),
+                row.theirs.map(figure).unwrap_or_default(),
+                figure(row.ours),
+                format!("**{}**", ratio(row.ratio())),
+                ratio(row.baseline.zip(row.theirs).map(|(baseline, theirs)| baseline / theirs)),
+            ]
+        });
+        text += &section(title, introduction, &titles.collect::<Vec<_>>(), rows);
+    }
+    let titles: Vec<_> = ["Figure", "Althing"].into_iter().chain(baseline).map(str::to_owned).collect();
+    let rows = of_kind(results, Kind::Shards).map(|row| {
+        vec![row.workload.clone(), figure(row.ours), row.baseline.map(figure).unwrap_or_default()]
+    });
+    let introduction =
+        "These figures show what more shards cost on three members. Each shard is one consensus group.";
+    text + &section("Shards", introduction, &titles, rows)
+}
+
+/// Nothing if there are no rows. Cells that have no title are left out.
+fn section(
+    title: &str,
+    introduction: &str,
+    titles: &[String],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> String {
+    let line = |cells: &[String]| format!("| {} |\n", cells[..titles.len()].join(" | "));
+    let rows: String = rows.map(|cells| line(&cells)).collect();
+    if rows.is_empty() {
+        return rows;
+    }
+    format!("\n## {title}\n\n{introduction}\n\n{}{}|\n{rows}", line(titles), "|---".repeat(titles.len()))
+}
+
+/// The best and the worst ratio of each table.
+fn summary(results: &Results) -> String {
+    let mut text = format!(
+        "These are the best and the worst ratios of Althing {} in the [benchmarks](docs/reference/benchmarks.md), where servers and\n\
+         stock clients shared {} cores. Writes are synced to disk unless noted.\n\n| | Best | Worst |\n|---|---|---|\n",
+        results.build.version, results.machine.cores
+    );
+    let order =
+        |a: &&Row, b: &&Row| a.advantage().unwrap_or_default().total_cmp(&b.advantage().unwrap_or_default());
+    let cell = |row: &Row| format!("**{}** × that of {} ({})", ratio(row.ratio()), row.peer, row.workload);
+    for Comparison { kind, title, .. } in COMPARISONS {
+        if let Some((best, worst)) =
+            of_kind(results, kind).max_by(order).zip(of_kind(results, kind).min_by(order))
+        {
+            let best =
+                if std::ptr::eq(best, worst) { "Only one was measured".to_owned() } else { cell(best) };
+            text += &format!("| {title} | {best} | {} |\n", cell(worst));
+        }
+    }
+    text
+}
+
+fn chart(results: &Results) -> String {
+    let bars = COMPARISONS.iter().flat_map(|Comparison { kind, noun, .. }| {
+        of_kind(results, *kind).map(move |row| {
+            (format!("{} {noun}: {}", row.peer, row.workload.replace('`', "")), row.advantage())
+        })
+    });
+    let (groups, values) = bars.unzip();
+    let series = vec![(format!("Althing {}", results.build.version), values)];
+    let x = "times as good as the peer; below 1, the peer is better";
+    Bars { title: "Althing beside its peers", x, missing: "", groups, series }.svg()
+}
+
+fn of_kind(results: &Results, kind: Kind) -> impl Iterator<Item = &Row> {
+    results.rows.iter().filter(move |row| row.kind == kind)
+}
+
+fn ratio(ratio: Option<f64>) -> String {
+    ratio.map(|ratio| format!("{ratio:.2}")).unwrap_or_default()
+}
+
+/// Three significant digits or two decimals, since the rest is noise.
+fn figure(value: f64) -> String {
+    match value {
+        ..10.0 => format!("{value:.2}"),
+        ..100.0 => format!("{value:.1}"),
+        _ => {
+            let step = 10f64.powf(value.log10().floor() - 2.0);
+            let mut digits = format!("{:.0}", (value / step).round() * step);
+            for comma in (1..=digits.len() - 3).rev().step_by(3) {
+                digits.insert(comma, ',');
+            }
+            digits
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::results::tests::{results, row};
+    use super::*;
+
+    #[test]
+    fn the_documents_show_the_saved_results() {
+        for (path, text) in files(&Results::load().unwrap()).unwrap() {
+            let is_current = fs::read_to_string(&path).unwrap() == text;
+            assert!(is_current, "{} is out of date: run `cargo xtask bench page`", path.display());
+        }
+    }
+
+    #[test]
+    fn the_best_row_has_the_most_throughput_or_the_least_time() {
+        let rows = |kind| [row(kind, "less", 5.0), row(kind, "equal", 10.0), row(kind, "more", 20.0)];
+        let text = summary(&results("a", [Kind::Throughput, Kind::Cpu].into_iter().flat_map(rows).collect()));
+        let (less, more) = ("**0.50** × that of Valkey (less)", "**2.00** × that of Valkey (more)");
+        assert!(
+            text.ends_with(&format!("| Throughput | {more} | {less} |\n| CPU time | {less} | {more} |\n")),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn figures_keep_three_digits() {
+        let shown = [0.456, 35.34, 99.99, 257.4, 999.7, 38_317.0, 1_673_116.0].map(figure);
+        assert_eq!(shown, ["0.46", "35.3", "100.0", "257", "1,000", "38,300", "1,670,000"]);
+    }
+}

@@ -1,0 +1,167 @@
+//! One part's measurements. A failure costs one row, and a failure of the baseline only the baseline's figures.
+
+use std::ffi::OsStr;
+use std::process::Command;
+
+use anyhow::Context;
+use cluster::tools::Althing;
+
+use super::Part;
+use super::results::{Kind, Row};
+use crate::turns::{Extent, median};
+
+/// What a client may take beyond its round, in seconds.
+const CLIENT_PATIENCE: u32 = 60;
+
+/// A row's table, its peer, and its workload.
+pub type Label = (Kind, &'static str, &'static str);
+
+pub struct Run {
+    part: Part,
+    /// The build under test, and then the baseline if there is one.
+    pub builds: Vec<Althing>,
+    pub extent: Extent,
+    rows: Vec<Row>,
+    failures: Vec<String>,
+}
+
+impl Run {
+    pub fn new(part: Part, builds: Vec<Althing>, extent: Extent) -> Run {
+        Run { part, builds, extent, rows: Vec::new(), failures: Vec::new() }
+    }
+
+    /// The rows, and a line for each failure.
+    pub fn finish(self) -> (Vec<Row>, Vec<String>) {
+        (self.rows, self.failures)
+    }
+
+    /// Prepares something with each build. The baseline is left out if it fails.
+    pub fn start<T>(
+        &mut self,
+        mut start: impl FnMut(&Althing) -> anyhow::Result<T>,
+    ) -> anyhow::Result<Vec<T>> {
+        let mut started = vec![start(&self.builds[0])?];
+        match self.builds.get(1).map(start).transpose() {
+            Ok(baseline) => started.extend(baseline),
+            Err(error) => self.fail(&error.context("the baseline does not start")),
+        }
+        Ok(started)
+    }
+
+    /// For etcd and ZooKeeper, which would take longer to fill than to measure.
+    pub fn with_fewer_keys(&self) -> Extent {
+        Extent { keys: self.extent.keys.div_ceil(5), ..self.extent.clone() }
+    }
+
+    pub fn fail(&mut self, error: &anyhow::Error) {
+        eprintln!("  FAILED: {error:#}");
+        let first_line = format!("{error:#}").lines().next().unwrap_or_default().to_owned();
+        self.failures.push(format!("{}: {first_line}", self.part.name()));
+    }
+
+    /// Adds a row. `ours` has a figure for each build.
+    pub fn add(&mut self, (kind, peer, workload): Label, theirs: Option<f64>, ours: &[f64]) {
+        let (peer, workload) = (peer.to_owned(), workload.to_owned());
+        let row = Row {
+            part: self.part,
+            kind,
+            peer,
+            workload,
+            theirs,
+            ours: ours[0],
+            baseline: ours.get(1).copied(),
+        };
+        eprintln!("  {}", super::page::progress(&row));
+        self.rows.push(row);
+    }
+
+    /// Measures a row. `theirs` is the peer, and `ours` has one subject for each build.
+    pub fn compare<S>(
+        &mut self,
+        label @ (_, _, workload): Label,
+        theirs: S,
+        ours: impl IntoIterator<Item = S>,
+        measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
+    ) {
+        match self.medians(workload, std::iter::once(theirs).chain(ours).collect(), measure) {
+            Ok(medians) => self.add(label, Some(medians[0]), &medians[1..]),
+            Err(error) => self.fail(&error),
+        }
+    }
+
+    /// Measures the subjects by turns; each round starts with another of them. Those after the first two are the baseline's,
+    /// and are all left out if one of them fails.
+    pub fn medians<S>(
+        &mut self,
+        workload: &str,
+        mut subjects: Vec<S>,
+        mut measure: impl FnMut(&mut S) -> anyhow::Result<f64>,
+    ) -> anyhow::Result<Vec<f64>> {
+        let count = subjects.len();
+        let mut samples = vec![Vec::new(); count];
+        for round in 0..self.extent.rounds as usize {
+            for index in (round..round + count).map(|turn| turn % count) {
+                let Some(own) = samples.get_mut(index) else { continue };
+                match measure(&mut subjects[index]).and_then(positive) {
+                    Ok(sample) => own.push(sample),
+                    Err(error) if index < 2 => {
+                        let whose = ["its peer", "Althing"][index];
+                        return Err(error.context(format!("{workload} failed on {whose}")));
+                    }
+                    Err(error) => {
+                        self.fail(&error.context(format!("{workload} failed on the baseline")));
+                        samples.truncate(2);
+                    }
+                }
+            }
+        }
+        eprintln!("  rounds: {samples:.1?}");
+        Ok(samples.into_iter().map(|rounds| median(rounds.into_iter())).collect())
+    }
+}
+
+/// A client program that is ended if it hangs, so that the other rows are still measured.
+pub fn client(program: impl AsRef<OsStr>, extent: &Extent) -> Command {
+    let mut command = Command::new("timeout");
+    command.arg((extent.seconds + CLIENT_PATIENCE).to_string()).arg(program);
+    command
+}
+
+/// Creates a keyspace with the least durability that a build has. A baseline may lack `none`.
+pub fn without_disk(create: impl Fn(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
+    create("none").or_else(|error| match format!("{error:#}").contains("invalid value") {
+        true => create("memory"),
+        false => Err(error),
+    })
+}
+
+/// A ratio needs figures above zero.
+pub fn positive(figure: f64) -> anyhow::Result<f64> {
+    Some(figure).filter(|it| it.is_finite() && *it > 0.0).with_context(|| format!("the figure is {figure}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The subjects are their own figures, and zero fails.
+    fn compare(theirs: f64, ours: [f64; 2]) -> (Vec<Row>, Vec<String>) {
+        let mut run = Run::new(Part::Valkey, Vec::new(), Extent { rounds: 3, ..Extent::default() });
+        run.compare((Kind::Throughput, "Valkey", "SET"), theirs, ours, |figure| Ok(*figure));
+        run.finish()
+    }
+
+    #[test]
+    fn a_failing_baseline_costs_only_its_own_figure() {
+        let (rows, failures) = compare(1.0, [2.0, 0.0]);
+        assert_eq!((rows[0].theirs, rows[0].ours, rows[0].baseline), (Some(1.0), 2.0, None));
+        assert_eq!(failures, ["valkey: SET failed on the baseline: the figure is 0"]);
+    }
+
+    #[test]
+    fn a_failing_build_has_no_row() {
+        let (rows, failures) = compare(1.0, [0.0, 3.0]);
+        assert!(rows.is_empty());
+        assert_eq!(failures, ["valkey: SET failed on Althing: the figure is 0"]);
+    }
+}
