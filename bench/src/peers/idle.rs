@@ -43,8 +43,9 @@ pub fn measure(run: &mut Run) -> anyhow::Result<()> {
 
 /// A member's replicas of all groups but group 0.
 fn replicas(cluster: &Cluster, member: usize) -> anyhow::Result<Vec<Value>> {
-    let status = http::get(cluster.nodes[member].address("default"), "/althing/v1/status")?;
-    Ok(items(&serde_json::from_str::<Value>(&status)?["groups"]).cloned().collect())
+    let status =
+        http::json(cluster.nodes[member].address("default"), "GET /althing/v1/status", &Value::Null)?;
+    Ok(items(&status["groups"]).cloned().collect())
 }
 
 fn check_serving(cluster: &Cluster, member: usize) -> anyhow::Result<()> {

@@ -59,7 +59,7 @@ pub fn write() -> anyhow::Result<()> {
 
 /// What was measured, and a table in Markdown for each kind of figure.
 pub fn tables(results: &Results) -> String {
-    format!("{}\n{}", setup(results), sections(results))
+    setup(results) + &sections(results)
 }
 
 /// One line about a row that has just been measured.

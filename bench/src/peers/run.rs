@@ -13,6 +13,9 @@ use crate::turns::{Extent, median};
 /// What a client may take beyond its round, in seconds.
 const CLIENT_PATIENCE: u32 = 60;
 
+/// Rounds of one subject that differ by a larger factor get a warning.
+const SPREAD_MAX: f64 = 2.0;
+
 /// A row's table, its peer, and its workload.
 pub type Label = (Kind, &'static str, &'static str);
 
@@ -115,7 +118,12 @@ impl Run {
                 }
             }
         }
-        eprintln!("  rounds: {samples:.1?}");
+        let is_unsteady =
+            samples.iter().any(|rounds| rounds.iter().any(|a| rounds.iter().any(|b| *a > SPREAD_MAX * b)));
+        eprintln!(
+            "  rounds: {samples:.1?}{}",
+            if is_unsteady { " UNSTEADY: is the machine idle?" } else { "" }
+        );
         Ok(samples.into_iter().map(|rounds| median(rounds.into_iter())).collect())
     }
 }
