@@ -204,7 +204,7 @@ fn advice(message: &str) -> Option<&'static str> {
         ("unhealthy cluster", "althing status; restart the members that are down, or remove them first"),
         (
             "not supported for learner",
-            "use a voter in --endpoints; althing members lists them. A mirror takes no writes either: see althing mirror status",
+            "this is a read-only mirror (althing mirror status) or a learner (althing members); send the request to a voter of the primary cluster",
         ),
         (
             "database space exceeded",
