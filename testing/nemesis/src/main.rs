@@ -47,7 +47,7 @@ struct Flags {
     /// Run every service with a checked workload, let an operator drain, reshard, back up and upgrade, and check doctor
     #[arg(long, conflicts_with_all = ["byzantine", "ops"])]
     services: bool,
-    /// Start the members with this older program, and upgrade them while the first faults happen
+    /// Start the members with this older program, and upgrade them, with one rollback, while the first faults happen
     #[arg(long, value_name = "PROGRAM", requires = "services")]
     upgrade_from: Option<PathBuf>,
     /// Test the checkers: set the whole cluster back to an earlier state, and succeed only if each workload notices

@@ -129,7 +129,7 @@ pub fn run(options: &Options, plan: &Plan) -> anyhow::Result<Report> {
         return Ok(Report { checks: services.finish(), ..Report::new(plan) });
     }
     if options.upgrade_from.is_some() {
-        arena.begin(Change::upgrade(plan.nodes));
+        arena.begin(Change::upgrade_with_rollback(plan.nodes));
     }
     let has_archive = needs.services && options.upgrade_from.is_none();
     let ladder = has_archive
@@ -271,6 +271,9 @@ impl<'a> Run<'a> {
         let (_, victims) = self.active.remove(at);
         if fault.kind.ends_process {
             self.lately.push((Instant::now(), victims.clone()));
+        }
+        if fault.kind.damages {
+            self.arena.damaged.extend(&victims);
         }
         (fault.kind.heal)(&mut self.arena, &victims, fault.amount)
             .with_context(|| format!("cannot heal: {fault}"))?;

@@ -29,16 +29,16 @@ pub(crate) struct Services {
 impl Services {
     pub(crate) fn start(arena: &Arena) -> anyhow::Result<Services> {
         services::create_keyspaces(&arena.cluster)?;
-        let mut started =
-            Services { loads: services::start(&arena.cluster)?, probes: Vec::new(), has_newest: false };
+        let mut loads = services::start(&arena.cluster)?;
+        loads.push(services::start_scripts(&arena.cluster));
+        let mut started = Services { loads, probes: Vec::new(), has_newest: false };
         started.await_progress(arena, None).context("before any fault")?;
         Ok(started)
     }
 
-    /// Starts the scripts and the probes, unless the upgrade that they need is still under way.
+    /// Starts the probes, unless the upgrade that they need is still under way.
     pub(crate) fn start_newest(&mut self, arena: &Arena) {
         if !arena.is_changing(None) && !std::mem::replace(&mut self.has_newest, true) {
-            self.loads.push(services::start_scripts(&arena.cluster));
             self.probes.extend(services::start_probes(&arena.cluster, DETECTION_LIMIT));
             self.probes.push(services::start_bulk_deletes(&arena.cluster));
         }
@@ -50,16 +50,16 @@ impl Services {
         doctor::finds_outage(arena, victim)
     }
 
-    /// Every service works through every member, and doctor says so.
+    /// Every service works through every member, and doctor says so. It may still report the damage that faults have done to a member.
     pub(crate) fn check_recovery(&mut self, arena: &Arena) -> anyhow::Result<()> {
         self.await_progress(arena, None)?;
         services::await_progress(&mut self.probes, &Vec::from_iter(0..arena.founders), 1)?;
-        doctor::finds_nothing(arena)
+        let damage = arena.damaged.iter().flat_map(|node| doctor::repaired_damage(arena.cluster.name(*node)));
+        doctor::finds_at_most(arena, &Vec::from_iter(damage))
     }
 
     /// Makes the whole cluster forget writes of every workload that it has acknowledged.
     pub(crate) fn lose_writes(&mut self, arena: &mut Arena) -> anyhow::Result<()> {
-        self.loads.push(services::start_scripts(&arena.cluster));
         for script in [r#"cp -a "$0" "$0.old""#, r#"rm -r "$0" && mv "$0.old" "$0""#] {
             self.await_progress(arena, None)?;
             let nodes = 0..arena.founders;

@@ -24,6 +24,11 @@ use crate::requests::{self, Place, add, lead, promote, remove, stands_by, votes}
 /// How a new member comes to vote.
 pub const JOIN: [Step; 4] = [Step::Empty, Step::Add, Step::Start, Step::Vote];
 
+/// How one member is upgraded.
+const UPGRADE: [Step; 4] = [Step::CanStop, Step::Upgrade, Step::Vote, Step::Next];
+
+const FINALIZE: Step = Step::Run("upgrade finalize");
+
 const AGAIN: Duration = Duration::from_millis(300);
 
 /// How long the leader is asked to hand over.
@@ -74,6 +79,8 @@ pub enum Step {
     Backup,
     /// It gets SIGTERM, and is started with the program under test.
     Upgrade,
+    /// It gets SIGTERM, and is started with the earlier release.
+    Downgrade,
     /// The following steps are for the next node.
     Next,
     /// `althing` with these arguments succeeds.
@@ -112,9 +119,13 @@ impl Change {
 
     /// A rolling upgrade of the first `count` nodes.
     pub fn upgrade(count: usize) -> Change {
-        let mut steps = [Step::CanStop, Step::Upgrade, Step::Vote, Step::Next].repeat(count);
-        steps.push(Step::Run("upgrade finalize"));
-        Change::new(0, &steps)
+        Change::new(0, &[UPGRADE.repeat(count), vec![FINALIZE]].concat())
+    }
+
+    /// The same, but before it is finalized the first node goes back to the earlier release, and is upgraded again.
+    pub fn upgrade_with_rollback(count: usize) -> Change {
+        let rollback = [Step::CanStop, Step::Downgrade, Step::Vote];
+        Change::new(0, &[&UPGRADE.repeat(count)[..], &rollback, &UPGRADE, &[FINALIZE]].concat())
     }
 
     /// Whether the process of `node` may end by itself during this change.
@@ -207,9 +218,12 @@ impl Change {
                 let client = machines.admin();
                 return Ok(self.ask(machines, move |_, _| requests::back_up(client.clone())));
             }
-            Step::Upgrade => {
+            Step::Upgrade | Step::Downgrade => {
                 machines.end(node, Signal::TERM)?;
-                machines.install_upgrade(node);
+                match step {
+                    Step::Upgrade => machines.install_upgrade(node),
+                    _ => machines.install_release(node),
+                }
                 machines.revive(node)?;
             }
             Step::Next => self.node = (node + 1) % machines.cluster().initial_count(),

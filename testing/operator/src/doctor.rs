@@ -13,12 +13,16 @@ const ABOUT_THE_MACHINE: [&str; 5] = ["disk", "space", "files", "network", "cloc
 
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// After a recovery, doctor must soon find nothing.
-pub fn finds_nothing(machines: &impl Machines) -> anyhow::Result<()> {
-    finds_at_most(machines, &[])
+/// Parts of the findings that doctor rightly still reports after the damaged files of the member `name` have been repaired.
+pub fn repaired_damage(name: &str) -> [String; 3] {
+    [
+        format!("the log of {name} had"),
+        format!("the state of {name} had"),
+        format!("{name} has found damaged"),
+    ]
 }
 
-/// The same, except for findings that contain one of `explained`.
+/// After a recovery, doctor must soon find nothing, except for findings that contain one of `explained`.
 pub fn finds_at_most(machines: &impl Machines, explained: &[String]) -> anyhow::Result<()> {
     let is_explained = |finding: &String| explained.iter().any(|part| finding.contains(part));
     until(machines, "doctor reports faults in a healthy cluster", |wrong| wrong.iter().all(is_explained))
@@ -27,8 +31,9 @@ pub fn finds_at_most(machines: &impl Machines, explained: &[String]) -> anyhow::
 /// While `victim` is out, doctor must name it, and a member that the quorum then needs must not be allowed to stop.
 pub fn finds_outage(machines: &impl Machines, victim: usize) -> anyhow::Result<()> {
     let (name, count) = (machines.cluster().name(victim), machines.cluster().initial_count());
+    let earlier = repaired_damage(name);
     until(machines, &format!("doctor does not name {name}"), |wrong| {
-        wrong.iter().any(|it| it.contains(name))
+        wrong.iter().any(|it| it.contains(name) && !earlier.iter().any(|part| it.contains(part)))
     })?;
     if count - 2 > count / 2 {
         return Ok(());

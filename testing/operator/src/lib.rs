@@ -43,6 +43,9 @@ pub trait Machines {
     /// Installs the program under test, where a member ran an earlier release.
     fn install_upgrade(&mut self, _node: usize) {}
 
+    /// Installs that earlier release again.
+    fn install_release(&mut self, _node: usize) {}
+
     /// Notes whether a member with damaged files recovered, or must be replaced.
     fn record_repair(&mut self, node: usize, has_recovered: bool);
 }

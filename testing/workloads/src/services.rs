@@ -98,7 +98,7 @@ pub fn start_etcd(name: &'static str, keyspace: &'static str, cluster: &Cluster)
     Running::start(name, Etcd { keyspace, options: ETCD_LOAD }, cluster)
 }
 
-/// Starts the scripts, which need a cluster at the newest version.
+/// Starts the scripts, which need cluster version 2.
 pub fn start_scripts(cluster: &Cluster) -> Running {
     Running::start("Redis scripts", Scripts("scripts"), cluster)
 }

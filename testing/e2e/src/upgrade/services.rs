@@ -47,6 +47,7 @@ impl Upgrade {
         services::create_keyspaces(&self.cluster)?;
         self.loads = services::start(&self.cluster)?;
         self.loads.push(services::start_etcd("etcd", "default", &self.cluster));
+        self.loads.push(services::start_scripts(&self.cluster));
         self.goes_on("all members are released")?;
         // The forwarding member goes first, so it is new among released hosts, and then released among new ones.
         let mut order = self.cluster.all();
@@ -71,7 +72,6 @@ impl Upgrade {
         self.goes_on("it is back")?;
 
         self.finalize_with_crashes()?;
-        self.loads.push(services::start_scripts(&self.cluster));
         self.released_program_is_refused(last, released, new)?;
         self.crash(&self.cluster.all(), "all members are killed and restarted")?;
 

@@ -30,6 +30,8 @@ impl Machines for Arena {
 
     fn set_member(&mut self, node: usize, is_member: bool) {
         self.launches[node].is_out = !is_member;
+        // The next member on this machine has an empty disk.
+        self.damaged.remove(&node);
         self.cluster.nodes[node].joins = true;
     }
 
@@ -39,6 +41,12 @@ impl Machines for Arena {
 
     fn install_upgrade(&mut self, node: usize) {
         self.launches[node].binary = self.cluster.program().to_owned();
+    }
+
+    fn install_release(&mut self, node: usize) {
+        if let Some(release) = &self.release {
+            self.launches[node].binary = release.clone();
+        }
     }
 
     fn record_repair(&mut self, node: usize, has_recovered: bool) {

@@ -3,6 +3,7 @@
 //! Dropping the arena removes all of it, also when a run ends early. What a run left behind that was killed
 //! itself is removed when the next arena is built; two at a time are refused.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
@@ -58,6 +59,10 @@ pub struct Arena {
     pub tally: Tally,
     /// Whether the members run every service.
     pub has_services: bool,
+    /// The nodes whose disks a fault has damaged since they became members.
+    pub damaged: BTreeSet<usize>,
+    /// The program that the cluster is upgraded from.
+    release: Option<PathBuf>,
     launches: Vec<Launch>,
     /// Changes of members that are under way.
     changes: Vec<Change>,
@@ -117,6 +122,8 @@ impl Arena {
             disks: Vec::new(),
             founders,
             has_services: needs.services,
+            damaged: BTreeSet::new(),
+            release: building.upgrade_from.map(Path::to_owned),
             tally: Tally::default(),
             changes: Vec::new(),
             runtime: building.runtime.clone(),

@@ -17,7 +17,7 @@ pub struct Tally {
     pub mended: u64,
     /// Nodes that had to be replaced as members.
     pub replaced: u64,
-    /// What they said before that.
+    /// What they said before that, and which faults found nothing to damage.
     pub reports: Vec<String>,
 }
 

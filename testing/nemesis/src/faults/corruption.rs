@@ -10,11 +10,13 @@
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use cluster::wait::within;
 use rustix::process::Signal;
 use types::Rng;
 
-use super::{Act, Amount, Kind, Lane, USUAL, Usual};
+use super::{Act, Amount, Kind, Lane, Need, USUAL, Usual};
 use crate::arena::{Arena, Change, Step};
 
 pub(super) const KINDS: &[Kind] = &[
@@ -24,6 +26,11 @@ pub(super) const KINDS: &[Kind] = &[
     kind("log-rot-live", "sectors of the log go bad under a running node", |arena, victims, harms| {
         damage(arena, victims, harms, LOG)
     }),
+    Kind {
+        // Only several busy groups use the journal.
+        need: Need::Services,
+        ..kind("journal-rot", "kill -9, then sectors of the journal that groups share go bad", damage_journal)
+    },
     kind("state-rot", "kill -9, then blocks of the state engine's files go bad", |arena, victims, harms| {
         down(arena, victims, harms, STATE)
     }),
@@ -70,10 +77,14 @@ const fn cut(name: &'static str, what: &'static str, usual: Usual, inject: Act) 
     Kind { amount: None, usual, ..kind(name, what, inject) }
 }
 
-/// Below `member` in the data directory.
-const LOG: &str = "log";
-const STATE: &str = "state";
-const IDENTITY: &str = "identity";
+/// In the data directory.
+const LOG: &str = "member/log";
+const STATE: &str = "member/state";
+const IDENTITY: &str = "member/identity";
+const JOURNAL: &str = "journal";
+
+/// How long to wait for a member to use its journal.
+const JOURNAL_LIMIT: Duration = Duration::from_secs(10);
 
 /// What is written at once, and has a checksum, in the log.
 const SECTOR: usize = 512;
@@ -85,9 +96,21 @@ fn down(arena: &mut Arena, victims: &[usize], harms: u64, part: &str) -> anyhow:
 
 fn damage(arena: &mut Arena, victims: &[usize], harms: u64, part: &str) -> anyhow::Result<()> {
     for &node in victims {
-        let member = arena.cluster.nodes[node].data_dir.join("member");
         arena.tally.nodes += 1;
-        arena.tally.harms += harm(&member.join(part), harms)?;
+        arena.tally.harms += harm(&arena.cluster.nodes[node].data_dir.join(part), harms)?;
+    }
+    Ok(())
+}
+
+/// The journal has files only while it is in use. The report says if there were none to damage.
+fn damage_journal(arena: &mut Arena, victims: &[usize], harms: u64) -> anyhow::Result<()> {
+    for &node in victims {
+        let (journal, before) = (arena.cluster.nodes[node].data_dir.join(JOURNAL), arena.tally.harms);
+        within(JOURNAL_LIMIT, "the journal is in use", || Ok(files(&journal).pop())).ok();
+        down(arena, &[node], harms, JOURNAL)?;
+        if arena.tally.harms == before {
+            arena.tally.reports.push(format!("{}: there was no journal to damage", arena.cluster.name(node)));
+        }
     }
     Ok(())
 }
@@ -103,7 +126,7 @@ fn cut_state(arena: &mut Arena, victims: &[usize], _: u64) -> anyhow::Result<()>
 
 fn cut_files(arena: &mut Arena, victims: &[usize], part: &str) -> anyhow::Result<()> {
     for &node in victims {
-        let files = files(&arena.cluster.nodes[node].data_dir.join("member").join(part));
+        let files = files(&arena.cluster.nodes[node].data_dir.join(part));
         arena.tally.nodes += 1;
         let mut rng = Rng::keyed(files.len() as u64, &[arena.tally.nodes]);
         if let Some((path, length)) = rng.pick(&files) {

@@ -29,6 +29,42 @@ const QUEUE_FRAMES: usize = 1024;
 /// A frame that is to be overtaken waits this long for another to do so.
 const OVERTAKE_TIMEOUT: Duration = Duration::from_millis(50);
 
+/// The kind of a frame that names a group on a shared connection, and the tags of those signals that the group's frames follow. See
+/// `crates/runtime/transport/src/shared/signal.rs`.
+const SIGNAL: u8 = 4;
+const TAGS_BEFORE_FRAMES: [u8; 2] = [5, 6];
+
+/// Holds one frame back. On a shared connection a frame belongs to the group of the signal before it, so it takes that signal along:
+/// no network can turn one group's message into another's.
+#[derive(Default)]
+struct Reordering {
+    /// The signal that the frames now passing belong to; empty if there is none.
+    signal: Vec<u8>,
+    /// A signal and its frame.
+    held: Option<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Reordering {
+    /// Returns whether `frame` is a signal, and what must be sent before it.
+    fn note(&mut self, frame: &[u8]) -> (bool, Option<Vec<u8>>) {
+        let Some(&[SIGNAL, tag]) = frame.get(HEADER_LEN..HEADER_LEN + 2) else { return (false, None) };
+        // The other signals say whether a replica runs, which a late frame would contradict.
+        let released = if TAGS_BEFORE_FRAMES.contains(&tag) { None } else { self.release() };
+        self.signal = frame.to_vec();
+        (true, released)
+    }
+
+    fn hold(&mut self, frame: Vec<u8>) {
+        self.held = Some((self.signal.clone(), frame));
+    }
+
+    /// The frame that was held, between its own signal and the current one if those differ.
+    fn release(&mut self) -> Option<Vec<u8>> {
+        let (signal, frame) = self.held.take()?;
+        Some(if signal == self.signal { frame } else { [signal, frame, self.signal.clone()].concat() })
+    }
+}
+
 /// A frame on its way.
 struct Due {
     at: Instant,
@@ -83,18 +119,18 @@ async fn read(
     dialer.peek(&mut start).await?;
     let is_framed = start != HTTP2_PREFACE;
     let liar = liar.filter(|_| is_framed);
-    let mut overtaken: Option<Vec<u8>> = None;
+    let mut reordering = Reordering::default();
     let mut swallowed = false;
     loop {
-        let mut frame = match (&overtaken, next_frame(&mut dialer, is_framed)) {
-            (None, next) => next.await?,
-            (Some(_), next) => {
+        let mut frame = match (reordering.held.is_some(), next_frame(&mut dialer, is_framed)) {
+            (false, next) => next.await?,
+            (true, next) => {
                 // A frame is never left half read: the wait is only for its first byte.
                 let mut next = std::pin::pin!(next);
                 match tokio::time::timeout(OVERTAKE_TIMEOUT, &mut next).await {
                     Ok(frame) => frame?,
                     Err(_) => {
-                        send(&queue, Due::now(overtaken.take().unwrap_or_default())).await?;
+                        send(&queue, Due::now(reordering.release().unwrap_or_default())).await?;
                         next.await?
                     }
                 }
@@ -108,6 +144,10 @@ async fn read(
             }
             frame = last;
         }
+        let (is_signal, released) = if is_framed { reordering.note(&frame) } else { (false, None) };
+        if let Some(frame) = released {
+            send(&queue, Due::now(frame)).await?;
+        }
         let now = weather.now();
         match now {
             Tamper::HalfOpen => {
@@ -117,8 +157,10 @@ async fn read(
             // TCP never goes on after a gap.
             _ if swallowed => return Err(io::ErrorKind::ConnectionReset.into()),
             Tamper::Reorder(_) | Tamper::Corrupt(_) | Tamper::Duplicate(_) if !is_framed => {}
-            Tamper::Reorder(percent) if overtaken.is_none() && rng.below(100) < percent => {
-                overtaken = Some(frame);
+            Tamper::Reorder(percent)
+                if !is_signal && reordering.held.is_none() && rng.below(100) < percent =>
+            {
+                reordering.hold(frame);
                 continue;
             }
             Tamper::Reset(permille) if rng.below(1000) < permille => {
@@ -134,7 +176,7 @@ async fn read(
             _ => {}
         }
         send(&queue, Due::under(now, frame, &mut rng)).await?;
-        if let Some(frame) = overtaken.take() {
+        if !is_signal && let Some(frame) = reordering.release() {
             send(&queue, Due::now(frame)).await?;
         }
     }
@@ -235,15 +277,17 @@ mod tests {
     /// Sends a greeting and frames 1 to `count` through the relay, and returns what comes out after the greeting,
     /// and how it ended.
     async fn relayed(tamper: Tamper, count: u8) -> (Vec<u8>, io::Result<()>) {
+        relayed_bytes(tamper, &frames(&Vec::from_iter(1..=count))).await
+    }
+
+    async fn relayed_bytes(tamper: Tamper, bytes: &[u8]) -> (Vec<u8>, io::Result<()>) {
         let (mut peer, dialer) = pair().await;
         let (upstream, mut node) = pair().await;
         let weather = Arc::new(Weather::default());
         weather.set(tamper);
         tokio::spawn(run(dialer, upstream, weather, |_| None, Rng::new(1)));
         peer.write_all(&[7; HELLO_LEN]).await.unwrap();
-        for number in 1..=count {
-            peer.write_all(&frame(number, 3)).await.unwrap();
-        }
+        peer.write_all(bytes).await.unwrap();
         let mut hello = [0; HELLO_LEN];
         node.read_exact(&mut hello).await.unwrap();
         assert_eq!(hello, [7; HELLO_LEN]);
@@ -259,7 +303,8 @@ mod tests {
     }
 
     fn frames(numbers: &[u8]) -> Vec<u8> {
-        numbers.iter().flat_map(|number| frame(*number, 3)).collect()
+        // The first byte is a frame's kind, and these are no signals.
+        numbers.iter().flat_map(|number| frame(*number + SIGNAL, 3)).collect()
     }
 
     #[tokio::test]
@@ -279,6 +324,14 @@ mod tests {
         assert_eq!(relayed(Tamper::Reorder(100), 4).await.0, frames(&[2, 1, 4, 3]));
         // Nobody comes to overtake the last one.
         assert_eq!(relayed(Tamper::Reorder(100), 1).await.0, frames(&[1]));
+    }
+
+    #[tokio::test]
+    async fn an_overtaken_frame_stays_in_its_group() {
+        let signal = |group| [&frame(0, 3)[..HEADER_LEN], &[SIGNAL, TAGS_BEFORE_FRAMES[0], group]].concat();
+        let (a, b, first, second) = (&signal(1)[..], &signal(2)[..], &frames(&[1])[..], &frames(&[2])[..]);
+        let (out, _) = relayed_bytes(Tamper::Reorder(100), &[a, first, b, second].concat()).await;
+        assert_eq!(out, [a, b, second, a, first, b].concat());
     }
 
     #[tokio::test]
