@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dialogues::DIALOGUES;
 use crate::planted::BUGS;
-use crate::services::SERVICES;
+use crate::services::{EXTRAS, SERVICES};
 
 /// Run whole clusters under deterministic simulation; exit with 1 if a seed fails
 #[derive(Parser)]
@@ -81,7 +81,7 @@ pub struct Options {
     #[arg(long, conflicts_with_all = ["attrition", "all_dialogues"])]
     pub mirror: bool,
     /// Run only this service; repeatable
-    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(DIALOGUES).map(|it| it.name)))]
+    #[arg(long, value_name = "NAME", value_parser = PossibleValuesParser::new(SERVICES.iter().chain(EXTRAS).chain(DIALOGUES).map(|it| it.name)))]
     pub service: Vec<String>,
     /// The consensus protocol [default: the seed chooses]
     #[arg(long, value_parser = PossibleValuesParser::new(ProtocolName::ALL.iter().map(|it| it.name())))]

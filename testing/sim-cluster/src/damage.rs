@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use operator::Step;
+use operator::{Step, doctor};
 use trace::Kind;
 
 use crate::journal;
@@ -45,12 +45,5 @@ pub fn flip_bits(
 
 /// Parts of what doctor rightly still reports after the repair.
 pub fn findings(site: &Site) -> Vec<String> {
-    let of = |name| {
-        [
-            format!("the log of {name} had"),
-            format!("the state of {name} had"),
-            format!("{name} has found damaged"),
-        ]
-    };
-    site.damaged.map(|node| site.cluster.name(node)).into_iter().flat_map(of).collect()
+    site.damaged.into_iter().flat_map(|node| doctor::repaired_damage(site.cluster.name(node))).collect()
 }

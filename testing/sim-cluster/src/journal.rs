@@ -18,6 +18,7 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use types::{Fingerprinter, NodeId, Time};
 
 use crate::child::Failure;
+use crate::restarts;
 use crate::setup::Setup;
 
 /// Nothing may block while it holds this lock, since its process could be killed then.
@@ -148,6 +149,9 @@ impl<S: Subscriber> Layer<S> for MemberLogs {
             if leads && node.is_some_and(|node| node.0 >> 4 == 0) {
                 journal().leader = node;
             }
+        }
+        if let Some(machine) = Machine::current() {
+            restarts::note_log(machine.ip(), &text);
         }
         // The operator would otherwise wait for such a mirror until the run's time is out.
         if text.contains("cannot apply what the source has sent") {

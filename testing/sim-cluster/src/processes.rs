@@ -17,7 +17,7 @@ use rustix::process::Signal;
 use sim_env::{Machine, Process};
 use trace::Kind;
 
-use crate::journal;
+use crate::{journal, restarts};
 
 /// Stands for `exec`: the member is started again at once.
 const EXIT_RESTART: i32 = 200;
@@ -63,6 +63,7 @@ impl Simulator for Launcher {
             loop {
                 let current = *locked(&process);
                 let (code, said) = (current.wait(), current.take_stderr());
+                restarts::note_exit(machine.ip());
                 io::Write::write_all(&mut log, &said).expect("the log is on no faulty disk");
                 journal::record(
                     id,
@@ -135,7 +136,10 @@ impl Control for Member {
     fn signal(&self, signal: Signal) -> io::Result<()> {
         match signal {
             Signal::KILL => self.kill(),
-            Signal::TERM => self.must_stop.store(true, Ordering::Relaxed),
+            Signal::TERM => {
+                restarts::note_stop(self.ip);
+                self.must_stop.store(true, Ordering::Relaxed);
+            }
             Signal::STOP => {
                 journal::record(journal::node_at(self.ip), Kind::Pause, "");
                 locked(&self.process).pause();

@@ -18,10 +18,12 @@ use workloads::{Running, digests, net};
 use crate::child::Failure;
 use crate::processes::{self, Launcher};
 use crate::schedule::FAULT_PHASE;
-use crate::services::MEMORY_ONLY;
+use crate::services::{CLIENT_TLS, MEMORY_ONLY};
 use crate::setup::{KEY_FILE, Setup};
 use crate::site::Site;
-use crate::{archive, attrition, damage, faults, first_start, journal, mirror, mirror_loss, restore};
+use crate::{
+    archive, attrition, client_tls, damage, faults, first_start, journal, mirror, mirror_loss, restore,
+};
 
 /// A member is cut off after 3 s and stalled after 5 s, and then needs a few rounds of checks to act.
 const DETECTION_LIMIT: Duration = Duration::from_secs(9);
@@ -107,6 +109,9 @@ fn check<T>(name: &str, outcome: anyhow::Result<T>) -> Result<T, Failure> {
 
 fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     std::fs::write(KEY_FILE, KEY)?;
+    if site.setup.has_service(CLIENT_TLS) {
+        client_tls::install(site)?;
+    }
     (0..site.setup.members).try_for_each(|node| site.revive(node))?;
     let (admin, setup) = (site.admin(), site.setup.clone());
     let creating = std::thread::spawn(move || create_keyspaces(&admin, &setup));
@@ -123,7 +128,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
     if !site.setup.has_mirror {
         loads.extend(start_probes(&site.cluster, DETECTION_LIMIT));
     }
-    if site.setup.services.iter().any(|service| service.name == "etcd") {
+    if site.setup.has_service("etcd") {
         loads.push(start_bulk_deletes(&site.cluster));
     }
     // Workloads that begin by reading or writing an initial state do so without faults.
@@ -133,7 +138,7 @@ fn start(site: &mut Site) -> anyhow::Result<Vec<Running>> {
 
 fn create_keyspaces(admin: &Client, setup: &Setup) -> anyhow::Result<()> {
     await_replicas(admin)?;
-    if setup.services.iter().any(|it| it.name == MEMORY_ONLY) {
+    if setup.has_service(MEMORY_ONLY) {
         // If the first start was interrupted, the cluster has not enabled the feature by itself.
         admin.insist("upgrade finalize", "pbft stays at version")?;
     }

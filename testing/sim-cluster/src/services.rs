@@ -8,6 +8,7 @@ use workloads::etcd::{Etcd, WithClients};
 use workloads::eventual::Eventual;
 use workloads::inserts::Inserts;
 use workloads::lifecycle::Lifecycle;
+use workloads::limited_users::LimitedUsers;
 use workloads::locks::Locks;
 use workloads::memcached::Items;
 use workloads::outbox::Outbox;
@@ -15,9 +16,12 @@ use workloads::redis::{MemoryOnly, RedisKeys, Scripts, Structures};
 use workloads::registry::{Instances, Routes};
 use workloads::sagas::Sagas;
 use workloads::services::{ETCD_LOAD, SHARDED, start_etcd};
+use workloads::settings::{Settings, TUNED};
 use workloads::transactions::Transactions;
 use workloads::zookeeper::Znodes;
 
+use crate::client_tls::{self, Handshakes};
+use crate::restarts;
 use crate::sql::Application;
 
 /// A workload, and what it needs of a cluster.
@@ -39,12 +43,39 @@ impl Service {
 
     /// Whether it can run while authentication is on. Dialogues do not log in, and anonymous gRPC clients may not compact.
     pub fn allows_authentication(&self) -> bool {
-        self.name != "etcd-clients" && SERVICES.iter().any(|workload| workload.name == self.name)
+        self.name != "etcd-clients"
+            && SERVICES.iter().chain(EXTRAS).any(|workload| workload.name == self.name)
     }
 }
 
 /// The service whose keyspace has no files. A mirror does not copy it.
 pub const MEMORY_ONLY: &str = "memory-only";
+pub const MEMORY_ONLY_KEYSPACE: &str = "volatile";
+
+pub const LIMITED_USERS: &str = "limited-users";
+pub const CLIENT_TLS: &str = "client-tls";
+
+/// What a seed adds to its services. Their keyspaces are not placed, so they leave the seed's schedule as it is.
+pub const EXTRAS: &[Service] = &[
+    Service {
+        name: "settings",
+        port: TUNED,
+        create: Some("--model redis"),
+        start: |cluster| Ok(Running::start("settings", Settings::new(cluster, rand::random()), cluster)),
+    },
+    Service {
+        name: LIMITED_USERS,
+        port: "",
+        create: None,
+        start: |cluster| Ok(Running::start(LIMITED_USERS, LimitedUsers::new(cluster)?, cluster)),
+    },
+    Service {
+        name: CLIENT_TLS,
+        port: client_tls::KEYSPACE,
+        create: Some("--model redis"),
+        start: |cluster| Ok(Running::start(CLIENT_TLS, Handshakes::new(cluster)?, cluster)),
+    },
+];
 
 pub const SERVICES: &[Service] = &[
     Service {
@@ -85,9 +116,12 @@ pub const SERVICES: &[Service] = &[
     },
     Service {
         name: MEMORY_ONLY,
-        port: "volatile",
+        port: MEMORY_ONLY_KEYSPACE,
         create: Some("--model redis --replicas 3 --durability none"),
-        start: |cluster| Ok(Running::start(MEMORY_ONLY, MemoryOnly::new("volatile", cluster), cluster)),
+        start: |cluster| {
+            let load = MemoryOnly::new(MEMORY_ONLY_KEYSPACE, cluster, restarts::all);
+            Ok(Running::start(MEMORY_ONLY, load, cluster))
+        },
     },
     Service {
         name: "memcached",

@@ -10,7 +10,7 @@ use types::Rng;
 
 use crate::args::Options;
 use crate::dialogues::DIALOGUES;
-use crate::services::{MEMORY_ONLY, SERVICES, Service};
+use crate::services::{EXTRAS, LIMITED_USERS, MEMORY_ONLY, SERVICES, Service};
 use crate::{archive, attrition};
 
 /// Holds the key of clusters that encrypt their data.
@@ -105,6 +105,16 @@ impl Setup {
         if is_bft(protocol) && !names_services {
             services = SERVICES.iter().filter(|service| service.name == "etcd").collect();
         }
+        let allows_authentication = services.iter().all(|it| it.allows_authentication());
+        let needs_authentication = options.service.iter().any(|name| name == LIMITED_USERS);
+        anyhow::ensure!(
+            allows_authentication || !needs_authentication,
+            "{LIMITED_USERS} cannot run with etcd-clients or a dialogue, which do not log in"
+        );
+        let has_authentication = (wants_authentication || needs_authentication) && allows_authentication;
+        let extras = choose_extras(seed, options, !names_services && !is_bft(protocol), has_authentication);
+        anyhow::ensure!(extras.is_empty() || !options.mirror, "--mirror cannot run with {}", extras[0].name);
+        services.extend(extras);
         let has_other = services.iter().any(|service| service.name != "etcd");
         anyhow::ensure!(!(is_bft(protocol) && has_other), "{protocol} runs only with --service etcd");
         if services.iter().any(|service| service.name == "admin-api") {
@@ -117,7 +127,6 @@ impl Setup {
         if rng.below(5) == 0 {
             flags.push(PEER_TLS.to_owned());
         }
-        let has_authentication = wants_authentication && services.iter().all(|it| it.allows_authentication());
         anyhow::ensure!(!(is_bft(protocol) && options.attrition), "{protocol} replaces no members");
         anyhow::ensure!(!(is_bft(protocol) && options.mirror), "{protocol} has no mirrors");
         Ok(Setup {
@@ -136,6 +145,10 @@ impl Setup {
 
     pub fn has_archive(&self) -> bool {
         self.flags.iter().any(|flag| flag == "--backup-continuous")
+    }
+
+    pub fn has_service(&self, name: &str) -> bool {
+        self.services.iter().any(|service| service.name == name)
     }
 
     /// Whether a service of this run uses this port.
@@ -171,6 +184,23 @@ fn choose_services(rng: &mut Rng, options: &Options, with_authentication: bool) 
         services.remove(rng.below(services.len() as u64) as usize);
     }
     services
+}
+
+/// They have a random stream of their own, so that a seed keeps all its other choices.
+fn choose_extras(
+    seed: u64,
+    options: &Options,
+    seed_chooses: bool,
+    has_authentication: bool,
+) -> Vec<&'static Service> {
+    let mut rng = random::rng(seed, Purpose::Setup, [2, 0, 0]);
+    let is_chosen = |extra: &&Service| {
+        let is_drawn = rng.below(3) == 0;
+        // Only a quarter of the seeds have authentication.
+        let is_drawn = if extra.name == LIMITED_USERS { has_authentication && !is_drawn } else { is_drawn };
+        (seed_chooses && is_drawn) || options.service.iter().any(|name| name == extra.name)
+    };
+    EXTRAS.iter().filter(is_chosen).collect()
 }
 
 /// Even seeds take turns, so that a short search runs every dialogue.

@@ -23,6 +23,15 @@ fn a_seed_with_logins_and_tls_holds_with_one_hash_in_two_processes() {
 }
 
 #[test]
+fn settings_limited_users_and_client_tls_hold_while_a_member_is_down() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("faults"), "at 1s for 9s crash n1").unwrap();
+    let extras = "--service settings --service limited-users --service client-tls";
+    let (code, output) = run(dir.path(), &format!("--seed 1 {extras} --schedule faults"));
+    assert_eq!(code, Some(0), "{output}");
+}
+
+#[test]
 fn keyspaces_survive_a_power_loss_of_all_members_and_the_trace_shows_it() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("faults"), "at 1s for 9s crash all point=sync").unwrap();

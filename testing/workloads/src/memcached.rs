@@ -46,14 +46,14 @@ impl Set for Items {
 }
 
 /// `command` ends with the item's flags.
-fn store(connection: &mut BufReader<TcpStream>, command: &str, value: &str) -> anyhow::Result<()> {
+pub(crate) fn store(connection: &mut BufReader<TcpStream>, command: &str, value: &str) -> anyhow::Result<()> {
     connection.get_mut().write_all(format!("{command} 0 {}\r\n{value}\r\n", value.len()).as_bytes())?;
     let reply = line(connection)?;
     ensure!(reply == "STORED", "`{command}` was answered with {reply:?}");
     Ok(())
 }
 
-fn line(connection: &mut BufReader<TcpStream>) -> anyhow::Result<String> {
+pub(crate) fn line(connection: &mut BufReader<TcpStream>) -> anyhow::Result<String> {
     let mut line = String::new();
     ensure!(connection.read_line(&mut line)? > 0, "the connection was closed");
     Ok(line.trim_end().to_owned())

@@ -1,5 +1,6 @@
 //! Connections that give up on a member which stands still, so that the client moves on.
 
+use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Mutex;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use crate::target::locked;
 const TIMEOUT: Duration = Duration::from_secs(8);
 
 static TOKEN: Mutex<Option<String>> = Mutex::new(None);
+static TUNNELS: Mutex<BTreeMap<SocketAddr, SocketAddr>> = Mutex::new(BTreeMap::new());
 
 /// Sets a token of `root`, with which this process's later connections log in. Clients of gRPC stay anonymous.
 pub fn set_token(token: Option<String>) {
@@ -23,9 +25,19 @@ pub fn token() -> Option<String> {
     locked(&TOKEN).clone()
 }
 
+/// From now on, this process's workloads reach each of these addresses through the local tunnel that it is mapped to.
+pub fn set_tunnels(tunnels: BTreeMap<SocketAddr, SocketAddr>) {
+    *locked(&TUNNELS) = tunnels;
+}
+
+/// Where to connect in order to reach `address`.
+pub(crate) fn route(address: SocketAddr) -> SocketAddr {
+    locked(&TUNNELS).get(&address).copied().unwrap_or(address)
+}
+
 /// Connects, with a time-out for that and for reads.
 pub fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    let stream = TcpStream::connect_timeout(&route(address), TIMEOUT)?;
     stream.set_nodelay(true)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     Ok(stream)
@@ -35,6 +47,10 @@ pub(crate) fn redis(address: SocketAddr) -> anyhow::Result<redis::Connection> {
     let mut connection = redis::Connection::over(connect(address)?);
     if let Some(token) = token() {
         connection.call(&format!("auth {token}"))?;
+    } else if route(address) != address {
+        // A tunnel accepts before it has reached the member. Clients that time their commands need an established connection.
+        connection.send_lines(&["ping"])?;
+        connection.read()?;
     }
     Ok(connection)
 }

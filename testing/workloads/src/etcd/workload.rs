@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use super::clients::{Clients, clock_bound};
 use super::judge::{Evidence, judge};
 use super::{Load, LoadOptions, Recorded};
-use crate::{Target, Workload};
+use crate::{Target, Workload, net};
 
 /// How long one round of writes through every member may take, and the pause after it.
 const PROBE_LIMIT: Duration = Duration::from_secs(1);
@@ -62,7 +62,7 @@ impl Workload for Etcd {
 
 impl Etcd {
     fn endpoints(&self, cluster: &Target) -> Vec<String> {
-        cluster.addresses(self.keyspace).iter().map(|it| format!("http://{it}")).collect()
+        cluster.addresses(self.keyspace).iter().map(|it| format!("http://{}", net::route(*it))).collect()
     }
 }
 

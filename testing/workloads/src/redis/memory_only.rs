@@ -1,8 +1,10 @@
-//! A keyspace with `--durability none`. It may lose everything, but only all at once, and it must say so.
+//! A keyspace with `--durability none`. It may lose everything, but only all at once and after half of its replicas have
+//! restarted, and it must say so.
 //!
 //! The first write to an empty keyspace names its *generation*, and every write increments a counter.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -22,6 +24,16 @@ const PAUSE: Duration = Duration::from_millis(150);
 pub struct MemoryOnly {
     keyspace: &'static str,
     admin: Client,
+    restarts: fn() -> Vec<Restart>,
+}
+
+/// The end of a process that ran a replica of the keyspace.
+#[derive(Clone, Copy, Debug)]
+pub struct Restart {
+    /// Its machine.
+    pub host: Ipv4Addr,
+    /// When it ended, or was told to.
+    pub at: Instant,
 }
 
 /// The answered calls, and what the cluster has admitted.
@@ -31,18 +43,47 @@ pub struct Generations {
     calls: BTreeMap<Option<u64>, Vec<CounterCall>>,
     increments_sent: u64,
     times_emptied: u64,
+    replicas: usize,
+    /// Those since the clients began.
+    restarts: Vec<Restart>,
 }
 
 impl MemoryOnly {
-    /// Asks the first member of `cluster` how often the keyspace was emptied.
-    pub fn new(keyspace: &'static str, cluster: &Cluster) -> MemoryOnly {
-        MemoryOnly { keyspace, admin: cluster.althing(0) }
+    /// Asks the first member of `cluster` how often the keyspace was emptied. `restarts` returns all that have happened.
+    pub fn new(keyspace: &'static str, cluster: &Cluster, restarts: fn() -> Vec<Restart>) -> MemoryOnly {
+        MemoryOnly { keyspace, admin: cluster.althing(0), restarts }
     }
 
-    fn times_emptied(&self) -> anyhow::Result<u64> {
+    /// How often the keyspace was emptied, and its number of replicas.
+    fn describe(&self) -> anyhow::Result<(u64, usize)> {
         let shown = self.admin.json(&format!("keyspace show {} --json", self.keyspace))?;
         ensure!(shown["options"]["durability"] == "none", "the keyspace is {shown}");
-        Ok(shown["options"]["times-emptied"].as_str().unwrap_or("0").parse()?)
+        let replicas = shown["replicas"].as_u64().context("the keyspace is not placed")?;
+        Ok((shown["options"]["times-emptied"].as_str().unwrap_or("0").parse()?, replicas.try_into()?))
+    }
+}
+
+impl Generations {
+    /// A generation that clients saw gone must have lost half of its replicas by then. One of them restarted after the generation's
+    /// last write, since that still had a quorum.
+    fn check_loss(&self, name: u64, calls: &[CounterCall]) -> anyhow::Result<()> {
+        let begun = calls.iter().map(|call| call.answered).min();
+        let others =
+            self.calls.iter().filter(|(other, _)| **other != Some(name)).flat_map(|(_, calls)| calls);
+        let later = others.filter(|call| begun < Some(call.sent));
+        let Some(gone) = later.map(|call| call.answered).min() else { return Ok(()) };
+        let restarts = || self.restarts.iter().filter(|restart| restart.at < gone);
+        let (hosts, replicas) = (BTreeSet::from_iter(restarts().map(|restart| restart.host)), self.replicas);
+        ensure!(
+            2 * hosts.len() >= replicas,
+            "generation {name} was lost, although of its {replicas} replicas only {hosts:?} had restarted"
+        );
+        let written = calls.iter().filter(|call| call.increments).map(|call| call.sent).max();
+        ensure!(
+            restarts().any(|restart| written <= Some(restart.at)),
+            "generation {name} was lost, although no replica restarted after its last write"
+        );
+        Ok(())
     }
 }
 
@@ -59,7 +100,7 @@ impl Workload for MemoryOnly {
             locked(&history).calls.entry(generation).or_default().push(call);
             anyhow::Ok(())
         };
-        let keyspace = self.keyspace;
+        let (keyspace, started) = (self.keyspace, Instant::now());
         std::thread::scope(|scope| {
             for is_write in [true, true, false] {
                 let call = &call;
@@ -67,12 +108,14 @@ impl Workload for MemoryOnly {
             }
         });
         cluster.read_everywhere(keyspace, |member| call(&mut net::redis(member)?, false))?;
-        let (calls, times_emptied) =
-            (std::mem::take(&mut locked(&history).calls), eventually(|| self.times_emptied())?);
-        Ok(Generations { calls, increments_sent: increments.into_inner(), times_emptied })
+        let calls = std::mem::take(&mut locked(&history).calls);
+        let (times_emptied, replicas) = eventually(|| self.describe())?;
+        let restarts = (self.restarts)().into_iter().filter(|restart| restart.at >= started).collect();
+        Ok(Generations { calls, increments_sent: increments.into_inner(), times_emptied, replicas, restarts })
     }
 
-    fn check(Generations { calls, increments_sent, times_emptied }: &Generations) -> anyhow::Result<String> {
+    fn check(history: &Generations) -> anyhow::Result<String> {
+        let Generations { calls, increments_sent, times_emptied, .. } = history;
         let mut spans = Vec::new();
         for (name, calls) in calls.iter().filter_map(|(name, calls)| Some(((*name)?, calls))) {
             check_counter(calls, *increments_sent).with_context(|| format!("in generation {name}"))?;
@@ -98,6 +141,9 @@ impl Workload for MemoryOnly {
             losses <= *times_emptied,
             "the data was lost {losses} times, and the cluster reports {times_emptied}"
         );
+        for &(.., name) in &spans {
+            history.check_loss(name, &calls[&Some(name)])?;
+        }
         Ok(format!("{} generations followed each other; emptied {times_emptied} times", spans.len()))
     }
 }
@@ -123,10 +169,21 @@ fn exchange(connection: &mut Connection, name: Option<u64>) -> anyhow::Result<(O
 mod tests {
     use super::*;
 
-    /// Calls one after the other, each with the generation and the counter that it saw.
+    /// Reads one after the other, each with the generation and the counter that it saw. Two of three replicas restart at the start.
     fn holds(seen: &[(Option<u64>, u64)], times_emptied: u64) -> bool {
-        let (mut history, start) =
-            (Generations { increments_sent: 9, times_emptied, ..Default::default() }, Instant::now());
+        MemoryOnly::check(&history(seen, times_emptied, &[(1, 0), (2, 0)])).is_ok()
+    }
+
+    /// Call `n` lasts from second `2n` to `2n + 1`. A restart is a host and a second.
+    fn history(seen: &[(Option<u64>, u64)], times_emptied: u64, restarts: &[(u8, u64)]) -> Generations {
+        let start = Instant::now();
+        let restart = |&(host, second): &(u8, u64)| Restart {
+            host: Ipv4Addr::new(10, 0, 0, host),
+            at: start + Duration::from_secs(second),
+        };
+        let restarts = restarts.iter().map(restart).collect();
+        let mut history =
+            Generations { increments_sent: 9, times_emptied, replicas: 3, restarts, ..Default::default() };
         for (&(generation, value), turn) in seen.iter().zip(0..) {
             let [sent, answered] =
                 [2 * turn, 2 * turn + 1].map(|seconds| start + Duration::from_secs(seconds));
@@ -137,7 +194,22 @@ mod tests {
                 value,
             });
         }
-        MemoryOnly::check(&history).is_ok()
+        history
+    }
+
+    #[test]
+    fn a_loss_needs_the_restart_of_half_of_the_replicas() {
+        let holds = |restarts: &[(u8, u64)]| {
+            // The last write is sent in second 2, and the keyspace is seen empty in second 5.
+            let mut history = history(&[(Some(0), 1), (Some(0), 2), (None, 0)], 1, restarts);
+            history.calls.values_mut().flatten().for_each(|call| call.increments = call.value > 0);
+            MemoryOnly::check(&history).is_ok()
+        };
+        assert!(holds(&[(1, 3), (2, 3)]));
+        assert!(holds(&[(1, 0), (2, 3)]), "the first may not have had its vote back");
+        assert!(!holds(&[]) && !holds(&[(1, 3)]) && !holds(&[(1, 3), (1, 4)]), "a minority restarted");
+        assert!(!holds(&[(1, 3), (2, 6)]), "the second restart came after the loss");
+        assert!(!holds(&[(1, 0), (2, 1)]), "the keyspace had a quorum after both restarts");
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub use channel::Channel;
 pub use expiry::Expiry;
 pub use keys::RedisKeys;
 pub use listings::Listings;
-pub use memory_only::MemoryOnly;
+pub use memory_only::{MemoryOnly, Restart};
 pub use removals::Removals;
 pub use scripts::Scripts;
 pub use sentinels::Sentinels;
