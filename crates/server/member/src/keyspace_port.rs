@@ -86,7 +86,7 @@ pub async fn create_needed(context: Context, name: &str, model: &str, awaited: A
             _ if logged.as_ref() == Some(&error) => {}
             // It can be created once an operator has deleted the other.
             KeyspaceError::OtherModel { .. } => note_unserved(&context, name, &error),
-            _ => tracing::warn!("--listen needs the keyspace {name:?}, which cannot be created yet: {error}"),
+            _ => tracing::warn!("--listen is waiting for the keyspace {name:?}: {error}"),
         }
         logged = Some(error);
         awaited.take_if(|_| started.elapsed() > AWAITED_MAX);

@@ -262,9 +262,7 @@ impl Keyspaces {
                 )));
             }
             let opened = tokio::time::timeout(self.timeout(), self.wait_for(name)).await;
-            opened.map_err(|_| {
-                KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member"))
-            })
+            opened.map_err(|_| self.not_ready(name))
         })
     }
 

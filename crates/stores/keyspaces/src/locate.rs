@@ -101,9 +101,15 @@ impl Keyspaces {
                 .keyspace(name)
                 .ok_or_else(|| KeyspaceError::NotFound(name.to_owned()))?;
             let located = tokio::time::timeout(self.timeout(), self.wait_until_ready(name)).await;
-            located.map_err(|_| {
-                KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member"))
-            })
+            located.map_err(|_| self.not_ready(name))
         })
+    }
+
+    /// The error for a keyspace that exists, and that this member does not serve yet.
+    pub(crate) fn not_ready(&self, name: &str) -> KeyspaceError {
+        // The host publishes its first catalog when it has opened all replicas.
+        let is_starting = self.0.running.borrow().catalog.is_none();
+        let why = if is_starting { ", which is still loading its keyspaces" } else { "" };
+        KeyspaceError::Unavailable(format!("keyspace {name:?} is not ready on this member{why}"))
     }
 }
