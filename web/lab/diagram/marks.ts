@@ -6,7 +6,7 @@ import { wordingOf } from "../model/services";
 import { field, type TraceEvent } from "../model/trace";
 import { answerText, requestText } from "../model/words";
 import type { Color, Pen } from "./pen";
-import { AXIS, HEADROOM, pointOf, type Point, type Scene } from "./scene";
+import { AXIS, GUTTER, HEADROOM, pointOf, type Point, type Scene } from "./scene";
 
 /** With more marks of a kind in view they are small, and have no captions. */
 const DETAILED_MARKS_MAX = 50;
@@ -101,10 +101,12 @@ class Marker {
 
   private caption(text: string, { x, y }: Point, color: Color): void {
     const width = this.pen.measure(text, CAPTION_STYLE) + 6;
-    if (x - width / 2 >= (this.captionsEnd.get(y) ?? 0)) {
-      this.captionsEnd.set(y, x + width / 2);
-      this.pen.box(x - width / 2, y - 21, width, 12, "surface", 0.88, 4);
-      this.pen.text(text, { x, y: y - 14.5 }, color, CAPTION_STYLE);
+    // The names of the lanes would cover what is further left.
+    const left = Math.max(x - width / 2, GUTTER);
+    if (left >= (this.captionsEnd.get(y) ?? 0)) {
+      this.captionsEnd.set(y, left + width);
+      this.pen.box(left, y - 21, width, 12, "surface", 0.88, 4);
+      this.pen.text(text, { x: left + width / 2, y: y - 14.5 }, color, CAPTION_STYLE);
     }
   }
 }

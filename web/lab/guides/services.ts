@@ -97,7 +97,7 @@ export const FENCE: Guide = {
     },
     {
       title: "Two nodes believe that they hold the lock",
-      text: "The lease has run out, so the leader has had n2's key deleted. n3 is now first in the queue, holds the lock, and has written report. n2 is still paused, and still believes that the lock is its own.",
+      text: "The lease has run out, so the leader has had n2's key deleted. n3 is now first in the queue, holds the lock, and has written the key report. n2 is still paused, and still believes that the lock is its own.",
       at: 5.7,
       span: 2,
       hide: ["election", "request", "reply", "background"],
@@ -111,7 +111,7 @@ export const FENCE: Guide = {
     },
     {
       title: "The fence stops the write",
-      text: "The store accepts a guarded write only if the key with that fence still exists, and checks this in the same step as the write. n2's write gets into the log, but is refused there, and report keeps the value of n3. The lease lets others go on; the fence keeps the data safe.",
+      text: "The store accepts a guarded write only if the key with that fence still exists, and checks this in the same step as the write. n2's write gets into the log, but is refused there, and the key report keeps the value of n3. The lease lets others go on; the fence keeps the data safe.",
       at: 6.85,
       span: 0.7,
       hide: ["election", "request", "reply", "background"],
