@@ -39,12 +39,14 @@ impl Failing {
                 .filter(|(_, failure)| now.saturating_duration_since(failure.since) > FAILING_FOR_MAX)
         };
         let (gid, oldest) = lasting().min_by_key(|(_, failure)| failure.since)?;
-        let mut cause =
-            format!("sagas whose calls have failed for over {FAILING_FOR_MAX:?}: {}", lasting().count());
-        let named = oldest.error.as_ref().map_or("", |error| {
-            cause += &format!("; the first is {gid}: {error}");
-            gid
-        });
+        let failed = format!("has been failing for over {} s", FAILING_FOR_MAX.as_secs());
+        let (mut cause, named) = match &oldest.error {
+            Some(error) => (format!("saga {gid} {failed}: {error}"), gid.as_str()),
+            None => (format!("a saga {failed}"), ""),
+        };
+        if let others @ 1.. = lasting().count() - 1 {
+            cause += &format!(" (and {others} more)");
+        }
         let advice = "start or repair the service that they call; the dashboard's page Sagas shows each call";
         Some(Condition::warning("sagas_failing", cause, advice).about("saga", named))
     }
@@ -89,9 +91,13 @@ mod tests {
         let tracked = failing.track("order-1");
         tracked.set(Some("connection refused"), false);
         assert_eq!(failing.condition(Instant::now()), None);
-        assert!(later().unwrap().ends_with(": 1; the first is order-1: connection refused"));
+        assert_eq!(later().unwrap(), "saga order-1 has been failing for over 30 s: connection refused");
         tracked.set(Some("connection refused"), true);
-        assert!(later().unwrap().ends_with(": 1"));
+        assert_eq!(later().unwrap(), "a saga has been failing for over 30 s");
+        let second = failing.track("order-2");
+        second.set(Some("timed out"), false);
+        assert!(later().unwrap().ends_with(" (and 1 more)"));
+        drop(second);
         tracked.set(None, false);
         assert_eq!(later(), None);
         tracked.set(Some("timed out"), false);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_proto::etcdserverpb as pb;
 use metrics::{Counter, HistogramSnapshot};
-use serving::health::{Report, Requests};
+use serving::health::{Condition, Report, Requests};
 use serving::prometheus::{Collector, Text};
 use tonic::Code;
 
@@ -63,9 +63,12 @@ impl Collector for Inspector {
     /// The API writes its own series.
     fn write_metrics(&self, _: &mut Text) {}
 
-    /// The key-value requests in all keyspaces that exist now.
+    /// The key-value requests in all keyspaces that exist now, and those that are full. `default` has an alarm for that instead.
     fn report_health(&self, report: &mut Report) {
         for context in self.contexts().iter().flat_map(|contexts| contexts.all()) {
+            if let Some(other) = context.other.as_ref().filter(|_| context.quota.is_exceeded()) {
+                report.add(keyspace_full(&other.group.keyspace));
+            }
             for rpc in
                 WRITES.iter().chain(&[Method::Range]).map(|method| &context.metrics.rpcs[*method as usize])
             {
@@ -78,4 +81,12 @@ impl Collector for Inspector {
             }
         }
     }
+}
+
+fn keyspace_full(name: &str) -> Condition {
+    let cause = format!("the keyspace {name} is full, and refuses writes");
+    let advice = format!(
+        "raise its quota with althing keyspace update {name} --quota SIZE, or delete keys and compact"
+    );
+    Condition::critical("keyspace_full", cause, advice).in_keyspace(name)
 }

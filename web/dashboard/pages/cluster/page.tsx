@@ -58,7 +58,7 @@ function Summary({ overview, history, findings, problems }: { overview: Overview
       <Tile name="Errors" tone={errors ? "bad" : undefined} note="per second, all services">
         {rate(errors)}
       </Tile>
-      <Tile name="Members up" tone={up < members.length ? "warning" : undefined} note={plural(keyspaces.length, "keyspace")}>
+      <Tile name="Members up" tone={up === members.length ? undefined : leader ? "warning" : "bad"} note={plural(keyspaces.length, "keyspace")}>
         {up} of {members.length}
       </Tile>
       <Tile name="Leader" tone={leader ? undefined : "bad"} note={`${main?.consensus ?? ""}, term ${term}`}>

@@ -7,7 +7,7 @@ import type { Session } from "../../lib/api";
 import { integer, percent, plural } from "../../lib/format";
 import { link } from "../../lib/location";
 import { type Polled, usePoll } from "../../lib/poll";
-import type { EventList } from "../anomalies/model";
+import type { EventList, Incident } from "../anomalies/model";
 import { isDown, useServices } from "../services/summary";
 import { errorShare, useTraffic } from "../services/traffic";
 import type { Diagnosis, Examination } from "./findings";
@@ -67,15 +67,32 @@ export function useProblems(session: Session, doctor: Polled<Examination>): Prob
     if (cause) {
       cause.effects = [...(cause.effects ?? []), text];
     } else {
-      problems.push({ about: "route", text, href: link("services", { filter: name }), tone: "bad" });
+      problems.push({ about: "route", text, routes: [name], href: link("services", { filter: name }), tone: "bad" });
     }
   }
-  for (const { id, kind, summary, ended_ms } of anomalies?.events ?? []) {
-    if (ended_ms === null && !anomalies?.silenced?.includes(id)) {
-      problems.push({ about: kind, text: summary, href: link("anomalies"), tone: "warning" });
+  for (const incident of anomalies?.events ?? []) {
+    if (incident.ended_ms !== null || anomalies?.silenced?.includes(incident.id)) {
+      continue;
+    }
+    const cause = problems.find((problem) => explains(problem, incident));
+    if (cause) {
+      cause.effects = [...(cause.effects ?? []), incident.summary];
+    } else {
+      problems.push({ about: incident.kind, text: incident.summary, href: link("anomalies"), tone: "warning" });
     }
   }
   return problems.toSorted((a, b) => Number(b.tone === "bad") - Number(a.tone === "bad"));
+}
+
+/** Whether an anomaly only repeats a problem: that a route fails, or that members do not answer. */
+function explains({ about, text, routes, tone }: Problem, { cause, member, route }: Incident): boolean {
+  if (cause === "route_errors") {
+    return route !== null && routes !== undefined && routes.includes(route);
+  }
+  if (about !== "member" || !/ do(es)? not answer/.test(text) || !cause.startsWith("member_")) {
+    return false;
+  }
+  return text.split(/,? /).includes(member ?? "") || (cause === "member_isolated" && tone === "bad");
 }
 
 function linkTo({ subject }: Diagnosis): string | undefined {

@@ -3,7 +3,7 @@
 use consensus_dispatch::ProtocolName;
 
 use super::facts::{Facts, Finding, Member, Origin};
-use super::problems::MEMBERS_DOWN;
+use super::problems::{CONDITION, MEMBERS_DOWN};
 use client::{CallError, Cause};
 use report::output::size;
 use serving::health::Condition;
@@ -16,6 +16,9 @@ pub const QUOTA_USED_MAX: f64 = 0.8;
 
 /// How to get space back.
 const FREE_SPACE: &str = "delete keys, then althing compact REVISION and althing defrag --cluster";
+
+/// The key of the findings about the quota of `default`.
+const QUOTA_REACHED: &str = "quota reached";
 
 /// What to do when members hold different states.
 const REPLACE_DIVERGED: &str =
@@ -165,10 +168,15 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
     for (member, state) in facts.answering() {
         let name = &member.name;
         for error in state.errors.iter().filter(|error| !error.contains("no leader")) {
-            let next = match error {
-                error if error.contains("NOSPACE") => {
-                    format!("make room: {FREE_SPACE}; then althing alarm disarm")
+            if error.contains("NOSPACE") {
+                // Every member lists a replicated alarm.
+                let alarm = no_space(facts, member, error);
+                if !findings.contains(&alarm) {
+                    findings.push(alarm);
                 }
+                continue;
+            }
+            let next = match error {
                 error if error.contains("CORRUPT") => {
                     format!("{REPLACE_DIVERGED}; then althing alarm disarm")
                 }
@@ -210,9 +218,18 @@ fn complaints(facts: &Facts) -> Vec<Finding> {
     findings
 }
 
+/// `error` is etcd's `memberID:ID alarm:NOSPACE`. The member that it names need not be the `reporter`.
+fn no_space(facts: &Facts, reporter: &Member, error: &str) -> Finding {
+    let is_named = |member: &&Member| error.starts_with(&format!("memberID:{} ", member.id));
+    let member = facts.members.iter().flatten().find(is_named).unwrap_or(reporter);
+    let what = format!("{} has reached its quota, and refuses writes (alarm NOSPACE)", member.name);
+    let next = format!("make room: {FREE_SPACE}; or raise --quota-backend-bytes; then althing alarm disarm");
+    Finding::wrong("alarm", what, next).critical().merged_as(QUOTA_REACHED).concerning_member(member)
+}
+
 fn of_condition(member: &Member, condition: &Condition) -> Finding {
     let Condition { name, severity, keyspace, subject, route, cause, advice } = condition;
-    let finding = Finding::wrong("condition", format_args!("{}: {cause}", member.name), advice);
+    let finding = Finding::wrong(CONDITION, format_args!("{}: {cause}", member.name), advice);
     let (finding, thing) = match (subject, keyspace) {
         (Some(subject), _) => (finding.concerning(&subject.kind, &subject.id), subject.id.as_str()),
         (None, Some(keyspace)) => (finding.concerning("keyspace", keyspace), keyspace.as_str()),
@@ -244,6 +261,8 @@ fn quota(facts: &Facts) -> Finding {
     let next =
         format!("{FREE_SPACE}; or serve with --auto-compaction-retention or a larger --quota-backend-bytes");
     Finding::wrong("quota", format_args!("{what}; writes are refused above the quota"), next)
+        .merged_as(QUOTA_REACHED)
+        .concerning_member(member)
 }
 
 fn versions(facts: &Facts) -> Finding {
@@ -359,7 +378,7 @@ mod tests {
         change(&mut facts, 2, |state| state.leader = 2);
         says(&facts, "leader: the members disagree");
         change(&mut facts, 2, |state| state.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
-        says(&facts, "alarm: n2: memberID:2 alarm:NOSPACE => make room");
+        says(&facts, "alarm: n2 has reached its quota, and refuses writes (alarm NOSPACE) => make room");
     }
 
     #[test]

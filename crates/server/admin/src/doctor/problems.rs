@@ -13,6 +13,9 @@ pub const MEMBERS_DOWN: &str = "members down";
 /// The key of the broken links between members that are up.
 pub const LINKS_BROKEN: &str = "links broken";
 
+/// The topic of what a member reports about itself. Such a finding begins with the member's name and a colon.
+pub const CONDITION: &str = "condition";
+
 /// One cause, with everything that follows from it.
 #[derive(Debug)]
 pub struct Problem<'a> {
@@ -76,15 +79,15 @@ impl Problem<'_> {
 
     /// As the route returns it.
     pub fn to_json(&self) -> Value {
-        let Finding { about, what, remedy, subject, .. } = self.causes[0];
-        let (cause, others) = match self.names_of_members_down()[..] {
+        let Finding { about, remedy, subject, .. } = self.causes[0];
+        let mut effects = match self.names_of_members_down()[..] {
             [ref first @ .., last] if !first.is_empty() => {
-                (format!("{} and {last} do not answer", first.join(", ")), &[][..])
+                vec![format!("{} and {last} do not answer", first.join(", "))]
             }
-            _ => (what.clone(), &self.causes[1..]),
+            _ => lines(&self.causes),
         };
-        let effects: Vec<&str> =
-            others.iter().chain(&self.effects).map(|finding| finding.what.as_str()).collect();
+        let cause = effects.remove(0);
+        effects.extend(lines(&self.effects));
         let subject = subject.as_ref().map(|Subject { kind, id, .. }| json!({ "kind": kind, "id": id }));
         let severity = self.severity().word();
         let routes: BTreeSet<&str> =
@@ -101,8 +104,31 @@ impl Problem<'_> {
 
     fn names_of_members_down(&self) -> Vec<&str> {
         let causes = self.causes.iter().filter(|_| self.has_key(MEMBERS_DOWN));
-        causes.filter_map(|finding| Some(finding.subject.as_ref()?.name.as_str())).collect()
+        let mut names: Vec<_> =
+            causes.filter_map(|finding| Some(finding.subject.as_ref()?.name.as_str())).collect();
+        names.sort_unstable();
+        names
     }
+}
+
+/// The texts of `findings`. A condition that several members report is one line, which begins with their names.
+fn lines(findings: &[&Finding]) -> Vec<String> {
+    let mut lines: Vec<(Vec<&str>, &str)> = Vec::new();
+    for Finding { about, what, .. } in findings {
+        let Some((member, text)) = what.split_once(": ").filter(|_| *about == CONDITION) else {
+            lines.push((Vec::new(), what));
+            continue;
+        };
+        match lines.iter_mut().find(|(members, known)| !members.is_empty() && *known == text) {
+            Some((members, _)) => members.push(member),
+            None => lines.push((vec![member], text)),
+        }
+    }
+    let line = |(mut members, text): (Vec<&str>, &str)| {
+        members.sort_unstable();
+        if members.is_empty() { text.to_owned() } else { format!("{}: {text}", members.join(", ")) }
+    };
+    lines.into_iter().map(line).collect()
 }
 
 #[cfg(test)]
@@ -158,9 +184,25 @@ mod tests {
             );
         }
         let [full, backup] = &ranked(&facts)[..] else { panic!("{:?}", ranked(&facts)) };
-        assert_eq!([&full["cause"], &backup["cause"]], ["n1: cache is full", "n1: the backup failed"]);
+        assert_eq!(
+            [&full["cause"], &backup["cause"]],
+            ["n1, n2, n3: cache is full", "n1: the backup failed"]
+        );
         assert_eq!(full["subject"], json!({ "kind": "keyspace", "id": "cache" }));
-        assert_eq!(full["effects"].as_array().unwrap().len(), 5);
+        assert_eq!(full["effects"], json!(["n1, n2, n3: 9 redis requests failed"]));
+    }
+
+    #[test]
+    fn a_reached_quota_is_one_outage_that_names_the_full_member() {
+        let mut facts = healthy();
+        change(&mut facts, 2, |state| state.size_bytes = 1100 << 20);
+        for id in 1..=3 {
+            change(&mut facts, id, |state| state.errors = vec!["memberID:2 alarm:NOSPACE ".to_owned()]);
+        }
+        let [full] = &ranked(&facts)[..] else { panic!("{:?}", ranked(&facts)) };
+        assert_eq!(full["cause"], "n2 has reached its quota, and refuses writes (alarm NOSPACE)");
+        assert_eq!([&full["severity"], &full["subject"]["id"]], ["critical", "2"]);
+        assert_eq!(full["effects"].as_array().unwrap().len(), 1);
     }
 
     #[test]
@@ -189,6 +231,6 @@ mod tests {
             report(&mut facts, id, Condition::critical("requests_failing", "9 failed", "look"));
         }
         let causes: Vec<Value> = ranked(&facts).iter().map(|problem| problem["cause"].clone()).collect();
-        assert_eq!(causes, ["n1: cart", "n1: search", "n1: 9 failed"]);
+        assert_eq!(causes, ["n1: cart", "n1: search", "n1, n2: 9 failed"]);
     }
 }

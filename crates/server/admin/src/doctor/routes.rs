@@ -1,7 +1,7 @@
 //! Serves `/althing/v1/doctor`: the same findings, from facts that a member gathers over the peer port.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
 use etcd::Inspector;
@@ -99,25 +99,29 @@ impl DoctorRoutes {
     }
 
     async fn members(&self) -> Vec<Member> {
-        let asked_at = SystemTime::now();
         let members = self.host.members();
-        let answers = join_all(members.iter().map(|member| self.ask(member.id))).await;
-        let examine = |(member, answer): (MemberInfo, Result<Description, Cause>)| {
-            let id = member.id.0;
-            let state = match answer {
-                Ok(answer) => Ok(answer.into_state(asked_at, self.round_trip(id))),
-                Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
-                Err(_) if id == self.host.member_id() => {
-                    Err(CallError::unreachable("it cannot read its own state"))
-                }
-                Err(_) => {
-                    Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
-                }
-            };
-            let (is_learner, has_started) = (member.is_learner(), member.is_started());
-            let name = if has_started { member.name } else { format!("{id:x}") };
-            Member { id, name, is_learner, has_started, state }
+        let ask = |id| async move {
+            let (asked_at, started) = (SystemTime::now(), Instant::now());
+            (self.ask(id).await, asked_at + started.elapsed() / 2)
         };
+        let answers = join_all(members.iter().map(|member| ask(member.id))).await;
+        let examine =
+            |(member, (answer, told_at)): (MemberInfo, (Result<Description, Cause>, SystemTime))| {
+                let id = member.id.0;
+                let state = match answer {
+                    Ok(answer) => Ok(answer.into_state(told_at, self.round_trip(id))),
+                    Err(Cause::Disconnected) => Err(CallError::unreachable("there is no connection to it")),
+                    Err(_) if id == self.host.member_id() => {
+                        Err(CallError::unreachable("it cannot read its own state"))
+                    }
+                    Err(_) => {
+                        Err(CallError::unreachable("it is paused, overloaded, cut off, or an older version"))
+                    }
+                };
+                let (is_learner, has_started) = (member.is_learner(), member.is_started());
+                let name = if has_started { member.name } else { format!("{id:x}") };
+                Member { id, name, is_learner, has_started, state }
+            };
         members.into_iter().zip(answers).map(examine).collect()
     }
 
@@ -140,12 +144,15 @@ impl DoctorRoutes {
         Some(Description { status, told: tokio::task::spawn_blocking(move || read()).await.ok()? })
     }
 
-    /// The mean of the transport's own probes; zero to this member itself.
+    /// From the transport's own probes; zero to this member itself.
     fn round_trip(&self, id: u64) -> Duration {
         let peers = self.keyspaces.default_store().metrics().peers();
         let probes = peers.iter().find(|(peer, _)| peer.0 == id).map(|(_, peer)| peer.round_trip.snapshot());
-        let mean = probes.map_or(0.0, |probes| probes.sum_seconds / probes.count.max(1) as f64);
-        Duration::from_secs_f64(mean)
+        let Some(probes) = probes else { return Duration::ZERO };
+        let mean = probes.sum_seconds / probes.count.max(1) as f64;
+        // One pause of the peer would raise the mean for a long time, so the median's bucket caps it.
+        let median = probes.buckets.iter().find(|(_, count)| 2 * count >= probes.count);
+        Duration::from_secs_f64(median.map_or(mean, |(bound, _)| mean.min(*bound)))
     }
 }
 
@@ -167,7 +174,7 @@ impl Description {
         Some(Description { status, told: (Codec::JSON.decode)(bytes)? })
     }
 
-    fn into_state(self, asked_at: SystemTime, round_trip: Duration) -> State {
-        members::state(self.status.into(), round_trip, self.told, asked_at + round_trip / 2)
+    fn into_state(self, told_at: SystemTime, round_trip: Duration) -> State {
+        members::state(self.status.into(), round_trip, self.told, told_at)
     }
 }
