@@ -41,6 +41,11 @@ pub trait Consensus:
         false
     }
 
+    /// Whether `message` only tells a follower of a commit. A driver may delay it until the next entry.
+    fn is_commit_notice(_message: &Self::Message) -> bool {
+        false
+    }
+
     /// How many more bytes of commands this replica accepts before it answers [`Refusal::Busy`]. The server sheds load by this number,
     /// not by the length of a queue.
     fn credit(&self) -> u64;

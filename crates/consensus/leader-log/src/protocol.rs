@@ -108,6 +108,11 @@ macro_rules! protocol {
                 <Self as $crate::Core>::is_lazy(stored, meta)
             }
 
+            fn is_commit_notice(message: &$message) -> bool {
+                type Own = $message;
+                matches!(message, Own::Common($crate::Common::Commit { .. }))
+            }
+
             fn credit(&self) -> u64 {
                 self.proposal_credit()
             }

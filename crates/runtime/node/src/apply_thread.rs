@@ -11,8 +11,8 @@
 //! Invariants:
 //! - `ApplyInOrder`: entries are applied in slot order, each once. Those that the state already holds are skipped.
 //! - `BindingBeforeReply`: the binding is told of a batch before any client gets a reply from it.
-//! - `InlineApplyIsSmall`: a combiner with [`BlockingBudget::Medium`] applies only small commands. It does no maintenance and never
-//!   waits for the engine.
+//! - `InlineApplyIsSmall`: a combiner with less than [`BlockingBudget::Long`] applies only small commands. It does no maintenance and
+//!   never waits for the engine.
 //! - `CheckpointsOnOwnThread`: no combiner handles a checkpoint. A peer reader that installed one would read nothing for minutes; the
 //!   leader would drop the log that it kept for this member, and would have to send the state again.
 
@@ -286,7 +286,11 @@ impl<B: Binding> ApplyThread<B> {
         let report =
             AppliedReport { upto: self.applier.applied().0, bytes: pending.bytes, own, skipped: false };
         self.node.core.applied(report, self.budget);
-        self.node.checkpoints.applied(&self.applier, pending.bytes).map_err(|error| self.failed(&error))?;
+        let may_block = self.budget != BlockingBudget::Short;
+        self.node
+            .checkpoints
+            .applied(&self.applier, pending.bytes, may_block)
+            .map_err(|error| self.failed(&error))?;
         if is_removed {
             self.node.shared.removed(); // last, so that the client that requested the removal is answered before the core stops
         }
@@ -367,9 +371,10 @@ impl<B: Binding> Worker for ApplyThread<B> {
     const NAME: &'static str = "apply";
 
     fn work(&mut self, budget: BlockingBudget) -> bool {
-        if budget == BlockingBudget::Medium {
+        if matches!(budget, BlockingBudget::Short | BlockingBudget::Medium) {
             if self.binding.maintenance_due(self.applier.machine()).is_some()
                 || self.node.shared.store.engine().is_some_and(StateEngine::is_busy)
+                || (budget == BlockingBudget::Short && self.node.checkpoints.is_mark_due())
             {
                 return true; // its owner will do it (`InlineApplyIsSmall`)
             }

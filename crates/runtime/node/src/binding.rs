@@ -31,6 +31,9 @@ pub trait Binding: Send + 'static {
     /// The machine.
     type Machine: StateMachine;
 
+    /// Whether a command with a [`cost`](Binding::cost) waits neither for a disk nor for a long read. Any thread may then apply it.
+    const NEVER_BLOCKS: bool = false;
+
     /// Where the state lives. Called again if the first state turns out to be damaged.
     fn source(&self) -> Source<Self::Machine>;
 

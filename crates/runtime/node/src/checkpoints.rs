@@ -194,16 +194,17 @@ impl Checkpoints {
     }
 
     /// Bounds the memory and the time that a restart would need for a batch of `bytes` that was just applied.
-    fn bound_replay<M: StateMachine>(&mut self, applier: &Applier<M>, bytes: u64) -> Result<(), Fatal> {
+    fn bound_replay<M: StateMachine>(
+        &mut self,
+        applier: &Applier<M>,
+        bytes: u64,
+        may_block: bool,
+    ) -> Result<(), Fatal> {
         let (StateStore::File(file), Some(member)) = (&self.shared.store, &self.shared.member_dir) else {
             return Ok(());
         };
         self.unmarked = (self.unmarked.0 + 1, self.unmarked.1 + bytes);
-        // A small state moves it sooner, since a restart then finds a shorter replay worth a checkpoint.
-        let is_due = self.unmarked.0 >= MARK_BATCHES
-            || self.unmarked.1 >= MARK_BYTES
-            || (self.due.is_some() && self.unmarked.1 >= file.size_bytes() / 4);
-        if is_due {
+        if may_block && self.is_mark_due() {
             AppliedMark::of(applier).write(member);
             self.unmarked = (0, 0);
         }
@@ -222,15 +223,30 @@ impl Checkpoints {
         Ok(())
     }
 
+    /// Whether the next batch must write the [`AppliedMark`].
+    pub(crate) fn is_mark_due(&self) -> bool {
+        let StateStore::File(file) = &self.shared.store else { return false };
+        let (batches, bytes) = self.unmarked;
+        // A small state moves it sooner, since a restart then finds a shorter replay worth a checkpoint.
+        batches >= MARK_BATCHES
+            || bytes >= MARK_BYTES
+            || (self.due.is_some() && bytes > 0 && bytes >= file.size_bytes() / 4)
+    }
+
     /// The time that this run has spent on applying entries.
     fn apply_time(&self) -> Duration {
         self.shared.metrics.state_write.sum()
     }
 
-    /// Counts `bytes` of applied entries, and takes a checkpoint if one is due.
-    pub(crate) fn applied<M: StateMachine>(&mut self, applier: &Applier<M>, bytes: u64) -> Result<(), Fatal> {
+    /// Counts `bytes` of applied entries, and takes a checkpoint if one is due. It writes a file only if it `may_block`.
+    pub(crate) fn applied<M: StateMachine>(
+        &mut self,
+        applier: &Applier<M>,
+        bytes: u64,
+        may_block: bool,
+    ) -> Result<(), Fatal> {
         self.log_bytes += bytes;
-        self.bound_replay(applier, bytes)?;
+        self.bound_replay(applier, bytes, may_block)?;
         let (at, _) = applier.applied();
         if self.due.is_none_or(|due| due > at) {
             return Ok(());
@@ -259,7 +275,7 @@ impl Checkpoints {
         match event {
             Event::TakeCheckpoint { at } => {
                 self.due = Some(at);
-                self.applied(applier, 0)?;
+                self.applied(applier, 0, true)?;
             }
             Event::ReadChunk { transfer, index } => {
                 // The first chunk may be requested again, and must then come from the same snapshot.

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A sender that finds it idle runs the batch itself ([`crate::combining_lock`]). Under load, writes may wait for a later
-//! batch ([`crate::write_batcher`], [`crate::group_commit`]).
+//! batch ([`crate::write_batcher`], [`crate::group_commit`]), and so may commit notices ([`crate::commit_notices`]).
 //!
 //! The core sees nothing but `Input`s, the clocks and its seed.
 //!
@@ -56,6 +56,7 @@ use self::requests::Write;
 use self::unapplied::Unapplied;
 use self::waiting_log::WaitingLog;
 use crate::combining_lock::Worker;
+use crate::commit_notices::CommitNotices;
 use crate::driven::Driven;
 use crate::group_commit::GroupCommit;
 use crate::inline_apply::InlineCheck;
@@ -77,6 +78,7 @@ pub(crate) struct CoreThread<P: Driven> {
     /// Client writes that have not been passed to the submitter yet.
     write_batcher: WriteBatcher<Write>,
     group_commit: GroupCommit,
+    commit_notices: CommitNotices,
     /// Until when a cut delays new writes.
     held_until: Option<Time>,
     /// Writes from followers that wait for the next group commit.
@@ -177,6 +179,7 @@ impl<P: Driven> CoreThread<P> {
             submitter: start.submitter,
             write_batcher: WriteBatcher::default(),
             group_commit: GroupCommit::default(),
+            commit_notices: CommitNotices::default(),
             held_until: None,
             forwarded: Vec::new(),
             waiters: Waiters::default(),
@@ -260,6 +263,7 @@ impl<P: Driven> CoreThread<P> {
             CoreInput::Recv { from, message } => self.step(now, Input::Recv { from, message }),
             CoreInput::Forwarded { from, message, bytes } => {
                 self.group_commit.add(bytes);
+                self.commit_notices.forwarded();
                 self.forwarded.push(Input::Recv { from, message });
             }
             CoreInput::Client(input) => self.client(now, input),
@@ -542,6 +546,7 @@ impl<P: Driven> Worker for CoreThread<P> {
             self.core.deadline(),
             self.submitter.deadline(),
             self.writes_deadline(),
+            self.commit_notices.deadline(),
             self.publish_at,
             self.restart_gate.deadline(),
             self.log_cache.deadline(),

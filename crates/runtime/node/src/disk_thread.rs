@@ -25,6 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use budget::memory::Buffer;
 use bytes::Bytes;
 use consensus::{GateQueue, StoreOp, WriteSeq};
 use disk::KeyedLog;
@@ -49,6 +50,8 @@ use crate::tap::LogRequest;
 pub(crate) struct DiskThread<P: Driven, D: Disk> {
     log: KeyedLog<D>,
     mode: SyncMode,
+    /// Counts the journaled records that the log holds in memory.
+    pending: Buffer,
     /// The last write that was taken from the inbox.
     written: WriteSeq,
     /// The last meta record that had to be synced.
@@ -104,6 +107,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         DiskThread {
             log,
             mode,
+            pending: Buffer::default(),
             written: WriteSeq::NONE,
             meta: None,
             backlog,
@@ -269,6 +273,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
             SyncMode::Own | SyncMode::Skipped(_) => self.log.sync(),
         };
         synced.map_err(|error| self.failed(&error))?;
+        self.pending.set(0);
         self.shared.metrics.log_sync.record(started.elapsed());
         Ok(())
     }

@@ -15,12 +15,15 @@ pub(crate) type InlineCheck = fn(&[ApplyInput]) -> bool;
 /// How many keys and leases one inline batch may look up.
 const LOOKUPS_MAX: usize = 8;
 
+/// The same for a machine that [never blocks](Binding::NEVER_BLOCKS).
+const MEMORY_LOOKUPS_MAX: usize = 32;
+
 /// A larger entry is never applied inline, and is not decoded to find out.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
 /// Whether all of `inputs` together are small enough to apply inline.
 pub(crate) fn can_apply_inline<B: Binding>(inputs: &[ApplyInput]) -> bool {
-    let mut budget = LookupBudget { lookups: LOOKUPS_MAX };
+    let mut budget = LookupBudget { lookups: if B::NEVER_BLOCKS { MEMORY_LOOKUPS_MAX } else { LOOKUPS_MAX } };
     inputs.iter().all(|input| match input {
         ApplyInput::Committed { entries, .. } => entries.iter().all(|it| budget.entry::<B>(&it.entry)),
         ApplyInput::Question(_) => budget.take(1),

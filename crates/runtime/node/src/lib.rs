@@ -28,6 +28,7 @@ mod checkpoints;
 mod cluster;
 pub mod cluster_time;
 mod combining_lock;
+mod commit_notices;
 mod config;
 mod connections;
 mod core_thread;

@@ -109,7 +109,7 @@ impl<B: Binding> OpenState for Opener<B> {
                     ApplyThread::new(binding, applier, start),
                     &inbox,
                     Class::Apply,
-                    Some(BlockingBudget::Medium),
+                    Some(if B::NEVER_BLOCKS { BlockingBudget::Short } else { BlockingBudget::Medium }),
                 );
             }),
         })

@@ -1,17 +1,21 @@
-//! Delays writes briefly under high concurrency, so that they share a batch.
+//! Delays concurrent writes briefly, so that they share a batch.
 //!
 //! Each batch costs every member a message and a sync, however small it is. Hundreds of clients would make dozens of small
 //! batches that queue behind each other. The rules resemble Nagle's algorithm (RFC 896):
 //!
-//! - A write does not wait if this node has none in flight, or if recent concurrency is low.
-//! - Otherwise writes wait until they number half the recent concurrency.
+//! - While this node has writes in flight, further ones wait until they number half the recent concurrency.
+//! - If recent concurrency is low, they wait for all clients instead, provided that those return quickly ([`anticipation`]).
 //! - No write waits longer than [`WAIT_MAX`]: with a long round trip, waiting would cost more than it saves.
+
+mod anticipation;
 
 use std::time::Duration;
 
 use types::Time;
 
-/// Below this concurrency, writes never wait.
+use self::anticipation::Anticipation;
+
+/// From this concurrency on, two batches in flight keep the server busier than one for all clients would.
 const CONCURRENCY_MIN: usize = 32;
 
 const WAIT_MAX: Duration = Duration::from_millis(5);
@@ -27,11 +31,17 @@ pub(crate) struct WriteBatcher<W> {
     deadline: Option<Time>,
     /// The recent peak of waiting and in-flight writes. It decays slowly, because clients that were just answered will soon write again.
     concurrency: usize,
+    anticipation: Anticipation,
 }
 
 impl<W> Default for WriteBatcher<W> {
     fn default() -> WriteBatcher<W> {
-        WriteBatcher { writes: Vec::new(), deadline: None, concurrency: 0 }
+        WriteBatcher {
+            writes: Vec::new(),
+            deadline: None,
+            concurrency: 0,
+            anticipation: Anticipation::default(),
+        }
     }
 }
 
@@ -48,16 +58,23 @@ impl<W> WriteBatcher<W> {
     /// When [`due`](WriteBatcher::due) must be asked again at the latest, if any wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.deadline
+            .map(|deadline| self.anticipation.deadline().map_or(deadline, |sooner| sooner.min(deadline)))
     }
 
-    /// Returns the writes to submit now, given the number `in_flight`: all of them, or none.
-    pub(crate) fn due(&mut self, now: Time, in_flight: usize) -> impl Iterator<Item = W> {
+    /// Returns the writes to submit now, given the number `in_flight`: all of them, or none. None waits if there
+    /// `is_entry_due` anyway.
+    pub(crate) fn due(&mut self, now: Time, in_flight: usize, is_entry_due: bool) -> impl Iterator<Item = W> {
         let waiting = self.writes.len();
         self.concurrency = self.concurrency.max(in_flight + waiting);
-        let may_release =
-            in_flight == 0 || self.concurrency < CONCURRENCY_MIN || 2 * waiting >= self.concurrency;
+        let may_release = is_entry_due
+            || if self.concurrency < CONCURRENCY_MIN {
+                !self.anticipation.holds(now, in_flight, waiting)
+            } else {
+                in_flight == 0 || 2 * waiting >= self.concurrency
+            };
         let are_due = self.deadline.take_if(|deadline| may_release || *deadline <= now).is_some();
         if are_due {
+            self.anticipation.released(now, in_flight, waiting);
             self.concurrency -= self.concurrency.div_ceil(DECAY);
         }
         self.writes.drain(..if are_due { waiting } else { 0 })
@@ -74,18 +91,18 @@ mod tests {
     fn under_load(waiting: usize) -> WriteBatcher<usize> {
         let mut write_batcher = WriteBatcher::default();
         (0..100).for_each(|write| write_batcher.add(START, write));
-        assert_eq!(write_batcher.due(START, 0).count(), 100);
+        assert_eq!(write_batcher.due(START, 0, false).count(), 100);
         (0..waiting).for_each(|write| write_batcher.add(START, write));
         write_batcher
     }
 
     #[test]
-    fn a_write_does_not_wait_among_few_or_where_none_is_under_way() {
+    fn a_write_of_a_crowd_waits_only_while_others_are_in_flight() {
         let is_released = |mut write_batcher: WriteBatcher<usize>, in_flight| {
             write_batcher.add(START, 0);
-            write_batcher.due(START, in_flight).count() == 1
+            write_batcher.due(START, in_flight, false).count() == 1
         };
-        assert!(is_released(WriteBatcher::default(), CONCURRENCY_MIN - 2));
+        assert!(is_released(WriteBatcher::default(), 0));
         assert!(!is_released(WriteBatcher::default(), CONCURRENCY_MIN - 1));
         assert!(is_released(under_load(0), 0));
         assert!(!is_released(under_load(0), 1));
@@ -96,19 +113,24 @@ mod tests {
         let mut write_batcher = under_load(0);
         let waits = |write: &usize| {
             write_batcher.add(START, *write);
-            let has_waited = write_batcher.due(START, 1).count() == 0;
-            write_batcher.due(START, 0).for_each(drop);
+            let has_waited = write_batcher.due(START, 1, false).count() == 0;
+            write_batcher.due(START, 0, false).for_each(drop);
             has_waited
         };
-        assert_eq!((0..100).take_while(waits).count(), 15);
+        assert!((15..20).contains(&(0..100).take_while(waits).count()));
+    }
+
+    #[test]
+    fn no_write_waits_if_an_entry_is_due_anyway() {
+        assert_eq!(under_load(1).due(START, 10, true).count(), 1);
     }
 
     #[test]
     fn writes_go_on_together_and_in_order_once_they_are_half_of_the_crowd() {
         let mut write_batcher = under_load(46);
-        assert_eq!(write_batcher.due(START, 10).count(), 0);
+        assert_eq!(write_batcher.due(START, 10, false).count(), 0);
         write_batcher.add(START, 46);
-        assert!(write_batcher.due(START, 10).eq(0..47));
+        assert!(write_batcher.due(START, 10, false).eq(0..47));
         assert_eq!((write_batcher.len(), write_batcher.deadline()), (0, None));
     }
 
@@ -117,7 +139,7 @@ mod tests {
         let mut write_batcher = under_load(1);
         write_batcher.add(START + WAIT_MAX / 2, 1);
         assert_eq!(write_batcher.deadline(), Some(START + WAIT_MAX));
-        assert_eq!(write_batcher.due(START + WAIT_MAX / 2, 100).count(), 0);
-        assert_eq!(write_batcher.due(START + WAIT_MAX, 100).count(), 2);
+        assert_eq!(write_batcher.due(START + WAIT_MAX / 2, 100, false).count(), 0);
+        assert_eq!(write_batcher.due(START + WAIT_MAX, 100, false).count(), 2);
     }
 }

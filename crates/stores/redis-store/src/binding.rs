@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use node::{Binding, Source};
+use redis::memcached::{Action, Operation};
 use redis::{Event, Machine, Request, Spec, Timers, flag, table};
 use state_machine::{Content, Fatal, LeaderTimers, Output};
 use types::{Epoch, Time};
@@ -62,6 +63,9 @@ fn has_room_for_copy() -> bool {
 impl Binding for RedisBinding {
     type Machine = Machine;
 
+    // Long reads run on a copy of the state.
+    const NEVER_BLOCKS: bool = true;
+
     fn source(&self) -> Source<Machine> {
         Source::Memory(Machine::default())
     }
@@ -99,13 +103,55 @@ impl Binding for RedisBinding {
     }
 
     fn cost(request: &Request) -> Option<usize> {
-        let Request::Batch(batch) = request else { return None };
-        let is_quick = |spec: &Spec| spec.has(flag::FAST) || spec.name == "set";
-        let (mut cursor, mut args, mut lookups) = (batch.commands.cursor(), Vec::new(), 0);
-        while cursor.read(&mut args) {
-            table().named(args[0]).filter(|spec| is_quick(spec))?;
-            lookups += args.len().div_ceil(4);
+        match request {
+            Request::Batch(batch) => {
+                let (mut cursor, mut args, mut lookups) = (batch.commands.cursor(), Vec::new(), 0);
+                while cursor.read(&mut args) {
+                    table().named(args[0]).filter(|spec| is_quick(spec, args.len()))?;
+                    lookups += args.len().div_ceil(4);
+                }
+                Some(lookups)
+            }
+            Request::Memcached(batch) => {
+                let has_one_key =
+                    |it: &Operation| !matches!(it.action, Action::Flush(_) | Action::LimitMemory(_));
+                batch.operations.iter().all(has_one_key).then_some(batch.operations.len())
+            }
+            _ => None,
         }
-        Some(lookups)
+    }
+}
+
+/// Whether a command's work is bounded by its number of arguments, which includes its name.
+fn is_quick(spec: &Spec, arguments: usize) -> bool {
+    match spec.name {
+        "set" => true,
+        // Redis calls these fast, although a count or a threshold may name millions of elements.
+        "lpop" | "rpop" | "spop" | "zpopmin" | "zpopmax" => arguments == 2,
+        "xautoclaim" => false,
+        _ => spec.has(flag::FAST),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use redis::Batch;
+
+    use super::*;
+
+    fn cost(commands: &[&str]) -> Option<usize> {
+        let mut batch = Batch::default();
+        for command in commands {
+            batch.commands.push(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        }
+        RedisBinding::cost(&Request::Batch(batch))
+    }
+
+    #[test]
+    fn only_commands_with_bounded_work_are_applied_inline() {
+        assert_eq!(cost(&["SET key value", "lpop list", "incr counter"]), Some(3));
+        for slow in ["lpop list 100000", "spop set 100000", "flushall", "sort list", "eval script 0"] {
+            assert_eq!(cost(&["set key value", slow]), None, "{slow}");
+        }
     }
 }

@@ -1,6 +1,6 @@
 //! Sends a batch's outputs to the apply thread, the peers and the disk.
 
-use consensus::{Action, CommittedEntry, Event, WriteSeq};
+use consensus::{Action, CommittedEntry, Event, Lane, WriteSeq};
 use transport::protocol_frame;
 use types::Now;
 
@@ -13,13 +13,14 @@ impl<P: Driven> CoreThread<P> {
     /// Sends the core's outputs: first to the apply thread, then to peers, then to the disk (`DispatchOrder`).
     pub(super) fn dispatch(&mut self, now: Now) {
         let mut actions = std::mem::take(&mut self.out.actions);
+        let are_notices_held = self.holds_notices(now, &actions);
         for action in actions.drain(..) {
             self.action(action);
         }
         self.out.actions = actions; // reuses the allocation
-        let are_clients_first = self.is_about_to_answer();
+        let must_bulk_wait = are_notices_held || self.is_about_to_answer();
         self.send_to_apply(now);
-        if are_clients_first {
+        if must_bulk_wait {
             self.outbox.flush_control();
         } else {
             self.outbox.flush();
@@ -30,6 +31,24 @@ impl<P: Driven> CoreThread<P> {
             // Writes for the journal are handed over by this thread.
             _ => self.mailboxes.disk.bring_all(self.disk.drain(..), 0, BlockingBudget::Short),
         }
+    }
+
+    /// Whether `actions` send nothing but commit notices, and those should wait for the next entry.
+    fn holds_notices(&mut self, now: Now, actions: &[Action<P>]) -> bool {
+        let (mut has_notice, mut has_other, mut has_entry) = (false, false, false);
+        for action in actions {
+            match action {
+                Action::Send { message, .. } if P::is_commit_notice(message) => has_notice = true,
+                Action::Send { lane, .. } => {
+                    (has_other, has_entry) = (true, has_entry || *lane == Lane::Bulk)
+                }
+                _ => {}
+            }
+        }
+        if has_other {
+            self.commit_notices.release(now.mono, has_entry);
+        }
+        !has_other && self.commit_notices.holds(now.mono, has_notice)
     }
 
     /// Whether this thread is about to apply entries inline and answer local clients, so that bulk frames should wait
@@ -50,10 +69,15 @@ impl<P: Driven> CoreThread<P> {
             return;
         }
         self.commit_times.note(now.mono, &self.apply);
-        if self.budget == BlockingBudget::Medium && !(self.can_apply_inline)(&self.apply) {
-            self.mailboxes.apply.post_all(self.apply.drain(..));
-        } else {
-            self.mailboxes.apply.pass(self.apply.drain(..), self.budget);
+        match self.budget {
+            // A machine that never blocks applies a few commands here and now. Its report becomes this core's next batch.
+            BlockingBudget::Owner | BlockingBudget::Short => {
+                self.mailboxes.apply.bring_all(self.apply.drain(..), 0, BlockingBudget::Short);
+            }
+            BlockingBudget::Medium if !(self.can_apply_inline)(&self.apply) => {
+                self.mailboxes.apply.post_all(self.apply.drain(..));
+            }
+            budget => self.mailboxes.apply.pass(self.apply.drain(..), budget),
         }
     }
 

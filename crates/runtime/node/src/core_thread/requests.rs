@@ -92,12 +92,11 @@ impl<P: Driven> CoreThread<P> {
                 return;
             }
         }
-        // If there is a new entry anyway, waiting saves nothing.
-        let in_flight = if self.forwarded.is_empty() { self.waiters.writes() } else { 0 };
+        let is_entry_due = !self.forwarded.is_empty();
         for input in self.forwarded.drain(..) {
             self.core.step(now, input, &mut self.out);
         }
-        for write in self.write_batcher.due(now.mono, in_flight) {
+        for write in self.write_batcher.due(now.mono, self.waiters.writes(), is_entry_due) {
             write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);
         }
     }

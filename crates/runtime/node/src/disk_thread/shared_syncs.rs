@@ -72,6 +72,7 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
         self.append(ops)?;
         if let SyncMode::Shared(stream) = &self.mode {
             stream.submit(self.log.journal_entry(), self.written.0);
+            self.pending.set(self.log.stored().pending_bytes() as usize);
         }
         Ok(())
     }
@@ -93,7 +94,8 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
     fn journal_slot(&self, bytes: u64) -> Option<Slot> {
         let log = self.log.stored();
         let is_sharing = matches!(&self.mode, SyncMode::Shared(stream) if stream.is_sharing());
-        log.journal_slot().filter(|_| is_sharing && log.pending_bytes() + bytes < PENDING_BYTES_MAX)
+        let has_room = log.pending_bytes() + bytes < PENDING_BYTES_MAX && !self.pending.is_over_share();
+        log.journal_slot().filter(|_| is_sharing && has_room)
     }
 }
 
