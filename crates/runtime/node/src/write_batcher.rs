@@ -57,8 +57,8 @@ impl<W> WriteBatcher<W> {
 
     /// When [`due`](WriteBatcher::due) must be asked again at the latest, if any wait.
     pub(crate) fn deadline(&self) -> Option<Time> {
-        self.deadline
-            .map(|deadline| self.anticipation.deadline().map_or(deadline, |sooner| sooner.min(deadline)))
+        let sooner = self.anticipation.deadline().filter(|_| self.concurrency < CONCURRENCY_MIN);
+        self.deadline.map(|deadline| sooner.map_or(deadline, |sooner| sooner.min(deadline)))
     }
 
     /// Returns the writes to submit now, given the number `in_flight`: all of them, or none. None waits if there
@@ -132,6 +132,19 @@ mod tests {
         write_batcher.add(START, 46);
         assert!(write_batcher.due(START, 10, false).eq(0..47));
         assert_eq!((write_batcher.len(), write_batcher.deadline()), (0, None));
+    }
+
+    /// A deadline in the past would make the core spin.
+    #[test]
+    fn writes_that_are_held_have_a_deadline_in_the_future() {
+        let (mut write_batcher, mut rng, mut now) = (WriteBatcher::default(), types::Rng::new(1), START);
+        for _ in 0..20_000 {
+            now = now + Duration::from_micros(rng.below(500));
+            (0..rng.below(3)).for_each(|write| write_batcher.add(now, write));
+            let in_flight = if rng.below(200) == 0 { 40 } else { rng.below(3) as usize };
+            write_batcher.due(now, in_flight, false).for_each(drop);
+            assert!(write_batcher.deadline().is_none_or(|deadline| deadline > now));
+        }
     }
 
     #[test]

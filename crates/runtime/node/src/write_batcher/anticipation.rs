@@ -28,7 +28,10 @@ impl Anticipation {
         if self.skips > 0 || waiting == self.clients {
             return false;
         }
-        in_flight > 0 || now < *self.deadline.get_or_insert(now + now.since(self.released_at))
+        if in_flight == 0 {
+            self.deadline.get_or_insert(now + now.since(self.released_at));
+        }
+        self.deadline.is_none_or(|deadline| now < deadline)
     }
 
     /// A batch of `count` writes joins those `in_flight`.
