@@ -32,6 +32,7 @@ use crate::inputs::StatePort;
 use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::scheduling::Workers;
 use crate::shared::Shared;
+use crate::shares::share_of;
 use crate::staging::{StageError, Staged};
 use crate::state_store::{Checkpoint, StateStore};
 
@@ -50,7 +51,7 @@ const PLAIN_NANOS_PER_BYTE: u64 = 200;
 /// For a checkpoint whose time has not been measured.
 const SAVED_BYTES_PER_MICROSECOND: u64 = 100;
 
-/// The [`AppliedMark`] is moved after this many bytes or batches.
+/// The [`AppliedMark`] is moved after this many bytes or batches. A restart holds what follows it in memory.
 const MARK_BYTES: u64 = 4 << 20;
 const MARK_BATCHES: u64 = 4_096;
 
@@ -229,7 +230,7 @@ impl Checkpoints {
         let (batches, bytes) = self.unmarked;
         // A small state moves it sooner, since a restart then finds a shorter replay worth a checkpoint.
         batches >= MARK_BATCHES
-            || bytes >= MARK_BYTES
+            || bytes >= share_of(MARK_BYTES)
             || (self.due.is_some() && bytes > 0 && bytes >= file.size_bytes() / 4)
     }
 

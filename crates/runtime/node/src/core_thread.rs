@@ -66,6 +66,7 @@ use crate::inputs::{
 use crate::mailbox::BlockingBudget;
 use crate::replies::ProposeError;
 use crate::shared::Shared;
+use crate::shares::share_of;
 use crate::waiters::{Ended, ReadReply, Waiters};
 use crate::write_batcher::WriteBatcher;
 
@@ -193,7 +194,7 @@ impl<P: Driven> CoreThread<P> {
             apply_gate: WriteSeq::NONE,
             commit_times: CommitTimes::default(),
             unapplied: Unapplied::default(),
-            log_cache: LogCache::new(now),
+            log_cache: LogCache::new(now, LogCache::share()),
             memory_log: start.memory_log,
             applied,
             applying_bytes: 0,
@@ -289,7 +290,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn on_applied(&mut self, now: Now, report: AppliedReport) {
         self.applying_bytes = self.applying_bytes.saturating_sub(report.bytes);
-        if self.applying_paused && self.applying_bytes <= APPLYING_BYTES_RESUME {
+        if self.applying_paused && self.applying_bytes <= share_of(APPLYING_BYTES_RESUME) {
             self.applying_paused = false;
             self.mailboxes.core.pause(false);
         }
@@ -301,7 +302,12 @@ impl<P: Driven> CoreThread<P> {
         }
         self.commit_times.forget(report.upto);
         self.unapplied.forget(report.upto);
-        self.log_cache.applied(now.mono, report.bytes);
+        // A log in memory holds the same entries as the cache, and has a budget of its own.
+        self.log_cache.applied(
+            now.mono,
+            report.bytes,
+            LogCache::share().filter(|_| self.memory_log.is_none()),
+        );
         if report.skipped {
             self.submitter.skipped_entries(&mut self.outcomes);
         }

@@ -42,6 +42,7 @@ use crate::member_file::MemberIdentity;
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::scheduling::{Workers, scheduler_for};
 use crate::shared::{Clock, Shared};
+use crate::shares::share_of;
 use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
@@ -405,6 +406,7 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.checkpoint_entries = config.checkpoint_entries;
     core.retained_entries = config.retained_entries;
     core.cache_bytes_max = budget::memory::fixed_cache_bytes();
+    core.inflight_bytes_max = share_of(core.inflight_bytes_max).max(core.append_bytes_max);
     #[cfg(feature = "planted")]
     {
         core.planted = config.planted;

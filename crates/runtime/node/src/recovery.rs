@@ -23,12 +23,15 @@ use types::{Slot, SlotState, Wire};
 use crate::applied_mark::AppliedMark;
 use crate::checkpoint_file::CheckpointFile;
 use crate::member_file::MemberIdentity;
+use crate::shares::share_of;
 use crate::tap::content;
 
-/// Of the applied records that a core gets. As much may stay unapplied without being worth a checkpoint.
-const TAIL_BYTES: u64 = 16 << 20;
-
 const BATCH_BYTES: u64 = 2 << 20;
+
+/// The size of the applied records that a core gets, at most 16 MiB. As much may stay unapplied without being worth a checkpoint.
+fn tail_bytes() -> u64 {
+    2 * share_of(budget::memory::fixed_cache_bytes())
+}
 
 /// An undamaged log of a protocol that tolerates only crashes.
 pub(crate) struct IntactLog<'a> {
@@ -62,7 +65,7 @@ impl<'a> IntactLog<'a> {
         let Some(lengths) = self.lengths(self.index.first.prev(), applied) else { return self.index.first };
         let (mut start, mut bytes) = (applied.next(), 0);
         for len in lengths.rev() {
-            if bytes >= TAIL_BYTES {
+            if bytes >= tail_bytes() {
                 break;
             }
             (start, bytes) = (start.prev(), bytes + len);
@@ -79,7 +82,7 @@ impl<'a> IntactLog<'a> {
         applier: &mut Applier<M>,
         file: &CheckpointFile,
     ) -> Result<(), Fatal> {
-        let bytes_min = TAIL_BYTES.min(file.size_bytes() / 4);
+        let bytes_min = tail_bytes().min(file.size_bytes() / 4);
         let is_far = |mark: &AppliedMark| {
             self.lengths(applier.applied().0, mark.slot)
                 .is_some_and(|lengths| lengths.sum::<u64>() > bytes_min)
@@ -120,7 +123,8 @@ impl<'a> IntactLog<'a> {
 
     /// The next entries from `first` on, up to `last`.
     fn contents(&self, first: Slot, last: Slot) -> Result<Vec<Content>, Fatal> {
-        let records = self.log.read(first, last, BATCH_BYTES).map_err(|error| failed(error.to_string()))?;
+        let records =
+            self.log.read(first, last, share_of(BATCH_BYTES)).map_err(|error| failed(error.to_string()))?;
         let entries = records.into_iter().map(|record| (self.entry_of)(record).map(content));
         entries
             .collect::<Option<_>>()

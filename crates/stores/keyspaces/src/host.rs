@@ -135,7 +135,7 @@ impl Host {
             return Ok(is_current);
         }
         if generation > 0 {
-            self.keyspaces.scale_to(&catalog);
+            self.keyspaces.scale_to(&catalog, self.member());
             self.inform_replicas(&catalog);
             let groups = self.replicas.values().map(|hosted| &hosted.group);
             let retired = groups.filter(|group| catalog.is_retired(group.id, group.replica));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use catalog::Catalog;
 use futures_util::stream::{self, Stream, StreamExt};
+use types::NodeId;
 
 use crate::cluster::Keyspaces;
 
@@ -24,7 +25,11 @@ impl Keyspaces {
         base * self.0.slowdown.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn scale_to(&self, catalog: &Catalog) {
+    pub(crate) fn scale_to(&self, catalog: &Catalog, member: NodeId) {
+        let all = catalog.keyspaces().iter().flat_map(|keyspace| &keyspace.groups);
+        node::set_hosted_replicas(
+            all.filter(|group| group.all_replicas().any(|it| it.member == member)).count(),
+        );
         let groups: usize = catalog.keyspaces().iter().map(|keyspace| keyspace.groups.len()).sum();
         self.0
             .slowdown
