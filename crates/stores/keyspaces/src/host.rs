@@ -26,7 +26,7 @@ use crate::mirror::definition;
 use crate::model::{Model, QUOTA_OPTION, RESTORING_OPTION, Started};
 use crate::replicas::LocalReplica;
 use crate::restarts::{FailedReplica, Restart};
-use crate::scale::{LISTED_GROUPS_MAX, few_at_a_time};
+use crate::scale::{LISTED_GROUPS_MAX, few_at_a_time, start_in_turn};
 
 /// Between two looks at group 0 while it catches up, and at the replicas that have failed. Otherwise the host waits for a change.
 const CATCH_UP_INTERVAL: Duration = Duration::from_millis(20);
@@ -229,7 +229,8 @@ impl Host {
             return;
         }
         let pause = if jobs.len() > LISTED_GROUPS_MAX { PUBLISH_INTERVAL } else { Duration::ZERO };
-        let (mut opened, mut started, mut published) = (few_at_a_time(jobs), Vec::new(), Instant::now());
+        let mut opened = start_in_turn(jobs, !stored.is_empty());
+        let (mut started, mut published) = (Vec::new(), Instant::now());
         while let Some((starting, outcome)) = opened.next().await {
             started.extend(self.add(catalog, starting, outcome));
             if published.elapsed() >= pause {
