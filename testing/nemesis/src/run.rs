@@ -28,10 +28,14 @@ use crate::plan::{Fault, Plan};
 use crate::report::{Operations, Report};
 use crate::services::{self, Services};
 
-/// After a fault has ended, writes must be acknowledged again, and through every node, within this time.
 /// A process that met a fault may take so long to end.
 const LAST_BREATH: Duration = Duration::from_secs(10);
+
+/// After a fault has ended, writes must be acknowledged again, and through every node, within this time.
 const RECOVERY_LIMIT: Duration = Duration::from_secs(30);
+
+/// How long a node that may be ending has to answer, before the run looks whether it must be started again.
+const ENDING_PROBE_LIMIT: Duration = Duration::from_secs(2);
 
 /// How long a leader is looked for before victims are chosen without one.
 const LEADER_LIMIT: Duration = Duration::from_secs(2);
@@ -292,6 +296,13 @@ impl<'a> Run<'a> {
     fn recover(&mut self, after: &'static str) {
         let healed = Instant::now();
         let resumed = self.load.next_acknowledged_write(RECOVERY_LIMIT).map(|()| healed.elapsed());
+        // A member that met its fault at the last moment ends only now. A supervisor would start it again.
+        while self.lately.iter().any(|(at, _)| at.elapsed() < LAST_BREATH) {
+            self.look_for_ends();
+            if self.runtime.block_on(self.load.silent_nodes(ENDING_PROBE_LIMIT)).is_empty() {
+                break;
+            }
+        }
         let left = RECOVERY_LIMIT.saturating_sub(healed.elapsed());
         let silent = self.runtime.block_on(self.load.silent_nodes(left));
         match resumed {
