@@ -100,6 +100,8 @@ pub(crate) async fn has_recovered(place: Place, client: Client) -> anyhow::Resul
     votes(place.clone()).await?;
     let findings = tokio::task::spawn_blocking(move || client.output("doctor --json")).await??;
     anyhow::ensure!(!findings.contains("remove this one and add it again"), "doctor says to replace it");
+    // A log that has lost its last batches may have lost a vote with them. Its member serves, but must be replaced.
+    anyhow::ensure!(!findings.contains("cannot vote: its disk lost data"), "it is not repaired");
     // Doctor learns nothing from a member that has stopped meanwhile.
     votes(place).await
 }
