@@ -7,7 +7,6 @@
 
 mod behind;
 mod crowd;
-mod deaf;
 mod disk;
 mod history;
 mod keepalives;
@@ -15,6 +14,7 @@ mod leases;
 mod listing;
 mod memory;
 mod size;
+mod stalled;
 mod watches;
 
 use std::fmt::{self, Display, Write as _};
@@ -63,7 +63,7 @@ enum Scenario {
     /// A million watches that nothing happens to
     Watches,
     /// A thousand clients watch everything, and do not read what they are sent
-    Deaf,
+    Stalled,
     /// A thousand clients watch everything from long ago, and read a tenth of what is written
     Behind,
     /// A million leases that are kept alive
@@ -193,7 +193,7 @@ impl Scenario {
         Scenario::Compaction,
         Scenario::Listing,
         Scenario::Watches,
-        Scenario::Deaf,
+        Scenario::Stalled,
         Scenario::Behind,
         Scenario::Keepalives,
         Scenario::Leases,
@@ -217,7 +217,7 @@ impl Scenario {
             Scenario::Compaction => history::measure(stage),
             Scenario::Listing => listing::measure(stage),
             Scenario::Watches => watches::measure(stage),
-            Scenario::Deaf => deaf::measure(stage),
+            Scenario::Stalled => stalled::measure(stage),
             Scenario::Behind => behind::measure(stage),
             Scenario::Keepalives => keepalives::measure(stage),
             Scenario::Leases => leases::measure(stage),

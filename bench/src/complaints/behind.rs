@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use tokio::task::JoinSet;
 
-use super::deaf::{TURNS, WATCHERS, Watch, open, open_files, until_gone};
+use super::stalled::{TURNS, WATCHERS, Watch, open, open_files, until_gone};
 use super::{Figure, Stage, memory};
 use crate::turns::median;
 

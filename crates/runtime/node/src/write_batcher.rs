@@ -61,8 +61,8 @@ impl<W> WriteBatcher<W> {
         self.deadline.map(|deadline| sooner.map_or(deadline, |sooner| sooner.min(deadline)))
     }
 
-    /// Returns the writes to submit now, given the number `in_flight`: all of them, or none. None waits if there
-    /// `is_entry_due` anyway.
+    /// Returns the writes to submit now, given the number `in_flight`: all of them, or none. `is_entry_due` says that the leader is
+    /// about to append an entry anyway, so that waiting would save nothing.
     pub(crate) fn due(&mut self, now: Time, in_flight: usize, is_entry_due: bool) -> impl Iterator<Item = W> {
         let waiting = self.writes.len();
         self.concurrency = self.concurrency.max(in_flight + waiting);
@@ -117,7 +117,8 @@ mod tests {
             write_batcher.due(START, 0, false).for_each(drop);
             has_waited
         };
-        assert!((15..20).contains(&(0..100).take_while(waits).count()));
+        // Fifteen wait until the recent concurrency is low, and one more waits for a client that does not return.
+        assert_eq!((0..100).take_while(waits).count(), 16);
     }
 
     #[test]

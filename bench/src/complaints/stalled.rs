@@ -1,4 +1,4 @@
-//! Deaf watchers: a thousand clients watch everything, and do not read what they are sent.
+//! Stalled watchers: a thousand clients watch everything, and do not read what they are sent.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ const FILES_MORE_MAX: usize = 30;
 struct Turn {
     idle_ms: f64,
     filling_ms: f64,
-    deaf_ms: f64,
+    stalled_ms: f64,
     /// By how much the server's memory grew, bytes.
     grown: f64,
 }
@@ -51,7 +51,7 @@ pub fn measure(stage: &Stage) -> anyhow::Result<Vec<Figure>> {
         ),
         Figure::new(
             "put p99 once they take nothing more, compared with none",
-            median(turns.iter().map(|turn| turn.deaf_ms / turn.idle_ms)),
+            median(turns.iter().map(|turn| turn.stalled_ms / turn.idle_ms)),
             "×",
         ),
     ])
@@ -70,11 +70,11 @@ fn turn(stage: &Stage, watchers: u64) -> anyhow::Result<Turn> {
     })?;
     // A client reads on by itself until its window is full: until then, it is a watcher like any other.
     let filling_ms = stage.background_p99_ms()?;
-    let deaf_ms = stage.background_p99_ms()?;
+    let stalled_ms = stage.background_p99_ms()?;
     let grown = memory::bytes(pid)? - before;
     drop(streams);
     until_gone(stage, pid, files)?;
-    Ok(Turn { idle_ms, filling_ms, deaf_ms, grown })
+    Ok(Turn { idle_ms, filling_ms, stalled_ms, grown })
 }
 
 /// A connection with one watch of all keys that are written. It ends when this is dropped.
