@@ -1,14 +1,14 @@
 //! Runs reads beside the log: quick ones where they arrive, and the others on a copy of the state, on another thread.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use budget::LongReads;
 use budget::memory::{Buffer, buffer_bytes_max, refuse_buffer};
 use redis::{Batch, Error, Interpreter, Outcome, ReadLimit, TooLong};
 
-use crate::shard::{Shard, lock, unix_ms};
+use crate::shard::{Shard, unix_ms};
 
 /// Either takes about a millisecond.
 const QUICK_SCANNED_BYTES: u64 = 512 << 10;
@@ -25,8 +25,6 @@ pub(crate) struct Reads {
     long: LongReads,
     /// For reads that pick at random.
     seed: AtomicU64,
-    /// Those that are not in use: at most one for each thread that serves clients.
-    interpreters: Mutex<Vec<Interpreter>>,
 }
 
 /// Stops a script when it is dropped.
@@ -40,11 +38,7 @@ impl Drop for StopFlag {
 
 impl Reads {
     pub(crate) fn new() -> Reads {
-        Reads {
-            long: LongReads::default(),
-            seed: (unix_ms().unsigned_abs() << 20).into(),
-            interpreters: Mutex::default(),
-        }
+        Reads { long: LongReads::default(), seed: (unix_ms().unsigned_abs() << 20).into() }
     }
 
     /// Whether a batch that was meant for the log turns out to call only scripts that declare `no-writes`, and reads.
@@ -67,11 +61,7 @@ impl Reads {
             None,
         ) {
             None if batch.commands.cursor().has_script() => {
-                let mut interpreter = lock(&self.interpreters).pop().unwrap_or_else(Interpreter::quick);
-                let outcome =
-                    state.read_within(batch, shard.read_time_ms(), seed, quick, Some(&mut interpreter));
-                lock(&self.interpreters).push(interpreter);
-                outcome
+                state.read_within(batch, shard.read_time_ms(), seed, quick, Some(&mut Interpreter::quick()))
             }
             outcome => outcome,
         };

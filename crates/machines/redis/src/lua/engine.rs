@@ -3,9 +3,14 @@
 //! What a script allocates in a used interpreter depends on what ran there before, which differs between replicas. So the used one only
 //! gets a small allowance. A script that exceeds it starts again in a new interpreter, where the real limit applies, and is given the
 //! recorded replies to the commands that it has already run. Either way it does the same. The recording has a small allowance too.
+//!
+//! A used interpreter is therefore only a cache. It belongs to a thread, and serves all shards that run there. One that could move between
+//! threads would take a lock at every step.
 
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fmt;
+use std::mem::{Discriminant, discriminant};
 
 use super::meter::{Abort, FirstAttempt, MEMORY_MAX, Mode};
 use super::natives::sha1_hex;
@@ -27,14 +32,25 @@ const COMPILED_BYTES_MAX: usize = 4 << 20;
 /// The longest script whose text is kept for its SHA-1.
 const REMEMBERED_BYTES_MAX: usize = 64 << 10;
 
+thread_local! {
+    /// At most one for each mode and version.
+    static WARM: RefCell<Vec<Warm>> = const { RefCell::new(Vec::new()) };
+}
+
+/// A used interpreter.
+struct Warm {
+    mode: Discriminant<Mode>,
+    redis_version: &'static str,
+    vm: Box<Vm>,
+    /// Its memory after its last collection.
+    live_bytes: usize,
+}
+
 #[derive(Default)]
 pub(crate) struct Engine {
     mode: Mode,
     /// What scripts see as `redis.REDIS_VERSION`.
     redis_version: &'static str,
-    warm: Option<Box<Vm>>,
-    /// The used interpreter's memory after its last collection.
-    live_bytes: usize,
     /// The last short script that was hashed, and its SHA-1. Clients of `EVAL` send the same text again and again.
     last_hashed: Option<(Vec<u8>, String)>,
 }
@@ -77,16 +93,11 @@ pub(crate) enum Stop {
 
 impl Engine {
     pub(crate) fn set_mode(&mut self, mode: Mode) {
-        if std::mem::discriminant(&mode) != std::mem::discriminant(&self.mode) {
-            *self = Engine { mode, redis_version: self.redis_version, ..Engine::default() };
-        }
+        self.mode = mode;
     }
 
     pub(crate) fn set_version(&mut self, version: state_machine::Version) {
-        let redis_version = crate::limits::redis_version(version.has(state_machine::Feature::Redis74));
-        if redis_version != self.redis_version {
-            *self = Engine { mode: self.mode.clone(), redis_version, ..Engine::default() };
-        }
+        self.redis_version = crate::limits::redis_version(version.has(state_machine::Feature::Redis74));
     }
 
     /// A script's SHA-1, in hexadecimal.
@@ -147,10 +158,10 @@ impl Engine {
     ) -> Attempt<T> {
         // Outside the log a script need not do the same twice, so it gets one attempt.
         if !matches!(self.mode, Mode::Detached(_)) {
-            let mut vm = self.warm.take().unwrap_or_else(|| new_warm_vm(&self.mode, self.redis_version));
-            limit_memory(&vm, vm.lua.used_memory() + WARM_ALLOWANCE);
-            let result = work(&mut vm, true);
-            self.keep(vm);
+            let mut warm = Warm::take(&self.mode, self.redis_version);
+            limit_memory(&warm.vm, warm.vm.lua.used_memory() + WARM_ALLOWANCE);
+            let result = work(&mut warm.vm, true);
+            warm.put_back();
             if !matches!(result, Err(Failure::Aborted(Abort::Memory))) {
                 return result;
             }
@@ -159,19 +170,34 @@ impl Engine {
         limit_memory(&vm, memory_max);
         work(&mut vm, false)
     }
+}
 
-    fn keep(&mut self, vm: Box<Vm>) {
+impl Warm {
+    /// This thread's, or a new one.
+    fn take(mode: &Mode, redis_version: &'static str) -> Warm {
+        let fits = |warm: &Warm| warm.mode == discriminant(mode) && warm.redis_version == redis_version;
+        WARM.with_borrow_mut(|all| all.iter().position(fits).map(|at| all.swap_remove(at))).unwrap_or_else(
+            || Warm {
+                mode: discriminant(mode),
+                redis_version,
+                vm: new_warm_vm(mode, redis_version),
+                live_bytes: 0,
+            },
+        )
+    }
+
+    /// Keeps it for the thread's next script, unless it is spoilt or has grown too large.
+    fn put_back(mut self) {
+        let vm = &self.vm;
         // Garbage is much cheaper to sweep while it still fits the processor's cache.
         if vm.lua.used_memory() > self.live_bytes + (2 * self.live_bytes).min(WARM_ALLOWANCE / 8) {
-            limit_memory(&vm, 0);
+            limit_memory(vm, 0);
             vm.lua.gc_collect().ok();
             vm.lua.gc_stop();
             self.live_bytes = vm.lua.used_memory();
         }
         if vm.is_reusable && vm.compiled_bytes < COMPILED_BYTES_MAX && self.live_bytes < 2 * WARM_ALLOWANCE {
-            self.warm = Some(vm);
-        } else {
-            self.live_bytes = 0;
+            WARM.with_borrow_mut(|all| all.push(self));
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::request::{Batch, DbKey};
 use crate::spec::{Handler, Route, Spec};
 use crate::view::{Caller, View};
 
-/// Runs read-only scripts. Keep it between batches, because it holds what it has compiled.
+/// Runs read-only scripts.
 #[derive(Debug)]
 pub struct Interpreter {
     engine: Engine,

@@ -16,13 +16,28 @@ fn a_script_that_outgrows_the_used_interpreter_runs_its_commands_once() {
 #[test]
 fn memory_runs_out_at_the_same_write_whatever_ran_before() {
     let (mut fresh, mut used) = (Replica::at(Version::BASE), Replica::at(Version::BASE));
-    used.eval("local t = {} for i = 1, 20000 do t[i] = 'garbage' .. i end");
     let eater = "local kept, block = {}, string.rep(string.rep('x', 1000), 3000)
         while true do pcall(function() kept[#kept + 1] = block .. redis.call('incr', 'n') end) end";
-    for replica in [&mut fresh, &mut used] {
-        assert_eq!(replica.eval(eater), "-ERR Script killed: it exceeded its memory limit of 256 MiB");
-    }
+    let killed = "-ERR Script killed: it exceeded its memory limit of 256 MiB";
+    // First, because all replicas of a thread use one interpreter.
+    assert_eq!(fresh.eval(eater), killed);
+    used.eval("local t = {} for i = 1, 20000 do t[i] = 'garbage' .. i end");
+    assert_eq!(used.eval(eater), killed);
     assert_eq!(fresh.run("get n"), used.run("get n"));
+}
+
+#[test]
+fn replicas_that_take_turns_on_a_thread_keep_their_own_scripts_data_and_version() {
+    let (mut first, mut second, mut old) = (Replica::new(), Replica::new(), Replica::at(Version::BASE));
+    let script = "return server.call('incr', 'n')";
+    for count in [":1", ":2"] {
+        assert_eq!([first.eval(script), second.eval(script)], [count; 2]);
+        assert!(old.eval(script).contains("nonexistent global variable 'server'"));
+    }
+    assert_eq!(first.eval("return 1"), ":1");
+    let by_sha = "evalsha e0e1f9fabfc9d4800c877a703b823ac0578ff8db 0";
+    assert_eq!(first.run(by_sha), ":1");
+    assert!(second.run(by_sha).starts_with("-NOSCRIPT"));
 }
 
 #[test]
