@@ -2,6 +2,7 @@
 //!
 //! A thread counts as *busy* while it computes, but not while it waits for a disk, and not once its task has stalled. A queued task gets
 //! a thread of its own only if fewer than `busy_max` are busy. Otherwise one of those takes it next, and a timer checks that one does.
+//! A task for a disk needs little CPU, so it does not wait for computing threads: the next entries are synced while the last are applied.
 //!
 //! **Invariant** `QueueIsWatched`: while a task is queued, a thread is on its way to the queue, or the timer is set.
 
@@ -65,6 +66,10 @@ enum Activity {
     AtDisk {
         since: Instant,
     },
+    /// It is back from a disk, and has queued the work that follows.
+    Ending {
+        since: Instant,
+    },
 }
 
 /// How many threads wait for disks at a time, not counting those that have waited for [`DISK_STALL`].
@@ -91,10 +96,12 @@ impl Pool {
     pub(crate) fn submit(self: &Arc<Self>, task: Arc<dyn Task>, waits_for_disk: bool) {
         let mut state = lock(&self.state);
         state.queue.push_back((task, waits_for_disk));
-        // A task that passes work on is about to end, so its thread can take that work.
+        // A disk's task that passes work on is about to end, so its thread can take that work.
         let (pool, id) = CURRENT.get();
-        if pool == Arc::as_ptr(self).addr() {
-            state.thread(id).activity = Activity::Computing { since: Instant::now() };
+        if pool == Arc::as_ptr(self).addr()
+            && let activity @ Activity::AtDisk { .. } = &mut state.thread(id).activity
+        {
+            *activity = Activity::Ending { since: Instant::now() };
         }
         drop(state);
         flush_after_round(self);
@@ -201,9 +208,11 @@ impl State {
 
     fn has_capacity(&self, now: Instant, limits: &Limits) -> bool {
         let (mut busy, mut at_disk) = (0, 0);
+        let is_for_disk = self.queue.front().is_some_and(|(_, waits_for_disk)| *waits_for_disk);
         for thread in &self.threads {
             match thread.activity {
-                Activity::Computing { since } if now - since < limits.stall => busy += 1,
+                Activity::Computing { since } if now - since < limits.stall && !is_for_disk => busy += 1,
+                Activity::Ending { since } if now - since < limits.stall => busy += 1,
                 Activity::AtDisk { since } if now - since < DISK_STALL => at_disk += 1,
                 _ => {}
             }

@@ -77,6 +77,19 @@ fn work_that_follows_a_sync_stays_on_its_thread() {
     assert_eq!(threads.recv().unwrap(), threads.recv().unwrap());
 }
 
+#[test]
+fn a_sync_does_not_wait_for_a_task_that_computes() {
+    let (pool, (report, reports), (done, finished)) = (patient_pool(), channel(), channel());
+    let own = pool.clone();
+    let apply = move || {
+        let report = report.clone();
+        own.submit(job(move || report.send(()).is_err()), true);
+        done.send(reports.recv_timeout(WAIT_MAX / 2)).is_err()
+    };
+    pool.submit(job(apply), false);
+    assert_eq!(finished.recv(), Ok(Ok(())));
+}
+
 struct Bell(u32, Sender<u32>);
 
 impl Alarm for Bell {
