@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anti_entropy::{Field, Update, Value};
-use budget::memory::Buffer;
 use bytes::Bytes;
 use eventual_store::Store;
 use redis::args::integer;
 use redis::{Error, Output, Result, Spec};
 
-use super::keys::{Filter, check_reply_size, cursor, read, update};
+use super::keys::{Filter, cursor, read, update};
 use super::refusal::{self, WRONG_TYPE};
 use super::strings::increment;
+use super::values::Values;
 
 pub(super) async fn run_on_set(store: &Store, spec: &Spec, args: &[&[u8]], out: &mut Output) -> Result {
     let (key, names) = (args[1], &args[2..]);
@@ -54,12 +54,9 @@ pub(super) async fn run_on_hash(store: &Store, spec: &Spec, args: &[&[u8]], out:
         "hvals" => out.bulks(hash(store, key).await?.values().map(Bytes::as_ref)),
         "hmget" => {
             let fields = hash(store, key).await?;
-            out.array(names.len());
-            let mut held = Buffer::default();
-            for name in names {
-                out.optional(fields.get(*name).map(Bytes::as_ref));
-                check_reply_size(out, &mut held)?;
-            }
+            let mut values = Values::after(out);
+            names.iter().try_for_each(|name| values.push(fields.get(*name).cloned()))?;
+            values.write(out).await;
         }
         "hgetall" => {
             let fields = hash(store, key).await?;

@@ -1,16 +1,12 @@
 //! Commands on keys of any type, and the two operations that all commands are made of.
 
 use anti_entropy::{Request, Response, Update, Value};
-use budget::memory::{Buffer, refuse_buffer};
 use bytes::Bytes;
 use eventual_store::{Listing, Source, Store};
 use redis::args::Options;
 use redis::{Error, Glob, Output, Result, Rights, Spec};
 
 use super::refusal;
-
-/// The most that a command may answer by naming a key or a field again and again.
-const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// The options of `SCAN`, `SSCAN` and `HSCAN`. `COUNT` is only a hint, and is ignored.
 #[derive(Default)]
@@ -62,18 +58,6 @@ pub(super) async fn run(
         _ => return Err(refusal::of_command(spec)),
     }
     Ok(())
-}
-
-/// `held` counts the reply while it grows, which copies it.
-pub(super) fn check_reply_size(out: &Output, held: &mut Buffer) -> Result {
-    held.set(2 * out.bytes.len());
-    if held.is_over_share() {
-        Err(Error::with_code("OOM", refuse_buffer("a Redis reply")))
-    } else if out.bytes.len() > REPLY_BYTES_MAX {
-        Err(Error::new("the reply exceeds the size limit"))
-    } else {
-        Ok(())
-    }
 }
 
 pub(super) fn cursor(text: &[u8]) -> Result<u64> {

@@ -10,5 +10,6 @@ mod port;
 mod refusal;
 mod session;
 mod strings;
+mod values;
 
 pub use port::Ports;

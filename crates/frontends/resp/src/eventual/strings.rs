@@ -1,14 +1,14 @@
 //! Strings, where the last writer wins, and counters, where all increments count.
 
 use anti_entropy::{Update, Value};
-use budget::memory::Buffer;
 use bytes::Bytes;
 use eventual_store::Store;
 use redis::args::{Options, integer};
 use redis::{Error, Output, Result, Spec};
 
-use super::keys::{check_reply_size, read, update};
+use super::keys::{read, update};
 use super::refusal::{self, Obstacle, WRONG_TYPE};
+use super::values::Values;
 
 pub(super) async fn run(store: &Store, spec: &Spec, args: &[&[u8]], out: &mut Output) -> Result {
     let key = args[1];
@@ -16,15 +16,15 @@ pub(super) async fn run(store: &Store, spec: &Spec, args: &[&[u8]], out: &mut Ou
         "get" => out.optional(string(store, key).await?.as_deref()),
         "strlen" => out.count(string(store, key).await?.map_or(0, |value| value.len())),
         "mget" => {
-            out.array(args.len() - 1);
-            let mut held = Buffer::default();
+            let mut values = Values::after(out);
             for key in &args[1..] {
-                match read(store, key).await? {
-                    Some(Value::String(value)) => out.bulk(&value),
-                    _ => out.null(),
-                }
-                check_reply_size(out, &mut held)?;
+                values.push(if let Some(Value::String(value)) = read(store, key).await? {
+                    Some(value)
+                } else {
+                    None
+                })?;
             }
+            values.write(out).await;
         }
         "set" => {
             check_set_options(&args[3..])?;
