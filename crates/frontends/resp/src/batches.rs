@@ -54,6 +54,8 @@ pub(crate) async fn execute(
         *commands = batch.commands;
         return Ok(outcome);
     }
+    let is_gated = mode == Mode::Log && session.shards.count() > 1;
+    let _pass = if is_gated { Some(session.hub.write_gate.pass().await) } else { None };
     let mut request = Request::Batch(batch);
     let result = link.run(&mut request, mode).await;
     if let Request::Batch(batch) = request {

@@ -38,6 +38,8 @@ pub(crate) struct Hub {
     pub(crate) started: Instant,
     pub(crate) traffic: Arc<Traffic>,
     pub(crate) statistics: Statistics,
+    /// Writes pass it while there are several shards.
+    pub(crate) write_gate: Arc<node::WriteGate>,
     /// The figures of this member's replicas as of the last second, for readers that cannot wait for a script to end.
     pub(crate) recent_statistics: Mutex<Vec<redis::Statistics>>,
     pub(crate) tracker: Mutex<Tracker>,
@@ -73,6 +75,7 @@ impl Hub {
             started: Instant::now(),
             traffic,
             statistics: Statistics::new(),
+            write_gate: node::WriteGate::new(),
             recent_statistics: Mutex::default(),
             tracker: Mutex::default(),
             pause: watch::Sender::default(),

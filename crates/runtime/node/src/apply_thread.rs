@@ -98,6 +98,10 @@ struct ApplyBatch {
     bytes: u64,
 }
 
+/// Entries of a machine that [never blocks](Binding::NEVER_BLOCKS) are kept this small, and one of half this size ends a batch. Such a
+/// machine gains nothing from a long batch, and the first clients can write again while the commands of the others are applied.
+pub(crate) const MEMORY_ENTRY_BYTES_MAX: u64 = 16 << 10;
+
 /// How many session ids one run of the node may use, counted from its first.
 const SESSIONS_OF_A_RUN: u128 = 1 << 32;
 
@@ -144,7 +148,7 @@ impl<B: Binding> ApplyThread<B> {
 
     fn input(&mut self, input: ApplyInput) -> Result<(), NodeError> {
         match input {
-            ApplyInput::Committed { first, entries } => return self.collect(first, entries),
+            ApplyInput::Committed { first, entries, .. } => return self.collect(first, entries),
             other => {
                 self.apply_pending()?;
                 match other {
@@ -192,7 +196,8 @@ impl<B: Binding> ApplyThread<B> {
                     self.pending.first = Slot(slot);
                 }
                 self.pending.entries.push((entry.epoch, content));
-                if stands_alone || self.visits.is_due(Slot(slot)) {
+                let is_full = B::NEVER_BLOCKS && 2 * self.pending.bytes >= MEMORY_ENTRY_BYTES_MAX;
+                if is_full || stands_alone || self.visits.is_due(Slot(slot)) {
                     self.apply_pending()?;
                     self.run_visits();
                 }

@@ -358,7 +358,7 @@ impl<P: Driven> CoreThread<P> {
 
     /// Flushes the core, checks its invariants and dispatches its outputs, until the submitter has nothing more to send.
     fn finish_batch(&mut self, now: Now) {
-        loop {
+        let status = loop {
             self.abandon_timer_writes();
             self.release_writes(now);
             if !self.restart_gate.is_open() {
@@ -372,18 +372,19 @@ impl<P: Driven> CoreThread<P> {
             if let Err(broken) = self.core.check_invariants() {
                 broken.panic();
             }
-            self.note_appended(now);
+            let status = self.core.status();
+            self.note_appended(now, &status);
             if self.lease_reads {
                 // Before any message leaves, so that the lease's slot covers every write that a peer may acknowledge.
-                self.shared.read_lease.publish(self.core.lease_until(now), self.core.status().committed);
+                self.shared.read_lease.publish(self.core.lease_until(now), status.committed);
             }
             self.dispatch(now);
             self.finish_outcomes(now);
             if !self.complete_memory_log(now) && !self.submitter.has_due() {
-                break;
+                break status;
             }
-        }
-        self.publish_status();
+        };
+        self.publish_status(status);
         self.publish_readiness(now.mono);
         if self.writes() == 0
             && let Some(drained) = self.drained.take()
@@ -502,8 +503,7 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    fn publish_status(&self) {
-        let status = self.core.status();
+    fn publish_status(&self, status: Status) {
         let metrics = &self.shared.metrics;
         metrics.proposals_committed.set(status.committed.0);
         metrics.proposals_applied.set(status.applied.0);
@@ -532,11 +532,15 @@ impl<P: Driven> Worker for CoreThread<P> {
         if is_open {
             self.budget = budget;
             let now = self.shared.clock.now();
+            let has_only_writes = !inputs.is_empty() && inputs.iter().all(CoreInput::is_client_write);
             for input in inputs.drain(..) {
                 self.input(now, input);
             }
-            self.timers(now);
-            self.finish_batch(now);
+            // Writes that only join those which wait give the core nothing to do.
+            if !has_only_writes || self.release_writes(now) {
+                self.timers(now);
+                self.finish_batch(now);
+            }
             if !self.applying_paused {
                 self.peers.grant_credit();
             }

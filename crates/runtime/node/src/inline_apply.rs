@@ -3,6 +3,8 @@
 //! A command's size does not tell: twenty bytes may delete a million keys. Only commands that name a few single keys qualify
 //! (`docs/decisions/0012-combining-lock.md`).
 
+use std::cell::OnceCell;
+
 use consensus::{Entry, EntryKind};
 use types::{Batch, Wire};
 
@@ -21,40 +23,43 @@ const MEMORY_LOOKUPS_MAX: usize = 32;
 /// A larger entry is never applied inline, and is not decoded to find out.
 const ENTRY_BYTES_MAX: usize = 16 << 10;
 
+/// What some entries look up, once it has been counted: that decodes them. `None` if it is too much.
+#[derive(Default)]
+pub(crate) struct Lookups(OnceCell<Option<usize>>);
+
 /// Whether all of `inputs` together are small enough to apply inline.
 pub(crate) fn can_apply_inline<B: Binding>(inputs: &[ApplyInput]) -> bool {
-    let mut budget = LookupBudget { lookups: if B::NEVER_BLOCKS { MEMORY_LOOKUPS_MAX } else { LOOKUPS_MAX } };
-    inputs.iter().all(|input| match input {
-        ApplyInput::Committed { entries, .. } => entries.iter().all(|it| budget.entry::<B>(&it.entry)),
-        ApplyInput::Question(_) => budget.take(1),
+    let lookups = |input: &ApplyInput| match input {
+        ApplyInput::Committed { entries, lookups, .. } => {
+            *lookups.0.get_or_init(|| sum::<B>(entries.iter().map(|it| lookups_of::<B>(&it.entry))))
+        }
+        ApplyInput::Question(_) => Some(1),
         ApplyInput::Checkpoint(_)
         | ApplyInput::FreeSpace
         | ApplyInput::Leading(_)
-        | ApplyInput::Visit { .. } => false,
-    })
+        | ApplyInput::Visit { .. } => None,
+    };
+    sum::<B>(inputs.iter().map(lookups)).is_some()
 }
 
-/// The lookups that remain. Each method subtracts a cost, and returns whether the budget covered it.
-struct LookupBudget {
-    lookups: usize,
+fn lookups_of<B: Binding>(Entry { kind, payload }: &Entry) -> Option<usize> {
+    if *kind != EntryKind::Commands || payload.len() > ENTRY_BYTES_MAX {
+        return None;
+    }
+    let Batch { commands, .. } = Batch::from_bytes(payload.clone()).ok()?;
+    if commands.len() > lookups_max::<B>() {
+        return None;
+    }
+    sum::<B>(commands.into_iter().map(|command| B::cost(&CommandOf::<B>::from_bytes(command.body).ok()?)))
 }
 
-impl LookupBudget {
-    fn entry<B: Binding>(&mut self, Entry { kind, payload }: &Entry) -> bool {
-        if *kind != EntryKind::Commands || payload.len() > ENTRY_BYTES_MAX {
-            return false;
-        }
-        let Ok(Batch { commands, .. }) = Batch::from_bytes(payload.clone()) else { return false };
-        let cost = |body| B::cost(&CommandOf::<B>::from_bytes(body).ok()?);
-        commands.len() <= self.lookups
-            && commands.into_iter().all(|command| cost(command.body).is_some_and(|cost| self.take(cost)))
-    }
+/// Stops at the first part that is too much.
+fn sum<B: Binding>(mut parts: impl Iterator<Item = Option<usize>>) -> Option<usize> {
+    parts.try_fold(0_usize, |sum, part| sum.checked_add(part?).filter(|sum| *sum <= lookups_max::<B>()))
+}
 
-    fn take(&mut self, lookups: usize) -> bool {
-        let Some(left) = self.lookups.checked_sub(lookups) else { return false };
-        self.lookups = left;
-        true
-    }
+fn lookups_max<B: Binding>() -> usize {
+    if B::NEVER_BLOCKS { MEMORY_LOOKUPS_MAX } else { LOOKUPS_MAX }
 }
 
 #[cfg(test)]
@@ -88,6 +93,7 @@ pub(crate) mod tests {
         ApplyInput::Committed {
             first: Slot(slot),
             entries: vec![CommittedEntry { epoch: Epoch::of(1), entry }],
+            lookups: Lookups::default(),
         }
     }
 }

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 use types::{Epoch, NodeId, SessionId, Slot};
 
 use crate::driven::Driven;
+use crate::inline_apply::Lookups;
 use crate::mailbox::{BlockingBudget, Mailbox, Rejected};
 use crate::replies::{AdminError, Applied, ProposeError, ReadError};
 use crate::sync_mode::JournalEvent;
@@ -46,6 +47,12 @@ pub(crate) enum CoreInput<P: Consensus> {
     Applied(AppliedReport),
     /// The apply thread answers an event, or the transport has news.
     Reply(Request),
+}
+
+impl<P: Consensus> CoreInput<P> {
+    pub(crate) fn is_client_write(&self) -> bool {
+        matches!(self, CoreInput::Client(ClientInput::Write { reply: WriteReply::Client(_), .. }))
+    }
 }
 
 /// A request from a client of this node.
@@ -153,7 +160,7 @@ pub(crate) struct HeldFrame {
 /// An input of the apply thread. They are handled in order.
 pub(crate) enum ApplyInput {
     /// Entries to apply.
-    Committed { first: Slot, entries: Vec<CommittedEntry> },
+    Committed { first: Slot, entries: Vec<CommittedEntry>, lookups: Lookups },
     /// A checkpoint to take, send, stage or install.
     Checkpoint(Event),
     /// Take a checkpoint now, to free disk space.

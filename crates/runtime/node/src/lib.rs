@@ -77,6 +77,7 @@ mod unsynced_log;
 mod version;
 mod waiters;
 mod write_batcher;
+mod write_gate;
 
 pub use binding::{Binding, CommandOf, Source};
 pub use cluster::{Cluster, ClusterError, InitialMember, added_member_id, cluster_id, member_id};
@@ -108,3 +109,4 @@ pub use tap::{Archiving, CommittedEntries, LogEnd, decode_entry};
 pub use traffic::{KeySample, Traffic};
 pub use transport::{MemberContext, PeerMetrics, PeerTls};
 pub use version::{VersionAnswer, VersionQuery};
+pub use write_gate::{GatePass, WriteGate};

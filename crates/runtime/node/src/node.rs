@@ -206,6 +206,7 @@ fn launch<P: Driven>(
     let damaged = recovery.damaged;
     let mut disk = recovered::<P>(recovery, state.applied, members.membership.clone(), &log_path)?;
     let mut core_config = core_config(config, &identity, keys.clone());
+    core_config.entry_bytes_max = state.entry_bytes_max.unwrap_or(core_config.entry_bytes_max);
     let memory_log = (config.durability == Durability::None)
         .then(|| MemoryLog::start(&mut core_config, &mut disk, identity.is_initial_member));
     let core_config: P::Config = core_config.into();

@@ -10,7 +10,7 @@ use scheduler::Class;
 use state_machine::{Applier, Fatal, Header, InstallError, StateMachine, Version};
 use types::{Epoch, NodeId, Slot};
 
-use crate::apply_thread::{ApplyStart, ApplyThread, applied_members};
+use crate::apply_thread::{ApplyStart, ApplyThread, MEMORY_ENTRY_BYTES_MAX, applied_members};
 use crate::binding::{Binding, Source, encode_checked};
 use crate::checkpoint_file::CheckpointFile;
 use crate::errors::{StartError, with_sources};
@@ -32,6 +32,8 @@ pub(crate) struct State {
     /// `None` while the state waits for a checkpoint.
     pub(crate) members: Option<AppliedMembers>,
     pub(crate) can_apply_inline: InlineCheck,
+    /// `None` if the machine needs no smaller entries than the core makes.
+    pub(crate) entry_bytes_max: Option<u64>,
     /// [`Binding::publish`] and [`Binding::alarm`], encoded.
     pub(crate) publish: fn(Publication) -> Option<Bytes>,
     pub(crate) alarm: fn(NodeId) -> Option<Bytes>,
@@ -101,6 +103,7 @@ impl<B: Binding> OpenState for Opener<B> {
             version: applier.version(),
             members,
             can_apply_inline: can_apply_inline::<B>,
+            entry_bytes_max: B::NEVER_BLOCKS.then_some(MEMORY_ENTRY_BYTES_MAX),
             publish: |member| B::publish(member).as_ref().map(encode_checked),
             alarm: |member| B::alarm(member).as_ref().map(encode_checked),
             start_applying: Box::new(move |start, workers| {

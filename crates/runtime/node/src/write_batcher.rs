@@ -27,6 +27,7 @@ const DECAY: usize = 16;
 #[derive(Debug)]
 pub(crate) struct WriteBatcher<W> {
     writes: Vec<W>,
+    wait_max: Duration,
     /// When the first of them has waited long enough.
     deadline: Option<Time>,
     /// The recent peak of waiting and in-flight writes. It decays slowly, because clients that were just answered will soon write again.
@@ -36,18 +37,24 @@ pub(crate) struct WriteBatcher<W> {
 
 impl<W> Default for WriteBatcher<W> {
     fn default() -> WriteBatcher<W> {
+        WriteBatcher::new(WAIT_MAX)
+    }
+}
+
+impl<W> WriteBatcher<W> {
+    /// With another limit than [`WAIT_MAX`].
+    pub(crate) fn new(wait_max: Duration) -> WriteBatcher<W> {
         WriteBatcher {
             writes: Vec::new(),
+            wait_max,
             deadline: None,
             concurrency: 0,
             anticipation: Anticipation::default(),
         }
     }
-}
 
-impl<W> WriteBatcher<W> {
     pub(crate) fn add(&mut self, now: Time, write: W) {
-        self.deadline.get_or_insert(now + WAIT_MAX);
+        self.deadline.get_or_insert(now + self.wait_max);
         self.writes.push(write);
     }
 

@@ -74,6 +74,11 @@ impl Binding for RedisBinding {
         Box::new(Timers::default())
     }
 
+    fn before_apply(&mut self, machine: &mut Machine) {
+        // Several batches may follow each other without maintenance, and each would free what the last one has removed.
+        free_in_background(machine.take_garbage());
+    }
+
     fn committed(&mut self, _: &Machine, _: &[(Epoch, Content)], output: &mut Output<Machine>) {
         if !output.changes.is_empty() {
             self.listeners.each(|listener| listener.on_events(self.shard, &output.changes));

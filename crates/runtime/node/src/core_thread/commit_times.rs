@@ -13,7 +13,7 @@ pub(super) struct CommitTimes(VecDeque<(Slot, Time)>);
 impl CommitTimes {
     pub(super) fn note(&mut self, now: Time, inputs: &[ApplyInput]) {
         for input in inputs {
-            if let ApplyInput::Committed { first, entries } = input {
+            if let ApplyInput::Committed { first, entries, .. } = input {
                 self.0.push_back((first.plus(entries.len() as u64), now));
             }
         }

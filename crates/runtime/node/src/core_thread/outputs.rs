@@ -6,6 +6,7 @@ use types::Now;
 
 use super::{APPLYING_BYTES_MAX, CoreThread};
 use crate::driven::Driven;
+use crate::inline_apply::Lookups;
 use crate::inputs::{ApplyInput, DiskInput, HeldFrame};
 use crate::mailbox::BlockingBudget;
 use crate::shares::share_of;
@@ -105,7 +106,10 @@ impl<P: Driven> CoreThread<P> {
                 if self.was_leading {
                     self.unapplied.note(first, &entries);
                 }
-                self.queue_for_apply(ApplyInput::Committed { first, entries }, after);
+                self.queue_for_apply(
+                    ApplyInput::Committed { first, entries, lookups: Lookups::default() },
+                    after,
+                );
             }
             Action::Event { event, after } if is_for_checkpoints(&event) => {
                 self.memory_log.iter_mut().for_each(|log| log.observe(&event));

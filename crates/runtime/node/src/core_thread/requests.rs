@@ -80,16 +80,16 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them.
-    pub(super) fn release_writes(&mut self, now: Now) {
+    /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them. Returns `false` if they wait on.
+    pub(super) fn release_writes(&mut self, now: Now) -> bool {
         self.held_until.take_if(|until| *until <= now.mono);
         if self.held_until.is_some() {
-            return;
+            return false;
         }
         if self.group_commit.deadline().is_some() {
             let Status { durable, committed, .. } = self.core.status();
             if self.group_commit.holds(now.mono, durable, committed) {
-                return;
+                return false;
             }
         }
         let is_entry_due = !self.forwarded.is_empty();
@@ -99,6 +99,7 @@ impl<P: Driven> CoreThread<P> {
         for write in self.write_batcher.due(now.mono, self.waiters.writes(), is_entry_due) {
             write.submit(now, self.shared.clock, &mut self.submitter, &mut self.waiters);
         }
+        self.write_batcher.len() == 0
     }
 
     /// When [`release_writes`](CoreThread::release_writes) must run again, if any wait.
@@ -112,11 +113,10 @@ impl<P: Driven> CoreThread<P> {
 
     /// Starts a group commit if the leader has appended an entry. A sole member has no messages to save, and under BFT the bulk lane to
     /// the leader carries more than writes, so neither uses group commit.
-    pub(super) fn note_appended(&mut self, now: Now) {
-        let Status { role, last, membership, .. } = self.core.status();
-        if role == Role::Leader && membership.members.len() > 1 && P::CAPABILITIES.fault == FaultModel::Crash
+    pub(super) fn note_appended(&mut self, now: Now, Status { role, last, membership, .. }: &Status) {
+        if *role == Role::Leader && membership.members.len() > 1 && P::CAPABILITIES.fault == FaultModel::Crash
         {
-            self.group_commit.appended(now.mono, last);
+            self.group_commit.appended(now.mono, *last);
         }
     }
 

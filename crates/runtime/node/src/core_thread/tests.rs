@@ -10,8 +10,8 @@ use types::{Command, Fingerprinter, NodeId, SessionId, WallTime};
 
 use super::*;
 use crate::errors::NodeError;
-use crate::inline_apply::can_apply_inline;
 use crate::inline_apply::tests::{committed, put};
+use crate::inline_apply::{Lookups, can_apply_inline};
 use crate::inputs::ClientInput;
 use crate::mailbox::Mailbox;
 use crate::member_file::MemberIdentity;
@@ -403,7 +403,8 @@ fn a_forwarded_message_waits_for_the_entry_in_flight_and_wakes_the_thread_in_tim
 #[test]
 fn entries_are_applied_as_soon_as_they_are_durable() {
     let mut thread = thread();
-    let entries_from = |slot| ApplyInput::Committed { first: Slot(slot), entries: Vec::new() };
+    let entries_from =
+        |slot| ApplyInput::Committed { first: Slot(slot), entries: Vec::new(), lookups: Lookups::default() };
     thread.queue_for_apply(entries_from(1), WriteSeq(1));
     thread.queue_for_apply(entries_from(2), WriteSeq::NONE);
     thread.queue_for_apply(entries_from(3), WriteSeq(2));
