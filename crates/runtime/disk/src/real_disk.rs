@@ -3,6 +3,7 @@
 //! Whole sectors go straight to the device where the file system lets them: nobody reads the log back soon, and by way of the
 //! system's cache a write costs the processor more.
 
+use std::cell::RefCell;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, FileExt};
@@ -63,8 +64,11 @@ pub struct RealFile {
 #[derive(Debug)]
 struct Direct {
     file: File,
-    /// Has room for an aligned copy of what is written.
-    buffer: Vec<u8>,
+}
+
+thread_local! {
+    /// Has room for an aligned copy of what is written. One for each file would grow with the number of logs, and with their segments.
+    static ALIGNED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Why a directory cannot be used.
@@ -251,20 +255,22 @@ impl RealFile {
 
 impl Direct {
     fn open(path: &Path) -> Option<Direct> {
-        Some(Direct { file: os::open_direct(path)?, buffer: Vec::new() })
+        Some(Direct { file: os::open_direct(path)? })
     }
 
-    fn write_at(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
-        for (piece, at) in bytes.chunks(DIRECT_BYTES_MAX).zip((offset..).step_by(DIRECT_BYTES_MAX)) {
-            if self.buffer.len() < piece.len() + ALIGNED_BYTES {
-                self.buffer = vec![0; (piece.len() + ALIGNED_BYTES).next_power_of_two()];
+    fn write_at(&self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        ALIGNED.with_borrow_mut(|buffer| {
+            for (piece, at) in bytes.chunks(DIRECT_BYTES_MAX).zip((offset..).step_by(DIRECT_BYTES_MAX)) {
+                if buffer.len() < piece.len() + ALIGNED_BYTES {
+                    *buffer = vec![0; piece.len().next_power_of_two() + ALIGNED_BYTES];
+                }
+                let start = buffer.as_ptr().align_offset(ALIGNED_BYTES);
+                let aligned = &mut buffer[start..start + piece.len()];
+                aligned.copy_from_slice(piece);
+                self.file.write_all_at(aligned, at)?;
             }
-            let start = self.buffer.as_ptr().align_offset(ALIGNED_BYTES);
-            let aligned = &mut self.buffer[start..start + piece.len()];
-            aligned.copy_from_slice(piece);
-            self.file.write_all_at(aligned, at)?;
-        }
-        Ok(())
+            Ok(())
+        })
     }
 }
 
@@ -295,7 +301,7 @@ impl DiskFile for RealFile {
             if next > stretch {
                 os::evict(&self.file, stretch * WRITE_BACK_BYTES, (next - stretch) * WRITE_BACK_BYTES);
             }
-        } else if is_whole && let Some(direct) = &mut self.direct {
+        } else if is_whole && let Some(direct) = &self.direct {
             match retrying(&self.path, || direct.write_at(offset, bytes)) {
                 // The device's sectors are larger, say.
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => self.direct = None,
