@@ -29,7 +29,7 @@ pub(crate) struct Connections<P: Driven> {
 pub(crate) fn connect<P: Driven>(
     config: &Config,
     contacts: &Membership,
-    (keys, core): (Option<Keys>, P::Config),
+    (keys, core, inflight_bytes_max): (Option<Keys>, P::Config, u64),
     shared: Arc<Shared>,
     mailboxes: &Mailboxes<P>,
 ) -> Result<Connections<P>, StartError> {
@@ -70,6 +70,7 @@ pub(crate) fn connect<P: Driven>(
                 events,
                 &config.port,
                 Arc::new(move |replica| hosts.member_of(replica)),
+                inflight_bytes_max,
             )
         }
     });

@@ -66,7 +66,7 @@ use crate::inputs::{
 use crate::mailbox::BlockingBudget;
 use crate::replies::ProposeError;
 use crate::shared::Shared;
-use crate::shares::share_of;
+use crate::shares::replication_share_of;
 use crate::waiters::{Ended, ReadReply, Waiters};
 use crate::write_batcher::WriteBatcher;
 
@@ -290,7 +290,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn on_applied(&mut self, now: Now, report: AppliedReport) {
         self.applying_bytes = self.applying_bytes.saturating_sub(report.bytes);
-        if self.applying_paused && self.applying_bytes <= share_of(APPLYING_BYTES_RESUME) {
+        if self.applying_paused && self.applying_bytes <= replication_share_of(APPLYING_BYTES_RESUME) {
             self.applying_paused = false;
             self.mailboxes.core.pause(false);
         }

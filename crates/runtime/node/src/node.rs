@@ -42,7 +42,7 @@ use crate::member_file::MemberIdentity;
 use crate::rebuild::{Monitor, Rebuilder};
 use crate::scheduling::{Workers, scheduler_for};
 use crate::shared::{Clock, Shared};
-use crate::shares::share_of;
+use crate::shares::replication_share_of;
 use crate::state::{OpenState, Opener};
 use crate::stores::{AnyLog, Stores, recovered};
 use crate::sync_mode::SyncMode;
@@ -209,6 +209,7 @@ fn launch<P: Driven>(
     core_config.entry_bytes_max = state.entry_bytes_max.unwrap_or(core_config.entry_bytes_max);
     let memory_log = (config.durability == Durability::None)
         .then(|| MemoryLog::start(&mut core_config, &mut disk, identity.is_initial_member));
+    let inflight_bytes_max = core_config.inflight_bytes_max;
     let core_config: P::Config = core_config.into();
     let keyspace = config.group.as_ref().map(|group| group.keyspace.clone());
     let recover = || P::recover(core_config.clone(), rand::random(), disk, clock.now(), &mut out);
@@ -250,7 +251,7 @@ fn launch<P: Driven>(
         disk: Box::new(move |request| disk_inbox.post(DiskInput::Tap(request))),
     });
     let Connections { peers, acceptor, peer_rpc } =
-        connect(config, &contacts, (keys, core_config), shared.clone(), &mailboxes)?;
+        connect(config, &contacts, (keys, core_config, inflight_bytes_max), shared.clone(), &mailboxes)?;
     // Until a membership is applied, answer other members' requests with the initial one.
     let applied = if members.membership.members.is_empty() { &initial_members } else { &members.membership };
     if peers.apply(applied, members.started()) {
@@ -407,7 +408,7 @@ fn core_config(config: &Config, identity: &MemberIdentity, keys: Option<Keys>) -
     core.checkpoint_entries = config.checkpoint_entries;
     core.retained_entries = config.retained_entries;
     core.cache_bytes_max = budget::memory::fixed_cache_bytes();
-    core.inflight_bytes_max = share_of(core.inflight_bytes_max).max(core.append_bytes_max);
+    core.inflight_bytes_max = replication_share_of(core.inflight_bytes_max).max(core.append_bytes_max);
     #[cfg(feature = "planted")]
     {
         core.planted = config.planted;

@@ -10,6 +10,7 @@ use crate::config::Config;
 use crate::errors::StartError;
 use crate::mailbox::{BlockingBudget, Mailbox, Owner};
 use crate::shared::Shared;
+use crate::shares::log_writers_max;
 
 /// The scheduler of a member's groups other than group 0. It exists while one of them does.
 #[derive(Debug, Default)]
@@ -32,8 +33,11 @@ struct Scheduled {
 
 /// The scheduler for the node of `config`.
 pub(crate) fn scheduler_for(config: &Config) -> Result<Arc<Scheduler>, StartError> {
-    let start =
-        || Scheduler::start().map(Arc::new).map_err(|source| StartError::System { what: "a thread", source });
+    let start = || {
+        Scheduler::start(log_writers_max())
+            .map(Arc::new)
+            .map_err(|source| StartError::System { what: "a thread", source })
+    };
     if config.group.is_none() {
         return start();
     }

@@ -5,6 +5,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Up to this many replicas each have the full size of every cache and buffer.
 const FULL_SHARES: u64 = 8;
 
+/// For each this much of its memory limit, a member can fill the replication buffers of one replica.
+const MEMORY_PER_REPLICA: u64 = 256 << 20;
+
 env::process_local! {
     static REPLICAS: AtomicU64 = AtomicU64::new(0);
 }
@@ -16,11 +19,29 @@ pub fn set_hosted_replicas(count: usize) {
 
 /// One replica's share of a cache or buffer whose full size is `bytes`.
 pub(crate) fn share_of(bytes: u64) -> u64 {
-    share_among(REPLICAS.load(Ordering::Relaxed), bytes)
+    share_among(REPLICAS.load(Ordering::Relaxed), FULL_SHARES, bytes)
 }
 
-fn share_among(replicas: u64, bytes: u64) -> u64 {
-    bytes * FULL_SHARES / replicas.max(FULL_SHARES)
+/// The same for entries on their way to the applier. A member that catches up fills those of all its replicas at once.
+pub(crate) fn replication_share_of(bytes: u64) -> u64 {
+    share_among(REPLICAS.load(Ordering::Relaxed), affordable_shares(), bytes)
+}
+
+/// How many logs are written at a time. Each takes a thread, and the allocator keeps megabytes of that thread's buffers for it.
+pub(crate) fn log_writers_max() -> usize {
+    2 * affordable_shares().max(2) as usize
+}
+
+fn affordable_shares() -> u64 {
+    budget::memory::usage().map_or(FULL_SHARES, |usage| full_shares_within(usage.limit_bytes))
+}
+
+fn full_shares_within(limit_bytes: u64) -> u64 {
+    (limit_bytes / MEMORY_PER_REPLICA).clamp(1, FULL_SHARES)
+}
+
+fn share_among(replicas: u64, full_shares: u64, bytes: u64) -> u64 {
+    bytes * full_shares / replicas.max(full_shares)
 }
 
 #[cfg(test)]
@@ -31,11 +52,20 @@ mod tests {
     fn many_replicas_together_get_no_more_than_a_few() {
         const FULL: u64 = 4 << 20;
         for replicas in [1, FULL_SHARES] {
-            assert_eq!(share_among(replicas, FULL), FULL);
+            assert_eq!(share_among(replicas, FULL_SHARES, FULL), FULL);
         }
         for replicas in [FULL_SHARES + 1, 60, 1_000] {
-            let total = replicas * share_among(replicas, FULL);
+            let total = replicas * share_among(replicas, FULL_SHARES, FULL);
             assert!((FULL_SHARES * FULL - replicas..=FULL_SHARES * FULL).contains(&total));
         }
+    }
+
+    #[test]
+    fn a_small_member_has_the_replication_buffers_of_fewer_replicas() {
+        let total = |limit_bytes| 16 * share_among(16, full_shares_within(limit_bytes), 32 << 20);
+        assert_eq!(
+            [100 << 20, 450 << 20, 1 << 30, 64 << 30].map(total),
+            [32 << 20, 32 << 20, 128 << 20, 256 << 20]
+        );
     }
 }

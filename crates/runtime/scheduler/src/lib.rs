@@ -46,17 +46,17 @@ pub struct Scheduler {
 }
 
 impl Scheduler {
-    /// Starts the timers' thread. The pools start theirs when they have work.
+    /// Starts the timers' thread. The pools start theirs when they have work, and let `at_disk_max` of them wait for disks.
     ///
     /// # Errors
     /// The system refuses the thread.
-    pub fn start() -> io::Result<Scheduler> {
+    pub fn start(at_disk_max: usize) -> io::Result<Scheduler> {
         // The other half of the cores serves clients.
         let busy_max = (std::thread::available_parallelism().map_or(1, usize::from) / 2).max(1);
         let timers = Timers::start()?;
         let pool = |name, spare, stall_ms| {
             let stall = Duration::from_millis(stall_ms);
-            Pool::new(Limits { name, busy_max, threads_max: busy_max + spare, stall }, &timers)
+            Pool::new(Limits { name, busy_max, at_disk_max, threads_max: busy_max + spare, stall }, &timers)
         };
         let (core, workers, background) =
             (pool("core", 4, 10), pool("worker", 48, 5), pool("background", 24, 20));

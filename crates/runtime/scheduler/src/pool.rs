@@ -25,6 +25,8 @@ pub(crate) struct Limits {
     /// Of its threads.
     pub(crate) name: &'static str,
     pub(crate) busy_max: usize,
+    /// How many threads wait for disks at a time, not counting those that have waited for [`DISK_STALL`].
+    pub(crate) at_disk_max: usize,
     pub(crate) threads_max: usize,
     /// A task that computes for longer has stalled.
     pub(crate) stall: Duration,
@@ -72,8 +74,6 @@ enum Activity {
     },
 }
 
-/// How many threads wait for disks at a time, not counting those that have waited for [`DISK_STALL`].
-const AT_DISK_MAX: usize = 16;
 const DISK_STALL: Duration = Duration::from_millis(100);
 
 /// How long a thread without work stays.
@@ -217,7 +217,7 @@ impl State {
                 _ => {}
             }
         }
-        busy < limits.busy_max && at_disk < AT_DISK_MAX
+        busy < limits.busy_max && at_disk < limits.at_disk_max
     }
 }
 

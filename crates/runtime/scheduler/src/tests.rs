@@ -23,7 +23,7 @@ fn job(work: impl FnMut() -> bool + Send + 'static) -> Arc<dyn Task> {
 /// A pool of one busy thread, whose tasks never count as stalled.
 fn patient_pool() -> Arc<Pool> {
     Pool::new(
-        Limits { name: "test", busy_max: 1, threads_max: 8, stall: WAIT_MAX },
+        Limits { name: "test", busy_max: 1, at_disk_max: 8, threads_max: 8, stall: WAIT_MAX },
         &Timers::start().unwrap(),
     )
 }
@@ -50,7 +50,7 @@ fn one_thread_serves_many_quick_tasks_in_turn() {
 
 #[test]
 fn stalled_and_panicking_tasks_hold_up_no_other() {
-    let scheduler = Scheduler::start().unwrap();
+    let scheduler = Scheduler::start(16).unwrap();
     let mut releases = Vec::new();
     for class in [Class::Apply, Class::Disk].repeat(20) {
         let (release, released) = channel::<()>();
@@ -100,7 +100,7 @@ impl Alarm for Bell {
 
 #[test]
 fn a_timer_rings_once_at_the_time_that_was_set_last() {
-    let (scheduler, (report, rung)) = (Scheduler::start().unwrap(), channel());
+    let (scheduler, (report, rung)) = (Scheduler::start(16).unwrap(), channel());
     let bells: [Arc<dyn Alarm>; 3] = [0, 1, 2].map(|number| Arc::new(Bell(number, report.clone())) as _);
     let [moved_up, moved_back, dropped] = bells.each_ref().map(|bell| scheduler.timer(Arc::downgrade(bell)));
     let far = Instant::now() + WAIT_MAX * 2;

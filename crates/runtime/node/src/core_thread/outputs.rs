@@ -9,7 +9,7 @@ use crate::driven::Driven;
 use crate::inline_apply::Lookups;
 use crate::inputs::{ApplyInput, DiskInput, HeldFrame};
 use crate::mailbox::BlockingBudget;
-use crate::shares::share_of;
+use crate::shares::replication_share_of;
 
 impl<P: Driven> CoreThread<P> {
     /// Sends the core's outputs: first to the apply thread, then to peers, then to the disk (`DispatchOrder`).
@@ -129,7 +129,7 @@ impl<P: Driven> CoreThread<P> {
 
     fn count_applying(&mut self, entries: &[CommittedEntry]) {
         self.applying_bytes += entries.iter().map(|entry| entry.entry.payload.len() as u64).sum::<u64>();
-        if !self.applying_paused && self.applying_bytes > share_of(APPLYING_BYTES_MAX) {
+        if !self.applying_paused && self.applying_bytes > replication_share_of(APPLYING_BYTES_MAX) {
             self.applying_paused = true;
             self.mailboxes.core.pause(true);
         }

@@ -306,7 +306,7 @@ fn a_sender_that_runs_the_broken_batch_does_not_panic() {
 
 fn start(thread: CoreThread<Scripted>) {
     let (scheduler, inbox) =
-        (Arc::new(scheduler::Scheduler::start().unwrap()), thread.mailboxes.core.clone());
+        (Arc::new(scheduler::Scheduler::start(4).unwrap()), thread.mailboxes.core.clone());
     let workers = crate::scheduling::Workers { scheduler, shared: thread.shared.clone() };
     workers.start(thread, &inbox, scheduler::Class::Core, Some(BlockingBudget::Owner));
 }

@@ -14,8 +14,11 @@ use crate::inputs::DiskInput;
 use crate::mailbox::{BlockingBudget, Mailbox};
 use crate::sync_mode::{JournalEvent, SyncMode};
 
-/// A log holds at most about this much in memory before it syncs itself. So large writes are not written twice, and a flush is short.
+/// A log holds at most about this much in memory before it syncs itself. So a flush is short.
 const PENDING_BYTES_MAX: u64 = 1 << 20;
+
+/// A larger write does not go through the journal: its bytes cost more than its sync, and a round copies them several times.
+const JOURNALED_BYTES_MAX: u64 = 128 << 10;
 
 /// Runs on the journal's thread, which writes nothing meanwhile. So it does only the work that never blocks.
 pub(super) fn tell<P: Driven>(inbox: &Arc<Mailbox<DiskInput<P>>>, event: JournalEvent) {
@@ -25,7 +28,7 @@ pub(super) fn tell<P: Driven>(inbox: &Arc<Mailbox<DiskInput<P>>>, event: Journal
 impl<P: Driven, D: Disk> DiskThread<P, D> {
     /// Whether these inputs only need the journal and the sockets, so that their batch waits for no disk.
     pub(super) fn is_nonblocking(&self, inputs: &[DiskInput<P>]) -> bool {
-        let mut next = self.journal_slot(0);
+        let mut next = self.journal_slot(inputs.iter().map(payload_bytes).sum());
         inputs.iter().all(|input| match input {
             DiskInput::Write { ops, .. } => {
                 let puts = &ops[usize::from(self.has_lazy_meta(ops))..];
@@ -94,9 +97,17 @@ impl<P: Driven, D: Disk> DiskThread<P, D> {
     fn journal_slot(&self, bytes: u64) -> Option<Slot> {
         let log = self.log.stored();
         let is_sharing = matches!(&self.mode, SyncMode::Shared(stream) if stream.is_sharing());
-        let has_room = log.pending_bytes() + bytes < PENDING_BYTES_MAX && !self.pending.is_over_share();
+        let has_room = bytes <= JOURNALED_BYTES_MAX
+            && log.pending_bytes() + bytes < PENDING_BYTES_MAX
+            && !self.pending.is_over_share();
         log.journal_slot().filter(|_| is_sharing && has_room)
     }
+}
+
+fn payload_bytes<P: Driven>(input: &DiskInput<P>) -> u64 {
+    let DiskInput::Write { ops, .. } = input else { return 0 };
+    let entry = |op: &StoreOp<P>| if let StoreOp::Put(_, record) = op { P::entry(record) } else { None };
+    ops.iter().filter_map(entry).map(|entry| entry.payload.len() as u64).sum()
 }
 
 /// Whether `slot` is the `next` one, which then moves on.

@@ -18,6 +18,7 @@ pub(super) struct Sharing {
     links: Arc<SharedLinks>,
     version: Arc<MemberVersion>,
     host_of: HostOf,
+    inflight_bytes_max: u64,
     /// Changes under the roster's lock, and only to `true`.
     is_on: AtomicBool,
     owes_credit: AtomicBool,
@@ -27,17 +28,20 @@ pub(super) struct Sharing {
 
 impl Peers {
     /// As [`new`](Peers::new), for a group that uses the shared connections of `port` once the cluster's version has them.
+    /// No more than about `inflight_bytes_max` is sent to a peer that grants no credit.
     pub fn sharing(
         config: PeersConfig,
         roster: Roster,
         events: Arc<dyn LinkEvents>,
         port: &PeerPort,
         host_of: HostOf,
+        inflight_bytes_max: u64,
     ) -> Peers {
         let sharing = Sharing {
             links: port.shared.clone(),
             version: port.version.clone(),
             host_of,
+            inflight_bytes_max,
             is_on: port.version.has(Feature::SharedConnections).into(),
             owes_credit: false.into(),
             absent: Mutex::default(),
@@ -115,9 +119,16 @@ impl Peers {
 
     /// `None` while the group needs connections of its own.
     pub(super) fn new_route(&self, peer: NodeId, counters: &Arc<PeerMetrics>) -> Option<Arc<Route>> {
-        let Sharing { links, host_of, .. } = self.sharing.as_ref().filter(|_| self.is_sharing())?;
+        let Sharing { links, host_of, inflight_bytes_max, .. } =
+            self.sharing.as_ref().filter(|_| self.is_sharing())?;
         let channel = Channel { cluster: self.config.me.cluster, from: self.id(), to: peer };
-        Some(Arc::new(Route::new(channel, links.clone(), host_of.clone(), counters.clone())))
+        Some(Arc::new(Route::new(
+            channel,
+            links.clone(),
+            host_of.clone(),
+            counters.clone(),
+            *inflight_bytes_max,
+        )))
     }
 
     /// Asks the peers that are not known to run, and reports them as absent meanwhile.

@@ -1,7 +1,7 @@
 //! Flow control of one group's bulk frames between two replicas, so that the reader of a shared connection never has to wait.
 //!
 //! ```text
-//!   sender:    credited ──── in flight, about WINDOW at most ──── sent
+//!   sender:    credited ──── in flight, about a window at most ──── sent
 //!   receiver:  granted ──── taken in; granted once the replica has room ──── received
 //! ```
 //!
@@ -12,13 +12,17 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 /// Also how much of one group can be ahead of another group's frame on a connection.
-const WINDOW: u64 = 4 << 20;
+const WINDOW_MAX: u64 = 4 << 20;
+
+/// A receiver grants credit in steps of this size, so a sender with a smaller window would wait forever.
+const WINDOW_MIN: u64 = 1 << 20;
 
 /// Bytes that wait for credit; beyond this frames are dropped. More than a core's window for one peer.
 const HELD_BYTES_MAX: usize = 64 << 20;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Sending {
+    window: u64,
     sent: u64,
     credited: u64,
     held: VecDeque<Bytes>,
@@ -32,6 +36,11 @@ pub(super) struct Receiving {
 }
 
 impl Sending {
+    pub(super) fn new(window: u64) -> Sending {
+        let window = window.clamp(WINDOW_MIN, WINDOW_MAX);
+        Sending { window, sent: 0, credited: 0, held: VecDeque::new(), held_bytes: 0 }
+    }
+
     pub(super) fn credited(&self) -> u64 {
         self.credited
     }
@@ -52,9 +61,9 @@ impl Sending {
 
     /// Passes the frames that have credit to `send`, with the total that they reach. Those that it refuses are dropped, and use no credit.
     pub(super) fn release(&mut self, mut send: impl FnMut(u64, &[Bytes]) -> bool) {
-        while !self.held.is_empty() && self.sent - self.credited < WINDOW {
+        while !self.held.is_empty() && self.sent - self.credited < self.window {
             let (mut count, mut total) = (0, self.sent);
-            while count < self.held.len() && total - self.credited < WINDOW {
+            while count < self.held.len() && total - self.credited < self.window {
                 total += self.held[count].len() as u64;
                 count += 1;
             }
@@ -82,7 +91,7 @@ impl Sending {
 impl Receiving {
     /// Whether enough has been taken in to be worth a signal.
     pub(super) fn is_due(&self) -> bool {
-        self.received.saturating_sub(self.granted) >= WINDOW / 4
+        self.received.saturating_sub(self.granted) >= WINDOW_MIN
     }
 }
 
@@ -90,10 +99,10 @@ impl Receiving {
 mod tests {
     use super::*;
 
-    const FRAME: usize = WINDOW as usize / 4;
+    const FRAME: usize = WINDOW_MAX as usize / 4;
 
     fn holding(frames: usize) -> Sending {
-        let (mut sending, frame) = (Sending::default(), Bytes::from(vec![0; FRAME]));
+        let (mut sending, frame) = (Sending::new(u64::MAX), Bytes::from(vec![0; FRAME]));
         assert_eq!(
             sending.hold(&mut vec![frame; frames].into()),
             frames.saturating_sub(HELD_BYTES_MAX / FRAME)
@@ -114,7 +123,7 @@ mod tests {
     fn frames_wait_for_credit_and_the_queue_is_bounded() {
         let mut sending = holding(100);
         assert_eq!((released(&mut sending), released(&mut sending)), (4, 0));
-        sending.credit(WINDOW * 9);
+        sending.credit(WINDOW_MAX * 9);
         assert_eq!(released(&mut sending), 0, "that much was never sent");
         for expected in [1, 0] {
             sending.credit(FRAME as u64);
@@ -122,6 +131,14 @@ mod tests {
         }
         sending.reset();
         assert_eq!(released(&mut sending), 4);
+    }
+
+    #[test]
+    fn the_smallest_window_is_still_worth_a_credit() {
+        let mut sending = Sending::new(0);
+        sending.hold(&mut vec![Bytes::from(vec![0; FRAME / 2]); 8].into());
+        assert_eq!(released(&mut sending), 2);
+        assert!(Receiving { received: sending.sent, granted: 0 }.is_due());
     }
 
     #[test]

@@ -25,7 +25,6 @@ pub(crate) struct Route {
     state: Mutex<State>,
 }
 
-#[derive(Default)]
 struct State {
     /// The member that the peer was last heard from. The catalog here may not name it yet.
     host: Option<NodeId>,
@@ -50,8 +49,17 @@ impl Route {
         links: Arc<SharedLinks>,
         host_of: HostOf,
         counters: Arc<PeerMetrics>,
+        inflight_bytes_max: u64,
     ) -> Route {
-        Route { channel, links, host_of, counters, state: Mutex::default() }
+        let state = State {
+            host: None,
+            is_heard: false,
+            is_present: false,
+            is_stopped: false,
+            sending: Sending::new(inflight_bytes_max),
+            receiving: Receiving::default(),
+        };
+        Route { channel, links, host_of, counters, state: Mutex::new(state) }
     }
 
     pub(crate) fn is_present(&self) -> bool {
