@@ -98,8 +98,8 @@ struct ApplyBatch {
     bytes: u64,
 }
 
-/// Entries of a machine that [never blocks](Binding::NEVER_BLOCKS) are kept this small, and one of half this size ends a batch. Such a
-/// machine gains nothing from a long batch, and the first clients can write again while the commands of the others are applied.
+/// Entries of a machine that [never blocks](Binding::NEVER_BLOCKS) are at most this large, and a batch is applied once it has
+/// half as much. Such a machine gains nothing from a long batch, and the first clients can write again while later commands are applied.
 pub(crate) const MEMORY_ENTRY_BYTES_MAX: u64 = 16 << 10;
 
 /// How many session ids one run of the node may use, counted from its first.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Up to this many replicas each have the full size of every cache and buffer.
 const FULL_SHARES: u64 = 8;
 
-/// For each this much of its memory limit, a member can fill the replication buffers of one replica.
+/// The memory limit that a member needs for each replica whose replication buffers have their full size.
 const MEMORY_PER_REPLICA: u64 = 256 << 20;
 
 env::process_local! {
@@ -22,12 +22,13 @@ pub(crate) fn share_of(bytes: u64) -> u64 {
     share_among(REPLICAS.load(Ordering::Relaxed), FULL_SHARES, bytes)
 }
 
-/// The same for entries on their way to the applier. A member that catches up fills those of all its replicas at once.
+/// One replica's share of a buffer for entries on their way to the applier.
+/// A member that catches up fills those of all its replicas at once.
 pub(crate) fn replication_share_of(bytes: u64) -> u64 {
     share_among(REPLICAS.load(Ordering::Relaxed), affordable_shares(), bytes)
 }
 
-/// How many logs are written at a time. Each takes a thread, and the allocator keeps megabytes of that thread's buffers for it.
+/// How many logs are written at a time. Each write takes a thread, and holds several copies of its batch.
 pub(crate) fn log_writers_max() -> usize {
     2 * affordable_shares().max(2) as usize
 }

@@ -5,7 +5,7 @@
 //!
 //! - While this node has writes in flight, further ones wait until they number half the recent concurrency.
 //! - If recent concurrency is low, they wait for all clients instead, provided that those return quickly ([`anticipation`]).
-//! - No write waits longer than [`WAIT_MAX`]: with a long round trip, waiting would cost more than it saves.
+//! - No write waits longer than a limit, by default [`WAIT_MAX`]: with a long round trip, waiting would cost more than it saves.
 
 mod anticipation;
 

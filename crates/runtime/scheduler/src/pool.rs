@@ -68,7 +68,7 @@ enum Activity {
     AtDisk {
         since: Instant,
     },
-    /// It is back from a disk, and has queued the work that follows.
+    /// Its disk I/O is done, and it has queued the work that follows.
     Ending {
         since: Instant,
     },
@@ -96,7 +96,7 @@ impl Pool {
     pub(crate) fn submit(self: &Arc<Self>, task: Arc<dyn Task>, waits_for_disk: bool) {
         let mut state = lock(&self.state);
         state.queue.push_back((task, waits_for_disk));
-        // A disk's task that passes work on is about to end, so its thread can take that work.
+        // A disk task that passes work on is about to end, so its thread can take that work.
         let (pool, id) = CURRENT.get();
         if pool == Arc::as_ptr(self).addr()
             && let activity @ Activity::AtDisk { .. } = &mut state.thread(id).activity

@@ -80,7 +80,8 @@ impl<P: Driven> CoreThread<P> {
         }
     }
 
-    /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them. Returns `false` if they wait on.
+    /// Passes delayed writes to the core and the submitter, unless the group commit or the batcher still holds them.
+    /// Returns `false` if they are held.
     pub(super) fn release_writes(&mut self, now: Now) -> bool {
         self.held_until.take_if(|until| *until <= now.mono);
         if self.held_until.is_some() {
