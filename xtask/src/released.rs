@@ -11,7 +11,7 @@ use crate::command::{cargo_program, run, target_dir};
 pub const FIRST: &str = "d6473f4";
 
 /// The latest release.
-pub const LATEST: &str = "73f957e7";
+pub const LATEST: &str = "4697c4e0";
 
 /// Returns the path of a released `althing`, which is built on first use and kept below `target/`.
 ///

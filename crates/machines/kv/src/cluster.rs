@@ -1,7 +1,7 @@
 //! What a store keeps for the whole cluster, outside its keys and revisions.
 //!
-//! Group 0 keeps the cluster version and the catalog of keyspaces, whose bytes mean nothing here. Every other store keeps a copy of
-//! group 0's users and roles, so that it checks rights in the state that executes a command.
+//! Group 0 keeps the cluster version, the catalog of keyspaces and the cluster records, whose bytes mean nothing here. Every other store
+//! keeps a copy of group 0's users and roles, so that it checks rights in the state that executes a command.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,7 +23,10 @@ pub(crate) const CATALOG_KEY: &[u8] = b"meta.catalog";
 pub(crate) const CATALOG_ROW_PREFIX: &[u8] = b"meta.catalog.";
 const CATALOG_ROWS_END: &[u8] = b"meta.catalog/";
 
-/// The longest key of a row of the catalog, in bytes.
+/// What the keys of the cluster records begin with in `META`.
+pub(crate) const RECORD_PREFIX: &[u8] = b"meta.record.";
+
+/// The longest key of a row of the catalog, or name of a cluster record, in bytes.
 const CATALOG_KEY_LEN_MAX: usize = 255;
 
 /// A change that only the server proposes. Programs of cluster version 0 would skip it, so none of them may be a member.
@@ -45,6 +48,22 @@ pub enum ClusterChange {
         /// The rows that change.
         rows: Vec<CatalogRow>,
     },
+    /// Replaces a cluster record if the stored one is the generation before. It needs `Feature::Ancestry`.
+    SetRecord {
+        /// Which record.
+        name: String,
+        /// Its new contents.
+        record: ClusterRecord,
+    },
+}
+
+/// A small value that belongs to this cluster alone: no backup holds it, and no mirror copies it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct ClusterRecord {
+    /// How often it was set; 0 while there is none.
+    pub generation: u64,
+    /// Empty while there is none.
+    pub bytes: Bytes,
 }
 
 /// A change of one row of the catalog.
@@ -166,6 +185,12 @@ pub(crate) fn change<V: View>(
                 }
             }
         }
+        ClusterChange::SetRecord { name, record: next } => {
+            if record(store, &name)?.generation.checked_add(1) != Some(next.generation) {
+                return Ok(false);
+            }
+            store.put(META, record_key(&name), next.to_bytes());
+        }
         ClusterChange::CopyAuth(AuthTable { status, rows }) => {
             if !status.is_newer_than(meta.auth) {
                 return Ok(false);
@@ -207,6 +232,15 @@ pub(crate) fn catalog<V: View>(store: &Store<V>) -> Result<StoredCatalog, Engine
     Ok(stored.map_err(|_| undecodable("catalog"))?.unwrap_or_default())
 }
 
+pub(crate) fn record<V: View>(store: &Store<V>, name: &str) -> Result<ClusterRecord, EngineError> {
+    let stored = store.get(META, &record_key(name))?.map(ClusterRecord::from_bytes).transpose();
+    Ok(stored.map_err(|_| undecodable("cluster record"))?.unwrap_or_default())
+}
+
+fn record_key(name: &str) -> Bytes {
+    [RECORD_PREFIX, name.as_bytes()].concat().into()
+}
+
 /// With `administrators_only`, users without role `root` are left out, or keep only the built-in role for backups.
 pub(crate) fn auth_table<V: View>(
     store: &Store<V>,
@@ -236,6 +270,7 @@ fn auth_rows<V: View>(store: &Store<V>) -> Result<Vec<AuthRow>, EngineError> {
 
 types::wire_fields! {
     StoredCatalog { generation, bytes }
+    ClusterRecord { generation, bytes }
     CatalogRow { key, value }
     AuthRow { key, value }
     SavedAuth { revision, rows }
@@ -259,6 +294,11 @@ impl Wire for ClusterChange {
                 out.push(3);
                 head.encode(out);
                 rows.encode(out);
+            }
+            ClusterChange::SetRecord { name, record } => {
+                out.push(4);
+                name.encode(out);
+                record.encode(out);
             }
         }
     }
@@ -286,6 +326,12 @@ impl Wire for ClusterChange {
                     false => Err(WireError::Range { what: "key of a row of the catalog" }),
                 }
             }
+            4 => match String::decode(input)? {
+                name if name.len() > CATALOG_KEY_LEN_MAX => {
+                    Err(WireError::Range { what: "name of a cluster record" })
+                }
+                name => Ok(ClusterChange::SetRecord { name, record: ClusterRecord::decode(input)? }),
+            },
             tag => Err(WireError::Tag { what: "cluster change", tag }),
         }
     }

@@ -129,7 +129,8 @@ impl<V: View> Group<V> {
                 Ok(changed.map(|()| Response::Auth))
             }
             Command::Cluster(change) => {
-                let is_catalog = !matches!(change, ClusterChange::CopyAuth(_));
+                let is_catalog =
+                    !matches!(change, ClusterChange::CopyAuth(_) | ClusterChange::SetRecord { .. });
                 let is_changed = cluster::change(&mut self.store, &mut self.meta, change)?;
                 self.output.catalog_changed |= is_catalog && is_changed;
                 Ok(Ok(Response::Cluster { is_changed }))
@@ -152,6 +153,9 @@ impl<V: View> Group<V> {
             Command::Cluster(ClusterChange::SetCatalogRows { .. }) => {
                 // A mirror's own entries have no time. They run under its source's version, which may be older, but its catalog is its own.
                 self.meta.active.has(Feature::CatalogRows) || self.meta.wall == WallTime(i64::MIN)
+            }
+            Command::Cluster(ClusterChange::SetRecord { .. }) => {
+                self.meta.active.has(Feature::Ancestry) || self.meta.wall == WallTime(i64::MIN)
             }
             _ => true,
         }

@@ -67,7 +67,7 @@ pub use backup::{Backup, NumberedChange};
 pub use branch::{BranchCommand, BranchId, BranchRead, BranchState, BranchWrite, Prepare};
 pub use changes::{Changes, LeaseChange, Reply};
 pub use checkpoint::StoreSnapshot;
-pub use cluster::{AuthTable, CatalogRow, ClusterChange, StoredCatalog};
+pub use cluster::{AuthTable, CatalogRow, ClusterChange, ClusterRecord, StoredCatalog};
 pub use direct::{ApplyOutput, CheckpointWriter, Executed, Kv, OpenKvError, Outcome};
 pub use hash::KvHash;
 pub use history::{EventsPage, WatchedRange};

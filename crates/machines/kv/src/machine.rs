@@ -352,7 +352,11 @@ impl<E: Engine> StateMachine for Machine<E> {
         matches!(
             proposal.command,
             Command::PublishMember(_)
-                | Command::Cluster(ClusterChange::SetCatalog { .. } | ClusterChange::SetCatalogRows { .. })
+                | Command::Cluster(
+                    ClusterChange::SetCatalog { .. }
+                        | ClusterChange::SetCatalogRows { .. }
+                        | ClusterChange::SetRecord { .. }
+                )
         )
     }
 

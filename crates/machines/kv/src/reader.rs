@@ -458,6 +458,11 @@ impl<E: Engine> Reader<E> {
         Ok((cluster::catalog(store)?, cluster::catalog_rows(store)?))
     }
 
+    /// A cluster record in group 0.
+    pub fn cluster_record(&self, name: &str) -> Result<cluster::ClusterRecord, ReadError> {
+        Ok(cluster::record(&self.snapshot()?.store, name)?)
+    }
+
     /// The version that the catalog needs; 0 while there is none. It is not the group's active version.
     pub fn cluster_version(&self) -> Result<u8, ReadError> {
         Ok(self.snapshot()?.meta.version)

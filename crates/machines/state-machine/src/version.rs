@@ -81,6 +81,14 @@ pub enum Feature {
     CatalogRows,
     /// A Redis or memcached keyspace can be replicated in memory alone, with no log on disk.
     MemoryOnlyKeyspaces,
+    /// Group 0 stores cluster records, among them the timeline that the cluster archives to. Archives may have merged segments.
+    Ancestry,
+    /// A source stores its mirrors in a cluster record.
+    StoredFollowers,
+    /// Members report their memory and the state of each replica, and a replica that stays bad is copied again.
+    ReplicaRepair,
+    /// The outbox keeps the messages of a topic in commit order, with a cursor for each subscriber.
+    OutboxCursors,
 }
 
 /// Begins the command that raises a group's version. No machine's command begins with its first byte.
@@ -92,7 +100,7 @@ impl Version {
     /// The version of a group whose log names none. It added the catalog of keyspaces.
     pub const BASE: Version = Version(1);
     /// The highest version that this program supports.
-    pub const SUPPORTED: Version = Version(3);
+    pub const SUPPORTED: Version = Version(4);
 
     /// Whether `feature` is on in this version.
     #[inline]
@@ -162,6 +170,10 @@ impl Feature {
             | Feature::Journal
             | Feature::CatalogRows
             | Feature::MemoryOnlyKeyspaces => Version(3),
+            Feature::Ancestry
+            | Feature::StoredFollowers
+            | Feature::ReplicaRepair
+            | Feature::OutboxCursors => Version(4),
         }
     }
 }

@@ -42,6 +42,7 @@ mod model;
 mod observe;
 mod placement;
 mod reconciler;
+mod records;
 mod remote;
 mod repair;
 mod replicas;

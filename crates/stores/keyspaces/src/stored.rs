@@ -66,7 +66,7 @@ impl Stored {
         let (head, rows) = match change {
             ClusterChange::SetCatalog { catalog, .. } => (catalog, Vec::new()),
             ClusterChange::SetCatalogRows { head, rows } => (head, rows),
-            ClusterChange::CopyAuth(_) => return,
+            ClusterChange::CopyAuth(_) | ClusterChange::SetRecord { .. } => return,
         };
         if head.generation == self.head.generation + 1 {
             self.head = head;

@@ -7,7 +7,7 @@ use crate::Member;
 use crate::alarm::is_alarm_row;
 use crate::auth::is_auth_row;
 use crate::branch::is_branch_row;
-use crate::cluster::{CATALOG_KEY, CATALOG_ROW_PREFIX, StoredCatalog};
+use crate::cluster::{CATALOG_KEY, CATALOG_ROW_PREFIX, ClusterRecord, RECORD_PREFIX, StoredCatalog};
 use crate::layout::{
     AUTH, BRANCHES, LATEST, LEASE_KEYS, LEASES, MEMBERS, MEMBERSHIP_KEY, META, META_KEY, REVISIONS, SESSIONS,
     TERM_KEY, VERSIONS, parse_lease_key, parse_lease_key_key, parse_revision_key, parse_session_key,
@@ -25,6 +25,7 @@ pub(crate) fn is_readable(Record { space, key, value }: &Record) -> bool {
         META if key == META_KEY => Meta::decode_record(value).is_ok(),
         META if key == CATALOG_KEY => StoredCatalog::from_bytes(value).is_ok(),
         META if key.starts_with(CATALOG_ROW_PREFIX) => true,
+        META if key.starts_with(RECORD_PREFIX) => ClusterRecord::from_bytes(value).is_ok(),
         META if key == TERM_KEY => u64::from_bytes(value).is_ok(),
         META => key == MEMBERSHIP_KEY || is_alarm_row(key, &value) || is_mirror_row(key, value),
         LATEST => Pair::decode(value).is_ok_and(|pair| !pair.value.is_separate()),

@@ -95,6 +95,23 @@ fn a_mirror_changes_its_catalog_before_it_has_reached_its_sources_upgrade() {
 }
 
 #[test]
+fn a_cluster_record_is_replaced_only_by_its_next_generation_and_only_after_the_upgrade() {
+    let record = |generation, text| ClusterRecord { generation, bytes: bytes(text) };
+    let set = |name: &str, record| Command::Cluster(ClusterChange::SetRecord { name: name.into(), record });
+    let mut store = Harness::new();
+    let early = set("a", record(1, "early")).by(Caller::Server).to_bytes();
+    assert_eq!(store.run_bytes(early), Err(KvError::Undecodable));
+
+    store.upgrade();
+    assert!(!is_changed(&mut store, set("a", record(2, "ahead"))));
+    assert!(is_changed(&mut store, set("a", record(1, "first"))));
+    assert!(!is_changed(&mut store, set("a", record(1, "late"))));
+    assert_eq!(store.reader.cluster_record("a").unwrap(), record(1, "first"));
+    assert_eq!(store.reader.cluster_record("b").unwrap(), ClusterRecord::default());
+    assert_eq!((store.reader.cluster_version().unwrap(), store.reader.revision().unwrap()), (0, 1));
+}
+
+#[test]
 fn a_copy_of_the_users_is_enforced_and_never_replaced_by_an_older_one() {
     let (mut original, mut other) = (with_users(), Harness::new());
     let older = copy(&original, false);

@@ -246,6 +246,10 @@ fn cluster() -> Scenario {
         let rows = vec![kv::CatalogRow { key: bytes(key), value: value.map(bytes) }];
         log.run(&Command::Cluster(ClusterChange::SetCatalogRows { head, rows }).by(Caller::Server));
     }
+    for generation in [1, 1, 3, 2] {
+        let record = kv::ClusterRecord { generation, bytes: bytes(&format!("record {generation}")) };
+        log.run(&Command::Cluster(ClusterChange::SetRecord { name: "a".into(), record }).by(Caller::Server));
+    }
     let put = Command::Put(PutRequest { key: bytes("a"), ..PutRequest::default() });
     for kind in [AlarmKind::NoSpace, AlarmKind::Corrupt] {
         for is_raised in [true, true, false, false] {

@@ -19,29 +19,7 @@ use crate::players::{Kv, Player, Redis, Znodes, apply};
 use crate::scenarios::{self, Scenario};
 
 /// The commands that no release has. Each must be behind a `Feature`. Empty this when a release is recorded.
-const UNRELEASED: &[&str] = &[
-    "kv::Command::LeaseCheckpoint { .. }",
-    "kv::Command::Cluster(ClusterChange::SetCatalogRows { .. })",
-    "Request::Reshard(Step::Share(_))",
-    "Request::Script(_)",
-    "Request::Follow { .. }",
-    "Action::Join(..)",
-    "hexpire",
-    "hpexpire",
-    "hexpireat",
-    "hpexpireat",
-    "hpersist",
-    "hgetdel",
-    "hgetex",
-    "hsetex",
-    "msetex",
-    "delifeq",
-    "delex",
-    "xdelex",
-    "xackdel",
-    "kv::Command::Auth(AuthChange::Scoped { .. })",
-    "kv::Command::Auth(AuthChange::Credential { .. })",
-];
+const UNRELEASED: &[&str] = &["kv::Command::Cluster(ClusterChange::SetRecord { .. })"];
 
 #[test]
 fn every_kv_command_is_recorded() {
@@ -133,6 +111,7 @@ variants! { kv_name, KV, kv::Command:
     kv::Command::Auth(AuthChange::RoleRevokePermission { .. }),
     kv::Command::Cluster(ClusterChange::SetCatalog { .. }),
     kv::Command::Cluster(ClusterChange::SetCatalogRows { .. }),
+    kv::Command::Cluster(ClusterChange::SetRecord { .. }),
     kv::Command::Cluster(ClusterChange::CopyAuth(_)),
     kv::Command::Branch(BranchCommand::Prepare(_)),
     kv::Command::Branch(BranchCommand::Finish { .. }),

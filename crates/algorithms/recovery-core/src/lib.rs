@@ -1,0 +1,1 @@
+//! The decisions of the continuous archive, of restores and of mirrors, as pure state machines.

@@ -1,0 +1,31 @@
+//! Cluster records: small values in group 0 that belong to this cluster alone. No backup holds them, and no mirror copies them.
+
+use bytes::Bytes;
+use kv::{Caller, ClusterChange, ClusterRecord, Command, Response};
+
+use crate::cluster::{Keyspaces, unavailable};
+use crate::error::KeyspaceError;
+
+impl Keyspaces {
+    /// The record `name`, as this member has applied it.
+    ///
+    /// # Errors
+    /// A checkpoint is replacing the state of group 0.
+    pub fn record(&self, name: &str) -> Result<ClusterRecord, KeyspaceError> {
+        self.0.default.reader().cluster_record(name).map_err(unavailable)
+    }
+
+    /// Replaces the record `name` of `generation`. Returns `false` if another change came first.
+    ///
+    /// The caller must have checked that the cluster has a feature of version 4.
+    ///
+    /// # Errors
+    /// Group 0 has no leader. The change may still take effect.
+    pub async fn set_record(&self, name: &str, generation: u64, bytes: Bytes) -> Result<bool, KeyspaceError> {
+        let record = ClusterRecord { generation: generation + 1, bytes };
+        let command = Command::Cluster(ClusterChange::SetRecord { name: name.to_owned(), record });
+        let applied =
+            self.0.default.propose(command.by(Caller::Server), self.timeout()).await.map_err(unavailable)?;
+        Ok(applied.result.map_err(unavailable)? == Response::Cluster { is_changed: true })
+    }
+}
