@@ -83,6 +83,12 @@ impl Scan {
     }
 }
 
+/// A key with its value, or with `None` if it is a removed key that a scan had to pass over.
+pub type RowOrTombstone = Result<(Bytes, Option<Bytes>), EngineError>;
+
+/// See [`View::scan_with_tombstones`].
+pub type RowsAndTombstones<'a> = Box<dyn Iterator<Item = RowOrTombstone> + Send + 'a>;
+
 /// A consistent, unchanging view of an engine. Cheap to make, clone and drop; does not hold up writers.
 pub trait View: Clone + Send + Sync + 'static {
     /// Returns the value of a key.
@@ -96,6 +102,12 @@ pub trait View: Clone + Send + Sync + 'static {
 
     /// Returns the keys and values of a range, lazily.
     fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_>;
+
+    /// As [`scan`](View::scan), with the removed keys that the engine passes over, in their places. So every item takes bounded work, and
+    /// one scan can be merged with another without running ahead of it. Which removed keys appear differs between replicas.
+    fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
+        Box::new(self.scan(scan).map(|row| row.map(|(key, value)| (key, Some(value)))))
+    }
 }
 
 /// An ordered, atomic, multi-space key-value store. Clones share the store; one of them writes.

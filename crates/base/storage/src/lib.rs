@@ -18,7 +18,10 @@ mod log;
 pub use disk::{
     Act, Armed, Disk, DiskError, DiskFault, DiskFile, Effect, Plan, SimDisk, SimFile, UnknownFault,
 };
-pub use engine::{Engine, EngineError, KEY_LEN_MAX, MemEngine, MemView, Scan, Space, View, WriteBatch};
+pub use engine::{
+    Engine, EngineError, KEY_LEN_MAX, MemEngine, MemView, RowOrTombstone, RowsAndTombstones, Scan, Space,
+    View, WriteBatch,
+};
 pub use journal::{Journal, JournalContents};
 #[cfg(feature = "planted")]
 pub use log::Planted;
