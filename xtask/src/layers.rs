@@ -15,7 +15,7 @@ use serde_json::Value;
 use crate::command::{cargo_program, output, root};
 
 /// For each folder below `crates/`, the folders that its crates may import. `ARCHITECTURE.md` shows this table.
-const MAY_IMPORT: [(&str, &[&str]); 12] = [
+const MAY_IMPORT: [(&str, &[&str]); 13] = [
     ("base", &["base"]),
     ("consensus", &["base", "consensus"]),
     ("algorithms", &["base"]),
@@ -29,6 +29,10 @@ const MAY_IMPORT: [(&str, &[&str]); 12] = [
         &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores", "frontends", "tools"],
     ),
     (
+        "recovery",
+        &["base", "consensus", "algorithms", "machines", "wire", "runtime", "stores", "tools", "recovery"],
+    ),
+    (
         "server",
         &[
             "base",
@@ -40,6 +44,7 @@ const MAY_IMPORT: [(&str, &[&str]); 12] = [
             "stores",
             "frontends",
             "tools",
+            "recovery",
             "server",
         ],
     ),
@@ -56,6 +61,7 @@ const MAY_IMPORT: [(&str, &[&str]); 12] = [
             "stores",
             "frontends",
             "tools",
+            "recovery",
             "server",
             "simulation",
             "cli",
@@ -63,20 +69,30 @@ const MAY_IMPORT: [(&str, &[&str]); 12] = [
     ),
 ];
 
-/// For some crates, the folders and crates that they may not depend on, directly or through other crates.
-const MAY_NOT_REACH: [(&str, &[&str]); 2] = [
+/// For some crates and folders, the folders and crates that they may not depend on, directly or through other crates.
+const MAY_NOT_REACH: [(&str, &[&str]); 4] = [
     ("tools/client", &["stores", "frontends", "runtime/node", "runtime/serving"]),
     ("server/member", &["frontends"]),
+    ("server", &["tools/migrate"]),
+    ("recovery", &["tools/migrate"]),
 ];
 
-/// Of the machines, `runtime` knows only their trait.
-const MACHINE_TRAIT: (&str, &str) = ("runtime", "machines/state-machine");
+/// Single crates that a folder may import besides.
+const MAY_ALSO_IMPORT: [(&str, &str); 4] = [
+    // Of the machines, only their trait.
+    ("runtime", "machines/state-machine"),
+    // The client for directories and S3, which members and the command line share.
+    ("tools", "recovery/destination"),
+    // What a service is started with.
+    ("recovery", "server/config"),
+    ("recovery", "server/member"),
+];
 
 /// Folders whose crates touch no clock, file or socket. Each has a `clippy.toml` that bans the types.
 const PURE: [&str; 5] = ["base", "consensus", "algorithms", "machines", "simulation"];
 
 /// Folders whose crates make up a member. A simulation runs several members in one address space.
-pub const SERVER: [&str; 4] = ["runtime", "stores", "frontends", "server"];
+pub const SERVER: [&str; 5] = ["runtime", "stores", "frontends", "recovery", "server"];
 
 /// Checks the workspace.
 ///
@@ -125,10 +141,16 @@ fn imports(metadata: &Value) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
 /// The violations of [`MAY_NOT_REACH`], each with a shortest path of imports. A path ends at its first forbidden crate.
 fn forbidden_paths(imports: &BTreeMap<String, Vec<String>>) -> Vec<String> {
     let mut faults = Vec::new();
-    for (start, forbidden) in MAY_NOT_REACH {
-        if !imports.contains_key(start) {
-            faults.push(format!("MAY_NOT_REACH names {start}, which does not exist"));
+    let mut rules = Vec::new();
+    for (subject, forbidden) in MAY_NOT_REACH {
+        let before = rules.len();
+        let starts = imports.keys().filter(|name| *name == subject || folder(name) == subject);
+        rules.extend(starts.map(|start| (start.as_str(), forbidden)));
+        if rules.len() == before {
+            faults.push(format!("MAY_NOT_REACH names {subject}, which does not exist"));
         }
+    }
+    for (start, forbidden) in rules {
         let (mut seen, mut queue) = (BTreeSet::from([start]), VecDeque::from([(start, start.to_owned())]));
         while let Some((importer, path)) = queue.pop_front() {
             for imported in imports.get(importer).into_iter().flatten().map(String::as_str) {
@@ -149,7 +171,7 @@ fn forbidden_paths(imports: &BTreeMap<String, Vec<String>>) -> Vec<String> {
 
 fn may_import(importer: &str, imported: &str) -> bool {
     let allowed = MAY_IMPORT.iter().find(|(name, _)| *name == folder(importer));
-    (folder(importer), imported) == MACHINE_TRAIT
+    MAY_ALSO_IMPORT.contains(&(folder(importer), imported))
         || allowed.is_some_and(|(_, folders)| folders.contains(&folder(imported)))
 }
 
@@ -210,9 +232,26 @@ mod tests {
     }
 
     #[test]
+    fn no_part_of_a_member_reaches_the_importers() {
+        let faults = faults_of(&[
+            ("tools/client", &[]),
+            ("server/member", &[]),
+            ("server/built-in", &["recovery/backup"]),
+            ("recovery/backup", &["tools/migrate"]),
+        ]);
+        assert_eq!(
+            faults,
+            [
+                "server/built-in may not depend on tools/migrate: server/built-in -> recovery/backup -> tools/migrate",
+                "recovery/backup may not depend on tools/migrate: recovery/backup -> tools/migrate",
+            ]
+        );
+    }
+
+    #[test]
     fn a_rule_for_a_renamed_crate_does_not_pass_silently() {
         assert_eq!(
-            faults_of(&[("tools/client", &[])]),
+            faults_of(&[("tools/client", &[]), ("server/config", &[])]),
             ["MAY_NOT_REACH names server/member, which does not exist"]
         );
     }
@@ -236,6 +275,8 @@ mod tests {
         let owned = |(importer, imported): &(&str, &[&str])| {
             (importer.to_string(), imported.iter().map(ToString::to_string).collect())
         };
-        forbidden_paths(&imports.iter().map(owned).collect())
+        let mut imports: BTreeMap<_, _> = imports.iter().map(owned).collect();
+        imports.entry("recovery/streams".to_owned()).or_default();
+        forbidden_paths(&imports)
     }
 }

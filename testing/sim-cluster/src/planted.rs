@@ -95,7 +95,7 @@ pub const BUGS: &[Bug] = &[
     },
     Bug {
         name: "cut-without-hold",
-        crates: "backup",
+        crates: "streams",
         effect: "A cut asks the leaders one after the other, so it has writes without those that came before them",
     },
     Bug {

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use backup::StoppedMembers;
 use clap::{Args, Subcommand};
 use client::Client;
-use migrate::destination::{self, Destination};
+use destination::Destination;
 use report::failure::{Failure, Outcome};
 use report::output;
 
@@ -215,8 +215,8 @@ pub async fn run(client: &Client, args: &ImportArgs) -> Outcome {
         log_dir: log_dir.clone(),
         keys: key_file.keys()?,
         bump_revision: *bump_revision,
-        known_revisions: Vec::new(),
         source_credentials: login.credentials(source)?.into(),
+        ..migrate::ImportOptions::default()
     };
     migrate::import(client, source, &options).await
 }

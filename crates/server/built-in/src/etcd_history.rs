@@ -76,13 +76,12 @@ impl Capture for EtcdCapture {
         if keyspace != SYSTEM || keys > SYSTEM_KEYS_LISTED {
             return Ok(keys);
         }
-        Ok(
-            self.range(b"\0", b"\0", false)?
-                .kvs
-                .iter()
-                .filter(|kv| !migrate::is_housekeeping(&kv.key))
-                .count() as u64,
-        )
+        Ok(self
+            .range(b"\0", b"\0", false)?
+            .kvs
+            .iter()
+            .filter(|kv| !destination::is_housekeeping(&kv.key))
+            .count() as u64)
     }
 
     fn revision(&self) -> Option<i64> {

@@ -6,22 +6,13 @@
 //!
 //! Where no revision is known, the clock in microseconds has the same properties, but is a far larger number.
 
+use destination::KnownRevision;
+
 /// Where that clock starts: 2026-01-01. Revisions stay exact in JSON for centuries.
 const CLOCK_START_MS: i64 = 1_767_225_600_000;
 const WRITES_PER_MS_MAX: i64 = 1000;
 /// How far the clock of a restore may be behind the cluster's.
 const CLOCK_ERROR_MS: i64 = 10_000;
-
-/// What a timeline or a backup says that a keyspace has reached.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KnownRevision {
-    /// The keyspace's name.
-    pub keyspace: String,
-    /// Its revision or zxid.
-    pub revision: i64,
-    /// The last time at which that was current, in milliseconds since 1970.
-    pub time_ms: i64,
-}
 
 /// How one keyspace is raised.
 #[derive(Clone, Copy)]

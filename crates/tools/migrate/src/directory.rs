@@ -10,6 +10,7 @@ use std::time::SystemTime;
 
 use api_types::backup::manifest::{Entry, Manifest};
 use client::Client;
+use destination::{MANIFEST_BYTES_MAX, Source, file_name};
 use encryption::{FileReader, Keyring};
 use futures_util::future::LocalBoxFuture;
 use report::failure::{Failure, Outcome};
@@ -22,9 +23,8 @@ use crate::bump::Bumps;
 use crate::file::{parent, unreadable, unwritable};
 use crate::format::{self, Verified};
 use crate::restore;
-use crate::source::{self, Source};
+use crate::source;
 
-pub const MANIFEST_BYTES_MAX: u64 = 1 << 20;
 /// What a command ends with if it did its work on a backup that has gaps.
 const PARTIAL_EXIT_CODE: u8 = 3;
 /// Every format ends with a checksum within this many bytes.
@@ -61,15 +61,6 @@ impl Chosen<'_> {
             given => Bumps::Given(given),
         }
     }
-}
-
-/// The name of a keyspace's file in a backup.
-///
-/// # Errors
-/// The keyspace's name is not valid, and might lead out of the directory.
-pub fn file_name(Entry { name, model, .. }: &Entry) -> Result<String, Failure> {
-    keyspaces::check_name(name).map_err(|rule| Failure::new(format_args!("keyspace {name:?}: {rule}")))?;
-    Ok(format!("{name}.{}", format::of_model(model).extension()))
 }
 
 /// Whether `path` is a directory from [`save`].

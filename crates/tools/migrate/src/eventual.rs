@@ -51,10 +51,6 @@ impl Format for EventualFormat {
         Some(keyspaces::EVENTUAL)
     }
 
-    fn extension(&self) -> &'static str {
-        "eventual"
-    }
-
     fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
         Ok(magic(path, keys)? == Some(MAGIC))
     }

@@ -1,8 +1,7 @@
 //! Reading and writing files that may be encrypted.
 
-use std::fs::{File, Permissions};
+use std::fs::File;
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use http_body_util::BodyExt;
 use indicatif::{ProgressBar, ProgressStyle};
 use keyspaces::export::Chunks;
 use report::failure::Failure;
-use tempfile::{NamedTempFile, TempDir};
+use tempfile::NamedTempFile;
 use tonic::body::Body;
 
 /// The longest silence in a download.
@@ -63,12 +62,6 @@ pub async fn replace<T>(
 /// The bytes of a response.
 pub fn chunks_of(body: Body) -> Chunks {
     body.into_data_stream().map_err(|status| io::Error::other(status.message().to_owned())).boxed()
-}
-
-/// A temporary directory in `parent` that only this user can read.
-pub fn private_directory(parent: &Path) -> Result<TempDir, Failure> {
-    let created = tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(parent);
-    created.map_err(|error| unwritable(parent, &error))
 }
 
 /// Saves a download by [`replace`].

@@ -37,9 +37,6 @@ pub trait Format {
     /// The model whose keyspaces it holds; `None` for every model without a format of its own.
     fn model(&self) -> Option<&'static str>;
 
-    /// Of its files in a directory.
-    fn extension(&self) -> &'static str;
-
     /// Whether a file starts like one of this format.
     fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure>;
 

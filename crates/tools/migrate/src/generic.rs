@@ -45,10 +45,6 @@ impl Format for GenericFormat {
         None
     }
 
-    fn extension(&self) -> &'static str {
-        "keyspace"
-    }
-
     fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
         Ok(magic(path, keys)? == Some(MAGIC))
     }

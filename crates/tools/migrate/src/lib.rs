@@ -3,20 +3,17 @@
 //! `format` has the table of file formats: `etcd`, `rdb`, `znode_image`, `eventual`, and `generic` for every other model.
 //! `directory` holds one such file for each keyspace. `zookeeper` reads and writes ZooKeeper's own files.
 //! A `source` gives the files, `restore` loads them into a cluster, and `one_keyspace` loads one into a cluster in use.
-//! A `destination` keeps scheduled backups and timelines.
 //!
-//! Not here: flags, and the members' side of a backup (`backup`).
+//! Not here: flags, the members' side of a backup (`backup`), and the client for directories and S3 (`destination`).
 
 mod bump;
 mod consul;
-pub mod destination;
 mod directory;
 mod etcd;
 mod eventual;
 mod file;
 mod format;
 mod generic;
-mod manifest;
 mod one_keyspace;
 mod rdb;
 mod restore;
@@ -26,27 +23,23 @@ mod znode_image;
 mod zookeeper;
 
 pub use self::zookeeper::{ZookeeperConfig, export as export_to_zookeeper};
-pub use bump::KnownRevision;
-pub use directory::{Chosen, file_name, is_backup, restore_chosen, save as save_all_from};
-pub use etcd::{RESTORE_USER_PREFIX, is_housekeeping};
-pub use file::private_directory;
-pub use manifest::{manifest_of, subject};
+pub use directory::{Chosen, is_backup, restore_chosen, save as save_all_from};
+pub use etcd::RESTORE_USER_PREFIX;
 pub use one_keyspace::{Place, restore_keyspace};
 pub use rdb::{RedisConfig, promote};
-pub use source::Source;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Cause, Client};
+use destination::{Destination, KnownRevision, Source};
 use encryption::Keyring;
 use futures_util::future::LocalBoxFuture;
 use keyspaces::DEFAULT;
 use report::failure::{Failure, Outcome};
 use report::output;
 
-use destination::Destination;
 use source::Cluster;
 
 /// For a question whose answer only adds a warning.
@@ -63,6 +56,10 @@ pub struct ImportOptions {
     pub keys: Option<Keyring>,
     /// Added to the revisions and zxids of a backup, so that they exceed all that clients have seen since.
     pub bump_revision: i64,
+    /// Whether a restore over a keyspace in use brings back keys with a lease that is still alive, such as locks that were released since.
+    pub recreates_leased_keys: bool,
+    /// Whether all members restart after the restore, which empties the memory-only keyspaces.
+    pub precedes_restart: bool,
     /// How far the keyspaces of the source's destination have come. A chosen moment is restored above these.
     pub known_revisions: Vec<KnownRevision>,
     /// For a running source. Those of the target are never sent there.

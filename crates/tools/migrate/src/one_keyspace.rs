@@ -73,7 +73,7 @@ pub fn restore_keyspace<'a>(
                     .next("restore it under another name, with --as"));
                 }
                 let mut saved = prefix.clone();
-                saved.as_mut_os_string().push(directory::file_name(&entry)?);
+                saved.as_mut_os_string().push(destination::file_name(&entry)?);
                 crate::save(&client.in_keyspace(name), &saved, options.keys.as_ref()).await?;
                 replace(&cluster, &entry, found, &mut file, options.bump_revision).await.inspect_err(
                     |_| {

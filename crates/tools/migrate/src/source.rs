@@ -8,6 +8,7 @@ use api_types::keyspace::{self, KeyspaceInfo, KeyspaceList};
 use bytes::Bytes;
 use client::api::ApiFailure;
 use client::{Cause, Client};
+use destination::Source;
 use encryption::Keyring;
 use http::{HeaderValue, Method, StatusCode};
 use keyspaces::export::Export;
@@ -21,16 +22,6 @@ use crate::format::{self, Verified};
 /// Covers a member's wait for a quorum: of group 0 for the list, and of each shard in turn for a file.
 const LIST_TIMEOUT: Duration = Duration::from_secs(20);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(300);
-
-/// Exports keyspaces.
-#[async_trait(?Send)]
-pub trait Source {
-    /// The keyspaces that it has.
-    fn manifest(&self) -> Manifest;
-
-    /// The file of one of them. `None` if it must be fetched by its model's own API, which needs a quorum.
-    async fn export(&self, entry: &Entry) -> Result<Option<Export>, Failure>;
-}
 
 /// A running cluster.
 pub(crate) struct Cluster {

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use client::Client;
+use destination::{Destination, Stored};
 use encryption::Keyring;
 use keyspaces::DEFAULT;
-use migrate::destination::{Destination, Stored};
 use report::failure::{Failure, Outcome};
 use report::output;
 use report::table::Table;
@@ -107,7 +107,7 @@ pub async fn events(
     };
     let user = |user: &Option<String>| user.clone().unwrap_or_else(|| "-".to_owned());
     if let Some(key) = key {
-        let scratch = migrate::private_directory(&std::env::temp_dir())?;
+        let scratch = destination::private_directory(&std::env::temp_dir())?;
         let replayer = Replayer::new(
             timeline.clone(),
             (**index).clone(),
@@ -153,7 +153,7 @@ pub async fn verify(
 ) -> Outcome {
     let keys = key_file.keys()?;
     let (survey, scratch) =
-        (survey(location, keys.as_ref()).await?, migrate::private_directory(&std::env::temp_dir())?);
+        (survey(location, keys.as_ref()).await?, destination::private_directory(&std::env::temp_dir())?);
     let holding = survey.choose(&When::Newest)?;
     let Kind::Timeline(timeline, index) = &holding.kind else {
         let fetched = timeline::fetch(holding, (&When::Newest, None), &[], scratch.path()).await?;

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use clap::Args;
 use client::Client;
+use destination::{KnownRevision, is_remote, new_name};
 use encryption::Keyring;
-use migrate::destination::{is_remote, new_name};
-use migrate::{Chosen, ImportOptions, KnownRevision, Place};
+use migrate::{Chosen, ImportOptions, Place};
 use report::failure::{Failure, Outcome};
 use report::output;
 use serde_json::json;
@@ -35,6 +35,9 @@ pub struct RestoreArgs {
     /// Restore --keyspace over what it holds now, which is first saved to a file in this directory
     #[arg(long, conflicts_with = "follow")]
     replace: bool,
+    /// With --replace, also bring back deleted keys whose lease is still alive. This revives locks that were released since
+    #[arg(long, requires = "replace")]
+    recreate_leased_keys: bool,
 }
 
 /// Milliseconds since 1970.
@@ -44,7 +47,7 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
 
 pub async fn run(
     client: &Client,
-    RestoreArgs { import, at, before, copy, replace }: &RestoreArgs,
+    RestoreArgs { import, at, before, copy, replace, recreate_leased_keys }: &RestoreArgs,
 ) -> Outcome {
     let (source, keys) = (&import.source, import.key_file.keys()?);
     let when = at.map(When::At).or(before.clone().map(When::Before)).unwrap_or(When::Newest);
@@ -57,8 +60,12 @@ pub async fn run(
         return Err(Failure::new("--as and --replace restore one keyspace")
             .next("name it with --keyspace, even if it is default"));
     }
-    let options =
-        ImportOptions { keys: keys.clone(), bump_revision: import.bump_revision, ..ImportOptions::default() };
+    let options = ImportOptions {
+        keys: keys.clone(),
+        bump_revision: import.bump_revision,
+        recreates_leased_keys: *recreate_leased_keys,
+        ..ImportOptions::default()
+    };
     let is_named =
         migrate::is_backup(Path::new(source)) || Path::new(source).is_file() && !matches!(place, Place::Own);
     if let Some(name) = client.keyspace().filter(|_| when == When::Newest && is_named) {
@@ -68,7 +75,7 @@ pub async fn run(
     if when == When::Newest && matches!(place, Place::Own) && !is_destination(client, source).await? {
         return super::run(client, import).await;
     }
-    let scratch = migrate::private_directory(&std::env::temp_dir())?;
+    let scratch = destination::private_directory(&std::env::temp_dir())?;
     let fetched = fetch(source, (&when, client.keyspace()), keys.as_ref(), scratch.path()).await?;
     fetched.notes.iter().for_each(output::warning);
     let moment = time::format(fetched.moment_ms);
@@ -132,10 +139,10 @@ async fn is_destination(client: &Client, source: &str) -> Result<bool, Failure> 
         return Ok(false);
     }
     let (destination, name) = Survey::split(source);
-    let is_backup = |name: &str| migrate::destination::time_of(name).is_some();
+    let is_backup = |name: &str| destination::time_of(name).is_some();
     if let Some(name) = name {
         return Ok(!is_backup(name) || client.keyspace().is_some());
     }
-    let names = migrate::destination::Destination::open(destination)?.directories().await?;
+    let names = destination::Destination::open(destination)?.directories().await?;
     Ok(names.iter().any(|name| Survey::split(name).1.is_some()))
 }

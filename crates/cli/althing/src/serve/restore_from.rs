@@ -94,7 +94,8 @@ impl Pending {
 
     async fn restore(&self, context: &Context) -> Result<(), Failure> {
         let (keys, scratch) = (context.config.encryption.clone(), self.directory.join("moment"));
-        let (mut options, mut fetched) = (ImportOptions { keys, ..ImportOptions::default() }, None);
+        let (mut options, mut fetched) =
+            (ImportOptions { keys, precedes_restart: true, ..ImportOptions::default() }, None);
         loop {
             match (is_restored(context).await, &fetched) {
                 (Some(true), _) if remove_temporary_users(context).await.is_some() => return Ok(()),

@@ -23,7 +23,7 @@ mod summary;
 mod target;
 mod users;
 
-pub use overwrite::{Overwrite, is_housekeeping, is_unused};
+pub use overwrite::{Overwrite, is_unused};
 pub use session::{Session, USER_PREFIX as RESTORE_USER_PREFIX};
 pub use snapshot::Auth;
 
@@ -52,10 +52,6 @@ pub struct EtcdFormat;
 impl Format for EtcdFormat {
     fn model(&self) -> Option<&'static str> {
         Some(keyspaces::ETCD)
-    }
-
-    fn extension(&self) -> &'static str {
-        "db"
     }
 
     fn matches_file(&self, _: &Path, _: Option<&Keyring>) -> Result<bool, Failure> {

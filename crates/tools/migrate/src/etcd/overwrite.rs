@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 use client::{Client, refused};
+use destination::{is_fence, is_housekeeping};
 use etcd_proto::etcdserverpb::{self as pb, request_op::Request};
 use etcd_proto::mvccpb::event::EventType;
 use prost::Message;
@@ -17,9 +18,6 @@ use super::remote::{Remote, count_all};
 use super::snapshot::{Auth, Snapshot};
 use super::target::{Target, failure};
 use crate::bump::Bump;
-
-/// The keys of `system` that fence its services, and so must not go back.
-const FENCES: [&str; 2] = ["coordinator/v1/epoch", "restored"];
 
 /// Below the defaults of `--max-txn-ops` and `--max-request-bytes`.
 const BATCH_OPERATIONS: usize = 100;
@@ -133,23 +131,6 @@ impl Writer {
     }
 }
 
-/// Whether `system` may have this key although no client has used a service. The registry enters the members and agents by itself.
-pub fn is_housekeeping(key: &[u8]) -> bool {
-    let parts = str::from_utf8(key)
-        .ok()
-        .and_then(|key| key.strip_prefix("registry/catalog/"))
-        .map(|rest| rest.split('/').collect::<Vec<_>>());
-    match parts.as_deref() {
-        Some(["version"] | ["v1", "node", _] | ["v1", "check", _, "serfHealth"]) => true,
-        Some(["v1", "instance", _, id]) => id.starts_with("consul:"),
-        _ => is_fence(key),
-    }
-}
-
 fn digest(bytes: &[u8]) -> [u8; 16] {
     *Sha256::digest(bytes).first_chunk().expect("SHA-256 has 32 bytes")
-}
-
-fn is_fence(key: &[u8]) -> bool {
-    FENCES.iter().any(|known| known.as_bytes() == key)
 }

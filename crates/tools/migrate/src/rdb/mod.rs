@@ -59,10 +59,6 @@ impl Format for RdbFormat {
         Some(redis_store::MODEL)
     }
 
-    fn extension(&self) -> &'static str {
-        "rdb"
-    }
-
     fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
         Dump::is_rdb(path, keys)
     }

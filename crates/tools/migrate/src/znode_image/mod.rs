@@ -53,10 +53,6 @@ impl Format for ImageFormat {
         Some(znode_store::MODEL)
     }
 
-    fn extension(&self) -> &'static str {
-        "znodes"
-    }
-
     fn matches_file(&self, path: &Path, keys: Option<&Keyring>) -> Result<bool, Failure> {
         file::is_image(path, keys)
     }

@@ -1,0 +1,93 @@
+//! Stores the last writes of a keyspace before it is deleted, since its logs go with it.
+//!
+//! ```text
+//!   the member that deletes ──▶ all members: hold its writes, and note the user ──▶ the writer: store a cut ──▶ the deletion
+//! ```
+//!
+//! A deletion frees space, so it goes on after a while even if the destination is away. The archive then has a gap.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use keyspaces::SYSTEM;
+use keyspaces::history::{DELETING, Deletion};
+use rpc::{Codec, Method};
+
+use crate::Archive;
+
+const PREPARE: Method<Deletion, bool> = Method::new("archive.prepare-deletion", Codec::WIRE, Codec::WIRE);
+/// The answer says whether the stored cut has all of the keyspace.
+const DRAIN: Method<String, bool> = Method::new("archive.drain", Codec::WIRE, Codec::WIRE);
+
+/// How long a deletion waits for the archive.
+const WAIT_MAX: Duration = Duration::from_secs(8);
+/// Longer, so that it covers the deletion itself. It runs out only if that fails.
+const HOLD: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+impl Archive {
+    pub(crate) fn serve_deletions(self: &Arc<Self>) {
+        let archive = self.clone();
+        self.cluster.serve(&DELETING, move |_, deletion| archive.clone().before_deletion(deletion));
+        let archive = self.clone();
+        self.cluster.serve(&PREPARE, move |cluster, deletion: Deletion| {
+            archive.board.note_deletion(deletion.clone());
+            async move {
+                cluster.hold_writes(&deletion.keyspace, HOLD).await;
+                Some(true)
+            }
+        });
+        let archive = self.clone();
+        self.cluster.serve(&DRAIN, move |_, keyspace| archive.clone().drain(keyspace));
+    }
+
+    async fn before_deletion(self: Arc<Self>, deletion: Deletion) -> Option<bool> {
+        let (cluster, keyspaces, name) = (&self.cluster, self.cluster.keyspaces(), &deletion.keyspace);
+        if !cluster.can_cut()
+            || name == SYSTEM
+            || !keyspaces.current_catalog().await.ok()?.keyspace(name)?.is_ready()
+        {
+            return None;
+        }
+        let (members, timeout) = (cluster.host().members(), keyspaces.config().election_timeout);
+        let drained = async {
+            join_all(Vec::from_iter(
+                members.iter().map(|it| cluster.call(it.id, &PREPARE, &deletion, timeout)),
+            ))
+            .await;
+            loop {
+                if let Some(leader) = keyspaces.default_store().leader()
+                    && let Ok(is_whole) = cluster.call(leader, &DRAIN, name, WAIT_MAX).await
+                {
+                    return is_whole;
+                }
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+        };
+        let is_whole = tokio::time::timeout(WAIT_MAX, drained).await.unwrap_or(false);
+        if !is_whole {
+            tracing::warn!(
+                keyspace = name,
+                "the continuous archive lacks the last writes of a keyspace that is being deleted"
+            );
+        }
+        Some(is_whole)
+    }
+
+    /// Returns once a cut from after this call is stored. `None` if this member does not lead.
+    async fn drain(self: Arc<Self>, keyspace: String) -> Option<bool> {
+        let (default, me) = (self.cluster.keyspaces().default_store(), self.cluster.host().member_id());
+        let drain = self.board.begin_drain(keyspace);
+        tokio::time::sleep(POLL_INTERVAL).await;
+        self.board.wants_cut.notify_one();
+        while default.leader().is_some_and(|leader| leader.0 == me) {
+            if let Some(is_whole) = self.board.drained(&drain) {
+                return Some(is_whole);
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        None
+    }
+}

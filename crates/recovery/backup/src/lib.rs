@@ -1,0 +1,45 @@
+//! A member's side of backups: exports without a quorum, the schedule, stopped data directories, and the repair of shards.
+//!
+//! ```text
+//!   streams: cuts and exports ──▶ backups ──┬──▶ routes ──▶ althing snapshot save
+//!                 └──▶ repair               └──▶ schedule ──▶ a directory, or S3
+//!   data directories ──▶ stopped ──▶ althing snapshot save --data-dir
+//! ```
+//!
+//! **Invariant:** a file either has every write that was acknowledged before it was begun, or names its gaps. The files of
+//! one backup are from one [`Cut`](streams::Cut), or name that as a gap.
+//!
+//! Not here: the models' formats (their [`Exporter`](keyspaces::export::Exporter)), and verifying and restoring files (`migrate`).
+
+mod backups;
+mod file;
+mod repair;
+mod routes;
+mod schedule;
+mod stopped;
+mod streamed;
+
+use std::sync::Arc;
+
+use member::{Context, Setup};
+use report::failure::Failure;
+use streams::Cluster;
+
+pub use file::with_checksum;
+pub use stopped::StoppedMembers;
+
+/// Serves the routes and the other members' calls, and takes backups if `--backup-to` asks for them.
+///
+/// # Errors
+/// The settings for S3 are not usable.
+pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failure> {
+    let cluster =
+        Cluster::start(context.host.clone(), context.keyspaces.clone(), streamed::exporters(context));
+    let backups = backups::Backups::start(cluster.clone());
+    setup.routes.push(repair::start(&cluster));
+    setup.add(routes::routes(&backups, context.config.allows_anonymous_backups), backups.clone());
+    if let Some(settings) = &context.config.backup {
+        setup.collectors.push(schedule::start(backups, settings)?);
+    }
+    Ok(cluster)
+}

@@ -1,0 +1,117 @@
+//! Streams one backup into the destination. The manifest comes last, and makes it a backup.
+
+use std::io::{self, Write};
+use std::sync::mpsc;
+
+use api_types::backup::manifest::Manifest;
+use bytes::Bytes;
+use destination::Destination;
+use encryption::{FileWriter, Keyring};
+use futures_util::TryStreamExt;
+use keyspaces::export::Export;
+use object_store::buffered::BufWriter;
+use report::failure::Failure;
+use sha2::{Digest, Sha256};
+use tokio::io::AsyncWriteExt;
+
+use super::policy::WRITER_SILENCE_MAX;
+use crate::backups::Backups;
+
+/// Tells the other members that the backup is still being written.
+const HEARTBEAT: &str = "writing";
+
+/// Hands what is encrypted to the task that uploads it.
+struct Queue(mpsc::Sender<Bytes>);
+
+/// Returns the backup's gaps.
+pub(super) async fn upload(
+    backups: &Backups,
+    destination: &Destination,
+    name: &str,
+) -> Result<Vec<String>, Failure> {
+    destination.put(name, HEARTBEAT, Bytes::new()).await?;
+    let heartbeats = async {
+        loop {
+            tokio::time::sleep(WRITER_SILENCE_MAX / 4).await;
+            destination.put(name, HEARTBEAT, Bytes::new()).await.ok(); // at worst, another member takes a backup too
+        }
+    };
+    let manifest = tokio::select! { manifest = keyspaces(backups, destination, name) => manifest?, never = heartbeats => never };
+    destination.put(name, Manifest::FILE, manifest.to_text().into()).await?;
+    destination.remove(name, HEARTBEAT).await.ok(); // it goes with the backup at the latest
+    Ok(manifest.gaps())
+}
+
+async fn keyspaces(backups: &Backups, destination: &Destination, name: &str) -> Result<Manifest, Failure> {
+    let (mut manifest, basis) = backups.begin_backup().await.map_err(Failure::new)?;
+    let keys = backups.cluster.keyspaces().config().encryption.as_ref();
+    for entry in &mut manifest.keyspaces {
+        let (file, mut digest) = (destination::file_name(entry)?, Sha256::new());
+        let mut object = destination.writer(name, &file);
+        let written = match backups.cluster.export_from(basis.clone(), &entry.name, false).await {
+            Ok(export) => write(export, (&mut object, &mut digest), keys).await,
+            Err(error) => Err(error),
+        };
+        match written {
+            Ok(_) => object.shutdown().await.map_err(Failure::new)?,
+            Err(_) => object.abort().await.map_err(Failure::new)?,
+        }
+        if written.is_ok() {
+            read_back(destination, name, &file, digest).await?;
+        }
+        entry.record(written.map_err(|error| error.to_string()));
+    }
+    Ok(manifest)
+}
+
+/// Fails unless the destination returns what was written.
+async fn read_back(
+    destination: &Destination,
+    name: &str,
+    file: &str,
+    written: Sha256,
+) -> Result<(), Failure> {
+    let (mut parts, mut found) =
+        (destination.parts(name, file, 0..destination.size(name, file).await?), Sha256::new());
+    while let Some(part) = parts.try_next().await? {
+        found.update(part);
+    }
+    match found.finalize() == written.finalize() {
+        true => Ok(()),
+        false => Err(Failure::new(format_args!(
+            "{}/{file} differs from what was written",
+            destination.location_of(name)
+        ))),
+    }
+}
+
+async fn write(
+    Export { mut data, gaps, .. }: Export,
+    (object, digest): (&mut BufWriter, &mut Sha256),
+    keys: Option<&Keyring>,
+) -> io::Result<Vec<String>> {
+    let (queue, queued) = mpsc::channel();
+    let mut file = Some(FileWriter::new(Queue(queue), keys)?);
+    while let Some(mut open) = file.take() {
+        match data.try_next().await? {
+            Some(chunk) => file = Some(open.write_all(&chunk).map(|()| open)?),
+            None => open.finish()?,
+        }
+        let chunks: Vec<_> = queued.try_iter().collect();
+        for chunk in chunks {
+            digest.update(&chunk);
+            object.put(chunk).await?;
+        }
+    }
+    Ok(gaps)
+}
+
+impl Write for Queue {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.0.send(Bytes::copy_from_slice(bytes)).map(|()| bytes.len()).map_err(io::Error::other)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}

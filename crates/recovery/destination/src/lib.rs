@@ -1,0 +1,149 @@
+//! Where backups and archives are kept: a directory, or a prefix in an S3 bucket.
+//!
+//! ```text
+//!   DESTINATION/20270131T120000Z-1a2b/            a scheduled backup: one file for each keyspace, and a manifest
+//!   DESTINATION/timeline-20270131T120000Z-1a2b/   a timeline of the continuous archive
+//! ```
+//!
+//! Members and the command line share this client. A file appears whole or not at all, and every request has a time limit.
+//!
+//! Not here: what the files hold (`timeline`, `migrate`), and when they are written or deleted (`backup`, `archive`).
+
+mod backups;
+mod error;
+mod housekeeping;
+mod http_client;
+mod manifest;
+mod reading;
+mod s3;
+mod scratch;
+mod writing;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use object_store::ObjectStore;
+use object_store::local::LocalFileSystem;
+use object_store::path::Path;
+use service_kit::Outbound;
+
+pub use backups::{Stored, new_name, time_of};
+pub use error::DestinationError;
+pub use housekeeping::{is_fence, is_housekeeping};
+use http_client::Route;
+pub use manifest::{KnownRevision, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
+pub use reading::Listed;
+pub use scratch::private_directory;
+
+type Result<T, E = DestinationError> = std::result::Result<T, E>;
+
+const S3: &str = "s3://";
+/// For one operation on a directory, which may be on a network file system that hangs.
+const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A place for backups. Cheap to clone.
+#[derive(Clone)]
+pub struct Destination {
+    location: String,
+    store: Arc<dyn ObjectStore>,
+    prefix: Path,
+    /// `None` for S3.
+    directory: Option<PathBuf>,
+}
+
+/// Whether a location is in S3.
+pub fn is_remote(location: &str) -> bool {
+    location.starts_with(S3)
+}
+
+impl Destination {
+    /// A directory, or `s3://BUCKET/PREFIX` with the settings of the `AWS_` variables. It makes no request.
+    ///
+    /// # Errors
+    /// The location is neither, or the variables name no credentials.
+    pub fn open(location: &str) -> Result<Destination> {
+        Destination::open_by(location, || Ok(Route::Direct { extra_roots: Vec::new() }))
+    }
+
+    /// The same for a member that serves: requests go only where `--allow-outbound` allows.
+    ///
+    /// # Errors
+    /// As for [`open`](Destination::open).
+    pub fn open_through(location: &str, outbound: &Outbound) -> Result<Destination> {
+        Destination::open_by(location, || Ok(Route::Outbound(outbound.clone().into())))
+    }
+
+    /// The same for `--restore-from`, with the member's `--outbound-ca-file` and client certificate. The operator has named the
+    /// location on the command line, so it needs no `--allow-outbound`.
+    ///
+    /// # Errors
+    /// As for [`open`](Destination::open), or a file of `tls` cannot be used.
+    pub fn open_trusting(location: &str, tls: &tls::Options) -> Result<Destination> {
+        Destination::open_by(location, || Route::trusting(tls))
+    }
+
+    fn open_by(location: &str, route: impl FnOnce() -> Result<Route, error::Cause>) -> Result<Destination> {
+        let unusable = |source| DestinationError::Unusable { location: location.to_owned(), source };
+        let (store, prefix, directory): (Arc<dyn ObjectStore>, _, _) = match location.strip_prefix(S3) {
+            Some(rest) if !rest.is_empty() && !rest.starts_with('/') => {
+                let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+                let connector = http_client::Connector::new(route().map_err(unusable)?);
+                let store = s3::settings(bucket)?.with_http_connector(connector).build();
+                (Arc::new(store.map_err(|error| unusable(error.into()))?), Path::parse(prefix), None)
+            }
+            _ if location.contains("://") => {
+                return Err(unusable("it is neither a directory nor s3://BUCKET/PREFIX".into()));
+            }
+            _ => {
+                let directory = std::fs::canonicalize(location)
+                    .or_else(|_| std::path::absolute(location))
+                    .map_err(|error| unusable(error.into()))?;
+                let store = LocalFileSystem::new().with_fsync(true);
+                (Arc::new(store), Path::from_absolute_path(&directory), Some(directory))
+            }
+        };
+        let prefix = prefix.map_err(|error| unusable(error.into()))?;
+        Ok(Destination { location: location.trim_end_matches('/').to_owned(), store, prefix, directory })
+    }
+
+    /// Where it is.
+    pub fn location(&self) -> &str {
+        &self.location
+    }
+
+    /// What `althing snapshot restore` takes for the backup or timeline `name`.
+    pub fn location_of(&self, name: &str) -> String {
+        format!("{}/{name}", self.location)
+    }
+
+    fn path(&self, name: &str) -> Path {
+        name.split('/').filter(|part| !part.is_empty()).fold(self.prefix.clone(), Path::join)
+    }
+
+    fn place(&self, directory: &str, file: &str) -> String {
+        match directory {
+            "" => self.location_of(file),
+            _ => self.location_of(&format!("{directory}/{file}")),
+        }
+    }
+
+    /// Limits the time of an operation on a directory. In S3 each HTTP request has a limit of its own.
+    async fn in_time<T>(
+        &self,
+        operation: impl Future<Output = object_store::Result<T>>,
+    ) -> object_store::Result<T> {
+        if self.directory.is_none() {
+            return operation.await;
+        }
+        let late = |_| object_store::Error::Generic {
+            store: "directory",
+            source: format!("no answer within {DIRECTORY_TIMEOUT:?}").into(),
+        };
+        tokio::time::timeout(DIRECTORY_TIMEOUT, operation).await.map_err(late)?
+    }
+
+    fn failure(&self, error: object_store::Error) -> DestinationError {
+        DestinationError::of_store(&self.location, error)
+    }
+}

@@ -1,0 +1,58 @@
+//! Reads and checks the `AWS_` variables.
+
+use std::time::Duration;
+
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::{ClientConfigKey, RetryConfig};
+
+use crate::{DestinationError, Result};
+
+/// No further attempt at a request begins after this long.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) fn settings(bucket: &str) -> Result<AmazonS3Builder> {
+    checked(AmazonS3Builder::from_env().with_bucket_name(bucket))
+}
+
+/// Without credentials, the library would ask the cloud's metadata address for some. That must be the operator's choice.
+fn checked(settings: AmazonS3Builder) -> Result<AmazonS3Builder> {
+    use AmazonS3ConfigKey as Key;
+    let sources: [&[Key]; 5] = [
+        &[Key::AccessKeyId, Key::SecretAccessKey],
+        &[Key::WebIdentityTokenFile, Key::RoleArn],
+        &[Key::ContainerCredentialsRelativeUri],
+        &[Key::ContainerCredentialsFullUri, Key::ContainerAuthorizationTokenFile],
+        &[Key::MetadataEndpoint],
+    ];
+    let value = |key: &Key| settings.get_config_value(key).unwrap_or_default();
+    if !sources.iter().any(|keys| keys.iter().all(|key| !value(key).is_empty())) {
+        return Err(DestinationError::NoCredentials);
+    }
+    // The library panics on an address that is no URI.
+    let endpoint = [Key::S3Endpoint, Key::Endpoint].iter().map(value).find(|endpoint| !endpoint.is_empty());
+    let endpoint = endpoint.unwrap_or_else(|| format!("https://s3{}", value(&Key::Region)));
+    let uri = format!("{endpoint}/{}", value(&Key::Bucket)).parse::<http::Uri>().ok();
+    let Some(scheme @ ("http" | "https")) = uri.as_ref().and_then(http::Uri::scheme_str) else {
+        return Err(DestinationError::MalformedEndpoint);
+    };
+    let retry = RetryConfig { retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
+    Ok(settings
+        .with_config(Key::Client(ClientConfigKey::AllowHttp), (scheme == "http").to_string())
+        .with_retry(retry))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// It looks only at settings, and builds no client.
+    #[test]
+    fn settings_need_credentials_and_a_url() {
+        let at = |endpoint| {
+            AmazonS3Builder::new().with_bucket_name("b").with_endpoint(endpoint).with_access_key_id("id")
+        };
+        assert!(checked(at("http://127.0.0.1:1")).is_err());
+        assert!(checked(at("127.0.0.1:1").with_secret_access_key("secret")).is_err());
+        assert!(checked(at("http://127.0.0.1:1").with_secret_access_key("secret")).is_ok());
+    }
+}

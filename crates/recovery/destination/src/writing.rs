@@ -1,0 +1,93 @@
+//! Writes and removes the files of a destination. All methods fail if the store refuses or does not answer.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use object_store::ObjectStoreExt;
+use object_store::buffered::BufWriter;
+
+use crate::{Destination, DestinationError, Result};
+
+/// Of an upload. S3 takes 10,000 parts for one file.
+const PART_BYTES: usize = 8 << 20;
+const PARTS_IN_FLIGHT: usize = 2;
+
+impl Destination {
+    /// Writes a small file durably, and creates its directory.
+    ///
+    /// Dropping the future never leaves a part of the file. The whole file may still appear afterwards, even after a later `put` of the
+    /// same name.
+    pub fn put<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
+        contents: Bytes,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.in_directory(directory, |path| DirBuilder::new().recursive(true).mode(0o700).create(path))
+                .await?;
+            let path = self.path(directory).join(file);
+            let written = self.in_time(self.store.put(&path, contents.into())).await;
+            written.map(drop).map_err(|error| self.failure(error))
+        })
+    }
+
+    /// The same, after [`require_directory`](Destination::require_directory) of the first component of `directory`.
+    pub fn put_existing<'a>(
+        &'a self,
+        directory: &'a str,
+        file: &'a str,
+        contents: Bytes,
+    ) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            self.require_directory(directory.split('/').next().unwrap_or_default()).await?;
+            self.put(directory, file, contents).await
+        })
+    }
+
+    /// Fails with `Missing` if `name` does not exist, as when a volume is not mounted. S3 has no directories, so it passes there.
+    pub fn require_directory<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match self.in_directory(name, |path| path.try_exists()).await? {
+                Some(false) => Err(DestinationError::Missing { place: self.location_of(name) }),
+                Some(true) | None => Ok(()),
+            }
+        })
+    }
+
+    /// Writes a large file, which appears when the writer is shut down.
+    pub fn writer(&self, directory: &str, file: &str) -> BufWriter {
+        BufWriter::with_capacity(self.store.clone(), self.path(directory).join(file), PART_BYTES)
+            .with_max_concurrency(PARTS_IN_FLIGHT)
+    }
+
+    /// Removes one file, if it is there.
+    pub fn remove<'a>(&'a self, directory: &'a str, file: &'a str) -> BoxFuture<'a, Result<()>> {
+        Box::pin(async move {
+            match self.in_time(self.store.delete(&self.path(directory).join(file))).await {
+                Ok(()) | Err(object_store::Error::NotFound { .. }) => Ok(()),
+                Err(error) => Err(self.failure(error)),
+            }
+        })
+    }
+
+    /// `None` in S3. A network file system may hang, so `work` gets a thread of its own.
+    pub(crate) async fn in_directory<T: Send + 'static>(
+        &self,
+        name: &str,
+        work: fn(PathBuf) -> io::Result<T>,
+    ) -> Result<Option<T>> {
+        let Some(path) = self.directory.as_ref().map(|directory| directory.join(name)) else {
+            return Ok(None);
+        };
+        let done = async {
+            let done = tokio::task::spawn_blocking(move || work(path)).await?;
+            done.map_err(|error| object_store::Error::Generic { store: "directory", source: error.into() })
+        };
+        self.in_time(done).await.map(Some).map_err(|error| self.failure(error))
+    }
+}

@@ -1,0 +1,174 @@
+//! Follows a continuous archive, as if it were the cluster that writes it.
+
+use std::collections::BTreeMap;
+use std::hash::Hasher;
+use std::sync::{Arc, Mutex};
+
+use api_types::backup::EVENTUAL_MAGIC;
+use destination::Destination;
+use eventual_store::MirroredPage;
+use futures_util::stream::{self, StreamExt, TryStreamExt};
+use keyspaces::{GroupId, Version};
+use report::failure::Failure;
+use service_kit::ApiError;
+use streams::{Cut, Point};
+use timeline::index::Place;
+use timeline::{Kind, Replayer, Survey, Timeline, When};
+use types::{Fingerprinter, NodeId, Slot, Wire};
+
+use crate::protocol::{Cursor, Fetch, Fetched, Messages, Run, decode, unframed};
+use crate::role::Part;
+use crate::source::Base;
+use crate::{Mirror, Result, lock, unavailable};
+
+const RUN_BYTES: usize = 4 << 20;
+
+pub(crate) struct Archived {
+    timeline: Timeline,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// With the index of the last cut.
+    replayer: Option<Replayer>,
+    places: BTreeMap<GroupId, Place>,
+    /// For each group, a slot and the first segment that can hold the entries after it.
+    segments: BTreeMap<GroupId, (Slot, u64)>,
+}
+
+/// Stands for a timeline in a role.
+pub(crate) fn timeline_id(location: &str) -> u64 {
+    let mut hasher = Fingerprinter::default();
+    hasher.write(location.trim_end_matches('/').rsplit('/').next().unwrap_or_default().as_bytes());
+    hasher.finish().max(1)
+}
+
+fn failed(failure: Failure) -> ApiError {
+    match failure.advice() {
+        Some(advice) => unavailable(format_args!("{} ({advice})", failure.what())),
+        None => unavailable(failure.what()),
+    }
+}
+
+impl Archived {
+    /// The timeline that `location` names, or else the other clusters' timeline that a restore from that destination would take.
+    pub(crate) async fn open(mirror: &Mirror, location: &str) -> Result<Archived> {
+        let (destination, only) = Survey::split(location);
+        let destination = Arc::new(
+            Destination::open_through(destination, mirror.cluster.host().outbound())
+                .map_err(|error| failed(error.into()))?,
+        );
+        let mut survey = Survey::of(&destination, only, mirror.keyspaces().config().encryption.as_ref())
+            .await
+            .map_err(failed)?;
+        // A cluster with its source's flags has begun a timeline of its own there.
+        let own = mirror.cluster.disks();
+        survey
+            .holdings
+            .retain(|it| it.index().is_none_or(|index| index.disks.iter().all(|disk| !own.contains(disk))));
+        match &survey.choose(&When::Newest).map_err(failed)?.kind {
+            Kind::Timeline(timeline, _) => {
+                Ok(Archived { timeline: timeline.clone(), state: Mutex::default() })
+            }
+            Kind::Backup(..) => Err(ApiError::conflict(format_args!(
+                "{location} holds a backup; a mirror needs a continuous archive"
+            ))),
+        }
+    }
+
+    pub(crate) fn location(&self) -> String {
+        self.timeline.location()
+    }
+
+    fn replayer(&self) -> Result<Replayer> {
+        lock(&self.state).replayer.clone().ok_or_else(|| unavailable("the archive's index has not been read"))
+    }
+
+    async fn newest_cut(&self) -> Result<Cut> {
+        let (_, index) = self.timeline.index().await.and_then(|found| found).map_err(failed)?;
+        let replayer = Replayer::new(self.timeline.clone(), index, &[], Default::default());
+        let (time_ms, catalog, places) = replayer.newest_cut().await.map_err(failed)?;
+        let points = places
+            .iter()
+            .map(|place| Point { group: GroupId(place.group), slot: Slot(place.slot), leader: NodeId(0) })
+            .collect();
+        let mut state = lock(&self.state);
+        (state.replayer, state.places) =
+            (Some(replayer), places.into_iter().map(|place| (GroupId(place.group), place)).collect());
+        Ok(Cut { time_ms, catalog, points })
+    }
+
+    /// A cursor's fingerprint is its lineage. A new lineage follows a gap or a repair, and needs a new copy.
+    pub(crate) async fn fetch(&self, Fetch { cursors, cut, .. }: &Fetch) -> Result<Fetched> {
+        let cut = match cut {
+            Some(cut) => cut.clone(),
+            None => self.newest_cut().await?,
+        };
+        let (replayer, mut runs, mut lost) = (self.replayer()?, Vec::new(), Vec::new());
+        for &Cursor { group, slot, fingerprint } in cursors {
+            let Some(last) = lock(&self.state).places.get(&group).copied() else { continue };
+            if fingerprint != Some(last.lineage.into()) || slot.0 > last.slot {
+                lost.push(group);
+            } else if slot.0 < last.slot {
+                let segment = lock(&self.state)
+                    .segments
+                    .get(&group)
+                    .filter(|(at, _)| *at == slot)
+                    .map(|(_, segment)| *segment);
+                match replayer
+                    .records_after(Place { slot: slot.0, ..last }, last.slot, segment, RUN_BYTES)
+                    .await
+                    .map_err(failed)?
+                {
+                    Some((records, segment)) => {
+                        lock(&self.state).segments.insert(group, (slot.plus(records.len() as u64), segment));
+                        runs.push(Run::of(group, records, fingerprint)?);
+                    }
+                    None => lost.push(group),
+                }
+            }
+        }
+        // An archive does not say which version it has. A group refuses the entry that raises it too far.
+        Ok(Fetched { cut, version: Version::BASE, runs, lost })
+    }
+
+    pub(crate) fn base(&self, group: GroupId) -> Result<Base> {
+        let place = lock(&self.state)
+            .places
+            .remove(&group)
+            .ok_or_else(|| unavailable("the archive lacks a group"))?;
+        let (slot, chunks) = self.replayer()?.base_of(place).map_err(failed)?;
+        lock(&self.state).segments.remove(&group);
+        let cursor = Cursor { group, slot: Slot(slot), fingerprint: Some(place.lineage.into()) };
+        Ok(Base { cursor, chunks: chunks.map(|chunks| chunks.map_err(failed).boxed()) })
+    }
+
+    /// The time of the newest copy of an eventual keyspace.
+    pub(crate) fn copy_time(&self, ring: &Part) -> Option<i64> {
+        self.replayer().ok()?.newest_copy(ring.id).map(|(copy, _)| copy.time_ms)
+    }
+
+    pub(crate) fn pages(&self, ring: &Part) -> Result<Messages> {
+        let Some((copy, file)) = self.replayer()?.newest_copy(ring.id) else {
+            return Err(unavailable(format_args!(
+                "the archive has no copy of keyspace {} yet",
+                ring.shard.keyspace
+            )));
+        };
+        let (file_pages, is_complete) =
+            (unframed(file.map_err(failed).boxed(), EVENTUAL_MAGIC.len()), copy.gaps.is_empty());
+        let next = move |(mut file_pages, start): (Messages, Option<u64>)| async move {
+            let Some(start) = start else { return Ok(None) };
+            let mut rows = Vec::new();
+            while rows.is_empty()
+                && let Some(page) = file_pages.try_next().await?
+            {
+                rows = decode(page)?;
+            }
+            let page = MirroredPage::of_file(start, rows, is_complete);
+            Ok(Some((page.to_bytes(), (file_pages, page.end))))
+        };
+        Ok(stream::try_unfold((file_pages, Some(0)), next).boxed())
+    }
+}

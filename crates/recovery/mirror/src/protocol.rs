@@ -1,0 +1,241 @@
+//! The calls between two clusters. Each is a `POST` to the client port, and its messages have the encoding of `types::Wire`.
+//!
+//! ```text
+//!   request := message        response := (length:u32 message crc32c:u32)* 0:u32        a response without that end has failed
+//! ```
+
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use futures_util::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use http::StatusCode;
+use keyspaces::{GroupId, Version};
+use service_kit::ApiError;
+use streams::Cut;
+use types::{Slot, Wire};
+
+use crate::groups::Handback;
+use crate::role::{Part, Role};
+use crate::{Result, unavailable};
+
+/// The name of the call follows.
+pub(crate) const PATH: &str = "/althing/v1/mirror/peer/";
+pub(crate) const MEDIA_TYPE: &str = "application/octet-stream";
+
+/// `bool` → [`Hello`].
+pub(crate) const HELLO: &str = "hello";
+/// [`Fetch`] → [`Fetched`].
+pub(crate) const FETCH: &str = "fetch";
+/// [`Fetch`] with the group as its last cursor → its slot, and then the chunks of a checkpoint.
+pub(crate) const BASE: &str = "base";
+/// [`RingRequest`] → each `MirroredPage`.
+pub(crate) const PAGES: &str = "pages";
+/// [`Cursor`] → `Digest`.
+pub(crate) const BEGIN_DIGEST: &str = "begin-digest";
+/// `Digest` → `Option<u128>`.
+pub(crate) const POLL_DIGEST: &str = "poll-digest";
+/// [`Handover`] → `bool`. It checks that the source could become the mirror.
+pub(crate) const PREPARE: &str = "prepare";
+/// [`Handover`] → `bool`.
+pub(crate) const FREEZE: &str = "freeze";
+/// The new primary's timeline → `Vec<Attachment>`.
+pub(crate) const HANDBACK: &str = "handback";
+/// [`Handover`] → [`Role`].
+pub(crate) const SUPERSEDE: &str = "supersede";
+
+/// The error code with which a source says that it lacks entries which its mirror has.
+pub(crate) const DIVERGED: &str = "diverged";
+
+/// A checkpoint's chunk or an entry can be nearly as large as a frame between members.
+const MESSAGE_BYTES_MAX: usize = 1 << 30;
+/// A response that pauses for longer has failed.
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
+
+pub(crate) type Messages = BoxStream<'static, Result<Bytes>>;
+
+pub(crate) struct Hello {
+    pub(crate) role: Role,
+    pub(crate) version: Version,
+}
+
+/// The last entry of one of the source's groups that a mirror has received.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cursor {
+    pub(crate) group: GroupId,
+    pub(crate) slot: Slot,
+    /// Tells whether the source still has the same history: a hash of that entry, or an archive's lineage.
+    pub(crate) fingerprint: Option<u64>,
+}
+
+#[derive(Clone)]
+pub(crate) struct Fetch {
+    pub(crate) mirror: u64,
+    pub(crate) timeline: u64,
+    pub(crate) cursors: Vec<Cursor>,
+    /// The cut to go on towards. Without one, the source takes a new one.
+    pub(crate) cut: Option<Cut>,
+    pub(crate) lag_ms: Option<u64>,
+}
+
+pub(crate) struct Fetched {
+    /// It has every group of its catalog.
+    pub(crate) cut: Cut,
+    pub(crate) version: Version,
+    pub(crate) runs: Vec<Run>,
+    /// The groups whose next entries are gone.
+    pub(crate) lost: Vec<GroupId>,
+}
+
+/// The entries that follow a cursor, as `Action::Entries` takes them.
+pub(crate) struct Run {
+    pub(crate) group: GroupId,
+    pub(crate) payloads: Vec<Bytes>,
+    /// For the cursor after them.
+    pub(crate) fingerprint: Option<u64>,
+}
+
+pub(crate) struct RingRequest {
+    pub(crate) timeline: u64,
+    pub(crate) ring: Part,
+}
+
+#[derive(Clone, Default)]
+pub(crate) struct Login {
+    pub(crate) user: Option<String>,
+    pub(crate) password: String,
+}
+
+/// A mirror that takes its source's place.
+pub(crate) struct Handover {
+    pub(crate) role: Role,
+    pub(crate) version: Version,
+    /// Its members' client URLs, and the login for them.
+    pub(crate) urls: Vec<String>,
+    pub(crate) login: Login,
+}
+
+/// A part of the new primary that the old source need not copy. A ring has no `handback`.
+pub(crate) struct Attachment {
+    pub(crate) part: Part,
+    pub(crate) handback: Option<Handback>,
+}
+
+types::wire_fields! {
+    Hello { role, version }
+    Cursor { group, slot, fingerprint }
+    Fetch { mirror, timeline, cursors, cut, lag_ms }
+    Fetched { cut, version, runs, lost }
+    Run { group, payloads, fingerprint }
+    RingRequest { timeline, ring }
+    Login { user, password }
+    Handover { role, version, urls, login }
+    Attachment { part, handback }
+}
+
+impl Run {
+    /// From records as a log stores them.
+    pub(crate) fn of(group: GroupId, records: Vec<Bytes>, fingerprint: Option<u64>) -> Result<Run> {
+        let payload = |record| match node::decode_entry(record)? {
+            (_, state_machine::Content::Commands(payload)) => Some(payload),
+            _ => Some(Bytes::new()),
+        };
+        let payloads = records.into_iter().map(payload).collect::<Option<_>>();
+        Ok(Run {
+            group,
+            payloads: payloads.ok_or_else(|| unavailable("an entry cannot be decoded"))?,
+            fingerprint,
+        })
+    }
+}
+
+pub(crate) fn diverged(why: impl std::fmt::Display) -> ApiError {
+    ApiError::new(StatusCode::CONFLICT, DIVERGED, why)
+}
+
+pub(crate) fn decode<T: Wire>(message: Bytes) -> Result<T> {
+    T::from_bytes(message)
+        .map_err(|error| ApiError::invalid(format_args!("a message of a mirror cannot be decoded: {error}")))
+}
+
+/// The bytes of a response.
+pub(crate) fn framed(messages: Messages) -> Messages {
+    let frame = |message: Bytes| {
+        let [length, checksum] = [message.len() as u32 + 4, crc32c::crc32c(&message)]
+            .map(|number| Bytes::copy_from_slice(&number.to_le_bytes()));
+        stream::iter([length, message, checksum].map(Ok))
+    };
+    messages.map_ok(frame).try_flatten().chain(stream::iter([Ok(Bytes::from_static(&[0; 4]))])).boxed()
+}
+
+/// The messages of a response. A damaged one is an error, so that it is fetched again and never reaches the relay log.
+pub(crate) fn verified(bytes: Messages) -> Messages {
+    let verify = |frame: Bytes| match frame.split_last_chunk() {
+        Some((message, checksum)) if crc32c::crc32c(message) == u32::from_le_bytes(*checksum) => {
+            Ok(frame.slice(..message.len()))
+        }
+        _ => Err(unavailable("the other cluster's answer was damaged on its way")),
+    };
+    unframed(bytes, 0).map(move |frame| frame.and_then(verify)).boxed()
+}
+
+/// The frames of a response, or of a backup file of the same form, after its first `header_bytes`.
+pub(crate) fn unframed(bytes: Messages, header_bytes: usize) -> Messages {
+    let next = |(mut bytes, mut pending, skipped): (Messages, BytesMut, usize)| async move {
+        fill(&mut bytes, &mut pending, skipped + 4).await?;
+        pending.advance(skipped);
+        match pending.get_u32_le() as usize {
+            // A connection is used again only if its response was read to the end.
+            0 => bytes.try_for_each(|_| async { Ok(()) }).await.map(|()| None),
+            length if length > MESSAGE_BYTES_MAX => {
+                Err(unavailable("the other cluster has sent a message that is too long"))
+            }
+            length => {
+                fill(&mut bytes, &mut pending, length).await?;
+                Ok(Some((pending.split_to(length).freeze(), (bytes, pending, 0))))
+            }
+        }
+    };
+    stream::try_unfold((bytes, BytesMut::new(), header_bytes), next).boxed()
+}
+
+async fn fill(bytes: &mut Messages, pending: &mut BytesMut, length: usize) -> Result<()> {
+    while pending.len() < length {
+        pending.extend_from_slice(
+            &bytes
+                .try_next()
+                .await?
+                .ok_or_else(|| unavailable("the other cluster's answer has broken off"))?,
+        );
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn collected(messages: Messages) -> Result<Vec<Bytes>> {
+        messages.try_collect().now_or_never().expect("nothing waits")
+    }
+
+    #[test]
+    fn a_response_is_read_in_any_pieces_and_fails_if_it_is_cut_short_or_damaged() {
+        let messages = [Bytes::from("a"), Bytes::from(vec![7; 300])];
+        let whole = collected(framed(stream::iter(messages.clone().map(Ok)).boxed())).unwrap().concat();
+        let read = |bytes: &[u8], piece: usize| {
+            let pieces: Vec<_> = bytes.chunks(piece).map(|piece| Ok(Bytes::copy_from_slice(piece))).collect();
+            collected(verified(stream::iter(pieces).boxed()))
+        };
+        for piece in [1, 3, 1000] {
+            assert_eq!(read(&whole, piece).unwrap(), messages);
+        }
+        for length in 0..whole.len() {
+            assert!(read(&whole[..length], 7).is_err(), "{length} bytes");
+            let mut damaged = whole.clone();
+            damaged[length] ^= 0x10;
+            assert!(read(&damaged, 7).is_err(), "byte {length} is damaged");
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Reads committed entries from whichever replica has them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use keyspaces::GroupId;
+use node::CommittedEntries;
+use rpc::{Codec, Method};
+use sha2::{Digest, Sha256};
+use state_machine::Content;
+use tokio::time::Instant;
+use types::{NodeId, Slot};
+
+use crate::cluster::{APPLY_TIMEOUT, Cluster};
+use crate::cut::Cut;
+use crate::error::{CallError, NoAnswer, ReadError, ReplicaError};
+
+const ENTRIES: Method<Wanted, Answer> = Method::new("streams.entries", Codec::WIRE, Codec::WIRE);
+/// Release 0.4.0 has only this call, which takes no size and gives no cause.
+const LEGACY_ENTRIES: Method<LegacyWanted, Found> = Method::new("archive.entries", Codec::WIRE, Codec::WIRE);
+const USER: Method<Connection, String> = Method::new("archive.user", Codec::WIRE, Codec::WIRE);
+
+/// The disk thread writes nothing during one read. But each read waits for a sync, so many small ones would be slow.
+const PIECE_BYTES: u64 = 2 << 20;
+const LEGACY_ANSWER_BYTES: u64 = 256 << 10;
+/// With the largest entry, this still fits a message.
+const ANSWER_BYTES_MAX: u64 = 16 << 20;
+/// After this long a replica answers with what it has read.
+const READING_TIME_MAX: Duration = Duration::from_millis(500);
+/// A call gets this long, and more for each byte that it asks for.
+const CALL_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
+
+/// Some entries of one group.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    /// The group.
+    pub group: GroupId,
+    /// The slot before the first.
+    pub after: Slot,
+    /// The [`fingerprint`] of the entry that the reader has at `after`.
+    pub fingerprint: Option<u64>,
+    /// The slot of the last.
+    pub last: Slot,
+    /// About how much one answer may hold. It holds at least one entry, however large.
+    pub bytes_max: u64,
+}
+
+/// The first of the wanted entries.
+#[derive(Debug)]
+pub struct Entries {
+    /// At least one.
+    pub entries: CommittedEntries,
+    /// The member that had them.
+    pub member: NodeId,
+}
+
+struct LegacyWanted {
+    group: GroupId,
+    after: Slot,
+    fingerprint: Option<u64>,
+    last: Slot,
+}
+
+/// `None` if the log is not the reader's. It has no records if the first is compacted.
+type Found = Option<CommittedEntries>;
+
+struct Answer {
+    refusal: Option<String>,
+    found: Found,
+}
+
+struct Connection {
+    group: GroupId,
+    client: String,
+}
+
+types::wire_fields! {
+    Wanted { group, after, fingerprint, last, bytes_max }
+    LegacyWanted { group, after, fingerprint, last }
+    Answer { refusal, found }
+    Connection { group, client }
+}
+
+/// Tells an entry from another one in the same slot. Replicas may differ in an entry's epoch, so that is left out.
+pub fn fingerprint(record: &Bytes) -> u64 {
+    let payload = match node::decode_entry(record.clone()) {
+        Some((_, Content::Commands(payload) | Content::Membership(payload))) => payload,
+        _ => Bytes::new(),
+    };
+    Sha256::digest(payload).first_chunk().map_or(0, |start| u64::from_le_bytes(*start))
+}
+
+impl Cluster {
+    pub(crate) fn serve_entries(self: &Arc<Self>) {
+        self.serve(&ENTRIES, |cluster, wanted| async move {
+            Some(match cluster.local_entries(wanted).await {
+                Ok(found) => Answer { refusal: None, found },
+                Err(error) => Answer { refusal: Some(error.to_string()), found: None },
+            })
+        });
+        self.serve(&LEGACY_ENTRIES, |cluster, LegacyWanted { group, after, fingerprint, last }| async move {
+            let wanted = Wanted { group, after, fingerprint, last, bytes_max: LEGACY_ANSWER_BYTES };
+            cluster.local_entries(wanted).await.inspect_err(|error| error.log(group)).ok()
+        });
+        self.serve(&USER, |cluster, Connection { group, client }| async move {
+            cluster.history_of_group(group)?.user_of(&client)
+        });
+    }
+
+    /// Asks the group's [`sources`](Cluster::sources). It prefers a replica that has executed the entries since its start, because only
+    /// that can describe them.
+    ///
+    /// # Errors
+    /// Entries count as compacted only if the leader lacks them too: a replica that is silent may still have them.
+    pub async fn entries(
+        &self,
+        cut: &Cut,
+        preferred: Option<NodeId>,
+        wanted: Wanted,
+    ) -> Result<Entries, ReadError> {
+        let mut search = Search::new(wanted.group, cut.leader_of(wanted.group));
+        for host in self.sources(cut, wanted.group, preferred) {
+            let answer = self.entries_on(host, wanted).await;
+            if let Some(outcome) = search.hear(host, answer) {
+                return outcome;
+            }
+        }
+        search.end()
+    }
+
+    /// The user of a connection, which only the member that holds it knows. The others decline.
+    pub async fn user_of(&self, group: GroupId, client: String) -> Option<String> {
+        let (question, members) = (Connection { group, client }, self.host().members());
+        let calls: Vec<_> =
+            members.iter().map(|member| self.call(member.id, &USER, &question, APPLY_TIMEOUT)).collect();
+        join_all(calls).await.into_iter().flatten().next()
+    }
+
+    async fn entries_on(&self, host: NodeId, wanted: Wanted) -> Result<Found, CallError> {
+        let seconds = wanted.bytes_max.min(ANSWER_BYTES_MAX) / BYTES_PER_SECOND_MIN;
+        let timeout = CALL_TIMEOUT_MIN + Duration::from_secs(seconds);
+        if host == self.me() {
+            // Without the copies of a call.
+            let found = tokio::time::timeout(timeout, self.local_entries(wanted)).await;
+            let found =
+                found.map_err(|_| self.call_error(host, rpc::CallError::Unknown(rpc::Cause::TimedOut)))?;
+            return found.map_err(|error| self.replica_error(host, error));
+        }
+        match self.call(host, &ENTRIES, &wanted, timeout).await {
+            Ok(Answer { refusal: None, found }) => Ok(found),
+            Ok(Answer { refusal: Some(reason), .. }) => Err(self.replica_error(host, reason)),
+            Err(error) if error.is_declined() => {
+                let Wanted { group, after, fingerprint, last, .. } = wanted;
+                self.call(host, &LEGACY_ENTRIES, &LegacyWanted { group, after, fingerprint, last }, timeout)
+                    .await
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn local_entries(&self, wanted: Wanted) -> Result<Found, ReplicaError> {
+        let Wanted { group, after, last, .. } = wanted;
+        let node = self.replica_at(group, last).await?.node.clone();
+        let deadline = Instant::now() + READING_TIME_MAX;
+        let mut room = wanted.bytes_max.clamp(1, ANSWER_BYTES_MAX);
+        let is_same_log = async {
+            let Some(expected) = wanted.fingerprint else { return Some(true) };
+            let known = node.committed_entries(after, after, 1).await?.records;
+            Some(known.first().is_none_or(|record| fingerprint(record) == expected))
+        };
+        // Together, so that the disk thread serves both between the same two syncs.
+        let (is_same_log, first) =
+            join(is_same_log, node.committed_entries(after.next(), last, room.min(PIECE_BYTES))).await;
+        if !is_same_log.ok_or(ReplicaError::Stopped)? {
+            return Ok(None);
+        }
+        let mut piece = first.ok_or(ReplicaError::Stopped)?;
+        let mut all = CommittedEntries { is_summarized: piece.is_summarized, ..CommittedEntries::default() };
+        while !piece.records.is_empty() {
+            room = room.saturating_sub(piece.records.iter().map(|record| record.len() as u64).sum());
+            all.records.append(&mut piece.records);
+            all.summaries.append(&mut piece.summaries);
+            all.is_summarized &= piece.is_summarized;
+            let next = after.plus(all.records.len() as u64).next();
+            // A piece ends before an entry that does not fit, so a little room is always left.
+            if next <= last && room >= PIECE_BYTES / 2 && Instant::now() < deadline {
+                let more = node.committed_entries(next, last, room.min(PIECE_BYTES)).await;
+                piece = more.ok_or(ReplicaError::Stopped)?;
+            }
+        }
+        Ok(Some(all))
+    }
+}
+
+/// Judges the answers of a group's hosts to one read.
+struct Search {
+    leader: Option<NodeId>,
+    /// From a replica that cannot describe them.
+    fallback: Option<Entries>,
+    has_leader_compacted: bool,
+    unanswered: NoAnswer,
+}
+
+impl Search {
+    fn new(group: GroupId, leader: Option<NodeId>) -> Search {
+        let unanswered = NoAnswer { group, causes: Vec::new() };
+        Search { leader, fallback: None, has_leader_compacted: false, unanswered }
+    }
+
+    /// The outcome, if no further host need be asked.
+    fn hear(
+        &mut self,
+        member: NodeId,
+        answer: Result<Found, CallError>,
+    ) -> Option<Result<Entries, ReadError>> {
+        match answer {
+            Ok(None) => return Some(Err(ReadError::Replaced)),
+            Ok(Some(entries)) if entries.records.is_empty() => {
+                self.has_leader_compacted |= Some(member) == self.leader;
+            }
+            Ok(Some(entries)) if entries.is_summarized => return Some(Ok(Entries { entries, member })),
+            Ok(Some(entries)) => _ = self.fallback.get_or_insert(Entries { entries, member }),
+            Err(cause) => self.unanswered.causes.push(cause),
+        }
+        None
+    }
+
+    fn end(self) -> Result<Entries, ReadError> {
+        self.fallback.ok_or(if self.has_leader_compacted {
+            ReadError::Compacted
+        } else {
+            self.unanswered.into()
+        })
+    }
+}

@@ -1,0 +1,123 @@
+//! Asks the running replicas of a group how far they are. It needs no quorum.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use keyspaces::{Group, GroupId, Keyspaces};
+use rpc::{Codec, Method};
+use service_kit::Host;
+use types::NodeId;
+
+const POSITION: Method<GroupId, Position> = Method::new("backup.position", Codec::WIRE, Codec::WIRE);
+
+/// A group that can reach a majority gets this many election timeouts to confirm a read.
+const ELECTIONS_AWAITED: u32 = 8;
+/// One that cannot gets only this long, since a member may run many such groups.
+const MINORITY_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// How far a replica is. The greater one is the better source of a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Position {
+    /// Whether a quorum has just confirmed that it has every acknowledged write.
+    pub is_current: bool,
+    /// False after a restart without a quorum: most of its writes may then be in its log only.
+    pub has_caught_up: bool,
+    applied: u64,
+}
+
+types::wire_fields! { Position { is_current, has_caught_up, applied } }
+
+/// The replicas of the cluster, as one member reaches them.
+#[derive(Clone)]
+pub struct Replicas {
+    pub(crate) host: Host,
+    pub(crate) keyspaces: Keyspaces,
+}
+
+impl Replicas {
+    /// Answers the other members from now on.
+    pub(crate) fn start(host: Host, keyspaces: Keyspaces) -> Replicas {
+        let replicas = Replicas { host, keyspaces };
+        let served = replicas.clone();
+        replicas.host.keep_serving(replicas.host.rpc().serve(&POSITION, move |group| {
+            let replicas = served.clone();
+            async move { replicas.local(group).await }
+        }));
+        replicas
+    }
+
+    /// This member's id.
+    pub fn me(&self) -> NodeId {
+        NodeId(self.host.member_id())
+    }
+
+    /// A member's name, or else its id.
+    pub fn name_of(&self, id: NodeId) -> String {
+        let member =
+            self.host.members().into_iter().find(|member| member.id == id && !member.name.is_empty());
+        member.map_or_else(|| format!("{:x}", id.0), |member| member.name)
+    }
+
+    pub(crate) fn is_reachable(&self, member: NodeId) -> bool {
+        member == self.me() || self.host.rpc().is_connected(member)
+    }
+
+    /// This member's replica, if it has one.
+    pub async fn local(&self, group: GroupId) -> Option<Position> {
+        let node = self.keyspaces.group(group)?.node.clone();
+        let voters: Vec<_> = node.members().into_iter().filter(keyspaces::is_voter).collect();
+        let has_majority =
+            2 * voters.iter().filter(|voter| self.is_reachable(voter.id)).count() > voters.len();
+        let timeout = if has_majority { self.quorum_timeout() } else { MINORITY_TIMEOUT };
+        // A barrier is refused at once while there is no leader.
+        let confirmed = async {
+            while node.read_barrier(timeout).await.is_err() {
+                tokio::time::sleep(MINORITY_TIMEOUT).await;
+            }
+        };
+        let is_current = tokio::time::timeout(timeout, confirmed).await.is_ok();
+        let has_caught_up = is_current || node.waiting().is_none();
+        Some(Position { is_current, has_caught_up, applied: node.replication().applied.0 })
+    }
+
+    /// The best of the replicas on `hosts`. This member's is preferred if it is current.
+    pub(crate) async fn best(&self, group: GroupId, hosts: Vec<NodeId>) -> Option<(Position, NodeId)> {
+        let mut best = self.local(group).await.map(|position| (position, self.me()));
+        let mut others = FuturesUnordered::new();
+        for host in hosts {
+            if host != self.me() {
+                others.push(self.ask(host, group));
+            }
+        }
+        while !best.is_some_and(|(position, _)| position.is_current)
+            && let Some(answer) = others.next().await
+        {
+            best = best.max(answer);
+        }
+        best
+    }
+
+    /// Every replica that answers.
+    pub async fn all(&self, group: &Group) -> Vec<(Position, NodeId)> {
+        let questions: Vec<_> =
+            group.all_replicas().map(|replica| self.ask(replica.member, group.id)).collect();
+        join_all(questions).await.into_iter().flatten().collect()
+    }
+
+    async fn ask(&self, member: NodeId, group: GroupId) -> Option<(Position, NodeId)> {
+        let rpc = self.host.rpc();
+        let position = match member == self.me() {
+            true => self.local(group).await?,
+            false if rpc.is_enabled() => {
+                rpc.call(member, &POSITION, &group, 2 * self.quorum_timeout()).await.ok()?
+            }
+            false => return None,
+        };
+        Some((position, member))
+    }
+
+    pub(crate) fn quorum_timeout(&self) -> Duration {
+        ELECTIONS_AWAITED * self.keyspaces.config().election_timeout
+    }
+}
