@@ -1,1 +1,3 @@
 //! The decisions of the continuous archive, of restores and of mirrors, as pure state machines.
+
+pub mod mirror;
