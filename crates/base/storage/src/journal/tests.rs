@@ -7,8 +7,8 @@ use types::{NodeId, Slot, SlotState};
 
 use super::sweep::{Member, Verdict, options};
 use crate::{
-    Disk, Identity, Journal, JournalContents, JournalMark, Log, LogOp, LogOptions, OpenLogError, Plan,
-    Recovery, SimDisk,
+    Disk, DiskFile, Identity, Journal, JournalContents, JournalMark, Log, LogOp, LogOptions, OpenLogError,
+    Plan, Recovery, SimDisk,
 };
 
 const SEGMENT: &str = "log-0000000000000001";
@@ -54,6 +54,18 @@ fn a_damaged_round_affects_only_the_logs_that_wrote_in_it_and_no_vote() {
         assert_eq!(found.each_ref().map(|found| found.tail_damaged), expected);
         assert_eq!(found.each_ref().map(|found| found.records.is_empty()), expected);
         assert!(found.iter().all(|found| found.meta == SlotState::Ok("vote".into())));
+    }
+}
+
+#[test]
+fn a_journal_that_is_cut_short_between_or_within_rounds_damages_the_tail() {
+    for sectors in [5, 6, 7] {
+        let ((disk, mut log), (whole, mut journal)) = (marked_log(7), journal());
+        (0..3).for_each(|_| append(&mut log, &mut journal));
+        let cut = SimDisk::default();
+        let kept = &whole.content(SEGMENT).unwrap()[..sectors * SECTOR as usize];
+        cut.create(SEGMENT).unwrap().write_at(0, kept).unwrap();
+        assert!(open(&disk, &cut).tail_damaged, "{sectors} sectors");
     }
 }
 

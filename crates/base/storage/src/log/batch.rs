@@ -9,24 +9,41 @@ use super::segment::{HEADER_SECTORS, Image};
 use super::state::Location;
 
 /// Lays out a batch as the sectors from `start` on: its encoded description with the lowest slot that it touches, and its
-/// records. Returns its stamp, the first sector of its data, and bytes.
+/// records. `synced_sectors` is the length that the file has durably. Returns its stamp, the first sector of its data, and bytes.
 pub(super) fn encode(
     segment: u64,
     start: u64,
     number: u64,
     (head, low): (&[u8], u64),
     records: &[u8],
+    synced_sectors: u64,
 ) -> (u32, u64, Vec<u8>) {
     let stamp = crc32c::crc32c(head);
     let layout = layout(head, records.len());
     let mut label = Label { part: Part::Head, index: 0, batch: number, low, stamp };
     let mut out = Vec::with_capacity(usize::try_from(layout.total()).unwrap_or(0) * SECTOR_LEN);
+    let head = &with_file_length(head, synced_sectors)[..];
     for (part, bytes) in [(Part::Head, head), (Part::Data, records), (Part::Tail, head)] {
         let at = start + (out.len() / SECTOR_LEN) as u64;
         label.part = part;
         seal_part(segment, at, label, bytes, &mut out);
     }
     (stamp, start + layout.head, out)
+}
+
+/// A description whose padding ends with the file's length, if there is room for that. Readers that do not know of it ignore it.
+fn with_file_length(description: &[u8], sectors: u64) -> Vec<u8> {
+    let mut padded = description.to_vec();
+    if let Some(at) = file_length_at(description.len()) {
+        padded.resize(at, 0);
+        u32::try_from(sectors).unwrap_or(0).encode(&mut padded);
+    }
+    padded
+}
+
+/// Where the file's length stands, counted from the start of a description of `len` bytes.
+fn file_length_at(len: usize) -> Option<usize> {
+    len.next_multiple_of(CONTENT_LEN).checked_sub(size_of::<u32>()).filter(|at| *at >= len)
 }
 
 /// Appends the sectors of one part of a batch, the first of which is sector `at` of the segment.
@@ -171,6 +188,25 @@ impl Image {
             Sector::Valid(label, _) if label.batch > number => Some((place, label.batch)),
             _ => None,
         })
+    }
+
+    /// Whether the file has lost its end, and batches may have stood there: it is shorter than a batch says that it durably was.
+    /// Batches leave no gaps, so a cut that leaves zeros at the end has taken only zeros.
+    pub fn is_cut_short(&self) -> bool {
+        let ends_in_use = self.sector(self.sectors().saturating_sub(1)) != Sector::Zero;
+        let synced_sectors = || (HEADER_SECTORS..self.sectors()).rev().find_map(|at| self.synced_sectors(at));
+        ends_in_use && synced_sectors().is_some_and(|synced| synced > self.sectors())
+    }
+
+    /// The length that the file had durably before the batch that begins at `at`, if one does and says so.
+    fn synced_sectors(&self, at: u64) -> Option<u64> {
+        let Sector::Valid(label @ Label { part: Part::Head, index: 0, .. }, content) = self.sector(at) else {
+            return None;
+        };
+        let offset = file_length_at(Layout::peek(content).ok()?.0 as usize)?;
+        let index = u32::try_from(offset / CONTENT_LEN).ok()?;
+        let last = self.labelled(at + u64::from(index), Label { index, ..label })?;
+        Some(u32::from_le_bytes(*last.last_chunk()?).into()).filter(|sectors| *sectors > 0)
     }
 
     /// Reads one record of a batch.

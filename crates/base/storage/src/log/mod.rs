@@ -11,6 +11,7 @@
 //! - `AtomicBatch`: after a crash, what was appended between two syncs is there as a whole, or not at all.
 //! - `IntactOrDamaged`: a record is read back as it was written, or its slot is `Damaged`. Damage never yields another record or a
 //!   shorter log, and one damaged sector costs only the records in it.
+//! - `CutIsDamage`: a segment that is shorter than a batch in it says that it was has lost its end, which is damage.
 //! - `TornIsNotDamage`: a batch that a crash tore was never acknowledged, so it is dropped and not reported as damage.
 //! - `DamageOutlivesRecovery`: damage is reported until the log's owner has repaired it; recovery erases only what was torn.
 //! - `ScrubFindsDamage`: a scrub finds what was damaged after the log was opened, before a second fault makes it worse.
@@ -70,6 +71,8 @@ pub struct Log<D: Disk> {
     current: u64,
     /// Where the next batch goes in it.
     next_sector: u64,
+    /// Whether that segment was found cut short.
+    is_cut_short: bool,
     chain: Chain,
     state: State<Entry>,
     pending: Pending,
@@ -113,6 +116,7 @@ impl<D: Disk> Log<D> {
             segments: BTreeMap::new(),
             current: 1,
             next_sector: HEADER_SECTORS,
+            is_cut_short: false,
             chain: Chain::START,
             state: State::default(),
             pending: Pending::default(),

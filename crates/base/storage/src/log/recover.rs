@@ -3,7 +3,7 @@
 //! A batch is written only after the one before it was synced. So what cannot be read is
 //! - **damaged** if an intact sector of a later batch, or a later segment, proves that it was synced;
 //! - **torn** at the end of the log, if all that is missing was never written (zeros): it was not acknowledged;
-//! - **damaged** at the end of the log, if something stands there that no crash leaves.
+//! - **damaged** at the end of the log, if something stands there that no crash leaves, or the file is shorter than it durably was.
 
 use std::collections::BTreeSet;
 
@@ -130,6 +130,7 @@ impl<D: Disk> Log<D> {
         let newest = segments.last().map_or(1, |(number, _)| *number);
         for (number, mut segment) in segments {
             let mut image = Image::load(number, &segment.file, &log.options.buggify)?;
+            log.is_cut_short = number == newest && image.is_cut_short();
             let mut repairs = scan.segment(&image, identity, number == newest)?;
             if !repairs.erase.is_empty() || buggify!(log.options.buggify, "storage.open.looks_again") {
                 look_again(&image, &segment.file, &log.options.buggify)?;
@@ -390,13 +391,13 @@ impl Scan {
     }
 
     /// Whether a batch of the newest segment was synced: a later one was written, or the older segments were
-    /// removed, which waits for the first batch of the next.
+    /// removed, which waits for the first batch of the next. In a file that was cut short, any batch may have been.
     fn is_proven(&self, image: &Image, found: &Found) -> bool {
         if plants!(self.options, ZerosAreTheEnd) {
             return false;
         }
         let is_oldest = !self.started && image.number > 1;
-        is_oldest || image.later(found.end(), found.number).is_some()
+        is_oldest || image.later(found.end(), found.number).is_some() || image.is_cut_short()
     }
 
     /// Makes the state what it was before this batch, whatever was lost in between.
@@ -487,7 +488,11 @@ impl Scan {
             self.lost = 0;
             return self.erase(image, at..residue.end, repairs);
         }
-        if self.lost > 0 || (residue.bad && !stray) {
+        let is_cut_short = image.is_cut_short();
+        if is_cut_short {
+            self.tell(image, image.sectors(), "the file was cut short");
+        }
+        if self.lost > 0 || (residue.bad && !stray) || is_cut_short {
             self.lose_tail(image, at, residue);
             repairs.next_sector = residue.end;
         } else {
@@ -510,7 +515,7 @@ impl Scan {
         self.state.tail_damaged |= low <= self.state.last.0.saturating_add(1);
         self.state.tail_damaged |= self.mark.take().is_some();
         self.state.meta = SlotState::Damaged;
-        let here = u64::from(residue.end > at);
+        let here = u64::from(residue.end > at || image.is_cut_short());
         for _ in 0..self.lost.saturating_add(here).min(LOWS as u64) {
             self.chain.lows.rotate_right(1);
             self.chain.lows[0] = low;

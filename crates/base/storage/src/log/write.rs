@@ -198,13 +198,22 @@ impl<D: Disk> Log<D> {
         let (head, low) = (description.to_bytes(), description.low());
         let total = batch::layout(&head, pending.records_len).total();
         let compacts = pending.ops.iter().any(|op| matches!(op, BatchOp::CompactTo(_)));
-        self.make_room(total, compacts && self.state.records.is_empty())?;
+        self.make_segment(total, compacts && self.state.records.is_empty())?;
+        // A file grows only for a batch, whose sync makes that durable.
+        let synced_sectors = self.segments[&self.current].bytes / SECTOR_LEN as u64;
+        self.grow_for(total)?;
         let records = match &pending.records[..] {
             [only] => only.clone(),
             several => several.concat().into(),
         };
-        let (stamp, data, bytes) =
-            batch::encode(self.current, self.next_sector, self.chain.next, (&head, low), &records);
+        let (stamp, data, bytes) = batch::encode(
+            self.current,
+            self.next_sector,
+            self.chain.next,
+            (&head, low),
+            &records,
+            synced_sectors,
+        );
         assert_invariant!(
             bytes.len() as u64 == total * SECTOR_LEN as u64,
             SyncStoresAll,
@@ -259,16 +268,18 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Starts a new segment if the batch does not fit, and grows the file if need be. A batch that `empties` the log leaves a large
-    /// segment too, so that it can be removed.
-    fn make_room(&mut self, sectors: u64, empties: bool) -> Result<(), WriteLogError> {
+    /// Starts a new segment if the batch does not fit. A batch that `empties` the log leaves a large segment too, so that it can be
+    /// removed. One that was cut short is never extended: that would hide the cut.
+    fn make_segment(&mut self, sectors: u64, empties: bool) -> Result<(), WriteLogError> {
         let bytes_max = self.options.segment_bytes.min(if empties {
             2 * GROWTH_BYTES
         } else {
             self.segment_bytes_wanted()
         });
+        let is_cut_short = std::mem::take(&mut self.is_cut_short);
         let fits = (self.next_sector + sectors) * SECTOR_LEN as u64 <= bytes_max
-            && !buggify!(self.options.buggify, "storage.roll.early");
+            && !buggify!(self.options.buggify, "storage.roll.early")
+            && !is_cut_short;
         if !fits && self.next_sector > HEADER_SECTORS {
             let number = self.current + 1;
             let bytes = self.growth_bytes();
@@ -280,6 +291,11 @@ impl<D: Disk> Log<D> {
             self.segments.insert(number, created);
             (self.current, self.next_sector) = (number, HEADER_SECTORS);
         }
+        Ok(())
+    }
+
+    /// Makes the current file long enough for a batch of so many sectors.
+    fn grow_for(&mut self, sectors: u64) -> Result<(), WriteLogError> {
         let end = (self.next_sector + sectors) * SECTOR_LEN as u64;
         let grown = match buggify!(self.options.buggify, "storage.grow.no_further") {
             true => end,

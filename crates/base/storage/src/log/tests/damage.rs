@@ -9,7 +9,7 @@ use types::{Rng, Slot, SlotState};
 use super::{Model, open_with, random_ops};
 use crate::log::sector::SECTOR_LEN;
 use crate::log::{Entry, HEADER_SECTORS, batch, segment};
-use crate::{Log, LogOp, OpenLogError, ReadLogError, Recovery, SimDisk};
+use crate::{Disk, DiskFile, Log, LogOp, OpenLogError, ReadLogError, Recovery, SimDisk};
 
 const SEGMENT_BYTES: u64 = 10 << 10;
 
@@ -298,7 +298,7 @@ fn a_missing_segment_is_an_error_that_names_it() {
     let subject = Subject::new(4);
     let numbers: Vec<u64> = subject.log.segments.keys().copied().collect();
     assert!(numbers.len() >= 3, "{numbers:?}");
-    crate::Disk::remove(&subject.disk, &segment::name(numbers[1])).unwrap();
+    subject.disk.remove(&segment::name(numbers[1])).unwrap();
     let error = subject.reopen().unwrap_err();
     assert!(error.to_string().contains(&segment::name(numbers[0])), "{error}");
 }
@@ -325,4 +325,49 @@ fn lost_records_stay_damaged_when_the_proof_of_their_sync_is_erased() {
             recovery.records.iter().map(|record| matches!(record, SlotState::Ok(_))).collect();
         assert_eq!(found, [true, false], "slot 2 was acknowledged; opened {opened} times");
     }
+}
+
+/// `CutIsDamage`. Only a cut that leaves no batch cannot be told.
+#[test]
+fn a_file_that_is_cut_short_anywhere_has_a_damaged_tail_or_has_lost_nothing() {
+    let (name, mut damaged) = (segment::name(1), 0);
+    let whole = SimDisk::default();
+    let (mut log, _) = open_with(&whole, 64 << 10).unwrap();
+    for slot in 1..=9 {
+        // The descriptions take one or two sectors, and some leave no room for the file's length.
+        let meta = Bytes::from(vec![1; 290 + 2 * slot as usize]);
+        log.append(&[LogOp::SetMeta(meta), LogOp::Put(Slot(slot), Bytes::from(vec![7; 900]))]).unwrap();
+        log.sync().unwrap();
+    }
+    let (content, used) = (whole.content(&name).unwrap(), log.next_sector);
+    for sectors in HEADER_SECTORS + 1..used + 3 {
+        let disk = SimDisk::default();
+        let mut file = disk.create(&name).unwrap();
+        file.write_at(0, &content[..sectors as usize * SECTOR_LEN]).unwrap();
+        file.sync().unwrap();
+        disk.sync_dir().unwrap();
+        let Ok((_, found)) = open_with(&disk, 64 << 10) else {
+            assert!(sectors < 8, "only a log without a whole batch is refused, not one of {sectors} sectors");
+            continue;
+        };
+        assert_eq!(found.tail_damaged, sectors <= used, "{sectors} sectors: {:?}", found.report);
+        if !found.tail_damaged {
+            assert_eq!(Model::of(&found).map(|model| model.last), Some(9));
+            continue;
+        }
+        damaged += 1;
+        // Neither another start nor a later batch hides it, wherever the power fails.
+        let (mut log, again) = open_with(&disk, 64 << 10).unwrap();
+        assert!(again.tail_damaged, "{sectors} sectors");
+        log.append(&[LogOp::Put(log.last().next(), Bytes::from_static(b"new"))]).unwrap();
+        log.sync().unwrap();
+        assert_eq!(disk.content(&name).unwrap().len(), sectors as usize * SECTOR_LEN);
+        assert!(open_with(&disk, 64 << 10).unwrap().1.tail_damaged, "{sectors} sectors");
+        disk.overwrite(&segment::name(2), HEADER_SECTORS * SECTOR_LEN as u64, &[0; 4 * SECTOR_LEN]);
+        assert!(
+            open_with(&disk, 64 << 10).map_or(true, |(_, found)| found.tail_damaged),
+            "{sectors} sectors"
+        );
+    }
+    assert!(damaged > 30, "{damaged}");
 }

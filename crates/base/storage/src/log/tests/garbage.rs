@@ -105,6 +105,7 @@ fn absurd_numbers_under_valid_checksums_never_panic() {
                     number(&mut rng).max(at),
                     (&description.to_bytes(), description.low()),
                     b"abc",
+                    start * 2,
                 )
                 .2,
             );
