@@ -4,6 +4,7 @@ use types::NodeId;
 
 use crate::catalog::{GROUPS_MAX, LEGACY_GROUPS_MAX, RINGS_MAX, SHARDS_MAX};
 use crate::keyspace::{DEFAULT, EVENTUAL, SYSTEM};
+use crate::planner::Lack;
 
 /// Why the catalog is not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -75,6 +76,19 @@ pub enum PlacementError {
         /// As [`Catalog::groups_max`](crate::Catalog::groups_max).
         limit: usize,
     },
+    /// The members that would get its replicas would then refuse writes.
+    #[error(
+        "the other members have too little {lack} for the replicas of keyspace {keyspace:?}; add a member first"
+    )]
+    DoesNotFit {
+        /// The keyspace.
+        keyspace: String,
+        /// What they are short of.
+        lack: Lack,
+    },
+    /// A group cannot move a replica.
+    #[error("keyspace {0:?} has no quorum; bring its members back, or run `althing keyspace repair {0}`")]
+    NoQuorum(String),
     /// No member in the preferred zone could lead.
     #[error("no member in zone {0:?} can lead the keyspace; check the members' --zone")]
     EmptyLeaderZone(String),

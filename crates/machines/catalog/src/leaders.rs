@@ -20,23 +20,25 @@ use crate::reason::Reason;
 struct Tally(BTreeMap<NodeId, usize>);
 
 impl Catalog {
-    /// The voter among `candidates` that the `leader` of a group, or of group 0, should hand over to. `broken_links` says how many
-    /// of the members that are up each one does not reach.
+    /// The voter among `candidates` that the `leader` of a group, or of group 0, should hand over to. `handicap` counts what would
+    /// slow each one down as a leader: the members that are up and that it does not reach, and a slow disk.
     pub fn better_leader(
         &self,
         id: GroupId,
         leader: NodeId,
         candidates: &[NodeId],
-        broken_links: impl Fn(NodeId) -> usize,
+        handicap: impl Fn(NodeId) -> usize,
     ) -> Option<NodeId> {
         let (listed, is_paused) = (self.group(id), self.mode() == Mode::Paused);
         let rank = |member: NodeId| {
-            let (links, is_departing) =
-                (if is_paused { 0 } else { broken_links(member) }, self.is_departing(member));
-            let Some((keyspace, group)) = listed else { return (links, is_departing, false, false, false) };
+            let (handicap, is_departing) =
+                (if is_paused { 0 } else { handicap(member) }, self.is_departing(member));
+            let Some((keyspace, group)) = listed else {
+                return (handicap, is_departing, false, false, false);
+            };
             let source = group.moving.and_then(|moving| moving.from);
             (
-                links,
+                handicap,
                 is_departing,
                 source.is_some_and(|source| source.member == member),
                 keyspace.leader_zone.is_some() && self.zone(member) != keyspace.leader_zone.as_deref(),

@@ -16,10 +16,11 @@
 //! - ServedWhenReady: a group serves only once it is ready, and is replaced only before that.
 //! - RemovedLast: a voter of a ready group runs on a member of group 0.
 //! - KeepsHosts: no group removes a replica that the catalog has not let go.
-//! - KeepsVoters: a placed group loses a voter without gaining one only when a member is removed.
+//! - KeepsVoters: a placed group loses a voter without gaining one only when a member is removed, or a replica is rebuilt in place.
 //! - RetiredMeansRemoved: a replica that [`Catalog::is_retired`] will never vote again.
-//! - HealsWithoutLoss: nothing that the planner does unasked removes a member, lowers the number of a group's voters, or changes a
-//!   group without a quorum.
+//! - HealsWithoutLoss: nothing that the planner does unasked removes a member, lowers the number of a group's working voters, or
+//!   changes a group without a quorum.
+//! - MovesFit: no move begins that would make its target refuse writes, unless a removal could not end otherwise.
 //!
 //! Not here: running groups (`keyspaces`), and changing one group's configuration safely (`consensus`).
 
@@ -55,12 +56,12 @@ pub use group_change::GroupChange;
 pub use healing::Outage;
 pub use keyspace::{DEFAULT, EVENTUAL, Keyspace, SYSTEM, Spec, check_name};
 pub use member::{Member, check_zone};
-pub use planner::Split;
+pub use planner::{Lack, Misfit, MoveError, MoveRequest, Split, WaitingRepair};
 pub use reason::Reason;
 pub use reconcile::{Observation, Step};
 pub use ring::Ring;
 pub use rows::Rows;
-pub use signals::{ShardLoad, Signals};
+pub use signals::{Fault, Memory, ReplicaFault, ShardLoad, Signals};
 pub use topology::{Action, Load, Plan, Topology, ZoneLoss};
 pub use update::Update;
 pub use voter_change::VoterChangeError;

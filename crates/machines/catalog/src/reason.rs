@@ -4,7 +4,7 @@ use std::fmt;
 
 use types::{Reader, Wire, WireError};
 
-/// Why something moves. The stored tag of each is its position.
+/// Why something moves. The stored tag of each is its position. Those after `Count` need `Feature::ReplicaRepair`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// Its member is being removed.
@@ -27,10 +27,16 @@ pub enum Reason {
     Bytes,
     /// Its member has more of them than another.
     Count,
+    /// Its member's memory is full.
+    Memory,
+    /// It has not worked for too long, although its member is up.
+    Broken,
+    /// An operator has asked for it.
+    Operator,
 }
 
 impl Reason {
-    const ALL: [Reason; 10] = [
+    const ALL: [Reason; 13] = [
         Reason::Removal,
         Reason::Dead,
         Reason::TooFew,
@@ -41,7 +47,15 @@ impl Reason {
         Reason::Requests,
         Reason::Bytes,
         Reason::Count,
+        Reason::Memory,
+        Reason::Broken,
+        Reason::Operator,
     ];
+
+    /// Whether the move restores redundancy or empties a member, and so comes before all balancing.
+    pub(crate) fn is_repair(self) -> bool {
+        self <= Reason::Drain || self == Reason::Broken
+    }
 }
 
 impl fmt::Display for Reason {
@@ -57,6 +71,9 @@ impl fmt::Display for Reason {
             Reason::Requests => "balance requests",
             Reason::Bytes => "balance bytes",
             Reason::Count => "balance their number",
+            Reason::Memory => "the member's memory is full",
+            Reason::Broken => "the replica does not work",
+            Reason::Operator => "an operator asked for it",
         })
     }
 }

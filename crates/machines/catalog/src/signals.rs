@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::{NodeId, WallTime};
+use types::{NodeId, Reader, WallTime, Wire, WireError};
 
-use crate::group::GroupId;
+use crate::group::{Group, GroupId, Replica};
 
-/// The time, the loads and the disks. By default every shard is empty and idle, and nobody has been down for long.
+/// The time, the loads, the members' room and the replicas' states. By default every shard is empty, idle and in order, every member is
+/// unlimited, and nobody has been down for long.
 #[derive(Clone, Debug, Default)]
 pub struct Signals {
     /// The cluster's time.
@@ -19,6 +20,14 @@ pub struct Signals {
     pub shards: BTreeMap<GroupId, ShardLoad>,
     /// The bytes that each member can still write, as far as that is known.
     pub disk_room: BTreeMap<NodeId, u64>,
+    /// The memory of each member that has a limit.
+    pub memory: BTreeMap<NodeId, Memory>,
+    /// The groups whose state lives in memory.
+    pub in_memory: BTreeSet<GroupId>,
+    /// The replicas that do not work, on members that are up.
+    pub faults: BTreeMap<(GroupId, Replica), ReplicaFault>,
+    /// The groups that an operator has placed lately. They are repaired, and not balanced.
+    pub held: BTreeSet<GroupId>,
     /// The members whose `--leader-priority` is below that of another.
     pub followers: BTreeSet<NodeId>,
     /// Whether a member that is up has yet to tell the sizes of its replicas.
@@ -36,9 +45,60 @@ pub struct ShardLoad {
     pub requests: u64,
 }
 
+/// The memory of one member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Memory {
+    /// What its replicas in memory may take together.
+    pub capacity_bytes: u64,
+    /// How far they may still raise its resident memory.
+    pub headroom_bytes: u64,
+}
+
+/// What is wrong with one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplicaFault {
+    /// Its state now.
+    pub fault: Fault,
+    /// Whether it has been bad for `--replace-dead-after`.
+    pub is_overdue: bool,
+}
+
+/// Why a replica on a member that is up does not count. The tag of each in a message is its position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    /// It has stopped, or cannot start.
+    Failed,
+    /// Its files have lost something, so it may not vote.
+    WithoutVote,
+    /// It does not keep up with the others.
+    Stalled,
+}
+
 impl Signals {
+    /// What is wrong with the replica that `member` has of a group.
+    pub fn fault(&self, group: &Group, member: NodeId) -> Option<ReplicaFault> {
+        self.faults.get(&(group.id, group.replica_on(member)?)).copied()
+    }
+
     /// The load of a group; zero if it is not known.
     pub fn load(&self, group: GroupId) -> ShardLoad {
         self.shards.get(&group).copied().unwrap_or_default()
     }
+}
+
+impl Wire for Fault {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(*self as u8);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Fault, WireError> {
+        let tag = u8::decode(input)?;
+        let fault = [Fault::Failed, Fault::WithoutVote, Fault::Stalled].get(usize::from(tag)).copied();
+        fault.ok_or(WireError::Tag { what: "fault of a replica", tag })
+    }
+}
+
+types::wire_fields! {
+    Memory { capacity_bytes, headroom_bytes }
+    ReplicaFault { fault, is_overdue }
 }

@@ -1,8 +1,10 @@
 mod balance;
+mod broken;
 mod healing;
 mod large;
 mod moves;
 mod placement;
+mod room;
 mod rows;
 
 use types::{NodeId, Wire};

@@ -9,7 +9,7 @@ use crate::error::{CatalogError, PlacementError};
 use crate::group::{Group, GroupId};
 use crate::keyspace::{DEFAULT, Keyspace, Spec};
 use crate::member::{Member, find, voter_ids, votes};
-use crate::planner::{DISK_PER_BYTE, Hosts};
+use crate::planner::{Demand, Hosts, Misfit};
 use crate::reason::Reason;
 use crate::signals::Signals;
 use crate::voters::{VOTERS_MAX, VoteChange};
@@ -215,6 +215,39 @@ impl Topology {
         Ok(())
     }
 
+    /// Checks that each placed group of `member` has a quorum to move its replica, and that the others have room for them all.
+    ///
+    /// # Errors
+    /// [`PlacementError`] that names a keyspace whose replicas would stay.
+    pub fn check_drain(
+        &self,
+        member: NodeId,
+        live: &BTreeSet<NodeId>,
+        signals: &Signals,
+    ) -> Result<(), PlacementError> {
+        let is_stuck = |(_, group): &(&Keyspace, &Group)| {
+            group.is_ready()
+                && group.replica_on(member).is_some()
+                && !group.has_quorum(|it| live.contains(&it))
+        };
+        if let Some((keyspace, _)) = self.catalog.placed_groups().find(is_stuck) {
+            return Err(PlacementError::NoQuorum(keyspace.name.clone()));
+        }
+        self.check_room_without(member, live, signals)
+    }
+
+    pub(crate) fn check_room_without(
+        &self,
+        member: NodeId,
+        live: &BTreeSet<NodeId>,
+        signals: &Signals,
+    ) -> Result<(), PlacementError> {
+        match self.misfit(member, live, signals) {
+            Some(Misfit { keyspace, lack, .. }) => Err(PlacementError::DoesNotFit { keyspace, lack }),
+            None => Ok(()),
+        }
+    }
+
     fn with_draining(&self, member: NodeId, is_draining: bool) -> Result<Topology, PlacementError> {
         find(&self.members, member).ok_or(PlacementError::UnknownMember(member))?;
         let catalog = self.catalog.clone().with_draining(member, is_draining).following(&self.members);
@@ -233,14 +266,10 @@ impl Topology {
     fn finish_moves(&mut self, signals: &mut Signals) -> Vec<Action> {
         self.catalog.groups_mut().for_each(|group| group.moving = group.moving.filter(|it| !it.is_cancelled));
         let actions = self.catalog.moves_since(&Catalog::default());
-        for action in &actions {
-            let Action::Move { group, from, to, .. } = action else { continue };
-            let bytes = DISK_PER_BYTE * signals.load(*group).bytes;
-            if let Some(room) = from.and_then(|from| signals.disk_room.get_mut(&from)) {
-                *room = room.saturating_add(bytes);
-            }
-            if let Some(room) = to.and_then(|to| signals.disk_room.get_mut(&to)) {
-                *room = room.saturating_sub(bytes);
+        for (position, keyspace) in self.catalog.keyspaces().iter().enumerate() {
+            for (group, moving) in keyspace.groups.iter().filter_map(|group| Some((group, group.moving?))) {
+                let [from, to] = [moving.from, moving.to].map(|end| end.map(|replica| replica.member));
+                Demand::of(position, keyspace, group, signals).settle(from, to, signals);
             }
         }
         self.catalog.groups_mut().for_each(Group::complete_move);

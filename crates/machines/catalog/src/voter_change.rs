@@ -106,7 +106,11 @@ impl Observation {
             check_quorum_without(current, member, &is_reachable)?;
         }
         for (keyspace, group) in self.catalog.placed_groups().filter(|(_, group)| group.is_ready()) {
-            if group.replica_on(member).is_some() && !group.has_quorum(&is_reachable) {
+            // A memory-only group that lacks the votes is emptied once the member is leaving, which needs only answers.
+            let counts = |host| {
+                is_reachable(host) && (keyspace.is_memory_only() || self.signals.fault(group, host).is_none())
+            };
+            if group.replica_on(member).is_some() && !group.has_quorum(counts) {
                 return Err(VoterChangeError::NoQuorum(keyspace.name.clone()));
             }
         }
@@ -117,6 +121,7 @@ impl Observation {
         check_handover(&catalog, member, &is_reachable)?;
         let next = Topology { catalog, members: self.members.clone() };
         next.check_evacuation(member)?;
+        next.check_room_without(member, &self.live, &self.signals)?;
         Ok(next.catalog)
     }
 

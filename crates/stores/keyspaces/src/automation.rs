@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use catalog::{Action, Catalog, CatalogError, Mode, Observation, Plan, Signals, Topology};
+use catalog::{Action, Catalog, CatalogError, Mode, Observation, Plan, Reason, Signals, Topology};
 use futures_util::future::BoxFuture;
 use node::{Feature, Storage};
 use types::{NodeId, WallTime};
 
+use crate::actions::PastAction;
 use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
 use crate::scale::LISTED_GROUPS_MAX;
@@ -53,7 +54,7 @@ impl Keyspaces {
     /// The upgrade is not finalized, or group 0 is not available.
     pub fn set_mode(&self, mode: Mode) -> BoxFuture<'_, Result<(), KeyspaceError>> {
         Box::pin(async move {
-            self.require_self_healing().await?;
+            self.require_feature(Feature::SelfHealing).await?;
             self.update_catalog(|catalog, _| Ok::<_, CatalogError>(catalog.clone().with_mode(mode)))
                 .await
                 .map(drop)
@@ -70,7 +71,7 @@ impl Keyspaces {
         time: Duration,
     ) -> BoxFuture<'_, Result<Option<WallTime>, KeyspaceError>> {
         Box::pin(async move {
-            self.require_self_healing().await?;
+            self.require_feature(Feature::SelfHealing).await?;
             let until = (!time.is_zero()).then(|| from_now(time));
             self.update_catalog(|catalog, members| {
                 catalog.clone().with_maintenance(member, until, members).map_err(CatalogError::from)
@@ -97,9 +98,9 @@ impl Keyspaces {
         })
     }
 
-    async fn require_self_healing(&self) -> Result<(), KeyspaceError> {
+    pub(crate) async fn require_feature(&self, feature: Feature) -> Result<(), KeyspaceError> {
         self.check_not_byzantine()?;
-        match self.await_feature(Feature::SelfHealing).await {
+        match self.await_feature(feature).await {
             true => Ok(()),
             false => {
                 Err(KeyspaceError::Invalid("this is possible after `althing upgrade finalize`".to_owned()))
@@ -110,7 +111,8 @@ impl Keyspaces {
     /// Whether this member counts as dead, and may take replicas again. `back_since` is kept between calls.
     pub(crate) fn may_return(&self, catalog: &Catalog, back_since: &mut Option<Instant>) -> bool {
         let me = self.0.default.id();
-        if !catalog.is_dead(me) || !self.0.default.is_serving() || catalog.mode() == Mode::Paused {
+        let is_in_order = self.0.default.is_serving() && !self.is_disk_hung();
+        if !catalog.is_dead(me) || !is_in_order || catalog.mode() == Mode::Paused {
             *back_since = None;
             return false;
         }
@@ -143,8 +145,9 @@ impl Keyspaces {
         }
     }
 
-    /// Logs what the planner has decided between two catalogs.
-    pub(crate) fn log_decisions(&self, before: &Catalog, after: &Catalog) {
+    /// Logs what the planner has decided between two catalogs. Returns that for the history, but for its choices of leaders.
+    pub(crate) fn log_decisions(&self, before: &Catalog, after: &Catalog) -> Vec<PastAction> {
+        let mut actions = Vec::new();
         let name = |member: Option<NodeId>| member.map(|member| self.name_of(member));
         for dead in after.dead().iter().filter(|member| !before.is_dead(**member)) {
             let silence = self.0.settings.replace_dead_after.unwrap_or_default();
@@ -152,6 +155,8 @@ impl Keyspaces {
                 member = self.name_of(*dead),
                 "nobody has heard a member for {silence:?}: its replicas and its vote go to others"
             );
+            let what = format!("declared {} dead", self.name_of(*dead));
+            actions.push(PastAction::now(what, format_args!("it was down for {silence:?}")));
         }
         for keyspace in after.keyspaces() {
             let earlier = before.keyspace(&keyspace.name).and_then(|it| it.ring.as_ref());
@@ -164,6 +169,8 @@ impl Keyspaces {
                     member = self.name_of(*dead),
                     "the other members take over the keys of a dead one"
                 );
+                let what = format!("took {} out of keyspace {}", self.name_of(*dead), keyspace.name);
+                actions.push(PastAction::now(what, Reason::Dead));
             }
         }
         let mut leaders = after.leaders_since(before);
@@ -175,12 +182,24 @@ impl Keyspaces {
             match action {
                 Action::Move { keyspace, shard, from, to, reason, .. } => {
                     tracing::info!(keyspace, shard, from = name(from), to = name(to), %reason, "moving a replica");
+                    let what = self.describe_move(&format!("replica of {keyspace}/{shard}"), from, to);
+                    actions.push(PastAction::now(what, reason));
                 }
                 Action::Leader { keyspace, shard, to, reason, .. } => {
                     tracing::info!(keyspace, shard, to = self.name_of(to), %reason, "chose another leader");
                 }
                 Action::Vote { .. } => {}
             }
+        }
+        actions
+    }
+
+    /// Says that `thing` was moved, added or dropped.
+    pub(crate) fn describe_move(&self, thing: &str, from: Option<NodeId>, to: Option<NodeId>) -> String {
+        match [from, to].map(|member| member.map(|member| self.name_of(member))) {
+            [Some(from), Some(to)] => format!("moved a {thing} from {from} to {to}"),
+            [Some(from), None] => format!("dropped a {thing} on {from}"),
+            [None, to] => format!("added a {thing} on {}", to.unwrap_or_default()),
         }
     }
 

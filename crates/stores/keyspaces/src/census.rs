@@ -1,13 +1,15 @@
-//! What the members tell each other about their loads, disks and links, and what follows from that over time. It reads no clock.
+//! What the members tell each other about their loads, room, replicas and links, and what follows from that over time. It reads no clock.
 //!
 //! Like the status messages, these are hints: nothing that is stored or acknowledged depends on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use catalog::{GroupId, ShardLoad};
+use catalog::{GroupId, Memory, Replica, ReplicaFault, ShardLoad};
 use node::Traffic;
-use types::NodeId;
+use types::{NodeId, Reader, Wire, WireError};
+
+use crate::downtime::Downtime;
 
 /// Between two reports of a member.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,6 +30,27 @@ pub(crate) struct Vitals {
     pub(crate) disk_room: Option<u64>,
     /// Ascending by group.
     pub(crate) replicas: Vec<ReplicaLoad>,
+    /// Sent only with `Feature::ReplicaRepair`: an earlier release drops a report that has it.
+    pub(crate) fitness: Option<Fitness>,
+}
+
+/// What a member can take, and how well its parts work.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Fitness {
+    pub(crate) memory: Option<Memory>,
+    /// The groups of its replicas that live in memory.
+    pub(crate) in_memory: Vec<GroupId>,
+    pub(crate) faults: Vec<FaultReport>,
+    pub(crate) sync_micros: Option<u64>,
+    /// Whether its disk is slow or hangs, or lately was.
+    pub(crate) is_avoided: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct FaultReport {
+    pub(crate) group: GroupId,
+    pub(crate) replica: Replica,
+    pub(crate) fault: ReplicaFault,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,8 +61,29 @@ pub(crate) struct ReplicaLoad {
 }
 
 types::wire_fields! {
-    Vitals { hears, broken_links, disk_room, replicas }
     ReplicaLoad { group, bytes, requests }
+    Fitness { memory, in_memory, faults, sync_micros, is_avoided }
+    FaultReport { group, replica, fault }
+}
+
+impl Wire for Vitals {
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.hears.encode(out);
+        self.broken_links.encode(out);
+        self.disk_room.encode(out);
+        self.replicas.encode(out);
+        self.fitness.iter().for_each(|fitness| fitness.encode(out));
+    }
+
+    fn decode(input: &mut Reader) -> Result<Vitals, WireError> {
+        Ok(Vitals {
+            hears: Vec::decode(input)?,
+            broken_links: u32::decode(input)?,
+            disk_room: Option::decode(input)?,
+            replicas: Vec::decode(input)?,
+            fitness: (input.remaining() > 0).then(|| Fitness::decode(input)).transpose()?,
+        })
+    }
 }
 
 #[derive(Debug)]
@@ -48,8 +92,9 @@ pub(crate) struct Census {
     patience: Duration,
     /// The last report of each member, this one included.
     reports: BTreeMap<NodeId, (Instant, Vitals)>,
-    /// When each member was last heard by anybody that this one hears.
-    heard_at: BTreeMap<NodeId, Instant>,
+    replace_dead_after: Option<Duration>,
+    /// How long each member has not been heard by anybody that this one hears.
+    silences: BTreeMap<NodeId, Downtime>,
     /// The members that are up and have no link with this one, each with the time at which that began.
     unlinked_since: BTreeMap<NodeId, Instant>,
     updated_at: Option<Instant>,
@@ -58,10 +103,21 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    pub(crate) fn new(me: NodeId, election_timeout: Duration) -> Census {
-        let (reports, heard_at, unlinked_since) = Default::default();
-        let patience = PATIENCE * election_timeout.max(INTERVAL);
-        Census { me, patience, reports, heard_at, unlinked_since, updated_at: None, disturbed_at: None }
+    pub(crate) fn new(
+        me: NodeId,
+        election_timeout: Duration,
+        replace_dead_after: Option<Duration>,
+    ) -> Census {
+        Census {
+            me,
+            patience: PATIENCE * election_timeout.max(INTERVAL),
+            reports: BTreeMap::new(),
+            replace_dead_after,
+            silences: BTreeMap::new(),
+            unlinked_since: BTreeMap::new(),
+            updated_at: None,
+            disturbed_at: None,
+        }
     }
 
     pub(crate) fn record(&mut self, from: NodeId, vitals: Vitals, now: Instant) {
@@ -86,12 +142,16 @@ impl Census {
         let up: BTreeSet<NodeId> = indirect.chain(hears).copied().chain([self.me]).collect();
         let counted = || members.iter().filter(|member| !dead.contains(member));
         // A member that was paused or cut off cannot tell how long the others have been silent.
-        let was_paused = self.updated_at.replace(now).is_none_or(|before| now - before > self.patience);
+        let elapsed = self.updated_at.replace(now).map_or(Duration::MAX, |before| now - before);
+        let was_paused = elapsed > self.patience;
         let is_blind = was_paused || 2 * counted().filter(|it| up.contains(it)).count() <= counted().count();
-        let is_silent = |member: &NodeId| !is_blind && !up.contains(member) && !dead.contains(member);
-        let heard_at =
-            |member: &NodeId| self.heard_at.get(member).copied().filter(|_| is_silent(member)).unwrap_or(now);
-        self.heard_at = members.iter().map(|member| (*member, heard_at(member))).collect();
+        let observed = |member: &NodeId| {
+            let mut silence =
+                self.silences.get(member).copied().unwrap_or(Downtime::new(self.replace_dead_after));
+            silence.observe(!up.contains(member), elapsed);
+            (*member, silence)
+        };
+        self.silences = counted().filter(|_| !is_blind).map(observed).collect();
 
         let is_linked = |member: &NodeId| {
             hears.contains(member)
@@ -103,10 +163,21 @@ impl Census {
         self.reports.retain(|member, _| members.contains(member));
     }
 
-    /// The members that nobody has heard for `limit`.
-    pub(crate) fn silent_for(&self, limit: Duration) -> BTreeSet<NodeId> {
-        let is_silent = |at: &Instant| self.updated_at.is_some_and(|now| now - *at >= limit);
-        self.heard_at.iter().filter(|(_, at)| is_silent(at)).map(|(member, _)| *member).collect()
+    /// The members that nobody has heard for `--replace-dead-after`, but for short returns.
+    pub(crate) fn overdue(&self) -> BTreeSet<NodeId> {
+        self.silences.iter().filter(|(_, silence)| silence.is_overdue()).map(|(member, _)| *member).collect()
+    }
+
+    pub(crate) fn fitness(&self, member: NodeId, now: Instant) -> Option<&Fitness> {
+        self.report(member, now)?.fitness.as_ref()
+    }
+
+    pub(crate) fn sync_times_of_others(&self, now: Instant) -> Vec<Duration> {
+        let others = self.reports.keys().filter(|member| **member != self.me);
+        others
+            .filter_map(|member| self.fitness(*member, now)?.sync_micros)
+            .map(Duration::from_micros)
+            .collect()
     }
 
     /// How many of the members that are up `member` has no link with.
@@ -163,26 +234,43 @@ mod tests {
 
     #[test]
     fn a_member_that_another_hears_has_a_broken_link_and_is_not_silent() {
-        let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL), Instant::now());
+        let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL, Some(10 * INTERVAL)), Instant::now());
         run(&mut census, &mut now, 2, Some(&[1, 3]));
         assert_eq!(census.broken_links(NodeId(1), now), 0);
         run(&mut census, &mut now, 20, Some(&[1, 3]));
-        assert_eq!((census.broken_links(NodeId(1), now), census.silent_for(INTERVAL)), (1, [].into()));
+        assert_eq!((census.broken_links(NodeId(1), now), census.overdue()), (1, [].into()));
         run(&mut census, &mut now, 10, Some(&[1]));
-        assert_eq!(
-            (census.broken_links(NodeId(1), now), census.silent_for(10 * INTERVAL)),
-            (0, [NodeId(3)].into())
-        );
+        assert_eq!((census.broken_links(NodeId(1), now), census.overdue()), (0, [NodeId(3)].into()));
+    }
+
+    #[test]
+    fn a_member_that_keeps_coming_back_for_a_moment_is_overdue() {
+        let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL, Some(30 * INTERVAL)), Instant::now());
+        for _ in 0..8 {
+            assert_eq!(census.overdue(), [].into());
+            run(&mut census, &mut now, 5, Some(&[1, 3]));
+            run(&mut census, &mut now, 4, Some(&[1]));
+        }
+        assert_eq!(census.overdue(), [NodeId(3)].into());
+    }
+
+    #[test]
+    fn a_report_without_fitness_has_the_bytes_of_cluster_version_3() {
+        let earlier = Vitals { broken_links: 7, ..Vitals::default() };
+        assert_eq!(earlier.to_bytes(), b"\0\0\0\0\x07\0\0\0\0\0\0\0\0"[..]);
+        for vitals in [Vitals { fitness: Some(Fitness::default()), ..earlier.clone() }, earlier] {
+            assert_eq!(Vitals::from_bytes(vitals.to_bytes()), Ok(vitals));
+        }
     }
 
     #[test]
     fn the_time_for_which_this_member_was_cut_off_or_paused_counts_against_nobody() {
-        let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL), Instant::now());
+        let (mut census, mut now) = (Census::new(NodeId(1), INTERVAL, Some(3 * INTERVAL)), Instant::now());
         run(&mut census, &mut now, 60, None);
         run(&mut census, &mut now, 2, Some(&[1]));
-        assert_eq!(census.silent_for(3 * INTERVAL), [].into());
+        assert_eq!(census.overdue(), [].into());
         now += 60 * INTERVAL;
         run(&mut census, &mut now, 2, Some(&[1]));
-        assert_eq!(census.silent_for(3 * INTERVAL), [].into());
+        assert_eq!(census.overdue(), [].into());
     }
 }

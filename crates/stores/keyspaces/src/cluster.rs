@@ -14,6 +14,7 @@ use tokio::sync::{Notify, watch};
 use types::NodeId;
 
 use crate::census::Census;
+use crate::disk_probe::DiskHealth;
 use crate::error::KeyspaceError;
 use crate::etcd_model::{ETCD, EtcdReplica};
 use crate::group::RunningGroup;
@@ -60,6 +61,8 @@ pub(crate) struct Shared {
     pub(crate) wake_reconciler: Notify,
     pub(crate) reports: Mutex<Reports>,
     pub(crate) census: Mutex<Census>,
+    /// A probe that hangs holds only this.
+    pub(crate) disk_health: Arc<Mutex<DiskHealth>>,
     /// Waiting for the host.
     pub(crate) repairs: Mutex<Vec<Repair>>,
 }
@@ -72,6 +75,8 @@ pub(crate) struct Running {
     /// Ascending by id, group 0 first.
     pub(crate) groups: Vec<Arc<RunningGroup>>,
     pub(crate) failed: Vec<FailedReplica>,
+    /// Which replicas those are.
+    pub(crate) failed_groups: Vec<(GroupId, Replica)>,
     /// The leaders of the groups but group 0, as far as they are known.
     pub(crate) leaders: BTreeMap<GroupId, NodeId>,
     /// The replicas that have not caught up. It is kept only so that [`Changes`] tells when one does.
@@ -132,7 +137,9 @@ impl Keyspaces {
         let running = watch::Sender::new(Running { groups: vec![Arc::new(group_0)], ..Running::default() });
         let (wake_host, wake_reconciler) = Default::default();
         let reports = Mutex::new(Reports::new(config.election_timeout));
-        let census = Mutex::new(Census::new(default.id(), config.election_timeout));
+        let census =
+            Mutex::new(Census::new(default.id(), config.election_timeout, settings.replace_dead_after));
+        let disk_health = Arc::new(Mutex::new(DiskHealth::new(config.election_timeout)));
         Keyspaces(Arc::new(Shared {
             default,
             config,
@@ -146,6 +153,7 @@ impl Keyspaces {
             wake_reconciler,
             reports,
             census,
+            disk_health,
             repairs: Mutex::default(),
         }))
     }

@@ -390,9 +390,11 @@ impl Host {
 
     /// The replicas that have failed and do not run.
     fn failed(&self) -> impl Iterator<Item = &Restart> {
-        let is_down =
-            |key: &(GroupId, Replica)| !self.replicas.contains_key(&key.0) && !self.left.contains(key);
-        self.restarts.iter().filter(move |(key, _)| is_down(key)).map(|(_, restart)| restart)
+        self.restarts.iter().filter(|(key, _)| self.is_down(key)).map(|(_, restart)| restart)
+    }
+
+    fn is_down(&self, key: &(GroupId, Replica)) -> bool {
+        !self.replicas.contains_key(&key.0) && !self.left.contains(key)
     }
 
     /// Has the catalog followed again if a failed replica is due.
@@ -407,6 +409,7 @@ impl Host {
     fn publish_groups(&self) {
         self.keyspaces.0.running.send_modify(|running| {
             running.failed = self.failed().map(|restart| restart.failed.clone()).collect();
+            running.failed_groups = self.restarts.keys().copied().filter(|key| self.is_down(key)).collect();
             running.groups.truncate(1);
             running.groups.extend(self.replicas.values().map(|replica| replica.group.clone()));
         });

@@ -1,4 +1,4 @@
-//! Hands the groups that this member leads to members that reach more of the others, or that the catalog prefers.
+//! Hands the groups that this member leads to members that reach more of the others, have a better disk, or that the catalog prefers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,15 +105,27 @@ impl Transfer {
 fn choose(keyspaces: &Keyspaces, catalog: &Catalog, group: Arc<RunningGroup>) -> Option<Transfer> {
     let (me, now) = (group.node.id(), Instant::now());
     let broken_links = |member| keyspaces.census().broken_links(member, now);
+    let is_slow = |member| match member == me {
+        true => keyspaces.disk_health().is_avoided(now),
+        false => keyspaces.census().fitness(member, now).is_some_and(|fitness| fitness.is_avoided),
+    };
+    // A broken link stops a member's clients, and a slow disk only delays them.
+    let handicap = |member| 2 * broken_links(member) + usize::from(is_slow(member));
     // Nearly always the catalog alone shows that nobody is better, and the group's members need not be read.
     if let Some((_, listed)) = catalog.group(group.id) {
         let hosts: Vec<_> = listed.all_replicas().map(|replica| replica.member).collect();
-        catalog.better_leader(group.id, me, &hosts, broken_links)?;
+        catalog.better_leader(group.id, me, &hosts, handicap)?;
     }
     let voters = group.node.members().into_iter().filter(|member| member.standing == Standing::Voter);
     let fit: Vec<_> =
         voters.map(|voter| voter.id).filter(|voter| keyspaces.is_fit_to_lead(*voter, group.id)).collect();
-    let to = catalog.better_leader(group.id, me, &fit, broken_links)?;
-    let reason = if broken_links(to) < broken_links(me) { "it reaches more members" } else { PREFERRED };
+    let to = catalog.better_leader(group.id, me, &fit, handicap)?;
+    let reason = if broken_links(to) < broken_links(me) {
+        "it reaches more members"
+    } else if handicap(to) < handicap(me) {
+        "this member's disk is slow"
+    } else {
+        PREFERRED
+    };
     Some(Transfer { group, to, reason })
 }

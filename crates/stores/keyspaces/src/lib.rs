@@ -5,7 +5,7 @@
 //!                                             ▲     └────────▶ reconciler: members and users of each group
 //!                                             └────────────────────┘
 //!   status messages between members ──▶ who is up, who leads ──▶ the planner, leadership transfers, Keyspaces::locate
-//!   load reports between members ──▶ sizes, request rates, disks, broken links ──▶ the planner, leadership transfers
+//!   load reports between members ──▶ sizes, request rates, room, bad replicas, slow disks, broken links ──▶ the planner, leadership transfers
 //! ```
 //!
 //! Each keyspace has a [`Model`], and each of its replicas here a [`ReplicaHandle`]. Code that works on all keyspaces uses only these.
@@ -19,12 +19,15 @@
 //!
 //! Not here: the rules (`catalog`), and any client protocol.
 
+mod actions;
 mod addresses;
 mod admin;
 mod automation;
 mod census;
 mod cluster;
 mod directory;
+mod disk_probe;
+mod downtime;
 mod error;
 mod etcd_model;
 pub mod export;
@@ -46,6 +49,7 @@ mod records;
 mod remote;
 mod repair;
 mod replicas;
+mod requests;
 mod restarts;
 mod restore;
 mod runner;
@@ -59,17 +63,20 @@ mod timeouts;
 mod upgrade;
 mod versions;
 
+pub use actions::PastAction;
 pub use automation::Outlook;
 pub use catalog::memory_only::{
     CONFIG_APPLIED_OPTION, DURABILITY_OPTION, SAVED_CONFIG_OPTION, is_memory_only, is_recorded_option,
 };
 pub use catalog::{
     Action, Catalog, CatalogError, DEFAULT, EVENTUAL, Group, GroupId, Keyspace, ListenerAddress, Load,
-    Member, Mode, Move, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM, ShardLoad, Spec,
-    Split, Topology, Update, VOTERS_MAX, VoterChangeError, ZoneLoss, check_name, check_zone,
+    Member, Misfit, Mode, Move, MoveRequest, PlacementError, Plan, Reason, Replica, Ring, SHARDS_MAX, SYSTEM,
+    ShardLoad, Spec, Split, Topology, Update, VOTERS_MAX, VoterChangeError, WaitingRepair, ZoneLoss,
+    check_name, check_zone,
 };
 pub use cluster::{Changes, Keyspaces, OpenKeyspace, Settings};
 pub use directory::{StoredGroup, stored_groups};
+pub use disk_probe::DiskFault;
 pub use error::{GroupFailure, KeyspaceError};
 pub use etcd_model::{ETCD, EtcdModel};
 pub use group::RunningGroup;

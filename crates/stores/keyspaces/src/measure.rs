@@ -2,17 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use catalog::{Catalog, GroupId, ShardLoad, Signals};
-use node::{Feature, Notice};
+use catalog::{Catalog, Fault, GroupId, Memory, Replica, ReplicaFault, SYSTEM, ShardLoad, Signals};
+use node::{Feature, Notice, Outage};
 use types::{NodeId, Wire};
 
-use crate::census::{Census, INTERVAL, ReplicaLoad, Vitals};
+use crate::census::{Census, FaultReport, Fitness, INTERVAL, ReplicaLoad, Vitals};
 use crate::cluster::Keyspaces;
+use crate::downtime::Downtime;
+use crate::group::RunningGroup;
 
 /// The channel of group 0's notices that carries the reports.
 const CHANNEL: u8 = 2;
+
+/// A longer time between two measurements means that the whole process was paused, which is not held against a replica.
+const ELAPSED_MAX: Duration = Duration::from_secs(3);
+
+/// How long each of this member's replicas has been bad.
+#[derive(Default)]
+struct Faults(BTreeMap<(GroupId, Replica), Downtime>);
 
 impl Keyspaces {
     /// The size and the request rate of each group, as its replicas have last reported them. Empty before `Feature::SelfHealing`.
@@ -23,19 +32,23 @@ impl Keyspaces {
     /// What the planner is told, given the `live` members. The rings count as filled until somebody has asked.
     pub(crate) fn signals(&self, catalog: &Catalog, live: &BTreeSet<NodeId>) -> Signals {
         let (followers, now) = (self.lower_priorities(), Instant::now());
+        let held = self.held_groups();
         let census = self.census();
+        let fitness = || live.iter().filter_map(|member| Some((*member, census.fitness(*member, now)?)));
         let room = |member: &NodeId| Some((*member, census.report(*member, now)?.disk_room?));
         Signals {
             now: node::cluster_time::now(),
-            overdue: self
-                .0
-                .settings
-                .replace_dead_after
-                .map(|limit| census.silent_for(limit))
-                .unwrap_or_default(),
+            overdue: census.overdue(),
             are_rings_filled: true,
             shards: census.loads(now),
             disk_room: live.iter().filter_map(room).collect(),
+            memory: fitness().filter_map(|(member, it)| Some((member, it.memory?))).collect(),
+            in_memory: fitness().flat_map(|(_, it)| &it.in_memory).copied().collect(),
+            faults: fitness()
+                .flat_map(|(_, it)| &it.faults)
+                .map(|it| ((it.group, it.replica), it.fault))
+                .collect(),
+            held,
             followers,
             lacks_sizes: live
                 .iter()
@@ -59,14 +72,34 @@ impl Keyspaces {
         loads.collect()
     }
 
-    fn report(&self, catalog: &Catalog, replicas: Vec<ReplicaLoad>) {
+    /// It may wait for the state machines' locks.
+    fn fitness(&self, faults: Vec<FaultReport>) -> Fitness {
+        // The registry's copy of `system` is in no replica, and takes from the same memory.
+        let memory =
+            budget::memory::usage().filter(|_| !env::is_planted("planner-ignores-memory")).map(|usage| {
+                Memory {
+                    capacity_bytes: usage
+                        .keyspace_bytes_max
+                        .saturating_sub(budget::memory::keyspace_bytes(SYSTEM)),
+                    headroom_bytes: usage.headroom_bytes,
+                }
+            });
+        let without_engine =
+            self.groups().into_iter().filter(|group| group.handle.pending_disk_bytes().is_none());
+        let in_memory = without_engine.map(|group| group.id).collect();
+        let (disk, now) = (self.disk_health(), Instant::now());
+        let sync_micros = disk.sync_time(now).map(|time| time.as_micros() as u64);
+        Fitness { memory, in_memory, faults, sync_micros, is_avoided: disk.is_avoided(now) }
+    }
+
+    fn report(&self, catalog: &Catalog, replicas: Vec<ReplicaLoad>, fitness: Option<Fitness>) {
         let (default, now) = (&self.0.default, Instant::now());
         let members: Vec<_> = default.members().iter().map(|member| member.id).collect();
         let hears = self.heard(&members);
         let mut census = self.census();
         census.update(&members, catalog.dead(), &hears, now);
         let broken_links = census.broken_links(default.id(), now) as u32;
-        let vitals = Vitals { hears, broken_links, disk_room: budget::disk::room(), replicas };
+        let vitals = Vitals { hears, broken_links, disk_room: budget::disk::room(), replicas, fitness };
         let bytes = vitals.to_bytes();
         census.record(default.id(), vitals, now);
         drop(census);
@@ -76,15 +109,51 @@ impl Keyspaces {
     }
 }
 
+impl Faults {
+    /// Looks at each replica, and returns those that do not work.
+    fn observe(&mut self, keyspaces: &Keyspaces, elapsed: Duration) -> Vec<FaultReport> {
+        let running =
+            keyspaces.groups().into_iter().map(|group| ((group.id, group.replica), fault_of(&group)));
+        let failed = keyspaces.0.running.borrow().failed_groups.clone();
+        let (earlier, mut reports) = (std::mem::take(&mut self.0), Vec::new());
+        for (key @ (group, replica), fault) in
+            running.chain(failed.into_iter().map(|key| (key, Some(Fault::Failed))))
+        {
+            let mut downtime =
+                earlier.get(&key).copied().unwrap_or(Downtime::new(keyspaces.replace_dead_after()));
+            downtime.observe(fault.is_some(), elapsed.min(ELAPSED_MAX));
+            self.0.insert(key, downtime);
+            let is_overdue = downtime.is_overdue() && !env::is_planted("bad-replica-stays");
+            reports.extend(fault.map(|fault| FaultReport {
+                group,
+                replica,
+                fault: ReplicaFault { fault, is_overdue },
+            }));
+        }
+        reports
+    }
+}
+
+/// A replica that reaches no leader is not at fault: its group or the network is.
+fn fault_of(RunningGroup { node, .. }: &RunningGroup) -> Option<Fault> {
+    let faults = [
+        (node.has_failed(), Fault::Failed),
+        (node.is_recovering(), Fault::WithoutVote),
+        (node.outage() == Some(Outage::Stalled), Fault::Stalled),
+    ];
+    faults.into_iter().find_map(|(has_it, fault)| has_it.then_some(fault))
+}
+
 /// Runs until it is dropped.
 pub(crate) async fn run(keyspaces: Keyspaces) {
     tokio::join!(measure(&keyspaces), receive(&keyspaces));
 }
 
 async fn measure(keyspaces: &Keyspaces) {
-    let mut layouts = Vec::new();
+    let (mut layouts, mut faults, mut measured_at) = (Vec::new(), Faults::default(), Instant::now());
     loop {
         let now = Instant::now();
+        let elapsed = now - std::mem::replace(&mut measured_at, now);
         keyspaces.groups().iter().for_each(|group| group.node.metrics().traffic.tick(now));
         keyspaces
             .supervised_replicas()
@@ -100,8 +169,10 @@ async fn measure(keyspaces: &Keyspaces) {
                 keyspaces.census().disturb(now);
             }
             let measured = keyspaces.clone();
-            if let Ok(replicas) = tokio::task::spawn_blocking(move || measured.replica_loads()).await {
-                keyspaces.report(&catalog, replicas);
+            let faults = keyspaces.has(Feature::ReplicaRepair).then(|| faults.observe(keyspaces, elapsed));
+            let measure = move || (measured.replica_loads(), faults.map(|faults| measured.fitness(faults)));
+            if let Ok((replicas, fitness)) = tokio::task::spawn_blocking(measure).await {
+                keyspaces.report(&catalog, replicas, fitness);
             }
         }
         tokio::time::sleep(INTERVAL).await;

@@ -1,7 +1,8 @@
 //! Notices that a memory-only keyspace has lost the memory of a quorum, and gives it new, empty groups.
 //!
 //! A replica that restarts alone needs none of this: its group's leader repairs it and gives it its vote back. For as long as a replica
-//! has no vote, its member asks the other hosts whether the group can still have a quorum.
+//! has no vote, its member asks the other hosts whether the group can still have a quorum. A silent host may have its vote, until it is
+//! dead, overdue or being removed.
 //!
 //! ```text
 //!   ask the hosts ──no quorum──▶ the catalog gives the data up ──▶ ask who has stopped ──most of each shard──▶ leases end ──▶ new groups
@@ -20,6 +21,7 @@ use futures_util::future::join_all;
 use rpc::{Codec, Method};
 use types::NodeId;
 
+use crate::actions::PastAction;
 use crate::cluster::Keyspaces;
 use crate::error::KeyspaceError;
 use crate::group::RunningGroup;
@@ -58,7 +60,7 @@ enum Outlook {
     Possible,
     /// No, unless a report was outdated.
     Lost,
-    /// Every host has answered, and none has a vote.
+    /// Every host has answered or is given up, and none has a vote.
     Gone,
 }
 
@@ -135,7 +137,8 @@ impl Supervisor {
         let (timeout, now) = (keyspaces.config().election_timeout, Instant::now());
         let (lost_since, blocked_since) =
             (std::mem::take(&mut self.lost_since), std::mem::take(&mut self.blocked_since));
-        let mut next = catalog.clone();
+        let (mut next, mut actions) = (catalog.clone(), Vec::new());
+        let given_up = keyspaces.given_up(&catalog);
         for Keyspace { name, groups, .. } in doubted.iter().filter(|keyspace| keyspace.is_being_emptied()) {
             let has_stopped = |reports: &BTreeMap<GroupId, Report>| {
                 groups.iter().all(|group| reports.get(&group.id).is_some_and(|report| report.is_retired))
@@ -155,7 +158,7 @@ impl Supervisor {
         for keyspace in doubted.iter().filter(|keyspace| !keyspace.is_being_emptied()) {
             let mut is_lost = false;
             for group in &keyspace.groups {
-                let outlook = outlook(group, &reports);
+                let outlook = outlook(group, &reports, &given_up);
                 if outlook == Outlook::Possible {
                     continue;
                 }
@@ -171,17 +174,34 @@ impl Supervisor {
                 keyspace.groups.iter().all(|group| group.is_blocked_by(|it| reports.contains_key(&it)));
             if is_lost && can_finish {
                 next = next.with_emptying(&keyspace.name, node::cluster_time::since_epoch().as_secs())?;
+                let what = format!("emptied keyspace {}", keyspace.name);
+                actions.push(PastAction::now(
+                    what,
+                    "it has no files, and too many replicas restarted or are gone",
+                ));
             }
         }
         if next != catalog {
             // Also on a mirror, where no other change of a keyspace is allowed.
-            keyspaces.store_catalog(generation, &next).await?;
+            if keyspaces.store_catalog(generation, &next).await? {
+                keyspaces.record_actions(actions).await;
+            }
         }
         Ok(())
     }
 }
 
 impl Keyspaces {
+    /// The members that no group waits for while they are silent.
+    fn given_up(&self, catalog: &Catalog) -> BTreeSet<NodeId> {
+        let mut members = self.census().overdue();
+        members.extend(catalog.dead());
+        members.retain(|member| catalog.maintenance_until(*member).is_none());
+        members.extend(catalog.leaving());
+        members.retain(|_| !env::is_planted("cache-waits-for-the-dead"));
+        members
+    }
+
     async fn ask_hosts(&self, doubted: &[&Keyspace]) -> Reports {
         let groups = || doubted.iter().flat_map(|keyspace| &keyspace.groups);
         let (ids, me) = (Vec::from_iter(groups().map(|group| group.id)), self.default_store().id());
@@ -225,9 +245,10 @@ fn vote_of(group: &RunningGroup) -> Option<Membership> {
     (votes && status.membership.is_pinned()).then(|| Membership::clone(&status.membership))
 }
 
-/// A host that has not answered may have its vote.
-fn outlook(group: &Group, reports: &Reports) -> Outlook {
-    let vote = |member: NodeId| Some(reports.get(&member)?.get(&group.id)?.membership.as_ref());
+/// A host that has not answered may have its vote, unless it is `given_up`.
+fn outlook(group: &Group, reports: &Reports, given_up: &BTreeSet<NodeId>) -> Outlook {
+    let answer = |member: NodeId| Some(reports.get(&member)?.get(&group.id)?.membership.as_ref());
+    let vote = |member: NodeId| answer(member).or(given_up.contains(&member).then_some(None));
     let votes = Vec::from_iter(group.all_replicas().filter_map(|replica| vote(replica.member).flatten()));
     let has_quorum = |membership: &&Membership| {
         membership.is_quorum(|id| {
@@ -255,7 +276,7 @@ mod tests {
 
     use super::*;
 
-    /// A character for each host: it votes (`v`), has restarted (`r`), or does not answer (`?`).
+    /// A character for each host: it votes (`v`), has restarted (`r`), does not answer (`?`), or is given up as well (`x`).
     fn outlook_of(hosts: &str) -> Outlook {
         let ids = || (1..=hosts.len() as u64).map(NodeId);
         let cluster = ids().fold(Topology::default(), |cluster, id| cluster.with_member(id, None));
@@ -268,15 +289,17 @@ mod tests {
             let membership = (host == 'v').then(|| membership.clone());
             (member, [(group.id, Report { group: group.id, membership, is_retired: false })].into())
         };
-        outlook(&group, &ids().zip(hosts.chars()).filter(|(_, host)| *host != '?').map(report).collect())
+        let hosts = || ids().zip(hosts.chars());
+        let given_up = hosts().filter(|(_, host)| *host == 'x').map(|(member, _)| member).collect();
+        outlook(&group, &hosts().filter(|(_, host)| !"?x".contains(*host)).map(report).collect(), &given_up)
     }
 
     #[test]
     fn a_group_is_lost_only_if_those_that_have_not_restarted_are_no_majority() {
-        for hosts in ["vvr", "v?r", "??r", "vvvr", "vv?rr", "???rr"] {
+        for hosts in ["vvr", "v?r", "??r", "vvvr", "vv?rr", "???rr", "vvx", "v?x", "vvvxr"] {
             assert_eq!(outlook_of(hosts), Outlook::Possible, "{hosts}");
         }
-        for hosts in ["vr", "vrr", "?rr", "vvrr", "v?rrr"] {
+        for hosts in ["vr", "vrr", "?rr", "vvrr", "v?rrr", "vxr", "vvxrr"] {
             assert_eq!(outlook_of(hosts), Outlook::Lost, "{hosts}");
         }
         assert_eq!([outlook_of("r"), outlook_of("rrr")], [Outlook::Gone; 2]);

@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use node::{Feature, MemberInfo};
 use types::NodeId;
 
+use crate::automation::Outlook;
 use crate::cluster::{Keyspaces, unavailable};
 use crate::error::KeyspaceError;
 use crate::observe::{catalog_members, is_voter};
@@ -18,11 +19,16 @@ impl Keyspaces {
     /// Begins to move every replica, vote and leader off a member. It goes on in the background until [`Topology::is_drained`].
     ///
     /// # Errors
-    /// There is no such member, the others cannot take its replicas, or group 0 is not available.
+    /// There is no such member, one of its shards has no quorum, the others cannot take its replicas, or group 0 is not available.
     pub async fn drain(&self, member: NodeId) -> Result<(), KeyspaceError> {
         self.check_not_byzantine()?;
         self.await_zones().await?;
-        self.update_topology(|topology| topology.with_drained(member)).await
+        self.update_topology(|topology| {
+            let Outlook { topology, live, signals } = self.outlook(topology.with_drained(member)?);
+            topology.check_drain(member, &live, &signals)?;
+            Ok(topology)
+        })
+        .await
     }
 
     /// Lets a drained member hold replicas again.

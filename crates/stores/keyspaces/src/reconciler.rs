@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use node::MemberContext;
 use types::{NodeId, Wire};
 
+use crate::actions::PastAction;
 use crate::cluster::{Keyspaces, find_group};
 use crate::error::KeyspaceError;
 use crate::group::RunningGroup;
@@ -81,6 +82,8 @@ async fn pass(
     if keyspaces.may_return(&glance.catalog, back_since) {
         if keyspaces.replace_catalog(generation, &glance.catalog.with_returned(default.id())).await? {
             tracing::info!("this member counted as dead, and takes replicas again");
+            let what = format!("let {} take replicas again", keyspaces.name_of(default.id()));
+            keyspaces.record_actions(vec![PastAction::now(what, "it counted as dead, and is back")]).await;
         }
         return Ok(true);
     }
@@ -173,7 +176,7 @@ async fn take(
         Step::SetCatalog(next) => {
             let is_replaced = keyspaces.replace_catalog(generation, &next).await?;
             if is_replaced {
-                keyspaces.log_decisions(catalog, &next);
+                keyspaces.record_actions(keyspaces.log_decisions(catalog, &next)).await;
             }
             return Ok(is_replaced);
         }
@@ -203,7 +206,11 @@ async fn take(
                 ?change,
                 reason,
                 "changed the members of a group"
-            )
+            );
+            if let (GroupId(0), GroupChange::Swap { promote, demote }) = (id, &change) {
+                let what = keyspaces.describe_move("vote", Some(*demote), Some(*promote));
+                keyspaces.record_actions(vec![PastAction::now(what, reason.unwrap_or_default())]).await;
+            }
         }
         Err(error) => {
             tracing::debug!(keyspace = group.keyspace, group = id.0, ?change, "not changed yet: {error}")

@@ -9,7 +9,9 @@ use tokio::task::JoinSet;
 use crate::cluster::{Keyspaces, Settings};
 use crate::error::GroupFailure;
 use crate::host::Host;
-use crate::{addresses, leadership, measure, memory_only, reconciler, remote, space, status, upgrade};
+use crate::{
+    addresses, disk_probe, leadership, measure, memory_only, reconciler, remote, space, status, upgrade,
+};
 
 /// Runs all replicas but that of group 0. Dropping it ends them as a crash would; [`stop`](Runner::stop) ends them in good order.
 #[derive(Debug)]
@@ -36,6 +38,7 @@ impl Runner {
         background.spawn(supervise("reconciler", keyspaces.clone(), reconciler::run));
         background.spawn(supervise("status messages", keyspaces.clone(), status::run));
         background.spawn(supervise("load reports", keyspaces.clone(), measure::run));
+        background.spawn(supervise("disk probe", keyspaces.clone(), disk_probe::run));
         background.spawn(supervise("leadership transfers", keyspaces.clone(), leadership::run));
         background.spawn(supervise("peer addresses", keyspaces.clone(), addresses::run));
         background.spawn(supervise("freeing disk space", keyspaces.clone(), space::run));

@@ -12,6 +12,7 @@ use node::{Notice, Outage};
 use types::{NodeId, Wire};
 
 use crate::cluster::{Keyspaces, find_group};
+use crate::disk_probe::DiskFault;
 
 /// The channel of group 0's notices that carries them.
 const CHANNEL: u8 = 0;
@@ -192,7 +193,13 @@ impl Keyspaces {
         let is_overdue = stalled_since
             .zip(self.replace_dead_after())
             .is_some_and(|(since, limit)| since.elapsed() >= limit);
-        is_overdue || budget::disk::is_full() && (is_stalled || default.waiting().is_some())
+        is_overdue
+            || self.is_disk_hung()
+            || budget::disk::is_full() && (is_stalled || default.waiting().is_some())
+    }
+
+    pub(crate) fn is_disk_hung(&self) -> bool {
+        matches!(self.disk_fault(), Some(DiskFault::Hung(_)))
     }
 
     fn send_status(&self, status: &Status) {

@@ -2,16 +2,11 @@
 
 use types::NodeId;
 
+use super::room::{Demand, Room};
 use crate::catalog::Catalog;
 use crate::group::Group;
 use crate::keyspace::Keyspace;
 use crate::signals::Signals;
-
-/// A replica takes up to twice its size on disk, for its log and its next checkpoint.
-pub(crate) const DISK_PER_BYTE: u64 = 2;
-
-/// A move that is not needed leaves its target this much room, so that it does not have to be undone.
-const SPARE_DISK_BYTES: u64 = 64 << 20;
 
 /// The totals of all members. They are kept up to date while moves are chosen.
 pub(crate) struct Hosts {
@@ -34,7 +29,7 @@ pub(super) struct Host {
     /// Its replicas of each keyspace, by the keyspace's position.
     pub(super) by_keyspace: Vec<usize>,
     pub(super) bytes: u64,
-    pub(super) disk_room: Option<u64>,
+    pub(super) room: Room,
     /// The moves that copy to it, and from it.
     pub(super) incoming: usize,
     pub(super) outgoing: usize,
@@ -82,17 +77,23 @@ impl Hosts {
         }
         for (position, keyspace) in catalog.keyspaces().iter().enumerate().filter(|(_, it)| it.is_placed()) {
             for group in &keyspace.groups {
-                let bytes = signals.load(group.id).bytes;
+                let demand = Demand::of(position, keyspace, group, signals);
                 for replica in &group.replicas {
-                    hosts.enter(replica.member, catalog, signals).add(position, bytes);
+                    hosts.enter(replica.member, catalog, signals).add(demand);
                 }
                 if let Some(moving) = group.moving {
                     let [from, to] = [moving.from, moving.to].map(|end| end.map(|replica| replica.member));
                     if let Some(to) = to {
                         hosts.enter(to, catalog, signals);
                     }
-                    hosts.shift(position, bytes, from, to);
+                    hosts.shift(demand, from, to);
                 }
+            }
+        }
+        for (position, keyspace) in catalog.keyspaces().iter().enumerate().filter(|(_, it)| !it.is_placed()) {
+            for group in &keyspace.groups {
+                let demand = Demand::of(position, keyspace, group, signals);
+                hosts.all.iter_mut().for_each(|host| host.room.hold(demand));
             }
         }
         hosts
@@ -114,7 +115,7 @@ impl Hosts {
                 .candidates(&vacancy)
                 .filter(|(cost, host)| Some(cost.spread) == spread && self.has_room(host));
             let Some((_, best)) = open.map(|(cost, host)| (cost, host.id)).min() else { break };
-            self.host_mut(best).add(position, 0);
+            self.host_mut(best).add(Demand::empty(position));
             chosen.push(best);
         }
         chosen
@@ -131,17 +132,16 @@ impl Hosts {
     }
 
     /// Counts a move.
-    pub(super) fn shift(&mut self, position: usize, bytes: u64, from: Option<NodeId>, to: Option<NodeId>) {
+    pub(super) fn shift(&mut self, demand: Demand, from: Option<NodeId>, to: Option<NodeId>) {
         if let Some(from) = from {
             let host = self.host_mut(from);
-            (host.replicas, host.bytes) = (host.replicas - 1, host.bytes - bytes);
-            host.by_keyspace[position] -= 1;
+            (host.replicas, host.bytes) = (host.replicas - 1, host.bytes - demand.bytes);
+            host.by_keyspace[demand.position] -= 1;
         }
         if let Some(to) = to {
             let host = self.host_mut(to);
-            host.add(position, bytes);
-            host.disk_room =
-                host.disk_room.map(|room| room.saturating_sub(DISK_PER_BYTE * bytes).max(room.min(1)));
+            host.add(demand);
+            host.room.reserve(demand);
         }
     }
 
@@ -205,7 +205,7 @@ impl Hosts {
                 replicas: 0,
                 by_keyspace: vec![0; catalog.keyspaces().len()],
                 bytes: 0,
-                disk_room: signals.disk_room.get(&id).copied(),
+                room: Room::of(id, signals),
                 incoming: 0,
                 outgoing: 0,
             };
@@ -217,19 +217,12 @@ impl Hosts {
 }
 
 impl Host {
-    /// Whether its disk can take a replica of this size.
-    pub(super) fn fits(&self, bytes: u64) -> bool {
-        self.disk_room.is_none_or(|room| room > DISK_PER_BYTE * bytes)
-    }
-
-    /// Whether it would have room to spare.
-    pub(super) fn fits_well(&self, bytes: u64) -> bool {
-        self.disk_room.is_none_or(|room| room > 2 * DISK_PER_BYTE * bytes + SPARE_DISK_BYTES)
-    }
-
-    fn add(&mut self, position: usize, bytes: u64) {
-        (self.running, self.replicas, self.bytes) = (self.running + 1, self.replicas + 1, self.bytes + bytes);
-        self.by_keyspace[position] += 1;
+    fn add(&mut self, demand: Demand) {
+        self.running += 1;
+        self.replicas += 1;
+        self.bytes += demand.bytes;
+        self.by_keyspace[demand.position] += 1;
+        self.room.hold(demand);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The moves that relieve full disks, and even out requests and bytes.
+//! The moves that relieve full members, and even out requests and bytes.
 //!
 //! A member is relieved only once it is well above the mean, and only if the target stays clearly below what the source had. So the
 //! noise of a measurement moves nothing.
@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use types::NodeId;
 
 use super::hosts::Host;
-use super::{Planner, Shard};
+use super::{Lack, Margin, Planner, Shard};
 use crate::automation::{Mode, Pin};
 use crate::catalog::Catalog;
 use crate::group::{Group, GroupId};
@@ -101,9 +101,11 @@ impl<'a> Planner<'a> {
         if self.catalog.mode() != Mode::On {
             return;
         }
-        let full = self.hosts.all.iter().filter(|host| host.disk_room == Some(0));
-        for member in full.map(|host| host.id).collect::<Vec<_>>() {
-            self.relieve_disk(member);
+        for lack in [Lack::Disk, Lack::Memory] {
+            let full = self.hosts.all.iter().filter(|host| host.room.is_short_of(lack));
+            for member in full.map(|host| host.id).collect::<Vec<_>>() {
+                self.relieve(member, lack);
+            }
         }
         if !self.knows_loads() {
             return;
@@ -130,16 +132,21 @@ impl<'a> Planner<'a> {
     }
 
     /// Moves one replica at a time, the largest that fits elsewhere, since that may be enough.
-    fn relieve_disk(&mut self, member: NodeId) {
+    fn relieve(&mut self, member: NodeId, lack: Lack) {
         let is_leaving = |(_, group): (&Keyspace, &Group)| {
             group.moving.and_then(|it| it.from).is_some_and(|it| it.member == member)
         };
-        if self.catalog.groups().any(is_leaving) {
+        if self.catalog.groups().any(is_leaving) || self.proposals.iter().any(|it| it.from == Some(member)) {
             return;
         }
-        let reliefs = self.replica_moves(member, |shard| shard.bytes >= MIB);
+        let helps = |shard: Shard<'_>| match lack {
+            Lack::Disk => shard.demand.bytes >= MIB && !shard.keyspace.is_memory_only(),
+            Lack::Memory => shard.demand.bytes > 0 && shard.demand.is_in_memory,
+        };
+        let reason = if lack == Lack::Disk { Reason::Disk } else { Reason::Memory };
+        let reliefs = self.replica_moves(member, Margin::Narrow, helps);
         if let Some(relief) = reliefs.into_iter().max_by_key(|it| (it.weight, std::cmp::Reverse(it.target))) {
-            self.propose(relief.shard, relief.from, Some(relief.to), Reason::Disk);
+            self.propose(relief.shard, relief.from, Some(relief.to), reason);
         }
     }
 
@@ -225,11 +232,16 @@ impl<'a> Planner<'a> {
     /// A shard far below the member's average would be moved for nothing.
     fn byte_reliefs(&self, member: NodeId) -> Vec<Relief<'a>> {
         let Host { bytes, replicas, .. } = *self.hosts.host(member);
-        self.replica_moves(member, |shard| 4 * shard.bytes * replicas as u64 >= bytes)
+        self.replica_moves(member, Margin::Wide, |shard| 4 * shard.demand.bytes * replicas as u64 >= bytes)
     }
 
     /// Every way to move one of a member's replicas that is `wanted`, without crowding a zone.
-    fn replica_moves(&self, member: NodeId, wanted: impl Fn(Shard<'a>) -> bool) -> Vec<Relief<'a>> {
+    fn replica_moves(
+        &self,
+        member: NodeId,
+        margin: Margin,
+        wanted: impl Fn(Shard<'a>) -> bool,
+    ) -> Vec<Relief<'a>> {
         let mut reliefs = Vec::new();
         let held = self.idle.iter().copied().filter(|shard| shard.group.replica_on(member).is_some());
         for shard in held.filter(|shard| self.is_healthy(*shard) && wanted(*shard)) {
@@ -237,20 +249,20 @@ impl<'a> Planner<'a> {
                 shard,
                 from: Some(member),
                 to: to.id,
-                weight: shard.bytes,
+                weight: shard.demand.bytes,
                 target: to.bytes,
             };
-            reliefs.extend(self.equal_places(shard, member).into_iter().map(relief));
+            reliefs.extend(self.equal_places(shard, member, margin).into_iter().map(relief));
         }
         reliefs
     }
 
     /// The members that could take the replica of `holder`, and leave the group as well spread.
-    fn equal_places(&self, shard: Shard<'_>, holder: NodeId) -> Vec<&Host> {
+    fn equal_places(&self, shard: Shard<'_>, holder: NodeId, margin: Margin) -> Vec<&Host> {
         let vacancy = self.vacancy(shard, Some(holder));
         let spread = vacancy.cost(self.hosts.host(holder)).spread;
         let is_equal = |host: &&Host| vacancy.admits(host) && vacancy.cost(host).spread <= spread;
-        self.hosts.all.iter().filter(is_equal).filter(|host| self.is_open(host, shard.bytes)).collect()
+        self.hosts.all.iter().filter(is_equal).filter(|host| self.is_open(host, shard, margin)).collect()
     }
 
     /// Every way to have another member lead one of the groups that `member` leads for the balancer.
@@ -263,12 +275,7 @@ impl<'a> Planner<'a> {
         };
         let mut led = Vec::new();
         for (position, keyspace) in self.catalog.keyspaces().iter().enumerate() {
-            let shard = |group: &'a Group| Shard {
-                position,
-                keyspace,
-                group,
-                bytes: self.signals.load(group.id).bytes,
-            };
+            let shard = |group: &'a Group| Shard::of(position, keyspace, group, self.signals);
             led.extend(keyspace.groups.iter().filter(|group| is_led(group)).map(shard));
         }
         let mut reliefs = Vec::new();
@@ -288,7 +295,7 @@ impl<'a> Planner<'a> {
                 holders.sort_by_key(|holder| std::cmp::Reverse(self.hosts.host(*holder).bytes));
                 let zone = self.hosts.leader_zone(shard.keyspace);
                 for holder in holders {
-                    let places = self.equal_places(shard, holder).into_iter();
+                    let places = self.equal_places(shard, holder, Margin::Wide).into_iter();
                     let places = places.filter(|to| zone.is_none_or(|zone| zone == to.zone));
                     reliefs.extend(places.filter_map(|to| relief(Some(holder), to.id)));
                 }

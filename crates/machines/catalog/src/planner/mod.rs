@@ -1,31 +1,39 @@
 //! Chooses the moves that should begin, from the catalog, the members that are up, and the measured loads.
 //!
 //! ```text
-//!   restore redundancy (repair) ─▶ relieve full disks ─▶ even out requests, then bytes (load) ─▶ zones and numbers (spread)
+//!   restore redundancy (repair) ─▶ relieve full members ─▶ even out requests, then bytes (load) ─▶ zones and numbers (spread)
 //! ```
 //!
 //! Balancing ends, and never moves anything back. Each move lowers one of these, and raises none before it: the crowding of zones, the
-//! number of full disks, and the sums of squares of the members' excess requests, of their excess bytes, and of their replicas.
+//! number of full members, and the sums of squares of the members' excess requests, of their excess bytes, and of their replicas.
 
+mod forecast;
 mod hosts;
 mod load;
 mod repair;
+mod requests;
+mod room;
 mod spread;
 
 use std::collections::BTreeSet;
 
 use types::NodeId;
 
-pub(crate) use self::hosts::{DISK_PER_BYTE, Hosts};
+pub use self::forecast::{Misfit, WaitingRepair};
+pub(crate) use self::hosts::Hosts;
 use self::hosts::{Host, Vacancy};
 pub use self::load::Split;
+pub use self::requests::{MoveError, MoveRequest};
+pub(crate) use self::room::Demand;
+pub use self::room::Lack;
+use self::room::Margin;
 use crate::automation::{Mode, MoveReason, Pin};
 use crate::catalog::Catalog;
 use crate::group::{Group, GroupId};
 use crate::keyspace::Keyspace;
 use crate::member::Member;
 use crate::reason::Reason;
-use crate::signals::Signals;
+use crate::signals::{Fault, Signals};
 
 /// How many replicas one member sends at a time, and how many it receives: for repairs and drains, and for balance.
 const REPAIRS_PER_MEMBER: usize = 2;
@@ -54,11 +62,9 @@ struct Planner<'a> {
 /// A group, with what the planner needs of it.
 #[derive(Clone, Copy)]
 struct Shard<'a> {
-    /// The position of its keyspace.
-    position: usize,
     keyspace: &'a Keyspace,
     group: &'a Group,
-    bytes: u64,
+    demand: Demand,
 }
 
 /// A move that should begin.
@@ -86,9 +92,10 @@ impl Catalog {
             }
             self.pin_busy_leaders(signals);
         }
-        let unmeasured = Signals::default();
+        let unmeasured = Signals { held: signals.held.clone(), ..Signals::default() };
         let mut planner =
             Planner::new(self, members, live, if self.mode() == Mode::Off { &unmeasured } else { signals });
+        let refused = planner.refused_moves();
         planner.repair();
         if planner.may_balance() {
             planner.balance_load();
@@ -97,6 +104,9 @@ impl Catalog {
         let Planner { proposals, pins, .. } = planner;
         let has_moved = !proposals.is_empty() || !pins.is_empty();
         pins.into_iter().for_each(|pin| self.automation.set_pin(pin));
+        for group in self.groups_mut().filter(|group| refused.contains(&group.id)) {
+            group.cancel_move_unless(|_| false);
+        }
         for Proposal { group: id, from, to, reason } in proposals {
             if let Some(group) = self.groups_mut().find(|group| group.id == id) {
                 group.begin_move(from, to);
@@ -139,15 +149,11 @@ impl<'a> Planner<'a> {
         };
         for (position, keyspace) in catalog.keyspaces().iter().enumerate().filter(|(_, it)| it.is_placed()) {
             // A move of a group without a quorum is stalled, and holds up no other.
-            let is_available = |group: &&Group| group.is_ready() && group.has_quorum(|it| live.contains(&it));
+            let is_available =
+                |group: &&Group| group.is_ready() && group.has_quorum(|it| works(group, it, live, signals));
             for group in keyspace.groups.iter().filter(is_available) {
                 let Some(moving) = group.moving else {
-                    planner.idle.push(Shard {
-                        position,
-                        keyspace,
-                        group,
-                        bytes: signals.load(group.id).bytes,
-                    });
+                    planner.idle.push(Shard::of(position, keyspace, group, signals));
                     continue;
                 };
                 planner.under_way.extend(catalog.move_reason(group.id));
@@ -157,10 +163,35 @@ impl<'a> Planner<'a> {
         planner
     }
 
+    /// The moves under way whose target would refuse writes after all, or cannot run the replica. A removal must end regardless.
+    fn refused_moves(&self) -> BTreeSet<GroupId> {
+        let mut refused = BTreeSet::new();
+        for (position, keyspace) in self.catalog.keyspaces().iter().enumerate() {
+            for group in &keyspace.groups {
+                let Some(to) = group.moving.and_then(|moving| moving.to) else { continue };
+                let is_full = self.hosts.host(to.member).room.refuses(Demand::of(
+                    position,
+                    keyspace,
+                    group,
+                    self.signals,
+                )) && self.catalog.move_reason(group.id) != Some(Reason::Removal);
+                if is_full
+                    || self
+                        .signals
+                        .fault(group, to.member)
+                        .is_some_and(|it| it.is_overdue && it.fault == Fault::Failed)
+                {
+                    refused.insert(group.id);
+                }
+            }
+        }
+        refused
+    }
+
     /// Balancing waits for all repairs.
     fn may_balance(&self) -> bool {
         let reasons = self.proposals.iter().map(|it| &it.reason).chain(&self.under_way);
-        let is_repairing = reasons.into_iter().any(|reason| *reason <= Reason::Drain);
+        let is_repairing = reasons.into_iter().any(|reason| reason.is_repair());
         match self.catalog.mode() {
             Mode::Off => !self.is_exhausted(),
             Mode::On => !is_repairing && !self.signals.lacks_sizes,
@@ -181,13 +212,13 @@ impl<'a> Planner<'a> {
         to: Option<NodeId>,
         reason: Reason,
     ) -> bool {
-        let limit = if reason <= Reason::Drain { REPAIRS_PER_MEMBER } else { BALANCING_PER_MEMBER };
+        let limit = if reason.is_repair() { REPAIRS_PER_MEMBER } else { BALANCING_PER_MEMBER };
         let is_busy = |to| self.hosts.host(to).incoming >= limit || self.is_sender_busy(shard.group, limit);
         if self.is_exhausted() || to.is_some_and(is_busy) || !self.taken.insert(shard.group.id) {
             return false;
         }
         self.count_copy(shard.group, to);
-        self.hosts.shift(shard.position, shard.bytes, from, to);
+        self.hosts.shift(shard.demand, from, to);
         self.proposals.push(Proposal { group: shard.group.id, from, to, reason });
         true
     }
@@ -210,18 +241,25 @@ impl<'a> Planner<'a> {
     }
 
     fn vacancy(&self, shard: Shard<'_>, holder: Option<NodeId>) -> Vacancy {
-        self.hosts.vacancy(shard.position, shard.keyspace, &shard.group.hosts(), holder)
+        self.hosts.vacancy(shard.demand.position, shard.keyspace, &shard.group.hosts(), holder)
     }
 
-    /// Whether a member can take a replica for the sake of balance.
-    fn is_open(&self, host: &Host, bytes: u64) -> bool {
-        self.live.contains(&host.id) && self.hosts.has_room(host) && host.fits_well(bytes)
+    /// Whether a member can take a replica now.
+    fn is_open(&self, host: &Host, shard: Shard<'_>, margin: Margin) -> bool {
+        self.live.contains(&host.id)
+            && self.hosts.has_room(host)
+            && host.room.lack(shard.demand, margin).is_none()
     }
 
-    /// Whether a group may be moved for the sake of balance. One with a replica down is left alone.
+    fn works(&self, shard: Shard<'_>, member: NodeId) -> bool {
+        works(shard.group, member, self.live, self.signals)
+    }
+
+    /// Whether a group may be moved for the sake of balance. One with a replica that does not work is left alone.
     fn is_healthy(&self, shard: Shard<'_>) -> bool {
         !self.taken.contains(&shard.group.id)
-            && shard.group.replicas.iter().all(|it| self.live.contains(&it.member))
+            && !self.signals.held.contains(&shard.group.id)
+            && shard.group.replicas.iter().all(|it| self.works(shard, it.member))
     }
 
     /// Whether `member` leads a group for the sake of its requests, or because an operator said so.
@@ -229,4 +267,16 @@ impl<'a> Planner<'a> {
         let moved = self.pins.iter().copied().find(|pin| pin.group == shard.group.id);
         moved.or_else(|| self.catalog.automation.pin(shard.group.id)).is_some_and(|pin| pin.member == member)
     }
+}
+
+impl<'a> Shard<'a> {
+    /// `position` is that of its keyspace.
+    fn of(position: usize, keyspace: &'a Keyspace, group: &'a Group, signals: &Signals) -> Shard<'a> {
+        Shard { keyspace, group, demand: Demand::of(position, keyspace, group, signals) }
+    }
+}
+
+/// A replica counts only while its member is up and it makes progress.
+fn works(group: &Group, member: NodeId, live: &BTreeSet<NodeId>, signals: &Signals) -> bool {
+    live.contains(&member) && signals.fault(group, member).is_none()
 }

@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use types::NodeId;
 
 use super::hosts::{Cost, Spread};
-use super::{BALANCING_PER_MEMBER, Planner, Shard};
+use super::{BALANCING_PER_MEMBER, Margin, Planner, Shard};
 use crate::reason::Reason;
 
 impl Planner<'_> {
@@ -16,13 +16,13 @@ impl Planner<'_> {
         let mut moves = Vec::new();
         for &shard in self.idle.iter().filter(|shard| self.is_healthy(**shard)) {
             for from in shard.group.replicas.iter().map(|replica| replica.member) {
-                let better = self.better_place(shard, from, &orders[shard.position]);
+                let better = self.better_place(shard, from, &orders[shard.demand.position]);
                 moves.extend(better.map(|(before, after, _)| (Reverse(gain(before, after)), shard, from)));
             }
         }
         moves.sort_by_key(|(gain, ..)| *gain);
         for (_, shard, from) in moves {
-            let mut order = orders[shard.position].clone();
+            let mut order = orders[shard.demand.position].clone();
             order.retain(|index| self.hosts.all[*index].incoming < BALANCING_PER_MEMBER);
             if order.is_empty() || self.is_exhausted() {
                 return;
@@ -31,7 +31,7 @@ impl Planner<'_> {
                 continue;
             }
             // The best place may be busy now. A worse one would cost a second move later, so the replica waits.
-            let best = self.better_place(shard, from, &self.emptiest_first(shard.position));
+            let best = self.better_place(shard, from, &self.emptiest_first(shard.demand.position));
             if let Some((before, after, to)) = best {
                 let reason = if after.spread < before.spread { Reason::Zones } else { Reason::Count };
                 self.propose(shard, Some(from), Some(to), reason);
@@ -56,18 +56,19 @@ impl Planner<'_> {
         let mut best: Option<(Cost, NodeId)> = None;
         for host in order.iter().map(|index| &self.hosts.all[*index]) {
             let to_beat = best.map_or(current, |(cost, _)| cost);
-            let counts = (host.by_keyspace[shard.position], host.replicas);
+            let counts = (host.by_keyspace[shard.demand.position], host.replicas);
             if to_beat.spread == Spread::default() && counts >= (to_beat.keyspace_load, to_beat.load) {
                 break;
             }
             let cost = vacancy.cost(host);
             // A mere number is no reason to undo the balance of requests or bytes.
             let keeps_balance = || {
-                !self.is_pinned(shard, from) && host.bytes + shard.bytes <= self.bytes_low().max(source.bytes)
+                !self.is_pinned(shard, from)
+                    && host.bytes + shard.demand.bytes <= self.bytes_low().max(source.bytes)
             };
             if cost < to_beat
                 && vacancy.admits(host)
-                && self.is_open(host, shard.bytes)
+                && self.is_open(host, shard, Margin::Wide)
                 && (cost.spread < current.spread || keeps_balance())
             {
                 best = Some((cost, host.id));

@@ -187,7 +187,7 @@ pub(super) fn without(topology: &Topology, down: &[u64]) -> BTreeSet<NodeId> {
     topology.members.iter().map(|member| member.id).filter(|id| !down.contains(&id.0)).collect()
 }
 
-fn overdue(down: &[u64]) -> Signals {
+pub(super) fn overdue(down: &[u64]) -> Signals {
     Signals {
         now: NOW,
         overdue: down.iter().copied().map(NodeId).collect(),

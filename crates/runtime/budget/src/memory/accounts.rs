@@ -11,16 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
+use capacity::{checkpoint_bytes, memory_share, memory_share_min};
+
 use crate::{Resource, Shortage, disk, lock};
 
 /// How long another member's allowances hold unless it repeats them.
 const HEARD_FOR: Duration = Duration::from_secs(5);
-
-/// A keyspace may always have this much, so that locks and sessions work on a full member.
-const KEYSPACE_BYTES_MIN: u64 = 4 << 20;
-
-/// With more keyspaces than this, they divide that many minimums.
-const MINIMUMS_MAX: u64 = 16;
 
 /// A keyspace's room is divided into at most this many parts. With one for each of a thousand shards, a single busy shard would use up
 /// its part between two measurements.
@@ -116,6 +112,12 @@ pub fn shortages() -> BTreeMap<String, Shortage> {
     lock(&SHORTAGES).clone()
 }
 
+/// The size of one keyspace in this member's memory now. It may wait for a state machine's lock.
+pub fn keyspace_bytes(keyspace: &str) -> u64 {
+    let accounts: Vec<_> = lock(&ACCOUNTS).iter().filter_map(Weak::upgrade).collect();
+    accounts.iter().filter(|account| account.keyspace == keyspace).map(|account| (account.size)()).sum()
+}
+
 /// Takes what [`measure`](super::measure) returned on the member of this name.
 pub fn hear(member: String, allowances: Vec<Allowance>) {
     lock(&HEARD).insert(member, (Instant::now(), allowances));
@@ -132,7 +134,7 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
     for it in &mut own {
         // One byte less, so that a shard without headroom is above its allowance.
         let resident_max = it.size_bytes.saturating_add(headroom).saturating_sub(1);
-        it.bytes_max = it.bytes_max.min(resident_max.max(bytes_min(totals.len())));
+        it.bytes_max = it.bytes_max.min(resident_max.max(memory_share_min(totals.len())));
     }
     let mut heard = lock(&HEARD);
     heard.retain(|_, (at, _)| at.elapsed() < HEARD_FOR);
@@ -163,8 +165,7 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
     let without_files: BTreeSet<_> = without_files.map(|it| it.keyspace.as_str()).collect();
     for (keyspace, (size, _)) in totals.into_iter().filter(|(keyspace, _)| !without_files.contains(keyspace))
     {
-        // The next checkpoint is written beside the last one.
-        if let Some(cause) = disk::shortage(size) {
+        if let Some(cause) = disk::shortage(checkpoint_bytes(size)) {
             note(keyspace, Resource::Disk, cause);
         }
     }
@@ -174,12 +175,12 @@ pub(super) fn divide(capacity: u64, headroom: u64) -> (u64, Vec<Allowance>) {
     (sizes.iter().map(|(.., size)| size).sum(), own)
 }
 
-/// A keyspace may have 7/8 of what the others leave. Its shards divide its room equally, and its excess by their sizes.
+/// The shards of a keyspace divide the room in its share equally, and its excess by their sizes.
 fn allowances(sizes: &[(&str, usize, u64)], capacity: u64) -> Vec<Allowance> {
     let (total, totals) = (sizes.iter().map(|(.., size)| size).sum::<u64>(), totals(sizes));
     let allowance = |&(keyspace, shard, size_bytes): &(&str, usize, u64)| {
         let (own, shards) = totals[keyspace];
-        let share = (capacity.saturating_sub(total - own) / 8 * 7).max(bytes_min(totals.len()));
+        let share = memory_share(capacity, total - own, totals.len());
         let bytes_max = match share.checked_sub(own) {
             Some(room) => size_bytes + room / shards.min(ROOM_PARTS_MAX),
             None => (u128::from(size_bytes) * u128::from(share) / u128::from(own)) as u64,
@@ -197,10 +198,6 @@ fn totals<'a>(sizes: &[(&'a str, usize, u64)]) -> BTreeMap<&'a str, (u64, u64)> 
         (*bytes, *shards) = (*bytes + size, *shards + 1);
     }
     totals
-}
-
-fn bytes_min(keyspaces: usize) -> u64 {
-    KEYSPACE_BYTES_MIN * MINIMUMS_MAX / MINIMUMS_MAX.max(keyspaces as u64)
 }
 
 impl fmt::Debug for Account {

@@ -14,7 +14,7 @@ mod caches;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
-pub use accounts::{Account, Allowance, admit_write, hear, shortages};
+pub use accounts::{Account, Allowance, admit_write, hear, keyspace_bytes, shortages};
 pub use buffers::{Buffer, admit_buffer, buffer_bytes_max, counted, refuse_buffer};
 pub use caches::{Cache, CacheShare};
 
@@ -30,6 +30,7 @@ const UNLIMITED: u64 = u64::MAX;
 env::process_local! {
     static LIMIT: AtomicU64 = AtomicU64::new(UNLIMITED);
     static KEYSPACE_BYTES: AtomicU64 = AtomicU64::new(0);
+    static HEADROOM: AtomicU64 = AtomicU64::new(0);
 }
 
 /// The memory of this process.
@@ -41,6 +42,8 @@ pub struct Usage {
     pub keyspace_bytes: u64,
     /// How far those may grow together.
     pub keyspace_bytes_max: u64,
+    /// How far they may still raise resident memory.
+    pub headroom_bytes: u64,
     /// Large requests and replies.
     pub buffer_bytes: u64,
 }
@@ -58,6 +61,7 @@ pub fn measure() -> Vec<Allowance> {
     let headroom = |percent: u64| (limit / 100 * percent).saturating_sub(resident);
     let (used, allowances) = accounts::divide(keyspace_bytes_max(limit), headroom(KEYSPACES_STOP_PERCENT));
     KEYSPACE_BYTES.store(used, Relaxed);
+    HEADROOM.store(headroom(KEYSPACES_STOP_PERCENT), Relaxed);
     caches::divide(cache_pool_bytes());
     buffers::set_capacity(
         pool_bytes(limit) - used.min(keyspace_bytes_max(limit)),
@@ -79,6 +83,7 @@ pub fn usage() -> Option<Usage> {
         limit_bytes,
         keyspace_bytes: KEYSPACE_BYTES.load(Relaxed),
         keyspace_bytes_max: keyspace_bytes_max(limit_bytes),
+        headroom_bytes: HEADROOM.load(Relaxed),
         buffer_bytes: buffers::held_bytes(),
     })
 }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use keyspaces::{
-    Catalog, CatalogError, GroupId, Keyspace, Keyspaces, Mode, Outlook, Reason, ShardLoad, Topology,
+    Catalog, CatalogError, GroupId, Keyspace, Keyspaces, Mode, Outlook, PastAction, Reason, ShardLoad,
+    Topology,
 };
 use redis::SLOTS;
 use redis::reshard::{Layout, Reshard, SlotMap};
@@ -158,6 +159,8 @@ impl Resizer {
                         reason,
                         "splitting a shard"
                     );
+                    let what = format!("split {name}/{shard} into {} shards", added + 1);
+                    self.keyspaces.record_actions(vec![PastAction::now(what, reason)]).await;
                     return true;
                 }
                 Err(why) => tracing::info!(
@@ -182,13 +185,12 @@ impl Resizer {
         let Some((kept, emptied)) = merge else { return false };
         let begun = self.begin(keyspace, &layout, merged(&layout.map, kept, emptied)).await;
         match &begun {
-            Ok(()) => tracing::info!(
-                keyspace = keyspace.name,
-                kept,
-                emptied,
-                reason = "they are small and idle",
-                "merging two shards"
-            ),
+            Ok(()) => {
+                let reason = "they are small and idle";
+                tracing::info!(keyspace = keyspace.name, kept, emptied, reason, "merging two shards");
+                let what = format!("merged {}/{emptied} into shard {kept}", keyspace.name);
+                self.keyspaces.record_actions(vec![PastAction::now(what, reason)]).await;
+            }
             Err(why) => {
                 tracing::info!(keyspace = keyspace.name, kept, emptied, "cannot merge two shards: {why}");
                 self.idle_since.remove(&keyspace.groups[emptied].id);

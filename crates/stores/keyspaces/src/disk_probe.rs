@@ -1,0 +1,202 @@
+//! Syncs a small file every second, so that a disk which is slow or hangs is noticed also while nothing else is written to it.
+//!
+//! A slow member hands its leaderships over. One whose disk hangs counts as down.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use node::{Feature, Storage};
+use tokio::task::JoinSet;
+
+use crate::census::INTERVAL;
+use crate::cluster::Keyspaces;
+
+/// In the data directory. Its content means nothing.
+const FILE: &str = "probe";
+
+/// The disk is judged by the median of so many syncs.
+const SAMPLES: usize = 5;
+
+/// Election timeouts after which a sync that has not ended counts as a sample, and after which the disk hangs.
+const LATE_TIMEOUTS: u32 = 2;
+const HUNG_TIMEOUTS: u32 = 10;
+
+/// A disk is slow if so many of its syncs take an election timeout, and each takes so many times as long as the others' median.
+const SYNCS_PER_TIMEOUT: u32 = 10;
+const OUTLIER_FACTOR: u32 = 4;
+
+/// A disk that is slow now and then gets no leaders back for this long.
+const AVOIDED_FOR: Duration = Duration::from_secs(20);
+
+/// What is wrong with this member's disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// Its syncs take this long, and far longer than the other members'.
+    Slow(Duration),
+    /// A sync has not ended for this long.
+    Hung(Duration),
+}
+
+/// What the probes have shown. It reads no clock.
+#[derive(Debug)]
+pub(crate) struct DiskHealth {
+    election_timeout: Duration,
+    /// The newest last.
+    samples: VecDeque<Duration>,
+    syncing_since: Option<Instant>,
+    /// The median of the other members' sync times.
+    usual: Option<Duration>,
+    faulty_at: Option<Instant>,
+}
+
+impl DiskHealth {
+    pub(crate) fn new(election_timeout: Duration) -> DiskHealth {
+        DiskHealth {
+            election_timeout,
+            samples: VecDeque::new(),
+            syncing_since: None,
+            usual: None,
+            faulty_at: None,
+        }
+    }
+
+    fn begin(&mut self, now: Instant) {
+        self.syncing_since = Some(now);
+    }
+
+    /// A sync that fails says nothing about the time. The replicas meet that failure themselves.
+    fn end(&mut self, has_succeeded: bool, now: Instant) {
+        self.samples.extend(self.syncing_since.take().filter(|_| has_succeeded).map(|since| now - since));
+        self.samples.drain(..self.samples.len().saturating_sub(SAMPLES));
+    }
+
+    fn compare(&mut self, others: Vec<Duration>, now: Instant) {
+        self.usual = median(others);
+        self.faulty_at = self.fault(now).map(|_| now).or(self.faulty_at);
+    }
+
+    /// How long a sync takes; `None` until that is known.
+    pub(crate) fn sync_time(&self, now: Instant) -> Option<Duration> {
+        let measured =
+            median(self.samples.iter().copied().collect()).filter(|_| self.samples.len() == SAMPLES);
+        self.pending_for(LATE_TIMEOUTS, now).max(measured)
+    }
+
+    fn fault(&self, now: Instant) -> Option<DiskFault> {
+        let is_outlier = |own: &Duration| {
+            *own * SYNCS_PER_TIMEOUT >= self.election_timeout
+                && self.usual.is_some_and(|usual| *own >= OUTLIER_FACTOR * usual)
+        };
+        let hung = self.pending_for(HUNG_TIMEOUTS, now).map(DiskFault::Hung);
+        hung.or(self.sync_time(now).filter(is_outlier).map(DiskFault::Slow))
+    }
+
+    /// Whether this member should lead nothing.
+    pub(crate) fn is_avoided(&self, now: Instant) -> bool {
+        self.faulty_at.is_some_and(|at| now - at < AVOIDED_FOR)
+    }
+
+    fn pending_for(&self, timeouts: u32, now: Instant) -> Option<Duration> {
+        self.syncing_since.map(|since| now - since).filter(|time| *time >= timeouts * self.election_timeout)
+    }
+}
+
+/// The lower of two middle values.
+fn median(mut times: Vec<Duration>) -> Option<Duration> {
+    times.sort_unstable();
+    times.get(times.len().checked_sub(1)? / 2).copied()
+}
+
+impl Keyspaces {
+    /// What is wrong with this member's disk. It is probed only in a cluster that has a catalog and several members.
+    pub fn disk_fault(&self) -> Option<DiskFault> {
+        self.disk_health().fault(Instant::now())
+    }
+
+    pub(crate) fn disk_health(&self) -> MutexGuard<'_, DiskHealth> {
+        lock(&self.0.disk_health)
+    }
+}
+
+/// Runs until it is dropped.
+pub(crate) async fn run(keyspaces: Keyspaces) {
+    let Storage::Directory(data_dir) = &keyspaces.config().storage else {
+        return std::future::pending().await;
+    };
+    let (me, mut changes) = (keyspaces.default_store().id(), keyspaces.changes());
+    while !changes.next().await.is_registered(me) {}
+    let mut probes = JoinSet::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let others = keyspaces.census().sync_times_of_others(Instant::now());
+        keyspaces.disk_health().compare(others, Instant::now());
+        probes.try_join_next();
+        let is_wanted =
+            keyspaces.has(Feature::ReplicaRepair) && keyspaces.default_store().members().len() > 1;
+        if is_wanted && probes.is_empty() && !env::is_planted("idle-disk-is-not-probed") {
+            let (health, path) = (keyspaces.0.disk_health.clone(), data_dir.join(FILE));
+            probes.spawn_blocking(move || {
+                lock(&health).begin(Instant::now());
+                let has_succeeded = probe(&path).is_ok();
+                lock(&health).end(has_succeeded, Instant::now());
+            });
+        }
+    }
+}
+
+fn probe(path: &Path) -> io::Result<()> {
+    let file = File::options().write(true).create(true).truncate(false).open(path)?;
+    file.write_all_at(&[0; 512], 0)?;
+    file.sync_data()
+}
+
+fn lock(health: &Mutex<DiskHealth>) -> MutexGuard<'_, DiskHealth> {
+    health.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn after(own_ms: &[u64], others_ms: &[u64], now: Instant) -> DiskHealth {
+        let mut health = DiskHealth::new(SECOND);
+        for ms in own_ms {
+            health.begin(now);
+            health.end(true, now + Duration::from_millis(*ms));
+        }
+        health.compare(others_ms.iter().copied().map(Duration::from_millis).collect(), now);
+        health
+    }
+
+    #[test]
+    fn only_a_disk_that_is_lastingly_slower_than_the_others_is_slow() {
+        let now = Instant::now();
+        let is_slow = |own: &[u64], others: &[u64]| after(own, others, now).fault(now).is_some();
+        assert!(is_slow(&[1, 1, 400, 400, 400], &[2, 3]));
+        assert!(is_slow(&[400; 5], &[2, 400]), "two of three are slow");
+        assert!(!is_slow(&[1, 900, 1, 900, 1], &[2, 3]), "single syncs are slow");
+        assert!(!is_slow(&[400; 5], &[300, 300]), "all are slow");
+        assert!(!is_slow(&[50; 5], &[1, 1]), "it is fast enough");
+        assert!(!is_slow(&[400; 5], &[]));
+    }
+
+    #[test]
+    fn a_sync_that_does_not_end_is_slow_and_then_hung_and_the_member_is_avoided_for_a_while() {
+        let now = Instant::now();
+        let mut health = after(&[1; 5], &[1, 1], now);
+        health.begin(now);
+        let faults = [1, 2, 10].map(|seconds| health.fault(now + seconds * SECOND));
+        assert_eq!(faults, [None, Some(DiskFault::Slow(2 * SECOND)), Some(DiskFault::Hung(10 * SECOND))]);
+        health.compare(Vec::new(), now + 10 * SECOND);
+        health.end(true, now + 11 * SECOND);
+        assert_eq!(health.fault(now + 11 * SECOND), None);
+        assert_eq!([29, 30].map(|seconds| health.is_avoided(now + seconds * SECOND)), [true, false]);
+    }
+}
