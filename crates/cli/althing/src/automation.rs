@@ -1,7 +1,9 @@
 //! `althing automation`: whether the cluster repairs and balances itself.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use api_types::keyspace::CHANGE_TIMEOUT;
-use api_types::placement::{Automation, AutomationRequest, PATH};
+use api_types::placement::{ActionHistory, Automation, AutomationRequest, PATH, PastAction};
 use clap::{Args, Subcommand};
 use client::Client;
 use client::placement::failure;
@@ -9,6 +11,7 @@ use http::Method;
 
 use crate::failure::{Failure, Outcome};
 use crate::output;
+use crate::table::Table;
 
 /// `althing automation`.
 #[derive(Debug, Args)]
@@ -24,6 +27,8 @@ enum AutomationCommand {
     On,
     /// Begin no automatic action; drains, removals and moves under way go on
     Pause,
+    /// List what the cluster has lately done unasked, and why
+    History,
 }
 
 /// Shows or changes the state.
@@ -37,6 +42,7 @@ pub async fn run(client: &Client, args: &AutomationArgs) -> Outcome {
             .await?
             .automation
             .ok_or_else(|| Failure::new("this endpoint runs a version without automation"))?,
+        Some(AutomationCommand::History) => return history(client).await,
         Some(command) => {
             let request = AutomationRequest { paused: *command == AutomationCommand::Pause };
             client
@@ -50,7 +56,7 @@ pub async fn run(client: &Client, args: &AutomationArgs) -> Outcome {
         return output::json(&serde_json::json!(automation));
     }
     let Automation { state, replace_dead_after_seconds, held_off_by } = automation;
-    let delay = humantime::format_duration(std::time::Duration::from_secs(replace_dead_after_seconds));
+    let delay = humantime::format_duration(Duration::from_secs(replace_dead_after_seconds));
     let detail = match held_off_by {
         _ if state != "on" => "`althing automation on` turns it on".to_owned(),
         _ if replace_dead_after_seconds == 0 => {
@@ -60,4 +66,20 @@ pub async fn run(client: &Client, args: &AutomationArgs) -> Outcome {
         None => format!("a member that is down for {delay} is replaced"),
     };
     output::line(report::escape::controls(format_args!("automation is {state}; {detail}")))
+}
+
+async fn history(client: &Client) -> Outcome {
+    let history: ActionHistory = client.api_get(&format!("{PATH}/history")).await.map_err(failure)?;
+    if client.json {
+        return output::json(&serde_json::json!(history));
+    }
+    if history.actions.is_empty() {
+        return output::line("no automatic action is recorded");
+    }
+    let mut table = Table::new(&["time", "action", "reason"]);
+    for PastAction { at, action, reason } in history.actions {
+        let time = UNIX_EPOCH + Duration::from_secs(u32::try_from(at).unwrap_or(0).into());
+        table.add_row([humantime::format_rfc3339_seconds(time).to_string(), action, reason]);
+    }
+    output::line(table)
 }

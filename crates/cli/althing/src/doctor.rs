@@ -44,12 +44,13 @@ fn print(findings: &[Finding], as_json: bool) -> Result<(), Failure> {
     }
     let mut rows = Table::new(&["", "about", "finding", "what to do"]);
     for problem in problems(findings) {
+        let [causes, effects] = problem.merged();
         // The advice for the cause also covers its effects.
-        for (position, cause) in problem.causes.iter().enumerate() {
-            let is_new = position == 0 || cause.remedy != problem.causes[position - 1].remedy;
+        for (position, cause) in causes.iter().enumerate() {
+            let is_new = position == 0 || cause.remedy != causes[position - 1].remedy;
             rows.add_row(row(cause, "", cause.remedy.as_deref().filter(|_| is_new)));
         }
-        problem.effects.iter().for_each(|effect| rows.add_row(row(effect, "↳ ", None)));
+        effects.iter().for_each(|effect| rows.add_row(row(effect, "↳ ", None)));
     }
     for finding in findings.iter().filter(|finding| finding.severity.is_none()) {
         rows.add_row(row(finding, "", finding.remedy.as_deref()));

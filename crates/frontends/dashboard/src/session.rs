@@ -46,7 +46,8 @@ pub(crate) fn current(host: &Host, caller: &Identity) -> Session {
     Session { needs_login, user, may_monitor, is_root: caller.require(&[Need::Root]).is_ok() }
 }
 
-/// Issues the same token as etcd's `Authenticate`, whose JSON route can be turned off.
+/// Issues the same token as etcd's `Authenticate`, whose JSON route can be turned off. Without a quorum it goes by this member's
+/// copy of the users, as every other route does: that is when the page is needed.
 pub(crate) async fn log_in(host: &Host, request: Request<Body>) -> Result<Login, ApiError> {
     let from =
         request.extensions().get::<Peer>().map_or(Ipv4Addr::UNSPECIFIED.into(), |peer| peer.address.ip());
@@ -54,5 +55,5 @@ pub(crate) async fn log_in(host: &Host, request: Request<Body>) -> Result<Login,
     if !host.users().is_enabled() {
         return Err(ApiError::conflict("authentication is off: reload the page"));
     }
-    Ok(Login { token: host.users().issue_token(from, &name, password).await? })
+    Ok(Login { token: host.users().local().issue_token(from, &name, password).await? })
 }

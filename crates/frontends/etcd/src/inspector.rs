@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use etcd_proto::etcdserverpb as pb;
 use metrics::{Counter, HistogramSnapshot};
-use serving::health::{Condition, Report, Requests};
+use serving::health::{Condition, ErrorKind, Report, Requests};
 use serving::prometheus::{Collector, Text};
 use tonic::Code;
 
@@ -17,8 +17,13 @@ use crate::{endpoints, maintenance};
 const WRITES: [Method; 3] = [Method::Put, Method::DeleteRange, Method::Txn];
 
 /// The codes that are not the client's fault.
-const SERVER_ERRORS: [Code; 5] =
-    [Code::Unavailable, Code::DeadlineExceeded, Code::ResourceExhausted, Code::Internal, Code::DataLoss];
+const SERVER_ERRORS: [(Code, &str); 5] = [
+    (Code::Unavailable, "Unavailable"),
+    (Code::DeadlineExceeded, "DeadlineExceeded"),
+    (Code::ResourceExhausted, "ResourceExhausted"),
+    (Code::Internal, "Internal"),
+    (Code::DataLoss, "DataLoss"),
+];
 
 /// Finds nothing until an [`Api`](crate::Api) is [attached](crate::Api::attach) to it. As a [`Collector`] it counts the API's requests.
 /// The reference is weak because the API owns its collectors.
@@ -72,10 +77,20 @@ impl Collector for Inspector {
             for rpc in
                 WRITES.iter().chain(&[Method::Range]).map(|method| &context.metrics.rpcs[*method as usize])
             {
+                let handled = |code: Code| rpc.handled[code as usize].get();
+                for (code, name) in SERVER_ERRORS {
+                    report.count_error(keyspaces::ETCD, name, ErrorKind::Server, handled(code));
+                }
+                report.count_error(
+                    keyspaces::ETCD,
+                    "Unauthenticated",
+                    ErrorKind::Credentials,
+                    handled(Code::Unauthenticated),
+                );
                 report.count(Requests {
                     service: keyspaces::ETCD.to_owned(),
                     count: rpc.took.iter().map(Counter::get).sum(),
-                    errors: SERVER_ERRORS.iter().map(|code| rpc.handled[*code as usize].get()).sum(),
+                    errors: SERVER_ERRORS.iter().map(|(code, _)| handled(*code)).sum(),
                     seconds: Duration::from_nanos(rpc.took_nanos.get()).as_secs_f64(),
                 });
             }

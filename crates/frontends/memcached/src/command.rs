@@ -43,6 +43,12 @@ pub(crate) trait Protocol: Default + Send {
 
     fn write_reply(format: &Self::Format, key: &[u8], reply: &Reply, out: &mut Vec<u8>);
 
+    /// Whether the server has refused a write whose client would not be told. Its later commands would then run without that write, so
+    /// the connection is closed. By default every refusal is answered.
+    fn hides_refusal(_format: &Self::Format, _reply: &Reply) -> bool {
+        false
+    }
+
     /// `None` for a group that does not exist.
     fn write_stats(format: &Self::Format, stats: Option<&[(&str, String)]>, out: &mut Vec<u8>);
 

@@ -143,6 +143,9 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
                     };
                     self.backend.stats.count(Class::of(&operation.action), &reply);
                     self.log_access(&operation, &reply);
+                    if P::hides_refusal(&format, &reply) {
+                        return Ok(self.fail(&format, &Unavailable::of("out of memory storing object")));
+                    }
                     P::write_reply(&format, &operation.key, &reply, &mut self.output);
                 }
                 Command::Stats(group, format) => match self.backend.summary().await {
@@ -179,7 +182,7 @@ impl<'c, P: Protocol, S: AsyncRead + AsyncWrite + Send + Unpin> Connection<'c, P
             }
         };
         backend.stats.requests.record(replies.as_ref().map_or(1, Vec::len) as u64, started.elapsed());
-        replies.inspect_err(|_| backend.stats.requests.record_error())
+        replies.inspect_err(|_| backend.stats.requests.record_error("unavailable"))
     }
 
     /// The connection as intrusion detection knows it. It has a user only while authentication is on.

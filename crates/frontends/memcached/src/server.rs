@@ -50,7 +50,7 @@ impl Memcached {
 
 impl Collector for Memcached {
     fn report_health(&self, report: &mut Report) {
-        report.count(self.0.stats.requests.totals("memcached"));
+        self.0.stats.requests.report("memcached", report);
     }
 
     fn write_metrics(&self, text: &mut Page) {

@@ -86,7 +86,7 @@ impl Stats {
 
     pub(crate) fn count(&self, class: Class, reply: &Reply) {
         if reply.status == Status::OutOfMemory {
-            self.requests.record_error();
+            self.requests.record_error("out of memory");
         }
         let results = &self.results[class as usize];
         match reply.status {

@@ -1,10 +1,11 @@
 //! What a keyspace's port reports about its health, and what it does when a replica is cut off or stalled.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use redis_store::Listener;
-use serving::health::{Condition, Report, Requests};
+use serving::health::{Condition, ErrorKind, Report, Requests, Wait};
 use tokio::time::sleep;
 
 use crate::client::lock;
@@ -14,6 +15,7 @@ const INTERVAL: Duration = Duration::from_millis(500);
 
 /// The error codes that are not the client's fault.
 const SERVER_ERRORS: [&str; 3] = ["OOM", "CLUSTERDOWN", "BUSY"];
+const LOGIN_ERRORS: [&str; 2] = ["NOAUTH", "WRONGPASS"];
 
 /// Disconnects the subscribers and blocked clients of a replica that hears of no more writes, so that they go to another member.
 pub(crate) async fn release_waiting_clients(hub: Arc<Hub>) {
@@ -50,8 +52,56 @@ pub(crate) async fn watch_room(hub: Arc<Hub>) {
     }
 }
 
+/// Notes for how long commands have been held up by `CLIENT PAUSE`, or by what holds a local shard. A blocking command is neither.
+pub(crate) async fn watch_waits(hub: Arc<Hub>) {
+    let (mut paused_since, mut held_since) = (None, None);
+    loop {
+        sleep(hub.keyspaces.scaled(INTERVAL)).await;
+        let is_paused =
+            hub.is_paused.load(Ordering::Relaxed) && hub.clients().iter().any(|it| it.profile().is_paused);
+        paused_since = is_paused.then(|| paused_since.unwrap_or_else(Instant::now));
+        let mut hold = None;
+        for shard in hub.shards().links.iter().filter_map(|it| it.link.local()) {
+            let live =
+                shard.inspect(|state| state.hold()).await.filter(|it| it.lapses_ms >= redis_store::unix_ms());
+            hold = hold.or(live.map(|it| it.id));
+        }
+        held_since =
+            hold.map(|id| held_since.filter(|(known, _)| *known == id).unwrap_or((id, Instant::now())));
+        let wait = |since: Instant, name, cause, advice| Wait {
+            name,
+            service: redis_store::MODEL.to_owned(),
+            keyspace: hub.name.to_string(),
+            age: since.elapsed(),
+            cause,
+            advice,
+        };
+        let pause = paused_since.map(|since| {
+            wait(
+                since,
+                "clients_paused",
+                "the end of CLIENT PAUSE",
+                "send CLIENT UNPAUSE to this member's port",
+            )
+        });
+        let script = held_since.map(|(_, since)| {
+            let advice = "wait, or end the script with SCRIPT KILL or FUNCTION KILL";
+            wait(since, "shard_held", "a long script or an import, which holds a shard", advice)
+        });
+        *lock(&hub.statistics.waits) = pause.into_iter().chain(script).collect();
+    }
+}
+
 impl Hub {
     pub(crate) fn report_health(&self, report: &mut Report) {
+        report.waits.extend(lock(&self.statistics.waits).iter().cloned());
+        for (codes, kind) in
+            [(&SERVER_ERRORS[..], ErrorKind::Server), (&LOGIN_ERRORS, ErrorKind::Credentials)]
+        {
+            for code in codes {
+                report.count_error(redis_store::MODEL, code, kind, self.errors_with(&[code]));
+            }
+        }
         report.count(Requests {
             service: redis_store::MODEL.to_owned(),
             count: self.statistics.total_calls(),

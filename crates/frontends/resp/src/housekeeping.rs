@@ -35,6 +35,7 @@ pub(crate) fn start(hub: &Arc<Hub>) -> JoinSet<()> {
     tasks.spawn(serving::supervise("Redis failover notices", hub.clone(), announce_failovers));
     tasks.spawn(serving::supervise("releasing Redis clients", hub.clone(), health::release_waiting_clients));
     tasks.spawn(serving::supervise("Redis space checks", hub.clone(), health::watch_room));
+    tasks.spawn(serving::supervise("Redis waits", hub.clone(), health::watch_waits));
     tasks
 }
 

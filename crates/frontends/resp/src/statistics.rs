@@ -73,6 +73,8 @@ pub(crate) struct Statistics {
     pub(crate) errors: Mutex<BTreeMap<String, u64>>,
     /// The error that writes get, while a local replica is full.
     pub(crate) lack_of_room: Mutex<Option<redis::Error>>,
+    /// What holds commands up.
+    pub(crate) waits: Mutex<Vec<serving::health::Wait>>,
     pub(crate) slow_log: Mutex<SlowLog>,
     pub(crate) spikes: Spikes,
 }
@@ -88,6 +90,7 @@ impl Statistics {
             commands_per_second: Count::default(),
             errors: Mutex::default(),
             lack_of_room: Mutex::default(),
+            waits: Mutex::default(),
             slow_log: Mutex::default(),
             spikes: Spikes::default(),
         }

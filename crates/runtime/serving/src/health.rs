@@ -3,6 +3,8 @@
 //! Each [`Collector`](crate::prometheus::Collector) adds to one [`Report`]. The status, the doctor, the dashboard, the alerts and the
 //! anomaly detector read that report, and know no part by name.
 
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 pub use api_types::health::{Condition, Requests, Severity};
@@ -15,13 +17,54 @@ pub struct Report {
     pub conditions: Vec<Condition>,
     /// The requests that each service has answered.
     pub requests: Vec<Requests>,
+    /// What requests wait for now, unless they block on purpose.
+    pub waits: Vec<Wait>,
+    /// How often each service has answered with each error.
+    pub errors: BTreeMap<ErrorName, u64>,
+}
+
+/// Requests that wait. After a few seconds it becomes a critical condition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Wait {
+    /// The name of that condition.
+    pub name: &'static str,
+    /// The service or protocol.
+    pub service: String,
+    /// The keyspace of the requests.
+    pub keyspace: String,
+    /// How long the oldest has waited.
+    pub age: Duration,
+    /// What for, as a noun phrase.
+    pub cause: &'static str,
+    /// What to do about it.
+    pub advice: &'static str,
+}
+
+/// One error of one service. Every user may read it, so it comes from a fixed set.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ErrorName {
+    /// The service or protocol.
+    pub service: String,
+    /// As its clients see it.
+    pub error: &'static str,
+    /// Whose fault it is.
+    pub kind: ErrorKind,
+}
+
+/// The errors that say something about health. A client's other mistakes do not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ErrorKind {
+    /// It counts among [`Requests::errors`].
+    Server,
+    /// Credentials were missing, wrong, expired or revoked.
+    Credentials,
 }
 
 /// Counts [`Requests`] from any thread.
 #[derive(Debug, Default)]
 pub struct RequestCounters {
     count: Counter,
-    errors: Counter,
+    errors: Mutex<BTreeMap<&'static str, u64>>,
     micros: Counter,
 }
 
@@ -29,6 +72,13 @@ impl Report {
     /// Adds a condition.
     pub fn add(&mut self, condition: Condition) {
         self.conditions.push(condition);
+    }
+
+    /// Adds to the total of one error.
+    pub fn count_error(&mut self, service: &str, error: &'static str, kind: ErrorKind, count: u64) {
+        if count > 0 {
+            *self.errors.entry(ErrorName { service: service.to_owned(), error, kind }).or_default() += count;
+        }
     }
 
     /// Adds requests to those of their service.
@@ -52,13 +102,21 @@ impl RequestCounters {
     }
 
     /// Counts one of them as failed.
-    pub fn record_error(&self) {
-        self.errors.add(1);
+    pub fn record_error(&self, error: &'static str) {
+        *self.errors.lock().unwrap_or_else(PoisonError::into_inner).entry(error).or_default() += 1;
     }
 
-    /// The counts so far.
-    pub fn totals(&self, service: &str) -> Requests {
-        let seconds = Duration::from_micros(self.micros.get()).as_secs_f64();
-        Requests { service: service.to_owned(), count: self.count.get(), errors: self.errors.get(), seconds }
+    /// Adds the counts so far to those of `service`.
+    pub fn report(&self, service: &str, report: &mut Report) {
+        let errors = self.errors.lock().unwrap_or_else(PoisonError::into_inner);
+        errors
+            .iter()
+            .for_each(|(error, count)| report.count_error(service, error, ErrorKind::Server, *count));
+        report.count(Requests {
+            service: service.to_owned(),
+            count: self.count.get(),
+            errors: errors.values().sum(),
+            seconds: Duration::from_micros(self.micros.get()).as_secs_f64(),
+        });
     }
 }

@@ -67,7 +67,7 @@ impl dashboard::Source for Counters {
     fn figures(&self) -> Figures {
         let Counters { context: Context { collectors, keyspaces, .. }, inspector, .. } = self;
         let process = serving::process::read().unwrap_or_default();
-        let Report { requests, conditions } = collectors.health();
+        let Report { requests, conditions, .. } = collectors.health();
         let syncs = keyspaces.groups().iter().map(|group| group.node.metrics().log_sync.snapshot()).collect();
         let latencies =
             [("write", inspector.write_times()), ("read", inspector.read_times()), ("sync", syncs)];

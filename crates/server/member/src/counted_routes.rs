@@ -20,6 +20,6 @@ impl Collector for CountedRoutes {
     fn write_metrics(&self, _: &mut Text) {}
 
     fn report_health(&self, report: &mut Report) {
-        report.count(self.1.totals(self.0));
+        self.1.report(self.0, report);
     }
 }

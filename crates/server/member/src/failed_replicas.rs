@@ -26,7 +26,9 @@ impl Collector for FailedReplicas {
     fn report_health(&self, report: &mut Report) {
         for FailedReplica { keyspace, cause, is_retried } in self.all() {
             let advice = match is_retried {
-                true => "remove the cause; the member keeps trying to start the replica",
+                true => {
+                    "remove the cause; the member keeps trying to start the replica, and a placed one is copied again after --replace-dead-after"
+                }
                 false => "remove the cause, and restart the member",
             };
             let cause = format!("the replica of keyspace {keyspace} has stopped: {cause}");

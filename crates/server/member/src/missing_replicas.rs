@@ -32,7 +32,7 @@ impl Collector for MissingReplicas {
                 ),
                 _ => continue,
             };
-            let advice = "add a member, or make room for more groups or on the disks; the replicas are then added by themselves";
+            let advice = "add a member, or make room for more groups, in memory or on the disks; the replicas are then added by themselves";
             report.add(Condition::warning("replicas_missing", cause, advice).in_keyspace(name));
         }
     }

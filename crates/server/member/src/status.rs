@@ -6,8 +6,7 @@ use std::time::SystemTime;
 
 use api_types::groups::GroupStatus;
 use api_types::member_status::{MemberStatus, ModelStatus, PATH, ReplicaStatus};
-use keyspaces::{DEFAULT, LocalReplica, RunningGroup, Usage};
-use metrics::HistogramSnapshot;
+use keyspaces::{DEFAULT, DiskFault, LocalReplica, RunningGroup, Usage};
 use node::Outage;
 use service_kit::{ApiError, Route, json};
 use serving::routes::{Access, Operation, Schema, handler};
@@ -22,8 +21,7 @@ impl Context {
     pub fn status(&self) -> MemberStatus {
         let (default, report) = (self.keyspaces.default_store(), self.collectors.health());
         let (metrics, process) = (default.metrics(), serving::process::read().unwrap_or_default());
-        let round_trips =
-            metrics.peers().into_iter().filter_map(|(_, peer)| p99(&peer.round_trip.snapshot()));
+        let latencies = crate::health::recent_latencies(self);
         let replicas = self.keyspaces.replicas();
         // With `--peer-client-cert-file` it shows another certificate when it dials.
         let dialing =
@@ -46,12 +44,16 @@ impl Context {
             groups,
             conditions: report.conditions,
             requests: report.requests,
+            symptoms: self.health.symptoms(),
+            is_disk_unfit: budget::disk::is_full()
+                || self.health.is_spared()
+                || matches!(self.keyspaces.disk_fault(), Some(DiskFault::Hung(_))),
             is_encrypted: self.config.encryption.is_some(),
             heartbeat_interval_ms: Some(self.config.heartbeat.as_millis() as u64),
             election_timeout_ms: Some(self.config.election_timeout.as_millis() as u64),
             clock_seconds: Some(unix_seconds(SystemTime::now())),
-            log_sync_p99_seconds: p99(&metrics.log_sync.snapshot()),
-            round_trip_p99_seconds: round_trips.reduce(f64::max),
+            log_sync_p99_seconds: latencies.log_sync,
+            round_trip_p99_seconds: latencies.round_trip,
             files_open: process.open_fds,
             files_max: process.max_fds,
             certificates: certificates.map(|(port, end)| (port.to_owned(), unix_seconds(end))).collect(),
@@ -148,12 +150,6 @@ fn group_status(group: &RunningGroup) -> GroupStatus {
         size_bytes,
         quota_bytes,
     }
-}
-
-/// The bound of the bucket with the 99th percentile, or the highest bound. `None` without samples.
-fn p99(HistogramSnapshot { buckets, count, .. }: &HistogramSnapshot) -> Option<f64> {
-    let bucket = buckets.iter().find(|(_, below)| *below as f64 >= *count as f64 * 0.99).or(buckets.last());
-    bucket.filter(|_| *count > 0).map(|(bound, _)| *bound)
 }
 
 fn unix_seconds(time: SystemTime) -> f64 {

@@ -57,6 +57,21 @@ pub struct Requests {
     pub seconds: f64,
 }
 
+/// What the clients of one service have met in the last two minutes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Symptoms {
+    /// The service or protocol.
+    pub service: String,
+    /// How long its oldest request was seen to wait. A client that blocks on purpose does not count.
+    pub longest_wait_seconds: u64,
+    /// What that request waited for.
+    pub waited_for: Option<String>,
+    /// Its most frequent error of the server's, or refusal of credentials.
+    pub commonest_error: Option<String>,
+    /// How often that was answered.
+    pub commonest_error_count: u64,
+}
+
 impl Condition {
     /// Clients are served, but may not be for long.
     pub fn warning(name: &'static str, cause: impl ToString, advice: impl ToString) -> Condition {

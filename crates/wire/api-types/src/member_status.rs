@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::groups::GroupStatus;
-use crate::health::{Condition, Requests};
+use crate::health::{Condition, Requests, Symptoms};
 use crate::rings::RingStatus;
 
 /// Where it is served.
@@ -28,6 +28,8 @@ pub struct MemberStatus {
     pub conditions: Vec<Condition>,
     /// What each service has answered.
     pub requests: Vec<Requests>,
+    /// Of the services whose requests have lately waited or failed.
+    pub symptoms: Vec<Symptoms>,
     /// Whether it encrypts its data.
     pub is_encrypted: bool,
     /// Its `--heartbeat-interval`.
@@ -36,9 +38,9 @@ pub struct MemberStatus {
     pub election_timeout_ms: Option<u64>,
     /// Its system clock.
     pub clock_seconds: Option<f64>,
-    /// The 99th percentile of the syncs of the log of `default`.
+    /// The 99th percentile of the syncs of the log of `default`, in the last minute.
     pub log_sync_p99_seconds: Option<f64>,
-    /// The 99th percentile of the round trips to its farthest peer.
+    /// The 99th percentile of the round trips to its farthest peer, in the last minute.
     pub round_trip_p99_seconds: Option<f64>,
     /// File descriptors in use.
     pub files_open: u64,
@@ -54,6 +56,8 @@ pub struct MemberStatus {
     pub is_recovering: bool,
     /// In `default` it has not applied what another member applied a while ago.
     pub is_stalled: bool,
+    /// Its disk hangs, is full, or is so short that the others go on without it. No quorum should depend on it.
+    pub is_disk_unfit: bool,
     /// Damaged records in the log of `default` since its start.
     pub damaged_records: u64,
     /// Rebuilds of the state of `default` since its start.

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The placement. Below it are `drains/ID`, `maintenance/ID` and `automation`.
+/// The placement. Below it are `drains/ID`, `maintenance/ID`, `automation`, `moves` and `history`.
 pub const PATH: &str = "/althing/v1/placement";
 
 /// Where replicas are, and where they are to go.
@@ -23,6 +23,73 @@ pub struct Placement {
     /// What the cluster does unasked. Earlier releases do not say.
     #[serde(default)]
     pub automation: Option<Automation>,
+    /// The repairs that are due, and that no member has room for.
+    #[serde(default)]
+    pub waiting: Vec<WaitingRepair>,
+    /// The losses that the other members would have no room to make up for.
+    #[serde(default)]
+    pub misfits: Vec<Misfit>,
+}
+
+/// A repair that waits for room.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct WaitingRepair {
+    /// The keyspace of the shard.
+    pub keyspace: String,
+    /// The shard, from 0.
+    pub shard: usize,
+    /// Why it is due, for people.
+    pub reason: String,
+    /// What the members lack.
+    #[schemars(extend("enum" = ["memory", "disk space"]))]
+    pub lack: String,
+}
+
+/// The loss of a member or a zone whose replicas would not fit on the others.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Misfit {
+    /// The members that would be lost.
+    pub members: Vec<MemberName>,
+    /// Their zone, if they are several.
+    pub zone: Option<String>,
+    /// A keyspace that would stay short of replicas.
+    pub keyspace: String,
+    /// What the others lack.
+    #[schemars(extend("enum" = ["memory", "disk space"]))]
+    pub lack: String,
+}
+
+/// Moves or rebuilds one replica.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+#[schemars(inline)]
+pub struct MoveRequest {
+    /// The id of the member that has it, in hexadecimal.
+    pub from: String,
+    /// That of the member that gets it. If it is null, the cluster chooses, and may rebuild the replica in place.
+    pub to: Option<String>,
+}
+
+/// What the cluster has lately done unasked.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct ActionHistory {
+    /// The oldest first.
+    pub actions: Vec<PastAction>,
+}
+
+/// One thing that the cluster decided.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct PastAction {
+    /// When, in seconds since 1970.
+    pub at: i64,
+    /// What, for people.
+    pub action: String,
+    /// Why.
+    pub reason: String,
 }
 
 /// The load of one shard.

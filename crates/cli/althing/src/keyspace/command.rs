@@ -13,6 +13,7 @@ use redis_store::RedisModel;
 use super::hot::{self, HotArgs};
 use super::plan::{self, PlanArgs};
 use super::repair::{self, RepairArgs};
+use super::replica::{self, MoveArgs, RebuildArgs, ShardArgs};
 use super::reshard::{self, ReshardArgs, Shards};
 use super::update::{self, UpdateArgs};
 use crate::eventual::{EventualOptions, Target};
@@ -41,6 +42,12 @@ pub enum KeyspaceCommand {
     Update(UpdateArgs),
     /// Show pending moves with their reasons, or those that a drain would cause, and the load of each shard
     Plan(PlanArgs),
+    /// Move one replica of a shard to another member
+    Move(MoveArgs),
+    /// Replace one replica of a shard by a new copy
+    Rebuild(RebuildArgs),
+    /// Give up the move of a shard's replica
+    CancelMove(ShardArgs),
     /// List the busiest keys, prefixes and slots
     Hot(HotArgs),
     /// Change the number of shards of a Redis keyspace without stopping its clients
@@ -143,6 +150,9 @@ pub async fn run(client: &Client, command: &KeyspaceCommand) -> Outcome {
         KeyspaceCommand::Update(args) => update::run(client, args).await,
         KeyspaceCommand::Plan(args) => plan::run(client, args).await,
         KeyspaceCommand::Hot(args) => hot::run(client, args).await,
+        KeyspaceCommand::Move(args) => replica::run_move(client, args).await,
+        KeyspaceCommand::Rebuild(args) => replica::run_rebuild(client, args).await,
+        KeyspaceCommand::CancelMove(args) => replica::run_cancel(client, args).await,
         KeyspaceCommand::Repair(args) => repair::run(client, args).await,
         KeyspaceCommand::Promote { name } => migrate::promote(&client.in_keyspace(name)).await,
         KeyspaceCommand::Reshard(args) => reshard::run(client, args).await,

@@ -4,6 +4,7 @@ mod command;
 mod hot;
 mod plan;
 mod repair;
+mod replica;
 mod reshard;
 mod update;
 

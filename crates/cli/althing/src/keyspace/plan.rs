@@ -1,6 +1,6 @@
 //! `althing keyspace plan`: the moves that are due, or that a drain would cause, and the loads that they follow from.
 
-use api_types::placement::{Placement, ShardLoad};
+use api_types::placement::{Placement, ShardLoad, WaitingRepair};
 use clap::Args;
 use report::output::size;
 
@@ -33,22 +33,35 @@ pub async fn run(client: &Client, args: &PlanArgs) -> Outcome {
     if client.json {
         return output::json(&serde_json::json!(placement));
     }
-    let sections = [Some(moves(&placement)), loads(&placement)];
+    let sections = [moves(&placement), waiting(&placement), loads(&placement)];
     output::line(sections.into_iter().flatten().collect::<Vec<_>>().join("\n\n"))
 }
 
-fn moves(placement: &Placement) -> String {
+/// `None` if there are only repairs that wait.
+fn moves(placement: &Placement) -> Option<String> {
     if placement.moves.is_empty() {
         let is_paused = placement.automation.as_ref().is_some_and(|automation| automation.state == "paused");
-        return if is_paused { "nothing to move; automation is paused" } else { "nothing to move" }
-            .to_owned();
+        let text = if is_paused { "nothing to move; automation is paused" } else { "nothing to move" };
+        return placement.waiting.is_empty().then(|| text.to_owned());
     }
     let mut table = Table::new(&["step", "moves", "from", "to", "reason"]);
     for (number, step) in (1..).zip(&placement.moves) {
         let [from, to] = step.ends();
         table.add_row([&number.to_string(), &step.subject(), from, to, &step.reason]);
     }
-    table.to_string()
+    Some(table.to_string())
+}
+
+fn waiting(placement: &Placement) -> Option<String> {
+    let mut table = Table::new(&["repair of", "reason", "waits for"]);
+    for WaitingRepair { keyspace, shard, reason, lack } in &placement.waiting {
+        table.add_row([
+            format!("{keyspace}/{shard}"),
+            reason.clone(),
+            format!("a member with enough {lack}"),
+        ]);
+    }
+    (!placement.waiting.is_empty()).then(|| table.to_string())
 }
 
 /// `None` if the cluster measures none.

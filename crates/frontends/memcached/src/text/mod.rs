@@ -81,6 +81,10 @@ impl Protocol for Text {
         line(out, if is_accepted { "STORED" } else { "CLIENT_ERROR authentication failure" });
     }
 
+    fn hides_refusal(format: &Format, reply: &Reply) -> bool {
+        *format == Format::Silent && reply.status == redis::memcached::Status::OutOfMemory
+    }
+
     fn write_failure(_: &Format, message: &str, out: &mut Vec<u8>) {
         line(out, format_args!("SERVER_ERROR {message}"));
     }

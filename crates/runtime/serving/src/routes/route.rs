@@ -121,8 +121,9 @@ impl<C: 'static> Route<C> {
             Box::pin(async move {
                 let outcome = answer.await;
                 counters.record(1, started.elapsed());
-                if outcome.as_ref().map_or_else(|error| error.status, Response::status).is_server_error() {
-                    counters.record_error();
+                let status = outcome.as_ref().map_or_else(|error| error.status, Response::status);
+                if status.is_server_error() {
+                    counters.record_error(status.canonical_reason().unwrap_or("Server Error"));
                 }
                 outcome
             })

@@ -1,4 +1,5 @@
-//! Whether every keyspace keeps its quorum when one member stops. A member that cannot be asked counts as down.
+//! Whether every keyspace keeps its quorum when one member stops. A member that cannot be asked counts as down, and so does one whose
+//! disk cannot take writes. The quorum must be one that a single survivor reaches, since that one has to lead it.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,6 +27,8 @@ pub struct Votes {
     pub up: usize,
     pub needed: usize,
     all: usize,
+    /// Whether more are up, and do not reach each other.
+    is_partitioned: bool,
 }
 
 pub fn obstacles(facts: &Facts, stopped: u64) -> Vec<Obstacle> {
@@ -157,15 +160,30 @@ impl Votes {
                 && committed.saturating_sub(group.applied) <= BEHIND_MAX;
             is_fit && Some(member.id) != stopped && voters.contains(&hex(member.id))
         };
-        let votes = Votes { up: replicas.iter().filter(counts).count(), needed, all: voters.len() };
+        let mut fit: Vec<&Member> = replicas.iter().filter(counts).map(|(member, _)| *member).collect();
+        let mut up = fit.len();
+        if stopped.is_some() {
+            fit.retain(|member| member.state.as_ref().is_ok_and(|state| !state.told.is_disk_unfit));
+            let reached_by = |leader: &&Member| fit.iter().filter(|other| are_linked(leader, other)).count();
+            up = fit.iter().map(reached_by).max().unwrap_or(0);
+        }
+        let votes = Votes { up, needed, all: voters.len(), is_partitioned: up < fit.len() };
         stopped.is_none_or(|id| voters.contains(&hex(id))).then_some(votes)
     }
 }
 
 impl fmt::Display for Votes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} of {} voters are up and in sync, and a quorum is {}", self.up, self.all, self.needed)
+        let state = if self.is_partitioned { "up, in sync and reach each other" } else { "up and in sync" };
+        write!(f, "{} of {} voters are {state}, and a quorum is {}", self.up, self.all, self.needed)
     }
+}
+
+fn are_linked(one: &Member, other: &Member) -> bool {
+    let misses = |from: &Member, to: &Member| {
+        from.state.as_ref().is_ok_and(|state| state.told.silent_members.contains(&hex(to.id)))
+    };
+    !misses(one, other) && !misses(other, one) || env::is_planted("can-stop-ignores-links")
 }
 
 fn hex(id: u64) -> String {
@@ -212,6 +230,16 @@ mod tests {
         check("cart", |state| state.told.rings[0].is_joining = true);
         check("default", |state| state.told.is_stalled = true);
         check("default", |state| state.told.release = None);
+        check("cache default", |state| state.told.is_disk_unfit = true);
+    }
+
+    #[test]
+    fn the_only_member_that_reaches_both_others_cannot_stop() {
+        let mut facts = cluster();
+        change(&mut facts, 2, |state| state.told.silent_members = vec![hex(3)]);
+        assert_eq!([1, 2, 3].map(|id| blocked(&facts, id)), ["cache default", "", ""]);
+        let reason = &obstacles(&facts, 1)[0].reason;
+        assert_eq!(reason, "1 of 3 voters are up, in sync and reach each other, and a quorum is 2");
     }
 
     #[test]

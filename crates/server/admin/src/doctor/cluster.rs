@@ -237,7 +237,7 @@ fn of_condition(member: &Member, condition: &Condition) -> Finding {
     };
     let origin = match name.as_str() {
         "replica_cut_off" | "replicas_missing" => Origin::Unreachable,
-        "requests_failing" => Origin::AnyOutage,
+        "requests_failing" | "requests_waiting" => Origin::AnyOutage,
         _ => Origin::Shared(format!("{name} {thing}")),
     };
     Finding { severity: Some(*severity), origin, route: route.clone(), ..finding }

@@ -121,7 +121,7 @@ fn clock_source(facts: &Facts) -> Option<Finding> {
     Some(Finding::wrong("clock source", format_args!("{source}, which is slow to read"), next))
 }
 
-/// Syncs as the members have measured them since they started.
+/// Syncs as the members have measured them lately.
 fn log_syncs(facts: &Facts) -> Vec<Finding> {
     let slow = |(member, state): (&Member, &State)| {
         let took = state.told.log_sync_p99_seconds?;

@@ -1,5 +1,9 @@
 //! Broken links between members that are up, and whatever keeps the cluster from healing itself.
 
+use std::collections::BTreeMap;
+
+use api_types::placement::Placement;
+
 use super::facts::{Facts, Finding};
 use super::problems::LINKS_BROKEN;
 
@@ -7,7 +11,40 @@ use super::problems::LINKS_BROKEN;
 const UPTIME_MIN_SECONDS: u64 = 10;
 
 pub fn findings(facts: &Facts) -> Vec<Finding> {
-    broken_links(facts).into_iter().chain(automation(facts)).collect()
+    let of_room = facts.placement.iter().flat_map(|it| waiting_repairs(it).into_iter().chain(misfits(it)));
+    broken_links(facts).into_iter().chain(automation(facts)).chain(of_room).collect()
+}
+
+const MAKE_ROOM: &str = "add a member, give the members more, or delete data";
+
+fn waiting_repairs(placement: &Placement) -> Vec<Finding> {
+    let mut counts = BTreeMap::<_, usize>::new();
+    placement.waiting.iter().for_each(|it| *counts.entry((&it.keyspace, &it.lack)).or_default() += 1);
+    let finding = |((keyspace, lack), count): ((&String, &String), usize)| {
+        let what = format!(
+            "{keyspace}: the repair of {count} of its shards waits, because no member has the {lack} for it"
+        );
+        Finding::wrong("placement", what, MAKE_ROOM).concerning("keyspace", keyspace)
+    };
+    counts.into_iter().map(finding).collect()
+}
+
+/// Nothing while a repair waits, which says more.
+fn misfits(placement: &Placement) -> Vec<Finding> {
+    let mut losses = BTreeMap::<_, Vec<String>>::new();
+    for misfit in placement.misfits.iter().filter(|_| placement.waiting.is_empty()) {
+        let zone = misfit.zone.as_ref().map(|zone| format!("zone {zone}"));
+        let lost = zone.or_else(|| Some(misfit.members.first()?.label().to_owned()));
+        losses.entry((&misfit.keyspace, &misfit.lack)).or_default().extend(lost);
+    }
+    let finding = |((keyspace, lack), lost): ((&String, &String), Vec<String>)| {
+        let what = format!(
+            "{keyspace}: if {} is lost, the others lack the {lack} to replace its replicas",
+            lost.join(" or ")
+        );
+        Finding::risk("placement", what, MAKE_ROOM).concerning("keyspace", keyspace)
+    };
+    losses.into_iter().map(finding).collect()
 }
 
 fn broken_links(facts: &Facts) -> Vec<Finding> {
@@ -62,6 +99,30 @@ fn automation(facts: &Facts) -> Option<Finding> {
 mod tests {
     use super::*;
     use crate::doctor::facts::testing::{change, healthy, says, silence};
+
+    #[test]
+    fn a_loss_that_would_not_fit_is_a_warning_and_a_repair_that_does_not_is_wrong() {
+        use api_types::placement::{MemberName, Misfit, WaitingRepair};
+        let (keyspace, lack) = ("shop".to_owned(), "memory".to_owned());
+        let misfit = |zone: Option<&str>| Misfit {
+            members: vec![MemberName { id: "1".to_owned(), name: "n1".to_owned() }],
+            zone: zone.map(str::to_owned),
+            keyspace: keyspace.clone(),
+            lack: lack.clone(),
+        };
+        let mut placement =
+            Placement { misfits: vec![misfit(None), misfit(Some("a"))], ..Placement::default() };
+        let [risk] = &findings(&Facts { placement: Some(placement.clone()), ..healthy() })[..] else {
+            panic!()
+        };
+        assert_eq!(
+            risk.what,
+            "shop: if n1 or zone a is lost, the others lack the memory to replace its replicas"
+        );
+        assert_eq!((risk.verdict.word(), risk.severity.is_some()), ("ok", true));
+        placement.waiting = vec![WaitingRepair { keyspace, shard: 0, reason: String::new(), lack }; 2];
+        says(&Facts { placement: Some(placement), ..healthy() }, "shop: the repair of 2 of its shards waits");
+    }
 
     #[test]
     fn a_link_is_named_only_if_both_of_its_ends_are_up() {

@@ -77,6 +77,11 @@ impl Problem<'_> {
         findings.filter_map(|finding| finding.severity).max().unwrap_or(Severity::Warning)
     }
 
+    /// Its causes and then its effects, as they are shown: a condition that several members report is listed once.
+    pub fn merged(&self) -> [Vec<Finding>; 2] {
+        [merged(&self.causes), merged(&self.effects)]
+    }
+
     /// As the route returns it.
     pub fn to_json(&self) -> Value {
         let Finding { about, remedy, subject, .. } = self.causes[0];
@@ -111,24 +116,35 @@ impl Problem<'_> {
     }
 }
 
-/// The texts of `findings`. A condition that several members report is one line, which begins with their names.
 fn lines(findings: &[&Finding]) -> Vec<String> {
-    let mut lines: Vec<(Vec<&str>, &str)> = Vec::new();
-    for Finding { about, what, .. } in findings {
-        let Some((member, text)) = what.split_once(": ").filter(|_| *about == CONDITION) else {
-            lines.push((Vec::new(), what));
+    merged(findings).into_iter().map(|finding| finding.what).collect()
+}
+
+/// A condition that several members report becomes one finding, which begins with their names.
+fn merged(findings: &[&Finding]) -> Vec<Finding> {
+    struct Line<'a> {
+        first: &'a Finding,
+        members: Vec<&'a str>,
+        text: &'a str,
+    }
+    let mut lines: Vec<Line<'_>> = Vec::new();
+    for &first in findings {
+        let Some((member, text)) = first.what.split_once(": ").filter(|_| first.about == CONDITION) else {
+            lines.push(Line { first, members: Vec::new(), text: &first.what });
             continue;
         };
-        match lines.iter_mut().find(|(members, known)| !members.is_empty() && *known == text) {
-            Some((members, _)) => members.push(member),
-            None => lines.push((vec![member], text)),
+        match lines.iter_mut().find(|line| !line.members.is_empty() && line.text == text) {
+            Some(line) => line.members.push(member),
+            None => lines.push(Line { first, members: vec![member], text }),
         }
     }
-    let line = |(mut members, text): (Vec<&str>, &str)| {
+    let finding = |Line { first, mut members, text }: Line<'_>| {
         members.sort_unstable();
-        if members.is_empty() { text.to_owned() } else { format!("{}: {text}", members.join(", ")) }
+        let what =
+            if members.is_empty() { text.to_owned() } else { format!("{}: {text}", members.join(", ")) };
+        Finding { what, ..first.clone() }
     };
-    lines.into_iter().map(line).collect()
+    lines.into_iter().map(finding).collect()
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The JSON API behind `althing keyspace` and `althing members drain`.
 
 mod load;
+mod moves;
 mod placement;
 mod reshard;
 mod routes;

@@ -14,8 +14,8 @@ use types::NodeId;
 use super::routes::refusal;
 use crate::openapi;
 use api_types::placement::{
-    Automation, AutomationRequest, DrainState, Maintenance, MaintenanceRequest, MemberLoad, MemberName, Move,
-    Moved, PATH, PlacedShard, Placement, Role, ShardLoad, ZoneLoss,
+    Automation, AutomationRequest, DrainState, Maintenance, MaintenanceRequest, MemberLoad, MemberName,
+    Misfit, Move, Moved, PATH, PlacedShard, Placement, Role, ShardLoad, WaitingRepair, ZoneLoss,
 };
 
 /// A longer maintenance is a drain that was forgotten.
@@ -54,7 +54,7 @@ impl PlacementRoutes {
         .path("id", Schema::STRING, "The member's id, in hexadecimal.")
         .body(Schema::of::<MaintenanceRequest>())
         .response(200, "The change is recorded.", Schema::of::<Maintenance>());
-        vec![
+        let mut routes = vec![
             Route::put(
                 &format!("{PATH}/automation"),
                 Access::Root,
@@ -75,7 +75,9 @@ impl PlacementRoutes {
                 Access::User,
                 handler(&(), async |(), _, request| Err(ApiError::no_route(&request))),
             ),
-        ]
+        ];
+        routes.extend(self.move_routes());
+        routes
     }
 
     async fn get(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
@@ -168,7 +170,22 @@ pub fn describe(keyspaces: &Keyspaces, topology: Topology, members: &[MemberInfo
         }
     }
     let losses = topology.zone_losses().into_iter();
+    let waiting =
+        topology.waiting_repairs(&outlook.live, &outlook.signals).into_iter().map(|it| WaitingRepair {
+            keyspace: it.keyspace,
+            shard: it.shard,
+            reason: it.reason.to_string(),
+            lack: it.lack.to_string(),
+        });
+    let misfits = topology.misfits(&outlook.live, &outlook.signals).into_iter().map(|it| Misfit {
+        members: it.members.into_iter().map(|member| member_name(member, members)).collect(),
+        zone: it.zone,
+        keyspace: it.keyspace,
+        lack: it.lack.to_string(),
+    });
     Placement {
+        waiting: waiting.collect(),
+        misfits: misfits.collect(),
         members: topology.loads().into_iter().map(|load| describe_load(&outlook, load, members)).collect(),
         shards,
         loads,
@@ -220,7 +237,7 @@ fn describe_load(
     }
 }
 
-fn describe_action(action: Action, members: &[MemberInfo]) -> Move {
+pub(super) fn describe_action(action: Action, members: &[MemberInfo]) -> Move {
     let (what, keyspace, shard, from, to, reason) = match action {
         Action::Move { keyspace, shard, from, to, reason, .. } => {
             (Moved::Replica, keyspace, shard, from, to, reason)

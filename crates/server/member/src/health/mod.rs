@@ -3,28 +3,31 @@
 //! ```text
 //!   other members ──peers──┬─▶ clock ─────▶ the cluster's time
 //!                          └─▶ replicas ──▶ nodes refuse clients; readiness
-//!   counts of requests ──────▶ failures
+//!   requests' waits and errors ▶ symptoms
 //!                                 all three ──▶ conditions, beside those of models and services
 //! ```
 //!
 //! What is found here decides only who serves. Nothing that is stored or acknowledged depends on it.
 
 mod clock;
-mod failures;
+mod latency;
 mod peers;
 mod progress;
 mod replicas;
+mod symptoms;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use serving::health::{Condition, Report, Requests};
+use api_types::health::Symptoms;
+use serving::health::{Condition, Report, Requests, Wait};
 use serving::prometheus::{Collector, Collectors, Text, quoted};
 use serving::{TaskFailures, supervise};
 use tokio::sync::watch;
 use types::NodeId;
 
+pub(crate) use self::latency::recent as recent_latencies;
 use crate::{Context, Setup};
 
 /// What the background work has found.
@@ -45,6 +48,12 @@ struct State {
     of_replicas: Vec<Condition>,
     of_clock: Vec<Condition>,
     of_services: Vec<Condition>,
+    /// What the writes of this member's replicas wait for.
+    waits: Vec<Wait>,
+    symptoms: Vec<Symptoms>,
+    earlier_totals: latency::Totals,
+    /// Whether the others go on although this member is short of disk.
+    is_spared: bool,
 }
 
 /// The member is not ready while this exists.
@@ -57,7 +66,8 @@ struct HealthMetrics(Arc<Health>, Collectors);
 pub(crate) fn start(context: &Context, setup: &mut Setup) {
     peers::start(context);
     context.host.spawn(supervise("replica health", context.clone(), replicas::run));
-    context.host.spawn(supervise("request failure rates", context.clone(), failures::run));
+    context.host.spawn(supervise("symptoms of services", context.clone(), symptoms::run));
+    context.host.spawn(supervise("recent latencies", context.clone(), latency::run));
     setup.collectors.push(Arc::new(TaskFailures));
     setup.collectors.push(Arc::new(HealthMetrics(context.health.clone(), context.collectors.clone())));
 }
@@ -86,6 +96,20 @@ impl Health {
         self.state().peers.silent()
     }
 
+    pub fn symptoms(&self) -> Vec<Symptoms> {
+        self.state().symptoms.clone()
+    }
+
+    /// Whether the others go on although this member is short of disk.
+    pub fn is_spared(&self) -> bool {
+        self.state().is_spared
+    }
+
+    /// Returns whether that is news.
+    pub fn set_spared(&self, is_spared: bool) -> bool {
+        std::mem::replace(&mut self.state().is_spared, is_spared) != is_spared
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -102,7 +126,7 @@ impl Drop for AwaitedKeyspace {
 
 impl Collector for HealthMetrics {
     fn write_metrics(&self, text: &mut Text) {
-        let Report { conditions, requests } = self.1.health();
+        let Report { conditions, requests, .. } = self.1.health();
         text.family(
             "althing_condition",
             "gauge",
@@ -129,7 +153,8 @@ impl Collector for HealthMetrics {
     }
 
     fn report_health(&self, report: &mut Report) {
-        let State { of_replicas, of_clock, of_services, unserved, .. } = &*self.0.state();
+        let State { of_replicas, of_clock, of_services, unserved, waits, .. } = &*self.0.state();
+        report.waits.extend(waits.iter().cloned());
         for (keyspace, cause) in unserved {
             let advice = "remove the cause, or start the member without that --listen";
             report.add(Condition::critical("port_unserved", cause, advice).in_keyspace(keyspace));

@@ -10,6 +10,8 @@ const UNIT_MIN: Duration = Duration::from_secs(1);
 const CUT_OFF_UNITS: u32 = 3;
 const STALLED_UNITS: u32 = 5;
 const STUCK_UNITS: u32 = 10;
+/// A client whose write has timed out repeats it within this time, and then still waits.
+const RETRY_UNITS: u32 = 2;
 /// How long a replica that has just started may take to find a leader before its group counts as down.
 const START_UNITS: u32 = 10;
 
@@ -24,6 +26,8 @@ pub struct Sample {
     pub has_work: bool,
     /// It has committed entries to apply.
     pub is_applying: bool,
+    /// Writes of its clients have no answer yet.
+    pub has_requests: bool,
     /// The most that another replica has applied.
     pub applied_elsewhere: Slot,
     pub is_served_elsewhere: bool,
@@ -41,6 +45,18 @@ pub struct Progress {
     /// How long the current entry has kept all replicas busy. This one may take as much longer than the fastest.
     allowance: Duration,
     is_stalled: bool,
+    /// How long writes have been waiting with nothing applied.
+    unanswered_for: Duration,
+    unasked_for: Duration,
+}
+
+/// What a replica's writes wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    Leader,
+    Apply,
+    Disk,
+    Quorum,
 }
 
 impl Progress {
@@ -53,6 +69,10 @@ impl Progress {
         let has_moved = (now.durable, now.applied) != (self.last.durable, self.last.applied);
         self.leaderless_for = extended(self.leaderless_for, !now.has_leader);
         self.unmoved_for = extended(self.unmoved_for, now.has_work && !has_moved);
+        self.unasked_for = extended(self.unasked_for, !now.has_requests);
+        let is_asked =
+            now.has_requests || !self.unanswered_for.is_zero() && self.unasked_for < RETRY_UNITS * self.unit;
+        self.unanswered_for = extended(self.unanswered_for, is_asked && now.applied == self.last.applied);
         if !now.has_work || now.applied != self.last.applied {
             self.allowance = Duration::ZERO;
         }
@@ -77,6 +97,18 @@ impl Progress {
     pub fn outage(&self) -> Option<Outage> {
         let is_cut_off = self.last.has_caught_up && self.leaderless_for >= CUT_OFF_UNITS * self.unit;
         is_cut_off.then_some(Outage::CutOff).or(self.is_stalled.then_some(Outage::Stalled))
+    }
+
+    /// How long its clients' writes have waited, and for what, once that is longer than an election timeout.
+    pub fn wait(&self) -> Option<(Duration, Obstacle)> {
+        let obstacle = match self.last {
+            Sample { has_leader: false, .. } => Obstacle::Leader,
+            Sample { is_applying: true, .. } => Obstacle::Apply,
+            Sample { has_work: true, .. } => Obstacle::Disk,
+            Sample { .. } => Obstacle::Quorum,
+        };
+        (self.last.has_caught_up && self.unanswered_for >= self.unit)
+            .then_some((self.unanswered_for, obstacle))
     }
 
     /// Whether it has had work for long and done none. All replicas may be, so this alone sends no client away.
@@ -155,6 +187,19 @@ mod tests {
         let mut progress = after(4, Sample { has_work: true, ..at(1, 1) });
         (0..6).for_each(|_| progress.observe(Sample { has_work: true, ..at(1, 2) }, SECOND));
         assert_eq!(progress.outage(), Some(Outage::Stalled));
+    }
+
+    #[test]
+    fn writes_wait_until_one_is_applied_also_if_they_time_out_and_are_repeated() {
+        let asked = Sample { has_requests: true, ..at(0, 0) };
+        let mut progress = after(3, asked);
+        progress.observe(at(0, 0), SECOND);
+        progress.observe(asked, SECOND);
+        assert_eq!(progress.wait(), Some((5 * SECOND, Obstacle::Quorum)));
+        progress.observe(Sample { has_work: true, ..asked }, SECOND);
+        assert_eq!(progress.wait(), Some((6 * SECOND, Obstacle::Disk)));
+        progress.observe(Sample { has_requests: true, ..at(1, 1) }, SECOND);
+        assert_eq!((progress.wait(), after(60, at(0, 0)).wait()), (None, None));
     }
 
     fn at(applied: u64, elsewhere: u64) -> Sample {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
-use keyspaces::{DEFAULT, GroupId, LISTED_GROUPS_MAX, RunningGroup};
+use keyspaces::{DEFAULT, DiskFault, ETCD, GroupId, LISTED_GROUPS_MAX, RunningGroup};
 use node::Outage;
-use serving::health::Condition;
+use serving::health::{Condition, Wait};
 
 use super::peers::Peers;
-use super::progress::{Progress, Sample};
+use super::progress::{Obstacle, Progress, Sample};
 use crate::Context;
 
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -58,11 +58,30 @@ impl Watch {
             }
         }
         conditions.extend(self.context.keyspaces.catalog().keyspaces().iter().filter_map(recent_loss));
+        conditions.extend(self.context.keyspaces.disk_fault().map(of_disk));
+        self.context.health.state().waits = self.waits(&groups);
         log_changes(&changed);
         self.was_ready |= unready.is_none();
         let unready = unready.or_else(|| self.context.health.state().unserved.values().next().cloned());
         self.context.health.state().of_replicas = summarized(conditions);
         self.context.health.unready.send_replace(unready);
+    }
+
+    /// The longest wait in each keyspace.
+    fn waits(&self, groups: &[Arc<RunningGroup>]) -> Vec<Wait> {
+        let mut longest = BTreeMap::new();
+        for group in groups {
+            let Some(wait) = self.progress[&group.id].wait() else { continue };
+            let known = longest.entry(&group.keyspace).or_insert(wait);
+            *known = std::cmp::max_by_key(*known, wait, |(age, _)| *age);
+        }
+        let catalog = self.context.keyspaces.catalog();
+        let describe = |(keyspace, (age, obstacle)): (&String, _)| {
+            let (cause, advice) = describe(obstacle);
+            let service = catalog.keyspace(keyspace).map_or(ETCD, |it| &it.model).to_owned();
+            Wait { name: "requests_waiting", service, keyspace: keyspace.clone(), age, cause, advice }
+        };
+        longest.into_iter().map(describe).collect()
     }
 
     fn awaited(&self) -> Option<String> {
@@ -123,7 +142,7 @@ fn log_changes(changed: &[(Option<Outage>, &RunningGroup)]) {
 }
 
 /// Replaces many conditions of the same name and keyspace by the first of them.
-fn summarized(conditions: Vec<Condition>) -> Vec<Condition> {
+pub fn summarized(conditions: Vec<Condition>) -> Vec<Condition> {
     let kind = |condition: &Condition| (condition.name.clone(), condition.keyspace.clone());
     let mut counts = BTreeMap::<_, usize>::new();
     conditions.iter().for_each(|condition| *counts.entry(kind(condition)).or_default() += 1);
@@ -150,8 +169,45 @@ fn sample(group: &RunningGroup, peers: &Peers) -> Sample {
         applied: status.applied,
         has_work: is_syncing || is_applying,
         is_applying,
+        has_requests: group.node.metrics().proposals_pending.get() > 0,
         applied_elsewhere: serving().map(|replica| replica.applied).max().unwrap_or_default(),
         is_served_elsewhere: serving().next().is_some(),
+    }
+}
+
+/// What writes wait for, and what to do about it.
+fn describe(obstacle: Obstacle) -> (&'static str, &'static str) {
+    match obstacle {
+        Obstacle::Leader => {
+            ("a leader", "start the members that are down, and check the network between the peer ports")
+        }
+        Obstacle::Apply => {
+            ("an earlier command to be applied", "look for a very long command, and check this member's disk")
+        }
+        Obstacle::Disk => {
+            ("this member's disk", "check the disk: iostat -x 5 shows its load, and dmesg its errors")
+        }
+        Obstacle::Quorum => (
+            "a quorum to store them",
+            "check the other members' disks, and whether large packets pass between the peer ports (ping -M do -s 1472)",
+        ),
+    }
+}
+
+fn of_disk(fault: DiskFault) -> Condition {
+    let advice = "check the disk: iostat -x 5 shows its load, and dmesg its errors";
+    match fault {
+        DiskFault::Slow(time) => {
+            let cause = format!(
+                "its disk is slow: a sync takes {} ms, far longer than on the others",
+                time.as_millis()
+            );
+            Condition::warning("disk_slow", cause, advice)
+        }
+        DiskFault::Hung(time) => {
+            let cause = format!("its disk hangs: nothing has been synced for {} s", time.as_secs());
+            Condition::critical("disk_hung", cause, advice)
+        }
     }
 }
 
