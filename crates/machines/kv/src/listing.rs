@@ -39,7 +39,7 @@ pub struct Listing<E: Engine> {
     total: Option<i64>,
     /// A key from which on the range has a known count. The outer `None`: it has not been looked up yet.
     tail: Option<Option<(Bytes, i64)>>,
-    /// The first key after the wanted pairs, once it was reached.
+    /// Where the next page begins: just after the last wanted pair, once that was reached.
     beyond: Option<Bytes>,
 }
 
@@ -124,9 +124,6 @@ impl<E: Engine> Listing<E> {
             if let Some((_, count)) = tail.take_if(|(from, _)| key >= *from) {
                 self.total = Some(self.count + count);
             }
-            if self.count == wanted && self.beyond.is_none() {
-                self.beyond = Some(key.clone());
-            }
             if let Some(total) = self.total.filter(|_| self.count >= wanted) {
                 self.count = total;
                 return Ok(false);
@@ -144,6 +141,9 @@ impl<E: Engine> Listing<E> {
             };
             if goes_on {
                 (keys_left, self.count) = (keys_left - 1, self.count + i64::from(exists));
+                if exists && self.count == wanted {
+                    self.beyond = Some([&key[..], b"\0"].concat().into());
+                }
             } else {
                 stopped_at = Some(key);
             }
@@ -165,7 +165,7 @@ impl<E: Engine> Listing<E> {
         let (counts, keys) =
             (self.reader.counts(), KeyRange::new(&self.request.key, &self.request.range_end));
         counts.remember(&keys, self.request.revision, self.count);
-        if let Some(beyond) = self.beyond.take().filter(|_| wanted > 0) {
+        if let Some(beyond) = self.beyond.take().filter(|_| self.count > wanted) {
             counts.remember(&keys.since(beyond), self.request.revision, self.count - wanted);
         }
     }

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, Scan, Space, View, WriteBatch};
+use storage::{EngineError, RowsAndTombstones, Scan, Space, View, WriteBatch};
 use types::{Buggify, buggify};
 
 use crate::arena::Arena;
@@ -171,6 +171,19 @@ impl<V: View> Store<V> {
             return base;
         }
         Box::new(Merged { base: base.peekable(), over: over.peekable() })
+    }
+
+    /// As [`scan`](Store::scan), with the tombstones of [`View::scan_with_tombstones`] unless changes lie over them.
+    pub(crate) fn scan_with_tombstones(
+        &self,
+        space: Space,
+        (low, high): (Bound<Bytes>, Bound<Bytes>),
+    ) -> RowsAndTombstones<'_> {
+        self.assert_shown(space);
+        if self.changes[usize::from(space.0)].range((low.clone(), high.clone())).next().is_none() {
+            return self.view.scan_with_tombstones(Scan { space, low, high, descending: false });
+        }
+        Box::new(self.scan(space, (low, high)).map(|row| row.map(|(key, value)| (key, Some(value)))))
     }
 
     /// Visits a whole space, ascending.

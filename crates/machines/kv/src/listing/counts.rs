@@ -2,6 +2,9 @@
 //!
 //! etcd's response to a page has the count of the whole range. The next page has the same end, so it takes the count of what the last one
 //! left. A count of another revision is corrected by the keys that history has created and deleted in between, if that is cheaper.
+//!
+//! A page leaves the count from just after its last key, where the next one begins. So no count of an earlier listing begins sooner, and
+//! among equals the nearest revision wins.
 
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -19,6 +22,9 @@ use crate::{EventKind, KeyRange, Revision};
 const COUNTS_MAX: usize = 256;
 const KEYS_MIN: i64 = 256;
 const BOUND_BYTES_MAX: usize = 1024;
+
+/// How many revisions of one range are kept, for listings that run side by side.
+const REVISIONS_MAX: usize = 8;
 
 /// The most changes that are read to correct a count. It is about one step of a long read.
 const CHANGES_MAX: i64 = 16_384;
@@ -43,7 +49,13 @@ impl Counts {
             return;
         }
         let mut counts = self.lock();
-        counts.retain(|known| (&known.from, known.end.as_ref()) != (from, end));
+        let is_same = |known: &Counted| (&known.from, known.end.as_ref()) == (from, end);
+        counts.retain(|known| !is_same(known) || known.revision != revision);
+        if counts.iter().filter(|known| is_same(known)).count() == REVISIONS_MAX
+            && let Some(oldest) = counts.iter().position(is_same)
+        {
+            counts.remove(oldest);
+        }
         if counts.len() == COUNTS_MAX {
             counts.pop_front();
         }
@@ -66,9 +78,23 @@ impl Counts {
             let is_near = (known.revision - revision).abs() <= known.changes_max();
             known.from >= from && known.end.as_ref() == end && has_history && is_near
         };
-        let known = self.lock().iter().filter(is_usable).min_by(|a, b| a.from.cmp(&b.from)).cloned();
-        let Some(known) = known else { return Ok(None) };
-        Ok(known.count_at(snapshot, revision)?.map(|count| (known.from, count)))
+        let distance = |known: &Counted| (known.revision - revision).abs();
+        let candidates = {
+            let counts = self.lock();
+            let usable = || counts.iter().filter(is_usable);
+            let longest = usable().min_by_key(|known| (&known.from, distance(known)));
+            // A few revisions may hold too many changes.
+            let nearest = usable().min_by_key(|known| (distance(known), &known.from));
+            let nearest =
+                nearest.filter(|it| longest.is_some_and(|longest| distance(it) < distance(longest)));
+            [longest.cloned(), nearest.cloned()]
+        };
+        for known in candidates.into_iter().flatten() {
+            if let Some(count) = known.count_at(snapshot, revision)? {
+                return Ok(Some((known.from, count)));
+            }
+        }
+        Ok(None)
     }
 
     pub(crate) fn clear(&self) {

@@ -2,27 +2,26 @@
 //!
 //! A key's pair in `LATEST` is what it held then if it is old enough; otherwise one of its pairs in `VERSIONS` may be. The cost of a key
 //! does not grow with the number of its versions: a long run of them is skipped by a seek.
+//!
+//! **Invariant** `NoLookAhead`: neither space is read further than one row beyond the key that is visited. Either may be all tombstones,
+//! after a deletion or a compaction, and a page must not pay for those that follow it.
 
-use std::cmp::Ordering;
 use std::iter::Peekable;
 use std::ops::Bound;
 
 use bytes::Bytes;
-use storage::{EngineError, View};
+use storage::{EngineError, RowsAndTombstones, View};
 
 use super::latest;
 use crate::layout::{
     LATEST, VERSIONS, parse_version_key, undecodable, version_bounds, version_bounds_since, version_key,
 };
 use crate::record::{OldPair, Pair};
-use crate::store::{Rows, Store};
+use crate::store::Store;
 use crate::{KeyRange, Revision};
 
 /// Versions that are passed over one by one before a seek is cheaper.
 const SKIPPED_MAX: usize = 32;
-
-/// A key, and its pair at the revision if it had one.
-type Found = (Bytes, Option<Pair>);
 
 /// The pair that a put of `revision` wrote: still the latest, or replaced since.
 pub(crate) fn written<V: View>(
@@ -57,31 +56,36 @@ pub(super) fn visit_past<V: View>(
         return visit(key.clone(), pair_at(store, key, revision)?).map(drop);
     }
     let (Some(latest_bounds), Some(bounds)) = (keys.bounds(), version_bounds(keys)) else { return Ok(()) };
-    let mut rows = store.scan(LATEST, latest_bounds);
-    let mut next_living = || -> Result<Option<Found>, EngineError> {
-        let Some((key, pair)) = rows.next().transpose()? else { return Ok(None) };
-        Ok(Some((key, Some(Pair::decode(pair)?).filter(|pair| pair.mod_revision <= revision))))
-    };
-    let mut versions =
-        Versions { store, high: bounds.1.clone(), rows: store.scan(VERSIONS, bounds).peekable(), revision };
-    let (mut living, mut old) = (next_living()?, versions.next_key()?);
+    let mut latest = store.scan_with_tombstones(LATEST, latest_bounds);
+    let rows = store.scan_with_tombstones(VERSIONS, bounds.clone()).peekable();
+    let mut versions = Versions { store, high: bounds.1, rows, revision };
+    let (mut next_latest, mut next_old) = (latest.next().transpose()?, versions.peek_key()?);
     loop {
-        let order = match (&living, &old) {
-            (Some((a, _)), Some((b, _))) => a.cmp(b),
-            (Some(_), None) => Ordering::Less,
-            (None, _) => Ordering::Greater,
-        };
-        let first = if order.is_le() { std::mem::replace(&mut living, next_living()?) } else { None };
-        let second = if order.is_ge() { std::mem::replace(&mut old, versions.next_key()?) } else { None };
-        let (key, pair) = match (first, second) {
-            (Some((key, living)), Some((_, old))) => (key, living.or(old)),
-            (Some(only), None) | (None, Some(only)) => only,
-            (None, None) => return Ok(()),
-        };
-        if !visit(key, pair)? {
+        let keys = next_latest.iter().map(|(key, _)| key).chain(&next_old);
+        let Some(key) = keys.min().cloned() else { return Ok(()) };
+        let mut found = Found::default();
+        if let Some((_, row)) = next_latest.take_if(|(next, _)| *next == key) {
+            found.has_row = row.is_some();
+            found.pair = row.map(Pair::decode).transpose()?.filter(|pair| pair.mod_revision <= revision);
+            next_latest = latest.next().transpose()?;
+        }
+        if next_old.as_ref() == Some(&key) {
+            versions.pass(&key, &mut found)?;
+            next_old = versions.peek_key()?;
+        }
+        if found.has_row && !visit(key, found.pair)? {
             return Ok(());
         }
     }
+}
+
+/// What the two spaces hold of one key.
+#[derive(Default)]
+struct Found {
+    /// If not, there are only tombstones. Those differ between replicas, so the key is not visited.
+    has_row: bool,
+    /// Its pair at the revision.
+    pair: Option<Pair>,
 }
 
 fn pair_at<V: View>(store: &Store<V>, key: &[u8], revision: Revision) -> Result<Option<Pair>, EngineError> {
@@ -100,34 +104,44 @@ fn visible(newest: Option<Bytes>, revision: Revision) -> Result<Option<Pair>, En
 /// Goes through `VERSIONS` key by key.
 struct Versions<'s, V> {
     store: &'s Store<V>,
-    rows: Peekable<Rows<'s>>,
+    rows: Peekable<RowsAndTombstones<'s>>,
     high: Bound<Bytes>,
     revision: Revision,
 }
 
 impl<V: View> Versions<'_, V> {
-    fn next_key(&mut self) -> Result<Option<Found>, EngineError> {
-        let Some((row, value)) = self.rows.next().transpose()? else { return Ok(None) };
-        let (key, modified) = parse_version_key(&row)?;
-        let end = version_key(&key, 0);
-        let newest = if modified <= self.revision {
-            Some(value)
-        } else {
-            self.skip_to(version_key(&key, self.revision));
-            self.next_below(&end).map(|(_, value)| value)
-        };
-        self.skip_to(end);
-        Ok(Some((key, visible(newest, self.revision)?)))
+    /// The key of the next row or tombstone.
+    fn peek_key(&mut self) -> Result<Option<Bytes>, EngineError> {
+        match self.rows.peek() {
+            None => Ok(None),
+            Some(Ok((row, _))) => Ok(Some(parse_version_key(row)?.0)),
+            Some(Err(error)) => Err(error.clone()),
+        }
     }
 
-    /// An error is left for the next call of `next_key`, which [`visit_past`] makes before it visits this key.
-    fn next_below(&mut self, end: &Bytes) -> Option<(Bytes, Bytes)> {
+    /// Passes the rows of `key`, and looks for its pair among them unless that is known.
+    fn pass(&mut self, key: &Bytes, found: &mut Found) -> Result<(), EngineError> {
+        let end = version_key(key, 0);
+        if found.pair.is_none() {
+            found.has_row |= matches!(self.rows.peek(), Some(Ok((_, Some(_)))));
+            self.skip_to(version_key(key, self.revision));
+            let newest = std::iter::from_fn(|| self.next_below(&end)).find_map(|(_, value)| value);
+            found.has_row |= newest.is_some();
+            found.pair = visible(newest, self.revision)?;
+        }
+        self.skip_to(end);
+        Ok(())
+    }
+
+    /// An error is left for the next call of `peek_key`, which [`visit_past`] makes before it visits this key.
+    fn next_below(&mut self, end: &Bytes) -> Option<(Bytes, Option<Bytes>)> {
         self.rows.next_if(|row| row.as_ref().is_ok_and(|(key, _)| key < end))?.ok()
     }
 
     fn skip_to(&mut self, row: Bytes) {
         if (0..SKIPPED_MAX).all(|_| self.next_below(&row).is_some()) {
-            self.rows = self.store.scan(VERSIONS, (Bound::Included(row), self.high.clone())).peekable();
+            let bounds = (Bound::Included(row), self.high.clone());
+            self.rows = self.store.scan_with_tombstones(VERSIONS, bounds).peekable();
         }
     }
 }

@@ -4,12 +4,12 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use storage::{EngineError, Scan, Space, View};
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, View};
 
 use super::layer::{Change, Layer, LayerScan, Version};
 use super::row_cache::RowCache;
 use super::sparse::{LIVE_MAX, Plan, SparseRanges};
-use super::tree::{RowOrTombstone, RowsAndTombstones, TreeView};
+use super::tree::{TreeView, living};
 
 /// A view of a [`Buffered`](super::Buffered) engine.
 #[derive(Clone)]
@@ -59,20 +59,24 @@ impl View for BufferedView {
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_> {
+        Box::new(self.scan_with_tombstones(scan).filter_map(living))
+    }
+
+    fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
         let keys = match self.sparse.plan(self.version, &scan) {
             Plan::LookUp(keys) => {
-                let look_up = move |key: Bytes| Ok(self.get(scan.space, &key)?.map(|value| (key, value)));
-                return Box::new(keys.into_iter().filter_map(move |key| look_up(key).transpose()));
+                let look_up = move |key: Bytes| self.get(scan.space, &key).map(|value| (key, value));
+                return Box::new(keys.into_iter().map(look_up));
             }
             Plan::ScanAndList => Some(Vec::new()),
             Plan::Scan => None,
         };
-        Box::new(Living { view: self, rows: self.merged(&scan), scan: Some(scan), keys, live: 0, dead: 0 })
+        Box::new(Counted { view: self, rows: self.merged(&scan), scan: Some(scan), keys, live: 0, dead: 0 })
     }
 }
 
-/// Leaves the tombstones out of a scan, and tells [`SparseRanges`] of them.
-struct Living<'a> {
+/// Counts the tombstones of a scan, and tells [`SparseRanges`] of them.
+struct Counted<'a> {
     view: &'a BufferedView,
     rows: RowsAndTombstones<'a>,
     /// `None` once it has ended or failed.
@@ -83,37 +87,32 @@ struct Living<'a> {
     dead: u64,
 }
 
-impl Iterator for Living<'_> {
-    type Item = Result<(Bytes, Bytes), EngineError>;
+impl Iterator for Counted<'_> {
+    type Item = RowOrTombstone;
 
     fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            match self.rows.next() {
-                Some(Ok(None)) => self.dead += 1,
-                Some(Ok(Some(row))) => {
-                    self.live += 1;
-                    self.keys.take_if(|_| self.live > LIVE_MAX);
-                    self.keys.iter_mut().for_each(|keys| keys.push(row.0.clone()));
-                    return Some(Ok(row));
-                }
-                Some(Err(error)) => {
-                    self.scan = None;
-                    return Some(Err(error));
-                }
-                None => {
-                    let (scan, BufferedView { sparse, version, .. }) = (self.scan.take()?, self.view);
-                    match &self.keys {
-                        Some(keys) => sparse.complete(*version, &scan, keys),
-                        None => sparse.scanned(&scan, self.live, self.dead),
-                    }
-                    return None;
+        let row = self.rows.next();
+        match &row {
+            Some(Ok((_, None))) => self.dead += 1,
+            Some(Ok((key, Some(_)))) => {
+                self.live += 1;
+                self.keys.take_if(|_| self.live > LIVE_MAX);
+                self.keys.iter_mut().for_each(|keys| keys.push(key.clone()));
+            }
+            Some(Err(_)) => self.scan = None,
+            None => {
+                let (scan, BufferedView { sparse, version, .. }) = (self.scan.take()?, self.view);
+                match &self.keys {
+                    Some(keys) => sparse.complete(*version, &scan, keys),
+                    None => sparse.scanned(&scan, self.live, self.dead),
                 }
             }
         }
+        row
     }
 }
 
-impl Drop for Living<'_> {
+impl Drop for Counted<'_> {
     fn drop(&mut self) {
         self.view.sparse.count_dead_rows(self.dead);
     }
@@ -136,13 +135,14 @@ impl Iterator for Merged<'_> {
             return self.base.next();
         };
         match self.base.peek() {
-            Some(Err(_) | Ok(None)) => return self.base.next(),
-            Some(Ok(Some((base, _)))) if is_before(base, key, descending) => return self.base.next(),
-            Some(Ok(Some((base, _)))) if base == key => drop(self.base.next()),
+            Some(Err(_)) => return self.base.next(),
+            Some(Ok((base, _))) if is_before(base, key, descending) => return self.base.next(),
+            Some(Ok((base, _))) if base == key => drop(self.base.next()),
             _ => {}
         }
         let key = key.clone();
-        Some(Ok(self.change(&key).map(|value| (key, value))))
+        let change = self.change(&key);
+        Some(Ok((key, change)))
     }
 }
 

@@ -12,11 +12,11 @@ use lsm_tree::merge::Merger;
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
 use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Slice, Table, TableId};
-use storage::{EngineError, Scan, Space, View};
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, View};
 
 use super::failure::{failed, is_damage};
 use super::old_tables::{Held, OldTables};
-use super::tree::{RowOrTombstone, RowsAndTombstones};
+use super::tree::living;
 
 /// Tables in the order of their keys, none of which reaches into another.
 type Run = Vec<Arc<Held>>;
@@ -135,12 +135,10 @@ impl View for LsmView {
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_> {
-        Box::new(self.scan_with_tombstones(scan).filter_map(Result::transpose))
+        Box::new(self.scan_with_tombstones(scan).filter_map(living))
     }
-}
 
-impl LsmView {
-    pub(super) fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
+    fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
         if scan.is_empty() {
             return Box::new(std::iter::empty());
         }
@@ -189,10 +187,7 @@ fn within<'a>(mut run: &'a [Arc<Held>], (low, high): &(Bound<Slice>, Bound<Slice
 }
 
 fn pair(row: &InternalValue) -> RowOrTombstone {
-    if row.is_tombstone() {
-        return Ok(None);
-    }
     let no_space = || EngineError { operation: "read", reason: "a key without its space".into() };
     let key = row.key.user_key.get(1..).ok_or_else(no_space)?;
-    Ok(Some((Bytes::copy_from_slice(key), Bytes::copy_from_slice(&row.value))))
+    Ok((Bytes::copy_from_slice(key), (!row.is_tombstone()).then(|| Bytes::copy_from_slice(&row.value))))
 }

@@ -26,7 +26,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use encryption::Keyring;
-use storage::{Engine, EngineError, MemEngine, MemView, Scan, Space, View, WriteBatch};
+use storage::{Engine, EngineError, MemEngine, MemView, RowsAndTombstones, Scan, Space, View, WriteBatch};
 
 pub use buffered::Buffered;
 pub use buffered_view::BufferedView;
@@ -225,6 +225,13 @@ impl View for StateView {
         match self {
             StateView::Disk(disk) => disk.scan(scan),
             StateView::Memory(memory) => memory.scan(scan),
+        }
+    }
+
+    fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
+        match self {
+            StateView::Disk(disk) => disk.scan_with_tombstones(scan),
+            StateView::Memory(memory) => memory.scan_with_tombstones(scan),
         }
     }
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use encryption::{Key, Keyring};
-use storage::{EngineError, Scan, Space, View};
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, View};
 
 use super::encrypted::{self, EncryptedTree, EncryptedView};
 use super::failure::damaged;
@@ -17,10 +17,6 @@ use crate::conversion::{ConversionError, DirectoryState};
 
 /// About what a load writes besides its rows. Asking for too much could make it wait for room that only its checkpoint would free.
 const LOAD_OVERHEAD_BYTES: u64 = 128 << 10;
-
-/// An item of a scan: a key and its value, or `None` for a removed key that had to be passed over.
-pub(super) type RowOrTombstone = Result<Option<(Bytes, Bytes)>, EngineError>;
-pub(super) type RowsAndTombstones<'a> = Box<dyn Iterator<Item = RowOrTombstone> + Send + 'a>;
 
 /// Each method is described at [`Lsm`].
 pub(super) enum Tree {
@@ -175,13 +171,6 @@ fn scrub_tables(tree: &Lsm, mut go_on: &mut dyn FnMut(u64) -> bool) {
 }
 
 impl TreeView {
-    pub(super) fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
-        match self {
-            TreeView::Plain(view) => view.scan_with_tombstones(scan),
-            TreeView::Encrypted(view) => view.scan_with_tombstones(scan),
-        }
-    }
-
     pub(super) fn waiting(&self) -> usize {
         match self {
             TreeView::Plain(view) => view.waiting(),
@@ -226,6 +215,18 @@ impl View for TreeView {
             TreeView::Encrypted(view) => view.scan(scan),
         }
     }
+
+    fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
+        match self {
+            TreeView::Plain(view) => view.scan_with_tombstones(scan),
+            TreeView::Encrypted(view) => view.scan_with_tombstones(scan),
+        }
+    }
+}
+
+/// Leaves a tombstone out of a scan.
+pub(super) fn living(row: RowOrTombstone) -> Option<Result<(Bytes, Bytes), EngineError>> {
+    row.map(|(key, value)| Some((key, value?))).transpose()
 }
 
 #[cfg(test)]

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use lsm_tree::table::filter::standard_bloom::Builder as Bloom;
-use storage::{EngineError, Scan, Space, View};
+use storage::{EngineError, RowOrTombstone, RowsAndTombstones, Scan, Space, View};
 
 use super::merger::Merger;
 use super::run::{Run, RunFiles};
 use crate::engine::lsm_view::prefixed;
-use crate::engine::tree::{RowOrTombstone, RowsAndTombstones};
+use crate::engine::tree::living;
 
 #[derive(Clone)]
 pub(in crate::engine) struct EncryptedView {
@@ -54,12 +54,10 @@ impl View for EncryptedView {
     }
 
     fn scan(&self, scan: Scan) -> Box<dyn Iterator<Item = Result<(Bytes, Bytes), EngineError>> + Send + '_> {
-        Box::new(self.scan_with_tombstones(scan).filter_map(Result::transpose))
+        Box::new(self.scan_with_tombstones(scan).filter_map(living))
     }
-}
 
-impl EncryptedView {
-    pub(in crate::engine) fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
+    fn scan_with_tombstones(&self, scan: Scan) -> RowsAndTombstones<'_> {
         if scan.is_empty() {
             return Box::new(std::iter::empty());
         }
@@ -82,8 +80,7 @@ impl Iterator for Rows<'_> {
             Err(error) => return Some(Err(error)),
         };
         self.merger = Some(merger);
-        let key = || Bytes::copy_from_slice(row.space_and_key().1);
-        Some(Ok(row.value().map(|value| (key(), Bytes::copy_from_slice(value)))))
+        Some(Ok((Bytes::copy_from_slice(row.space_and_key().1), row.value().map(Bytes::copy_from_slice))))
     }
 }
 
