@@ -77,6 +77,24 @@ async fn a_keep_alive_stream_renews_each_lease_it_is_asked_for() {
     );
 }
 
+/// Each request is a frame of its own, and they are more than h2 would hold unread in a large stream window.
+#[tokio::test]
+async fn a_burst_of_keep_alives_is_slowed_down_and_answered() {
+    const BURST: i64 = 40_000;
+    let server = TestServer::start().await;
+    let mut lease = LeaseClient::new(server.channel.clone());
+    let (ask, asked) = mpsc::channel(1);
+    let mut answers = lease.lease_keep_alive(ReceiverStream::new(asked)).await.unwrap().into_inner();
+    tokio::spawn(async move {
+        for id in 1..=BURST {
+            ask.send(pb::LeaseKeepAliveRequest { id }).await.unwrap();
+        }
+    });
+    for id in 1..=BURST {
+        assert_eq!(within(answers.message()).await.unwrap().unwrap().id, id);
+    }
+}
+
 #[tokio::test]
 async fn a_lease_that_nobody_renews_takes_its_keys_away() {
     let config = ServerConfig { election_timeout: Duration::from_millis(100), ..ServerConfig::default() };

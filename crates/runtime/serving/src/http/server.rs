@@ -22,9 +22,16 @@ use crate::routes::Pending;
 use crate::shutdown::Shutdown;
 
 /// HTTP/2 flow control: what a client may send before it must wait, for a stream and for its connection.
-/// One request of the largest size and its neighbours fit.
-const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
+///
+/// h2 charges each unread frame up to [`FRAME_CHARGE_BYTES`] against half of the connection's window, and closes the connection when
+/// that is spent. So a stream's window must fill first, even with the smallest messages: then a burst waits.
+const STREAM_WINDOW_BYTES: u32 = 256 << 10;
+const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+const FRAME_CHARGE_BYTES: u32 = 256;
+/// The prefix of an empty gRPC message.
+const MESSAGE_BYTES_MIN: u32 = 5;
+const _: () =
+    assert!(STREAM_WINDOW_BYTES / MESSAGE_BYTES_MIN * FRAME_CHARGE_BYTES <= CONNECTION_WINDOW_BYTES / 2);
 
 /// The limits and timeouts of an HTTP connection.
 #[derive(Clone, Copy, Debug)]
@@ -143,7 +150,7 @@ fn report(peer: SocketAddr, error: &(dyn std::error::Error + 'static)) {
     if went_away {
         tracing::debug!(%peer, reason, "a client went away");
     } else {
-        tracing::warn!(%peer, reason, "closed a client connection that spoke neither gRPC nor HTTP");
+        tracing::warn!(%peer, reason, "closed a client connection after an error in its HTTP or gRPC protocol");
     }
 }
 
