@@ -16,6 +16,9 @@ use crate::table::Table;
 /// The longest that `wait` blocks, which is below the time-outs of most HTTP clients and proxies.
 const POLL_MAX: Duration = Duration::from_secs(5);
 
+/// How long a renewal waits for a linearizable read before it asks the leader too.
+const READ_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// What a request needs to wait.
 #[derive(Clone)]
 pub(crate) struct Context {
@@ -47,14 +50,28 @@ pub(crate) fn renewal_interval(ttl_seconds: i64) -> Duration {
 /// Renews an entry's leases, and tells where it stands.
 pub(crate) async fn renew(table: &Table, id: EntryId) -> Result<Standing, LockError> {
     // A stale request must not keep a session alive. A local read comes first, because the other kind waits for entries to be applied.
-    if !table.read_local().is_ok_and(|queue| id.find(&queue).is_ok()) {
-        id.find(&table.read().await?)?;
-    }
+    let known = match table.read_local().and_then(|queue| id.find(&queue).cloned()) {
+        Ok(entry) => entry,
+        Err(_) => id.find(&table.read().await?)?.clone(),
+    };
     let ttl_seconds = table.renew(id.lease).await?;
-    let queue = table.read().await?;
+    let queue = read_with(table, &known).await?;
     let entry = id.find(&queue)?;
     table.renew_delay(entry).await?;
     Ok(Standing { member: queue.describe_entry(entry), ttl_seconds })
+}
+
+/// A queue that has `entry` only if it still exists. While a slow entry holds up reads, the leader vouches for it instead. The local copy
+/// may then show too much ahead of it, so a grant is never early.
+async fn read_with(table: &Table, entry: &Entry) -> Result<Queue, LockError> {
+    let confirmed = async {
+        tokio::time::sleep(READ_WAIT_MAX).await;
+        table.store.confirms(entry.key.clone(), entry.fence, entry.lease).await
+    };
+    tokio::select! {
+        queue = table.read() => queue,
+        true = confirmed => table.read_local(),
+    }
 }
 
 /// Renews, then waits a while for the grant, or for another place than the one that the caller knows.

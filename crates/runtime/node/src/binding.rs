@@ -1,5 +1,7 @@
 //! What a node must know of a state machine besides [`StateMachine`]: where it is stored, its timers, and hooks for its changes.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use consensus_dispatch::ProtocolNumber;
 use disk::StateEngine;
@@ -26,6 +28,15 @@ pub enum Source<M> {
     Engine(fn(StateEngine) -> Result<Applier<M>, Fatal>),
 }
 
+/// Subjects of renewals ([`Binding::subjects_of`]) that a command may end.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Undone {
+    /// This one.
+    One(Bytes),
+    /// All in this range.
+    Range(Range<Bytes>),
+}
+
 /// Binds a state machine to a node. Methods with a receiver run one at a time and in slot order, and hold up the next batch.
 pub trait Binding: Send + 'static {
     /// The machine.
@@ -45,8 +56,13 @@ pub trait Binding: Send + 'static {
         false
     }
 
-    /// The questions whose renewals this command may undo. They get no confirmation while it is committed and not applied.
-    fn renewals_undone_by(_command: &CommandOf<Self>) -> Vec<Bytes> {
+    /// Names what a renewal's confirmation vouches for, such as a lease.
+    fn subjects_of(question: &Bytes) -> Vec<Bytes> {
+        vec![question.clone()]
+    }
+
+    /// The subjects that this command may end. Their renewals get no confirmation while it is committed and not applied.
+    fn renewals_undone_by(_command: &CommandOf<Self>) -> Vec<Undone> {
         Vec::new()
     }
 

@@ -79,7 +79,7 @@ mod waiters;
 mod write_batcher;
 mod write_gate;
 
-pub use binding::{Binding, CommandOf, Source};
+pub use binding::{Binding, CommandOf, Source, Undone};
 pub use cluster::{Cluster, ClusterError, InitialMember, added_member_id, cluster_id, member_id};
 pub use config::{Config, Durability, GroupConfig, LeaseReads, Storage, check_peer_urls};
 pub use consensus::Standing;

@@ -8,11 +8,12 @@ use bytes::Bytes;
 use consensus::FaultModel;
 use consensus_dispatch::ProtocolNumber;
 use kv::{Alarm, AlarmKind, Caller, Changes, Command, LeaseChange, Proposal};
-use node::{Binding, Publication, Source};
+use node::{Binding, Publication, Source, Undone};
 use state_machine::{Content, Fatal, LeaderTimers, Output, StateMachine};
 use types::{Batch, Epoch, NodeId, Time, Wire};
 
 use crate::events::{AppliedEvents, Published};
+use crate::holders::{self, Holder};
 use crate::lease_timers::LeaseTimers;
 use crate::leases;
 use crate::migrations::Migrations;
@@ -61,11 +62,17 @@ impl Binding for KvBinding {
     }
 
     fn confirms_renewal(question: &Bytes, answer: &Bytes) -> bool {
-        leases::is_renewed(question, answer)
+        leases::is_renewed(question, answer) || holders::is_confirmed(question, answer)
     }
 
-    fn renewals_undone_by(proposal: &Proposal) -> Vec<Bytes> {
-        leases::renewals_undone_by(&proposal.command)
+    fn subjects_of(question: &Bytes) -> Vec<Bytes> {
+        Holder::from_bytes(question.clone())
+            .map_or_else(|_| vec![question.clone()], |holder| holder.subjects())
+    }
+
+    fn renewals_undone_by(proposal: &Proposal) -> Vec<Undone> {
+        let leases = leases::renewals_undone_by(&proposal.command).into_iter().map(Undone::One);
+        leases.chain(holders::undone_by(&proposal.command)).collect()
     }
 
     fn opened(&mut self, machine: &Machine, protocol: ProtocolNumber) {

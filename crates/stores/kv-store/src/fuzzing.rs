@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use types::fuzzing::one_form;
 
+use crate::Holder;
 use crate::leases::{LeaseAnswer, LeaseQuestion};
 
 /// Questions about leases, and their answers, have one form.
@@ -12,5 +13,6 @@ use crate::leases::{LeaseAnswer, LeaseQuestion};
 pub fn lease_talk(data: &[u8]) {
     one_form::<LeaseQuestion>(data);
     one_form::<LeaseAnswer>(data);
+    one_form::<Holder>(data);
     LeaseAnswer::times(Bytes::copy_from_slice(data)).ok();
 }

@@ -15,6 +15,7 @@ use types::{Slot, Wire};
 use crate::Machine;
 use crate::applied::Applied;
 use crate::events::Subscription;
+use crate::holders::Holder;
 use crate::leases::{LeaseAnswer, LeaseQuestion, LeaseTimes};
 use crate::metrics::StoreMetrics;
 use crate::shared::Shared;
@@ -150,6 +151,15 @@ impl Handle {
                 Ok(_) | Err(_) => return Err(ReadError::TimedOut),
             }
         }
+    }
+
+    /// Whether the leader confirms that a key exists. Unlike a read, this waits only for entries that may end the key. `false` proves
+    /// nothing. A leader from before `Feature::OutboxCursors` gives no answer.
+    ///
+    /// # Errors
+    /// [`ReadError`] if no leader answered in time.
+    pub async fn confirm_holder(&self, holder: &Holder, timeout: Duration) -> Result<bool, ReadError> {
+        self.ask_leader(holder.to_bytes(), timeout, |answer| bool::from_bytes(answer).ok()).await
     }
 
     /// From now on, while this member leads, it writes the remaining time of long leases to the log every few minutes.

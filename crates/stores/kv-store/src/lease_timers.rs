@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use kv::{Caller, Changes, Command, LeaseChange, LeaseId, Lessor, Proposal};
+use node::StateEngine;
 use state_machine::{Fatal, Feature, LeaderTimers, StateMachine};
 use types::{Now, Time, Wire};
 
 use crate::Machine;
+use crate::holders::Holder;
 use crate::leases::LeaseQuestion;
 use crate::shared::Shared;
 
@@ -34,6 +36,8 @@ pub(crate) struct LeaseTimers {
     revoking: Option<LeaseId>,
     /// Whether the active version has checkpoints.
     has_checkpoints: bool,
+    /// For questions about holders, while this member leads.
+    reader: Option<kv::Reader<StateEngine>>,
     shared: Arc<Shared>,
 }
 
@@ -44,6 +48,7 @@ impl LeaseTimers {
             revoke_at: Time(0),
             revoking: None,
             has_checkpoints: false,
+            reader: None,
             shared,
         }
     }
@@ -62,10 +67,12 @@ impl LeaderTimers<Machine> for LeaseTimers {
         for (id, remaining_seconds) in reader.lease_checkpoints().map_err(kv::ReadError::into_fatal)? {
             self.lessor.resume(now.mono, id, remaining_seconds);
         }
+        self.reader = Some(reader.clone());
         Ok(())
     }
 
     fn follow(&mut self) {
+        self.reader = None;
         self.lessor.demote();
     }
 
@@ -107,6 +114,9 @@ impl LeaderTimers<Machine> for LeaseTimers {
     }
 
     fn answer(&mut self, now: Now, question: Bytes) -> Option<Bytes> {
+        if let Ok(holder) = Holder::from_bytes(question.clone()) {
+            return Some(holder.is_in(self.reader.as_ref()?).to_bytes());
+        }
         Some(LeaseQuestion::from_bytes(question).ok()?.answer(&mut self.lessor, now.mono).to_bytes())
     }
 }

@@ -16,6 +16,7 @@ mod events;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
 mod handle;
+mod holders;
 mod lease_timers;
 mod leases;
 mod metrics;
@@ -34,6 +35,7 @@ pub use binding::KvBinding;
 pub use defragment::DefragmentError;
 pub use events::{AppliedEvents, Next, Subscription};
 pub use handle::{Handle, NodeStatus};
+pub use holders::Holder;
 pub use leases::LeaseTimes;
 pub use prefix_quotas::PrefixQuota;
 pub use running::Node;

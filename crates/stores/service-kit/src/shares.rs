@@ -20,7 +20,7 @@ use crate::store::Store;
 
 /// What the engine stores for a row besides its key and value.
 const ROW_OVERHEAD_BYTES: i64 = 64;
-const PAGE_ROWS: usize = 64;
+const PAGE_BYTES: usize = 1 << 20;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 const CONSUL_KEYS: &str = "registry/kv/v1/entry/";
@@ -149,14 +149,13 @@ impl Shares {
 impl Usage {
     fn count(system: &Store, revision: kv::Revision) -> Result<Usage, StoreError> {
         let mut usage = Usage::default();
-        let (_, all) =
-            system.range_local(&RangeRequest { revision, keys_only: true, ..ops::prefix_range("") })?;
-        for page in all.kvs.chunks(PAGE_ROWS) {
-            let range_end = [&page[page.len() - 1].key[..], b"\0"].concat().into();
-            let range = RangeRequest { revision, range_end, ..ops::key_range(page[0].key.clone()) };
-            system.range_local(&range)?.1.kvs.iter().for_each(|row| usage.add(row, 1));
+        let mut rest = RangeRequest { revision, ..ops::prefix_range("") };
+        loop {
+            let page = system.page_local(rest.clone(), PAGE_BYTES)?;
+            page.iter().for_each(|row| usage.add(row, 1));
+            let Some(last) = page.last() else { return Ok(usage) };
+            rest.key = [&last.key[..], b"\0"].concat().into();
         }
-        Ok(usage)
     }
 
     fn add(&mut self, row: &KeyValue, times: i64) {

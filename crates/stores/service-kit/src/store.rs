@@ -9,7 +9,8 @@ use kv::{
     Caller, Command, KeyValue, KvError, LeaseId, Need, RangeRequest, RangeResponse, RequestOp, Response,
     Revision, TxnRequest, TxnResponse,
 };
-use kv_store::{Handle, LeaseTimes, StateEngine};
+use kv_store::{Handle, Holder, LeaseTimes, StateEngine};
+use node::Feature;
 
 use crate::error::StoreError;
 use crate::ops;
@@ -102,6 +103,17 @@ impl Store {
         Ok(self.reader().range(request)?)
     }
 
+    /// The first rows of a range as this member has applied them: about `bytes_max` bytes, and at least one. Unlike a range with a
+    /// limit, it does not count the rows that follow.
+    pub fn page_local(&self, request: RangeRequest, bytes_max: usize) -> Result<Vec<KeyValue>, StoreError> {
+        Ok(self.reader().list(request)?.page(bytes_max)?.part.kvs)
+    }
+
+    /// The keyspace's quota; 0 if it has none.
+    pub fn quota_bytes(&self) -> u64 {
+        self.limits.quota_bytes
+    }
+
     /// A linearizable read of one key.
     pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>, StoreError> {
         Ok(self.range(&ops::key_range(key)).await?.1.kvs.pop())
@@ -188,6 +200,14 @@ impl Store {
             self.permit(&[Need::User, Need::WriteLease(id)])?;
             Ok(self.handle.lease_renew(id, self.limits.timeout).await?)
         })
+    }
+
+    /// Whether the leader confirms that a key exists as it was created, on this lease. That does not wait for slow entries about other
+    /// keys, as a read does. `false` proves nothing.
+    pub async fn confirms(&self, key: Bytes, create_revision: Revision, lease: LeaseId) -> bool {
+        let holder = Holder { key, create_revision, lease };
+        self.handle.version().has(Feature::OutboxCursors)
+            && self.handle.confirm_holder(&holder, self.limits.timeout).await == Ok(true)
     }
 
     /// How long a lease still has; `None` if it has ended.

@@ -39,7 +39,9 @@ impl<P: Driven> CoreThread<P> {
         let Some(timers) = self.shared.timers.get() else { return };
         self.waiters.answer_early(now.mono, &self.peers, &mut |question, epoch, read_index| {
             let may_answer = leads_in(self.core.status()) == Some(epoch)
-                && self.unapplied.may_overtake(question, read_index, &|payload| timers.undone_by(payload));
+                && self.unapplied.may_overtake(&timers.subjects_of(question), read_index, &|payload| {
+                    timers.undone_by(payload)
+                });
             // The timers are asked again, because they may have seen a revoke since the renewal arrived.
             let answer = may_answer.then(|| timers.answer(epoch, question)).flatten();
             answer.filter(|answer| timers.confirms_renewal(question, answer))

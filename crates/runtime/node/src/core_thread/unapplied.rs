@@ -3,17 +3,21 @@
 //! They are decoded only when a renewal has waited too long for them, and then each once.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 use consensus::{CommittedEntry, EntryKind};
 use types::Slot;
 
+use crate::binding::Undone;
+
 #[derive(Default)]
 pub(super) struct Unapplied {
     /// The payloads of the entries that have not been decoded.
     unread: VecDeque<(Slot, Bytes)>,
-    /// The renewals that the other entries may undo, each with the last slot that does.
+    /// The subjects that the other entries may end, each with the last slot that does.
     undone: BTreeMap<Bytes, Slot>,
+    undone_ranges: Vec<(Range<Bytes>, Slot)>,
     /// The last slot that was noted.
     last: Slot,
 }
@@ -33,18 +37,28 @@ impl Unapplied {
             self.unread.pop_front();
         }
         self.undone.retain(|_, slot| *slot > applied);
+        self.undone_ranges.retain(|(_, slot)| *slot > applied);
     }
 
-    /// Whether all entries up to `upto` are known, and no known entry may undo `renewal`. `undone_by` lists what a payload may undo.
+    /// Whether all entries up to `upto` are known, and no known entry may end one of `subjects`. `undone_by` lists what a payload may end.
     pub(super) fn may_overtake(
         &mut self,
-        renewal: &Bytes,
+        subjects: &[Bytes],
         upto: Slot,
-        undone_by: &dyn Fn(Bytes) -> Vec<Bytes>,
+        undone_by: &dyn Fn(Bytes) -> Vec<Undone>,
     ) -> bool {
         for (slot, payload) in self.unread.drain(..) {
-            self.undone.extend(undone_by(payload).into_iter().map(|renewal| (renewal, slot)));
+            for undone in undone_by(payload) {
+                match undone {
+                    Undone::One(subject) => self.undone.extend([(subject, slot)]),
+                    Undone::Range(subjects) => self.undone_ranges.push((subjects, slot)),
+                }
+            }
         }
-        upto <= self.last && !self.undone.contains_key(renewal)
+        let is_undone = |subject: &Bytes| {
+            self.undone.contains_key(subject)
+                || self.undone_ranges.iter().any(|(range, _)| range.contains(subject))
+        };
+        upto <= self.last && !subjects.iter().any(is_undone)
     }
 }

@@ -10,7 +10,7 @@ use types::{Now, Time, Wire};
 
 use super::tests::configs;
 use crate::toy::{Append, Toy};
-use crate::{Binding, Node, ReadError, Source};
+use crate::{Binding, Node, ReadError, Source, Undone};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 const RENEW: Bytes = Bytes::from_static(b"renew");
@@ -61,8 +61,12 @@ impl Binding for Stalling {
         *question == RENEW
     }
 
-    fn renewals_undone_by(command: &Append) -> Vec<Bytes> {
-        Vec::from_iter((*command == REVOKE).then_some(RENEW))
+    fn renewals_undone_by(command: &Append) -> Vec<Undone> {
+        match &command[..] {
+            b"revoke" => vec![Undone::One(RENEW)],
+            [b'-', from, end] => vec![Undone::Range(vec![*from].into()..vec![*end].into())],
+            _ => Vec::new(),
+        }
     }
 
     fn before_apply(&mut self, _: &mut Toy) {
@@ -107,4 +111,14 @@ async fn a_renewal_counts_and_is_confirmed_while_an_entry_stalls_and_other_quest
 async fn a_renewal_is_not_confirmed_while_a_committed_revoke_stalls() {
     let questions = [RENEW; 2].map(|question| (question, Duration::from_millis(500)));
     assert_eq!(are_answered_during(REVOKE, questions).await, [false, false]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stalled_deletion_holds_back_only_the_renewals_in_its_range() {
+    let questions = |timeout| [RENEW; 2].map(|question| (question, timeout));
+    assert_eq!(are_answered_during("-ar".into(), questions(WAIT_MAX)).await, [true, true]);
+    assert_eq!(
+        are_answered_during("-rs".into(), questions(Duration::from_millis(500))).await,
+        [false, false]
+    );
 }

@@ -18,7 +18,7 @@ use state_machine::{Fatal, LeaderTimers};
 use types::{Batch, Epoch, Wire};
 
 use super::Clock;
-use crate::binding::{Binding, CommandOf};
+use crate::binding::{Binding, CommandOf, Undone};
 use crate::inputs::NOT_LEADER;
 
 /// The timers as the core thread uses them, with the machine's type erased.
@@ -29,8 +29,11 @@ pub(crate) trait Answers: Send + Sync {
     /// See [`Binding::confirms_renewal`].
     fn confirms_renewal(&self, question: &Bytes, answer: &Bytes) -> bool;
 
+    /// See [`Binding::subjects_of`].
+    fn subjects_of(&self, question: &Bytes) -> Vec<Bytes>;
+
     /// [`Binding::renewals_undone_by`] of each command in an entry's payload.
-    fn undone_by(&self, payload: Bytes) -> Vec<Bytes>;
+    fn undone_by(&self, payload: Bytes) -> Vec<Undone>;
 }
 
 pub(crate) struct SharedTimers<B: Binding> {
@@ -77,7 +80,11 @@ impl<B: Binding> Answers for SharedTimers<B> {
         B::confirms_renewal(question, answer)
     }
 
-    fn undone_by(&self, payload: Bytes) -> Vec<Bytes> {
+    fn subjects_of(&self, question: &Bytes) -> Vec<Bytes> {
+        B::subjects_of(question)
+    }
+
+    fn undone_by(&self, payload: Bytes) -> Vec<Undone> {
         // What cannot be decoded changes nothing.
         let commands = Batch::from_bytes(payload).into_iter().flat_map(|batch| batch.commands);
         let commands = commands.filter_map(|command| CommandOf::<B>::from_bytes(command.body).ok());

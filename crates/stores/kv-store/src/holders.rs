@@ -1,0 +1,170 @@
+//! Confirms that a key, such as a lock's, still exists while a slow entry keeps reads waiting.
+//!
+//! The leader looks the key up in what it has applied. Like a lease's renewal, that answer may overtake the committed entries that wait,
+//! unless one of them may end the key.
+//!
+//! **Invariant** `NoHolderAfterRevoke`: a key is confirmed only if no committed entry may have deleted it or moved it to another lease.
+
+use bytes::Bytes;
+use kv::{BranchCommand, Command, KeyRange, LeaseId, Need, RangeRequest, RequestOp, Revision};
+use node::{StateEngine, Undone};
+use types::{Reader, Wire, WireError};
+
+use crate::leases::LeaseQuestion;
+
+/// Begins the question, and the subject of a key. The lower tags are those of [`LeaseQuestion`].
+const TAG: u8 = 2;
+
+/// One life of a key, on one lease. It is the question, and its answer is a `bool`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Holder {
+    /// The key.
+    pub key: Bytes,
+    /// The revision that created it.
+    pub create_revision: Revision,
+    /// The lease that it is attached to.
+    pub lease: LeaseId,
+}
+
+impl Holder {
+    /// Whether it is in the applied state, where no prepared branch is about to write it.
+    pub(crate) fn is_in(&self, reader: &kv::Reader<StateEngine>) -> bool {
+        // First, because a branch releases a key only after it has written it.
+        if !reader.blockers(|| vec![Need::Read(&self.key, &[])]).is_empty() {
+            return false;
+        }
+        let request = RangeRequest { key: self.key.clone(), keys_only: true, ..RangeRequest::default() };
+        let is_same =
+            |kv: &kv::KeyValue| kv.create_revision == self.create_revision && kv.lease == self.lease;
+        reader.range(&request).is_ok_and(|(_, found)| found.kvs.iter().any(is_same))
+    }
+
+    /// See [`node::Binding::subjects_of`].
+    pub(crate) fn subjects(&self) -> Vec<Bytes> {
+        vec![subject(&self.key), LeaseQuestion::Renew(self.lease).to_bytes()]
+    }
+}
+
+impl Wire for Holder {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.push(TAG);
+        self.key.encode(out);
+        self.create_revision.encode(out);
+        self.lease.encode(out);
+    }
+
+    fn decode(input: &mut Reader) -> Result<Holder, WireError> {
+        match u8::decode(input)? {
+            TAG => Ok(Holder {
+                key: Bytes::decode(input)?,
+                create_revision: Revision::decode(input)?,
+                lease: LeaseId::decode(input)?,
+            }),
+            tag => Err(WireError::Tag { what: "question about a holder", tag }),
+        }
+    }
+}
+
+/// Whether an answer confirms a holder.
+pub(crate) fn is_confirmed(question: &Bytes, answer: &Bytes) -> bool {
+    question.first() == Some(&TAG) && bool::from_bytes(answer.clone()) == Ok(true)
+}
+
+/// The keys that a command may write or delete. Those that go with a lease are covered by that lease's subject.
+pub(crate) fn undone_by(command: &Command) -> Vec<Undone> {
+    match command {
+        Command::Put(put) => vec![Undone::One(subject(&put.key))],
+        Command::DeleteRange(delete) => Vec::from_iter(range(&delete.key, &delete.range_end)),
+        Command::Txn(txn) => undone_by_txn(txn),
+        Command::Branch(BranchCommand::Prepare(prepare)) => {
+            prepare.writes.iter().map(|write| Undone::One(subject(&write.key))).collect()
+        }
+        Command::Import(_) => Vec::from_iter(range(&Bytes::new(), &Bytes::from_static(b"\0"))),
+        // A branch that finishes was prepared before: by an entry that waits too, or in the applied state.
+        Command::Branch(BranchCommand::Finish { .. } | BranchCommand::Forget(_))
+        | Command::Compact { .. }
+        | Command::LeaseGrant { .. }
+        | Command::LeaseRevoke { .. }
+        | Command::LeaseExpire { .. }
+        | Command::LeaseCheckpoint { .. }
+        | Command::PublishMember(_)
+        | Command::Auth(_)
+        | Command::Alarm { .. }
+        | Command::Cluster(_) => Vec::new(),
+    }
+}
+
+fn undone_by_txn(txn: &kv::TxnRequest) -> Vec<Undone> {
+    let undone_by_operation = |operation: &RequestOp| match operation {
+        RequestOp::Range(_) => Vec::new(),
+        RequestOp::Put(put) => vec![Undone::One(subject(&put.key))],
+        RequestOp::DeleteRange(delete) => Vec::from_iter(range(&delete.key, &delete.range_end)),
+        RequestOp::Txn(nested) => undone_by_txn(nested),
+    };
+    txn.success.iter().chain(&txn.failure).flat_map(undone_by_operation).collect()
+}
+
+fn range(key: &Bytes, range_end: &Bytes) -> Option<Undone> {
+    match KeyRange::new(key, range_end) {
+        KeyRange::Empty => None,
+        KeyRange::Point(key) => Some(Undone::One(subject(&key))),
+        KeyRange::Between(from, end) => Some(Undone::Range(subject(&from)..subject(&end))),
+        KeyRange::From(from) => Some(Undone::Range(subject(&from)..Bytes::from_static(&[TAG + 1]))),
+    }
+}
+
+fn subject(key: &[u8]) -> Bytes {
+    [&[TAG], key].concat().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use kv::{BranchWrite, DeleteRangeRequest, Prepare, PutRequest, TxnRequest};
+    use node::Binding;
+
+    use super::*;
+    use crate::KvBinding;
+
+    #[test]
+    fn a_holder_is_not_confirmed_ahead_of_any_command_that_may_end_it() {
+        let question = Holder { key: "job/7".into(), create_revision: 5, lease: 7 }.to_bytes();
+        let delete = |key: &'static str, end: &'static str| DeleteRangeRequest {
+            key: key.into(),
+            range_end: end.into(),
+            prev_kv: false,
+        };
+        let put = |key: &'static str| PutRequest { key: key.into(), ..PutRequest::default() };
+        let nested = |operation| {
+            let inner = TxnRequest { failure: vec![operation], ..TxnRequest::default() };
+            Command::Txn(TxnRequest { success: vec![RequestOp::Txn(inner)], ..TxnRequest::default() })
+        };
+        let prepare = |key: &'static str| {
+            let writes = vec![BranchWrite { key: key.into(), value: None }];
+            Command::Branch(BranchCommand::Prepare(Prepare { writes, ..Prepare::default() }))
+        };
+        for (command, may_end) in [
+            (Command::DeleteRange(delete("job/7", "")), true),
+            (Command::DeleteRange(delete("job/", "job0")), true),
+            (Command::DeleteRange(delete("a", "\0")), true),
+            (Command::DeleteRange(delete("a", "job/7")), false),
+            (Command::DeleteRange(delete("job/8", "\0")), false),
+            (Command::Put(put("job/7")), true),
+            (Command::Put(put("job/8")), false),
+            (nested(RequestOp::DeleteRange(delete("j", "k"))), true),
+            (nested(RequestOp::Put(put("other"))), false),
+            (prepare("job/7"), true),
+            (prepare("other"), false),
+            (Command::LeaseRevoke { id: 7 }, true),
+            (Command::LeaseExpire { ids: vec![6, 7] }, true),
+            (Command::LeaseRevoke { id: 8 }, false),
+        ] {
+            let subjects = KvBinding::subjects_of(&question);
+            let ends = |undone: &Undone| match undone {
+                Undone::One(subject) => subjects.contains(subject),
+                Undone::Range(range) => subjects.iter().any(|subject| range.contains(subject)),
+            };
+            let undone = KvBinding::renewals_undone_by(&command.clone().by(kv::Caller::Server));
+            assert_eq!(undone.iter().any(ends), may_end, "{command:?}");
+        }
+    }
+}
