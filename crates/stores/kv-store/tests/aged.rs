@@ -2,7 +2,7 @@
 //!
 //! A seed chooses the history. Work is counted in lookups, seeks, rows and tombstones of the real engine.
 
-#![cfg(test)]
+#![allow(clippy::unwrap_used, reason = "helpers of tests are tests")]
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
