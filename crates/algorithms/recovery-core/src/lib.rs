@@ -1,3 +1,4 @@
 //! The decisions of the continuous archive, of restores and of mirrors, as pure state machines.
 
 pub mod mirror;
+pub mod scheduled_backups;

@@ -1,13 +1,9 @@
-//! A whole keyspace as one byte stream, with the pages of `backup`: `(length:u32 rows)*`.
+//! Loads a whole keyspace from one byte stream, with the pages of `backup`: `(length:u32 rows)*`.
 
-use std::io;
-
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, BytesMut};
 use eventual_store::{Row, Source, Store, Stores};
-use futures_util::stream::try_unfold;
-use http_body_util::{BodyExt, StreamBody};
-use hyper::body::Frame;
-use service_kit::{ApiError, Backup};
+use http_body_util::BodyExt;
+use service_kit::{ApiError, Importer};
 use serving::http::Body;
 use serving::routes::Pending;
 use types::Wire;
@@ -17,16 +13,12 @@ use crate::refusal;
 
 const LENGTH_BYTES: usize = size_of::<u32>();
 
-/// Backs up the eventual keyspaces of a member.
+/// Restores the eventual keyspaces of a member.
 pub struct EventualBackup(pub Stores);
 
-impl Backup for EventualBackup {
+impl Importer for EventualBackup {
     fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
         Box::pin(is_empty(&self.0, keyspace))
-    }
-
-    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
-        Box::pin(export(&self.0, keyspace))
     }
 
     fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {
@@ -47,19 +39,7 @@ async fn is_empty(stores: &Stores, keyspace: &str) -> Result<bool, ApiError> {
     Ok(true)
 }
 
-/// Every key with its versions, merged from all members. The stream fails if one does not answer.
-async fn export(stores: &Stores, keyspace: &str) -> Result<Body, ApiError> {
-    let pages = try_unfold((open(stores, keyspace).await?, Some(0)), |(store, cursor)| async move {
-        let Some(start) = cursor else { return Ok(None) };
-        let page = store.list(start, Source::Complete).await.map_err(io::Error::other)?;
-        let rows = page.rows.to_bytes();
-        let framed = Bytes::from([&(rows.len() as u32).to_le_bytes()[..], &rows].concat());
-        Ok(Some((Frame::data(framed), (store, page.next))))
-    });
-    Ok(StreamBody::new(pages).boxed_unsync())
-}
-
-/// Merges what [`export`] has produced into a keyspace, page by page.
+/// Merges the pages of an export into a keyspace, page by page.
 async fn import(stores: &Stores, keyspace: &str, mut data: Body) -> Result<(), ApiError> {
     let (store, mut pending) = (open(stores, keyspace).await?, BytesMut::new());
     while let Some(frame) = data.frame().await {

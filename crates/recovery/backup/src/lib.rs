@@ -6,18 +6,18 @@
 //!   data directories ──▶ stopped ──▶ althing snapshot save --data-dir
 //! ```
 //!
-//! **Invariant:** a file either has every write that was acknowledged before it was begun, or names its gaps. The files of
+//! **Invariant** (`GapsAreNamed`): a file either has every write that was acknowledged before it was begun, or names its gaps. The files of
 //! one backup are from one [`Cut`](streams::Cut), or name that as a gap.
 //!
 //! Not here: the models' formats (their [`Exporter`](keyspaces::export::Exporter)), and verifying and restoring files (`migrate`).
 
+mod any_model;
 mod backups;
 mod file;
 mod repair;
 mod routes;
 mod schedule;
 mod stopped;
-mod streamed;
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use member::{Context, Setup};
 use report::failure::Failure;
 use streams::Cluster;
 
-pub use file::with_checksum;
+pub use file::{keyspace_file, with_checksum};
 pub use stopped::StoppedMembers;
 
 /// Serves the routes and the other members' calls, and takes backups if `--backup-to` asks for them.
@@ -33,13 +33,14 @@ pub use stopped::StoppedMembers;
 /// # Errors
 /// The settings for S3 are not usable.
 pub fn start(context: &Context, setup: &mut Setup) -> Result<Arc<Cluster>, Failure> {
-    let cluster =
-        Cluster::start(context.host.clone(), context.keyspaces.clone(), streamed::exporters(context));
+    let cluster = Cluster::start(context.host.clone(), context.keyspaces.clone());
     let backups = backups::Backups::start(cluster.clone());
     setup.routes.push(repair::start(&cluster));
     setup.add(routes::routes(&backups, context.config.allows_anonymous_backups), backups.clone());
+    setup.routes.extend(any_model::routes(context, cluster.clone()));
+    let run = schedule::Run::start(&cluster);
     if let Some(settings) = &context.config.backup {
-        setup.collectors.push(schedule::start(backups, settings)?);
+        setup.collectors.push(schedule::start(backups, run, settings)?);
     }
     Ok(cluster)
 }

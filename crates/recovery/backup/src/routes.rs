@@ -135,12 +135,7 @@ async fn export(
         Some(cut) => backups.cluster.export_from(backups.offered(&cut, &name), &name, is_anonymous).await,
         None => backups.cluster.export(&name, is_anonymous).await,
     };
-    let export = export.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => ApiError::not_found(error),
-        io::ErrorKind::PermissionDenied => ApiError::denied(error),
-        io::ErrorKind::Unsupported => not_upgraded(error),
-        _ => ApiError::unavailable(error),
-    })?;
+    let export = export.map_err(export_refusal)?;
     caller.audit(format_args!("exported the keyspace {name}"));
     let mut response = Response::builder().header(header::CONTENT_TYPE, MEDIA_TYPE);
     for gap in &export.gaps {
@@ -214,6 +209,15 @@ async fn replace(cluster: Arc<Cluster>, caller: Identity, request: Request<Body>
     // Otherwise a member could still acknowledge a write to the old data after this answer.
     keyspaces.await_gone(&with).await;
     Ok(json::ok(&serde_json::json!({})))
+}
+
+pub(crate) fn export_refusal(error: io::Error) -> ApiError {
+    match error.kind() {
+        io::ErrorKind::NotFound => ApiError::not_found(error),
+        io::ErrorKind::PermissionDenied => ApiError::denied(error),
+        io::ErrorKind::Unsupported => not_upgraded(error),
+        _ => ApiError::unavailable(error),
+    }
 }
 
 fn refusal(error: KeyspaceError) -> ApiError {

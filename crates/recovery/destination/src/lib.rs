@@ -32,7 +32,7 @@ pub use backups::{Stored, new_name, time_of};
 pub use error::DestinationError;
 pub use housekeeping::{is_fence, is_housekeeping};
 use http_client::Route;
-pub use manifest::{KnownRevision, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
+pub use manifest::{FileFormat, KnownRevision, MANIFEST_BYTES_MAX, Source, file_name, manifest_of, subject};
 pub use reading::Listed;
 pub use scratch::private_directory;
 

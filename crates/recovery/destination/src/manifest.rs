@@ -33,6 +33,34 @@ pub struct KnownRevision {
     pub time_ms: i64,
 }
 
+/// The format of a keyspace's file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileFormat {
+    /// etcd's snapshot.
+    Etcd,
+    /// The pages of an eventual keyspace.
+    Eventual,
+    /// Redis's RDB.
+    Rdb,
+    /// The nodes and sessions of a ZooKeeper keyspace.
+    Znodes,
+    /// The data of any other model, as [`api_types::backup`] has it.
+    Keyspace,
+}
+
+impl FileFormat {
+    /// The format in which a model's keyspaces are saved.
+    pub fn of(model: &str) -> FileFormat {
+        match model {
+            ETCD => FileFormat::Etcd,
+            EVENTUAL => FileFormat::Eventual,
+            "redis" => FileFormat::Rdb,
+            "zookeeper" => FileFormat::Znodes,
+            _ => FileFormat::Keyspace,
+        }
+    }
+}
+
 /// The name of a keyspace's file in a backup.
 ///
 /// # Errors
@@ -40,12 +68,12 @@ pub struct KnownRevision {
 pub fn file_name(Entry { name, model, .. }: &Entry) -> crate::Result<String> {
     keyspaces::check_name(name)
         .map_err(|rule| DestinationError::InvalidName { name: name.clone(), rule: rule.to_string() })?;
-    let extension = match model.as_str() {
-        ETCD => "db",
-        EVENTUAL => "eventual",
-        "redis" => "rdb",
-        "zookeeper" => "znodes",
-        _ => "keyspace",
+    let extension = match FileFormat::of(model) {
+        FileFormat::Etcd => "db",
+        FileFormat::Eventual => "eventual",
+        FileFormat::Rdb => "rdb",
+        FileFormat::Znodes => "znodes",
+        FileFormat::Keyspace => "keyspace",
     };
     Ok(format!("{name}.{extension}"))
 }

@@ -15,7 +15,7 @@ use keyspaces::{GroupId, RunningGroup};
 use rpc::{Codec, Method, StreamMethod};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
-use types::{NodeId, Slot};
+use types::{NodeId, Slot, assert_invariant};
 
 use crate::cluster::Cluster;
 use crate::error::{CallError, ReplicaError};
@@ -131,7 +131,11 @@ impl Cluster {
         let runs = |group| self.replicas.keyspaces.group(group).is_some_and(|group| !group.node.has_failed());
         loop {
             tokio::time::sleep(LEASE / 4).await;
-            self.kept().retain(|(_, group), kept| kept.until > Instant::now() && runs(*group));
+            let mut captures = self.kept();
+            let now = Instant::now();
+            captures.retain(|(_, group), kept| kept.until > now && runs(*group));
+            let longest = captures.values().map(|kept| kept.until - now).max();
+            assert_invariant!(longest <= Some(LEASE), CapturesExpire, "a capture is kept for {longest:?}");
         }
     }
 

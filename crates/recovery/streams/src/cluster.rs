@@ -34,11 +34,9 @@ pub struct Cluster {
 
 impl Cluster {
     /// Answers the other members from now on.
-    pub fn start(
-        host: Host,
-        keyspaces: Keyspaces,
-        exporters: BTreeMap<&'static str, Arc<dyn Exporter>>,
-    ) -> Arc<Cluster> {
+    pub fn start(host: Host, keyspaces: Keyspaces) -> Arc<Cluster> {
+        let exporters =
+            keyspaces.models().iter().filter_map(|model| Some((model.name(), model.exporter()?))).collect();
         let cluster = Arc::new(Cluster {
             replicas: Replicas::start(host, keyspaces),
             captures: Captures::default(),

@@ -19,7 +19,7 @@ use keyspaces::{Catalog, Feature, GroupId, RunningGroup};
 use node::LogEnd;
 use rpc::{Codec, Method};
 use tokio::time::Instant;
-use types::{NodeId, Slot};
+use types::{NodeId, Slot, assert_invariant};
 
 use crate::cluster::Cluster;
 use crate::error::CutError;
@@ -203,16 +203,11 @@ impl Cluster {
         let groups: Vec<_> = leaders.keys().copied().collect();
         let (released, _) =
             self.confirmed_leaders(&groups, |member| probe(member, Duration::ZERO, None)).await;
-        let held: BTreeMap<_, _> = held.iter().map(|look| ((look.group, look.replica), look.end)).collect();
-        let point = |(group, leader): (&GroupId, &Look)| {
-            let before = held.get(&(*group, leader.replica))?;
-            let after = released
-                .get(group)
-                .filter(|after| (after.member, after.replica) == (leader.member, leader.replica))?;
-            let is_still = skips_hold || *before == after.end && after.is_committed;
-            is_still.then_some(Point { group: *group, slot: before.last, leader: leader.member })
+        let points = match skips_hold {
+            true => leaders.values().map(|look| point_held(&held, look)).collect(),
+            false => points_of(leaders, &held, &released).inspect(|points| check(points, &held, &released)),
         };
-        Some((time_ms, leaders.iter().map(point).collect::<Option<_>>()?))
+        Some((time_ms, points?))
     }
 
     /// Asks all members until each of the ascending `groups` has a leader that a quorum confirms. Also returns how long the last useful
@@ -300,6 +295,41 @@ impl Cluster {
     }
 }
 
+/// Where a leader's log ended when it was held.
+fn point_held(held: &[Look], leader: &Look) -> Option<Point> {
+    let before = held.iter().find(|look| (look.group, look.replica) == (leader.group, leader.replica))?;
+    Some(Point { group: leader.group, slot: before.end.last, leader: leader.member })
+}
+
+/// `None` unless each of the `leaders` has kept its place and its log's end from its hold to its release.
+fn points_of(leaders: &Leaders, held: &[Look], released: &Leaders) -> Option<Vec<Point>> {
+    let held: BTreeMap<_, _> = held.iter().map(|look| ((look.group, look.replica), look.end)).collect();
+    let point = |leader: &Look| {
+        let before = held.get(&(leader.group, leader.replica))?;
+        let after = released.get(&leader.group)?;
+        let is_same_leader = (after.member, after.replica) == (leader.member, leader.replica);
+        let is_still = is_same_leader && *before == after.end && after.is_committed;
+        is_still.then_some(Point { group: leader.group, slot: before.last, leader: leader.member })
+    };
+    leaders.values().map(point).collect()
+}
+
+fn check(points: &[Point], held: &[Look], released: &Leaders) {
+    let held: BTreeMap<_, _> = held.iter().map(|look| ((look.group, look.member), look.end)).collect();
+    let first = points.first().map(|point| point.group);
+    assert_invariant!(first == Some(GroupId(0)), CutIsOneInstant, "the cut begins with group {first:?}");
+    for point @ Point { group, slot, leader } in points {
+        let before = held.get(&(*group, *leader));
+        let after = released.get(group).filter(|after| after.is_committed).map(|after| &after.end);
+        let is_still = before == after && before.is_some_and(|end| end.is_leader && end.last == *slot);
+        assert_invariant!(
+            is_still,
+            CutIsOneInstant,
+            "{point:?} was held at {before:?}, and released at {after:?}"
+        );
+    }
+}
+
 /// A later leader would have moved at least one replica of every quorum to its epoch.
 fn confirmed_leader(looks: &[Look]) -> Option<&Look> {
     let leader = looks.iter().filter(|look| look.end.is_leader).max_by_key(|look| look.end.epoch)?;
@@ -327,6 +357,42 @@ mod tests {
             is_committed: true,
             membership: is_leader.then(|| Membership::of([1, 2, 3].map(NodeId))),
         }
+    }
+
+    #[test]
+    fn a_cut_counts_only_if_no_log_has_moved_between_hold_and_release() {
+        let leader = look(1, 4, true);
+        let of_group_0 = |look: Option<Look>| Leaders::from_iter(look.map(|look| (GroupId(0), look)));
+        let grown = Look { end: LogEnd { last: Slot(10), ..leader.end }, ..leader.clone() };
+        for (what, held, released, slot) in [
+            ("nothing has changed", Some(leader.clone()), Some(leader.clone()), Some(9)),
+            ("the log had grown before the hold", Some(grown.clone()), Some(grown.clone()), Some(10)),
+            ("the log has grown", Some(leader.clone()), Some(grown), None),
+            (
+                "its end is not committed",
+                Some(leader.clone()),
+                Some(Look { is_committed: false, ..leader.clone() }),
+                None,
+            ),
+            ("another replica leads", Some(leader.clone()), Some(look(2, 5, true)), None),
+            ("it was elected again", Some(leader.clone()), Some(look(1, 6, true)), None),
+            ("the hold was not answered", None, Some(leader.clone()), None),
+            ("no quorum confirms the release", Some(leader.clone()), None, None),
+        ] {
+            let (held, released) = (Vec::from_iter(held), of_group_0(released));
+            let points = points_of(&of_group_0(Some(leader.clone())), &held, &released);
+            points.iter().for_each(|points| check(points, &held, &released));
+            assert_eq!(points.map(|points| points[0].slot.0), slot, "{what}");
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "CutIsOneInstant")]
+    fn a_cut_of_a_log_that_has_grown_breaks_the_invariant() {
+        let held = look(1, 4, true);
+        let released = Look { end: LogEnd { last: Slot(10), ..held.end }, ..held.clone() };
+        let point = Point { group: GroupId(0), slot: Slot(9), leader: NodeId(1) };
+        check(&[point], &[held], &Leaders::from([(GroupId(0), released)]));
     }
 
     #[test]

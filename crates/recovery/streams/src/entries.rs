@@ -1,4 +1,6 @@
 //! Reads committed entries from whichever replica has them.
+//!
+//! **Invariant** (`ReadStopsAtTheCut`): an answer holds no entry past the last that was asked for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +13,7 @@ use rpc::{Codec, Method};
 use sha2::{Digest, Sha256};
 use state_machine::Content;
 use tokio::time::Instant;
-use types::{NodeId, Slot};
+use types::{NodeId, Slot, assert_invariant};
 
 use crate::cluster::{APPLY_TIMEOUT, Cluster};
 use crate::cut::Cut;
@@ -191,6 +193,12 @@ impl Cluster {
                 piece = more.ok_or(ReplicaError::Stopped)?;
             }
         }
+        let end = after.plus(all.records.len() as u64);
+        assert_invariant!(
+            end <= last,
+            ReadStopsAtTheCut,
+            "group {group} has read up to {end:?}, past {last:?}"
+        );
         Ok(Some(all))
     }
 }
@@ -234,5 +242,54 @@ impl Search {
         } else {
             self.unanswered.into()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The answers of the members 1, 2 and 3, which leads.
+    fn search(answers: &str) -> String {
+        let mut search = Search::new(GroupId(7), Some(NodeId(3)));
+        let entries = |records, is_summarized| {
+            Ok(Some(CommittedEntries {
+                records: vec![Bytes::new(); records],
+                summaries: Vec::new(),
+                is_summarized,
+            }))
+        };
+        let decided = answers.split(' ').zip(1..).find_map(|(answer, member)| {
+            let answer = match answer {
+                "described" => entries(1, true),
+                "bare" => entries(1, false),
+                "compacted" => entries(0, true),
+                "other" => Ok(None),
+                reason => Err(CallError::Replica { member: format!("n{member}"), reason: reason.to_owned() }),
+            };
+            search.hear(NodeId(member), answer)
+        });
+        match decided.unwrap_or_else(|| search.end()) {
+            Ok(found) => format!("from {}", found.member.0),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn entries_are_lost_only_if_the_leader_says_so_and_every_other_failure_keeps_its_cause() {
+        for (answers, outcome) in [
+            ("described described described", "from 1"),
+            ("bare compacted described", "from 3"),
+            ("stopped bare bare", "from 2"),
+            ("bare compacted compacted", "from 1"),
+            ("bare other described", "a repair has replaced entries that were archived"),
+            ("compacted stopped compacted", "the log was compacted before it was archived"),
+            (
+                "compacted behind stopped",
+                "no replica of group 7 answers; member n2: behind; member n3: stopped",
+            ),
+        ] {
+            assert_eq!(search(answers), outcome, "{answers}");
+        }
     }
 }

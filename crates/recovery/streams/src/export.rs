@@ -10,7 +10,7 @@ use keyspaces::export::{Export, Exporter, Request, Shards};
 use keyspaces::{Catalog, DEFAULT, ETCD, GroupId, Keyspace, Ring};
 use rpc::{Codec, StreamMethod};
 use serving::routes::Pending;
-use types::NodeId;
+use types::{NodeId, assert_invariant};
 
 use crate::captures::CapturedPart;
 use crate::cluster::Cluster;
@@ -211,6 +211,12 @@ impl Shards for LiveShards<'_> {
             {
                 export.gaps.push(format!("{subject} is from a later moment than the rest of the backup"));
             }
+            let is_as_asked = matches!(self.basis, Basis::Latest) || cluster.history_of(keyspace).is_none();
+            assert_invariant!(
+                is_as_asked || !export.gaps.is_empty(),
+                GapsAreNamed,
+                "group {group} is not from the cut"
+            );
             Ok(export)
         })
     }

@@ -2,7 +2,6 @@
 //!
 //! Not here: flags and printing, and the messages that clients share (`client`).
 
-mod backup;
 mod credentials;
 pub mod doctor;
 mod keyspace;
@@ -11,7 +10,6 @@ mod permissions;
 mod rdb;
 mod upgrade;
 
-pub use backup::BackupRoutes;
 pub use credentials::CredentialRoutes;
 pub use doctor::DoctorRoutes;
 pub use keyspace::{KeyspaceRoutes, LoadRoutes, PlacementRoutes, ReshardRoutes};

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use admin::{BackupRoutes, CredentialRoutes, DoctorRoutes, KeyspaceRoutes, PlacementRoutes, UpgradeRoutes};
+use admin::{CredentialRoutes, DoctorRoutes, KeyspaceRoutes, PlacementRoutes, UpgradeRoutes};
 use config::ports::BoundPort;
 use dashboard::Dashboard;
 use forwarding::Target;
@@ -192,7 +192,6 @@ impl Shared {
 fn admin(shared: &Shared, context: &Context, setup: &mut Setup) {
     let Context { config, host, keyspaces, forwarder, .. } = context;
     let reserved = context.reserved_names();
-    let models = context.backup_methods();
     let member = context.clone();
     let doctor = DoctorRoutes {
         status: Arc::new(move || member.status()),
@@ -213,8 +212,6 @@ fn admin(shared: &Shared, context: &Context, setup: &mut Setup) {
         Arc::new(PlacementRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
         Arc::new(admin::LoadRoutes { host: host.clone(), keyspaces: keyspaces.clone() }).routes(),
         Arc::new(UpgradeRoutes { keyspaces: keyspaces.clone() }).routes(),
-        Arc::new(BackupRoutes { keyspaces: keyspaces.clone(), forwarder: forwarder.clone(), models })
-            .routes(),
         doctor.start().routes(),
     ];
     setup.collectors.push(Arc::new(admin::PermissionReview::new(keyspaces.clone())));

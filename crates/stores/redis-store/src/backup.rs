@@ -10,7 +10,7 @@ use keyspaces::export::Exporter;
 use keyspaces::{Keyspace, KeyspaceError, Keyspaces};
 use redis::reshard::Layout;
 use redis::{Import, Part, RdbFile, RdbKey, slot_of};
-use service_kit::{ApiError, Backup, Host};
+use service_kit::{ApiError, Host, Importer};
 use serving::http::Body;
 use serving::routes::Pending;
 
@@ -33,7 +33,7 @@ pub struct RdbKeyspace<'a> {
     pub layout: Layout,
 }
 
-/// Backs up Redis keyspaces as RDB files.
+/// Loads RDB files into Redis keyspaces.
 pub struct RedisBackup {
     /// Reaches the shards.
     pub host: Host,
@@ -41,17 +41,11 @@ pub struct RedisBackup {
     pub keyspaces: Keyspaces,
 }
 
-impl Backup for RedisBackup {
+impl Importer for RedisBackup {
     fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
         Box::pin(async move {
             Ok(RdbKeyspace::open(&self.host, &self.keyspaces, keyspace).await?.count().await? == (0, 0))
         })
-    }
-
-    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
-        Box::pin(
-            async move { RdbKeyspace::open(&self.host, &self.keyspaces, keyspace).await?.export().await },
-        )
     }
 
     fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {

@@ -35,6 +35,7 @@ impl Exporter for ImageExporter {
     }
 }
 
-pub(crate) fn file(state: znodes::Export) -> Export {
+/// The backup file of a state.
+pub fn file(state: znodes::Export) -> Export {
     Export::written_by(move |out| state.write(|chunk| out.write_all(&chunk)))
 }

@@ -10,6 +10,7 @@ mod rights;
 mod store;
 mod timers;
 
+pub use export::file as image_file;
 pub use model::{MODEL, ZookeeperModel};
 pub use rights::rights_from;
 pub use store::Store;

@@ -24,6 +24,7 @@ use crate::file::{parent, unreadable, unwritable};
 use crate::format::{self, Verified};
 use crate::restore;
 use crate::source;
+use crate::unfilled::Unfilled;
 
 /// What a command ends with if it did its work on a backup that has gaps.
 const PARTIAL_EXIT_CODE: u8 = 3;
@@ -167,6 +168,13 @@ pub fn restore_chosen<'a>(
                 (entry.replicas, entry.leader_zone) = (None, None);
             }
         }
+        let unless_emptied = |(entry, file): (Entry, Verified)| -> (Entry, Verified) {
+            match options.precedes_restart && keyspaces::is_memory_only(&entry.options) {
+                true => (entry, Box::new(Unfilled { file, origin: chosen.origin.to_owned() })),
+                false => (entry, file),
+            }
+        };
+        let files: Files = files.into_iter().map(unless_emptied).collect();
         // A second replay gives the same data, but not the same bytes.
         let name = chosen.origin.rsplit('/').next().unwrap_or_default();
         restore::run(client, &files, &format!("{name}@{}", chosen.moment_ms), chosen.bumps(options)).await?;

@@ -19,6 +19,7 @@ mod rdb;
 mod restore;
 mod source;
 mod target;
+mod unfilled;
 mod znode_image;
 mod zookeeper;
 
@@ -56,7 +57,7 @@ pub struct ImportOptions {
     pub keys: Option<Keyring>,
     /// Added to the revisions and zxids of a backup, so that they exceed all that clients have seen since.
     pub bump_revision: i64,
-    /// Whether a restore over a keyspace in use brings back keys with a lease that is still alive, such as locks that were released since.
+    /// Whether a restore over a keyspace in use brings back Consul sessions, and keys whose lease is alive. That revives released locks.
     pub recreates_leased_keys: bool,
     /// Whether all members restart after the restore, which empties the memory-only keyspaces.
     pub precedes_restart: bool,

@@ -74,21 +74,30 @@ pub fn restore_keyspace<'a>(
                 }
                 let mut saved = prefix.clone();
                 saved.as_mut_os_string().push(destination::file_name(&entry)?);
-                crate::save(&client.in_keyspace(name), &saved, options.keys.as_ref()).await?;
-                replace(&cluster, &entry, found, &mut file, options.bump_revision).await.inspect_err(
-                    |_| {
-                        output::warning(format_args!(
-                            "the restore is not finished: run it again. {} has the earlier state",
-                            saved.display()
-                        ));
-                    },
-                )?;
+                crate::save(&client.in_keyspace(name), &saved, options.keys.as_ref())
+                    .await
+                    .map_err(unsaved)?;
+                replace(&cluster, &entry, found, &mut file, options).await.inspect_err(|_| {
+                    output::warning(format_args!(
+                        "the restore is not finished: run it again. {} has the earlier state",
+                        saved.display()
+                    ));
+                })?;
             }
             (_, None) => create_and_fill(&cluster, &entry, &file, bump).await?,
         }
         file.report(client, &format!("restored {}", entry.name), Some(&entry.name))?;
         directory::conclude(client, "the keyspace was restored, but is partial", &entry.named_gaps())
     })
+}
+
+/// A partial file ends with the exit code of a partial restore, and here nothing was restored.
+fn unsaved(failure: Failure) -> Failure {
+    Failure::new(format_args!(
+        "nothing was replaced, because the present state cannot be saved whole: {}",
+        failure.what()
+    ))
+    .next(failure.advice().unwrap_or("restore it under another name, with --as"))
 }
 
 /// A file by itself does not say how its keyspace was created, so that is taken from the `present` one.
@@ -125,21 +134,25 @@ fn read(
     Ok((entry, file))
 }
 
-/// The keyspace itself says how far it has come, so nothing is estimated: `bump` is only what the operator adds.
+/// The keyspace itself says how far it has come, so nothing is estimated: only `--bump-revision` is added.
 async fn replace(
     cluster: &Client,
     entry: &Entry,
     found: &KeyspaceInfo,
     file: &mut Verified,
-    bump: i64,
+    options: &ImportOptions,
 ) -> Result<(), Failure> {
     let (name, client) = (&entry.name, cluster.in_keyspace(&entry.name));
+    let bump = options.bump_revision;
     if let Some(overwrite) = file.in_place() {
+        if bump > 0 {
+            output::warning("--bump-revision has no effect here: the keyspace's own revisions go on");
+        }
         if name != SYSTEM {
-            return overwrite.replace(&client).await;
+            return overwrite.replace(&client, options.recreates_leased_keys).await;
         }
         restore::hide_system(cluster).await?;
-        overwrite.replace(&client).await?;
+        overwrite.replace(&client, options.recreates_leased_keys).await?;
         return restore::release_system(cluster).await;
     }
     // The data goes back in time. Where it is placed does not.

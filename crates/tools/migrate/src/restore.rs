@@ -108,7 +108,11 @@ async fn write(
     ordered.sort_by_key(|(entry, _)| entry.model == znode_store::MODEL);
     for (entry, file) in &ordered {
         let done = format!("done {}", entry.name);
-        if !session.has(&done) || missing.iter().any(|created| created.name == entry.name) {
+        // A restart between two attempts empties a memory-only keyspace.
+        let is_lost = how(entry).resumes
+            && keyspaces::is_memory_only(&entry.options)
+            && file.check_target(&client_of(entry)).await.is_ok();
+        if !session.has(&done) || is_lost || missing.iter().any(|created| created.name == entry.name) {
             file.restore(&client_of(entry), how(entry))
                 .await
                 .map_err(|failure| of_keyspace(entry, &failure))?;

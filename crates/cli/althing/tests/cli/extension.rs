@@ -1,5 +1,6 @@
 //! A model and a service that no other crate knows run beside the built-in ones.
 
+use std::io;
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
@@ -12,12 +13,13 @@ use config::ports::BoundPort;
 use config::settings::Settings;
 use http::Request;
 use http_body_util::BodyExt;
-use keyspaces::{Keyspace, Keyspaces, Model, ReplicaHandle, RunningGroup, Started, Usage};
+use keyspaces::export::{self, Export, Exporter, Stopped};
+use keyspaces::{GroupId, Keyspace, Keyspaces, Model, ReplicaHandle, RunningGroup, Started, Usage};
 use member::{Context, Frontend, Member, ServedModel, Service, Setup};
 use node::{Binding, Keyring, MachineHandle, Node, OfflineMember, RepairError, Source, StartError};
 use report::failure::Failure;
 use serde_json::{Value, json};
-use service_kit::{ApiError, Backup, BackupMethod, Identity, Route};
+use service_kit::{ApiError, BackupMethod, Identity, Importer, Route};
 use serving::health::{Condition, Report};
 use serving::http::{Body, full_body};
 use serving::prometheus::{Collector, Text};
@@ -162,6 +164,31 @@ impl Model for RegisterModel {
     fn open_offline(&self, directory: &Path, keys: Option<&Keyring>) -> Result<OfflineMember, RepairError> {
         OfflineMember::open(directory, RegisterModel, keys)
     }
+
+    fn exporter(&self) -> Option<Arc<dyn Exporter>> {
+        Some(Arc::new(RegisterModel))
+    }
+}
+
+impl Exporter for RegisterModel {
+    fn running<'a>(
+        &'a self,
+        keyspaces: &'a Keyspaces,
+        id: GroupId,
+        _: &'a export::Request,
+    ) -> Pending<'a, io::Result<Export>> {
+        Box::pin(async move { file(value(&keyspaces.group(id).unwrap()).unwrap()) })
+    }
+
+    fn stopped(&self, stopped: &Stopped<'_>) -> io::Result<Export> {
+        let state =
+            OfflineMember::replay(stopped.replica, RegisterModel, stopped.keys).map_err(io::Error::other)?;
+        file(state.lock().unwrap().clone())
+    }
+}
+
+fn file(value: Bytes) -> io::Result<Export> {
+    backup::keyspace_file("register", Export::written_by(move |out| out.write_all(&value)))
 }
 
 impl Binding for RegisterModel {
@@ -196,13 +223,9 @@ impl Registers {
     }
 }
 
-impl Backup for Registers {
+impl Importer for Registers {
     fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
         Box::pin(async move { Ok(value(&*self.group(keyspace).await).unwrap().is_empty()) })
-    }
-
-    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
-        Box::pin(async move { Ok(full_body(value(&*self.group(keyspace).await).unwrap())) })
     }
 
     fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {

@@ -1,17 +1,15 @@
 //! Backup and import: a keyspace as the file of a [`znodes::Image`].
 
-use std::io;
 use std::str::FromStr;
 
 use bytes::{Bytes, BytesMut};
 use http::{HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use service_kit::{ApiError, Backup, StoreError, json};
+use service_kit::{ApiError, Importer, StoreError, json};
 use serving::http::Body;
 use serving::routes::Pending;
-use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt;
 use znode_store::Store;
 use znodes::{Command, Import, ImportError};
 
@@ -20,19 +18,9 @@ use super::Api;
 /// The largest part of a file that one request may bring.
 pub const IMPORT_PART_BYTES_MAX: usize = 1 << 20;
 
-/// Chunks that an export may be ahead of its client.
-const CHUNKS_AHEAD: usize = 4;
-
-impl Backup for Api {
+impl Importer for Api {
     fn is_empty<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<bool, ApiError>> {
         Box::pin(async move { Ok(self.open(keyspace).await?.replica().statistics().is_empty) })
-    }
-
-    fn export<'a>(&'a self, keyspace: &'a str) -> Pending<'a, Result<Body, ApiError>> {
-        Box::pin(async move {
-            let is_anonymous = !self.allows_anonymous_backups && !self.host.users().is_enabled();
-            Ok(stream(self.open(keyspace).await?.export(is_anonymous).await.map_err(ApiError::denied)?))
-        })
     }
 
     fn import<'a>(&'a self, keyspace: &'a str, data: Body) -> Pending<'a, Result<(), ApiError>> {
@@ -41,6 +29,14 @@ impl Backup for Api {
 }
 
 impl Api {
+    /// The model's backup file, with every write that was acknowledged before this call.
+    pub(super) async fn export_image(&self, keyspace: &str) -> Result<Body, ApiError> {
+        let is_anonymous = !self.allows_anonymous_backups && !self.host.users().is_enabled();
+        let state = self.open(keyspace).await?.export(is_anonymous).await.map_err(ApiError::denied)?;
+        let chunks = znode_store::image_file(state).data;
+        Ok(StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync())
+    }
+
     /// Loads an image whole or not at all.
     async fn import_image(&self, keyspace: &str, mut image: Body) -> Result<(), ApiError> {
         let (store, upload) = (self.open(keyspace).await?, rand::random());
@@ -66,15 +62,6 @@ pub(super) fn response(image: Body) -> Response<Body> {
     let mut response = Response::new(image);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
     response
-}
-
-fn stream(export: znodes::Export) -> Body {
-    let (chunks, receiver) = mpsc::channel::<io::Result<Frame<Bytes>>>(CHUNKS_AHEAD);
-    // It ends when the client leaves.
-    tokio::task::spawn_blocking(move || {
-        export.write(|chunk| chunks.blocking_send(Ok(Frame::data(chunk.into())))).is_ok()
-    });
-    StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync()
 }
 
 /// Takes one part of a file. An empty part ends the file, and loads it.

@@ -95,7 +95,7 @@ impl Api {
     }
 
     async fn export(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
-        Ok(image::response(service_kit::Backup::export(&*self, path_parameter(&request, "keyspace")).await?))
+        Ok(image::response(self.export_image(path_parameter(&request, "keyspace")).await?))
     }
 
     async fn import(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {

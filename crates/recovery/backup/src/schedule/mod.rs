@@ -1,24 +1,29 @@
 //! Takes backups at an interval, deletes old ones, and reports their age.
 //!
-//! Members agree through the destination alone, so the schedule needs no quorum: each lists it in turn, and takes a backup if none is
-//! recent or under way. A race costs one backup too many.
+//! The schedule needs no quorum: each member lists the destination in turn, and takes a backup if none is recent or under way. A race
+//! costs one backup too many. [`scheduled_backups`] has the decisions.
 
-mod policy;
+mod runs;
 mod upload;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
+use api_types::backup::manifest::Scheduled;
 use config::backup::BackupSettings;
-use destination::{Destination, Stored};
+use destination::{Destination, DestinationError, Stored};
 use metrics::Counter;
-use report::failure::Failure;
+use node::cluster_time;
+use recovery_core::scheduled_backups::{self, Contents, Finished, Listed, Members, Review};
+use report::failure::chain;
 use serving::health::{Condition, Report};
 use serving::prometheus::{Collector, Text};
 use streams::Cluster;
+use types::{Now, Time, WallTime};
 
 use crate::backups::Backups;
-use policy::Holdings;
+pub(crate) use runs::Run;
+use upload::BackupError;
 
 /// Between two listings by one member, at most.
 const LISTING_PERIOD_MAX: Duration = Duration::from_secs(60);
@@ -32,55 +37,73 @@ const VERSION_DELAY: Duration = Duration::from_secs(10);
 pub(crate) struct Schedule {
     cluster: Arc<Cluster>,
     backups: Arc<Backups>,
+    run: Arc<Run>,
     destination: Destination,
     settings: BackupSettings,
-    started: SystemTime,
+    started: Instant,
     failures: Counter,
     state: Mutex<State>,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct State {
-    /// When the newest complete backup was begun.
-    newest: Option<SystemTime>,
+    /// Of the last listing.
+    review: Review,
+    reviewed: Instant,
     /// Whether this member's last attempt failed, and no member has succeeded since.
     has_failed: bool,
-    /// When that attempt ended.
-    attempted: Option<Instant>,
 }
 
-pub(crate) fn start(backups: Arc<Backups>, settings: &BackupSettings) -> Result<Arc<Schedule>, Failure> {
+/// What the task keeps from one turn to the next.
+struct Progress {
+    policy: scheduled_backups::Schedule,
+    /// The last listing, whose manifests need not be read again.
+    stored: Vec<Stored>,
+    members: Members,
+    next_attempt: Instant,
+}
+
+pub(crate) fn start(
+    backups: Arc<Backups>,
+    run: Arc<Run>,
+    settings: &BackupSettings,
+) -> Result<Arc<Schedule>, DestinationError> {
     let cluster = backups.cluster.clone();
-    let host = cluster.host().clone();
-    let destination = Destination::open_through(&settings.destination, host.outbound())?;
-    let (settings, started) = (settings.clone(), SystemTime::now());
+    let started = Instant::now();
     let schedule = Arc::new(Schedule {
+        destination: Destination::open_through(&settings.destination, cluster.host().outbound())?,
         cluster,
         backups,
-        destination,
-        settings,
+        run,
+        settings: settings.clone(),
         started,
         failures: Counter::default(),
-        state: Mutex::default(),
+        state: Mutex::new(State { review: Review::default(), reviewed: started, has_failed: false }),
     });
-    host.spawn(serving::supervise("backup schedule", schedule.clone(), Schedule::run));
+    schedule.cluster.host().spawn(serving::supervise("backup schedule", schedule.clone(), Schedule::run));
     Ok(schedule)
 }
 
 impl Schedule {
     async fn run(self: Arc<Self>) {
-        let (keyspaces, mut stored) = (self.cluster.keyspaces(), Vec::new());
+        let keyspaces = self.cluster.keyspaces();
         keyspaces.changes().next().await;
         if self.settings.archive.is_some() {
             tokio::time::sleep(VERSION_DELAY).await;
         }
+        let mut progress = Progress {
+            policy: scheduled_backups::Schedule::new(self.settings.interval, self.settings.keep),
+            stored: Vec::new(),
+            members: Members::default(),
+            next_attempt: Instant::now(),
+        };
         loop {
             tokio::time::sleep(self.until_own_turn()).await;
             if !keyspaces.is_restoring()
                 && !self.is_superseded()
-                && let Err(failure) = self.step(&mut stored).await
+                && let Err(error) = self.take_turn(&mut progress).await
             {
-                tracing::error!("a scheduled backup has failed: {failure}");
+                tracing::error!("a scheduled backup has failed: {}", chain(&error));
                 self.failures.add(1);
                 self.state().has_failed = true;
             }
@@ -92,43 +115,56 @@ impl Schedule {
         self.settings.archive.is_some() && self.cluster.can_cut()
     }
 
-    async fn step(&self, stored: &mut Vec<Stored>) -> Result<(), Failure> {
-        let BackupSettings { interval, keep, .. } = self.settings;
-        let holdings = self.look(stored).await?;
-        if !holdings.is_due(interval) {
-            self.state().has_failed = holdings.is_degraded();
-            return Ok(());
+    async fn take_turn(&self, progress: &mut Progress) -> Result<(), BackupError> {
+        let mut review = self.review(progress).await?;
+        let mut outcome = Ok(());
+        if !review.is_due {
+            self.state().has_failed = review.is_degraded;
+        } else if Instant::now() >= progress.next_attempt {
+            outcome = self.take_backup(progress).await;
+            progress.next_attempt = Instant::now() + self.settings.interval / ATTEMPTS_PER_INTERVAL;
+            if !matches!(outcome, Ok(()) | Err(BackupError::Partial { .. })) {
+                return outcome;
+            }
+            review = self.review(progress).await?;
         }
-        if self
-            .state()
-            .attempted
-            .is_some_and(|attempted| attempted.elapsed() < interval / ATTEMPTS_PER_INTERVAL)
-        {
-            return Ok(());
+        for name in &review.expired {
+            let deleted = self.destination.delete(name).await;
+            deleted.map_err(|source| BackupError::Delete { name: name.clone(), source })?;
         }
-        let (name, begun) = (destination::new_name(SystemTime::now()), Instant::now());
-        let uploaded = upload::upload(&self.backups, &self.destination, &name).await;
-        self.state().attempted = Some(Instant::now());
+        outcome
+    }
+
+    async fn take_backup(&self, progress: &Progress) -> Result<(), BackupError> {
+        let _writing = self.run.begin_writing();
+        let begun = Instant::now();
+        let name = destination::new_name(SystemTime::UNIX_EPOCH + cluster_time::since_epoch());
+        let term_ms = u64::try_from(progress.policy.term().as_millis()).unwrap_or(u64::MAX);
+        let scheduled = Scheduled { runs: progress.members.runs.clone(), term_ms };
+        let uploaded = upload::upload(&self.backups, &self.destination, &name, scheduled).await;
         if uploaded.is_err() {
             self.destination.delete(&name).await.ok(); // or later, as abandoned
         }
         let gaps = uploaded?;
-        for expired in self.look(stored).await?.expired(keep) {
-            self.destination.delete(&expired.name).await?;
-        }
         if !gaps.is_empty() {
-            return Err(Failure::new(format_args!("{name} is partial: {}", gaps.join("; "))));
+            return Err(BackupError::Partial { name, gaps });
         }
         tracing::info!(backup = self.destination.location_of(&name), took = ?begun.elapsed(), "took a backup");
         self.state().has_failed = false;
         Ok(())
     }
 
-    async fn look<'a>(&self, stored: &'a mut Vec<Stored>) -> Result<Holdings<'a>, Failure> {
-        *stored = self.destination.list(stored).await?;
-        let holdings = Holdings::new(stored, self.cluster.disks(), SystemTime::now());
-        self.state().newest = holdings.newest();
-        Ok(holdings)
+    /// The members are asked first: a backup that is no longer being written is then finished in the listing.
+    async fn review(&self, progress: &mut Progress) -> Result<Review, DestinationError> {
+        progress.members = self.run.members(&self.cluster).await;
+        progress.stored = self.destination.list(&progress.stored).await?;
+        let listing: Vec<_> = progress.stored.iter().map(listed).collect();
+        let now = Now { mono: Time(0) + self.started.elapsed(), wall: cluster_time::now() };
+        let review = progress.policy.review(now, &progress.members, &listing);
+        let mut state = self.state();
+        state.review = review.clone();
+        state.reviewed = Instant::now();
+        Ok(review)
     }
 
     /// The members' turns are spread evenly over each period of the wall clock.
@@ -150,7 +186,7 @@ impl Collector for Schedule {
         if self.is_superseded() {
             return;
         }
-        let newest = self.state().newest.map_or(0.0, unix_seconds);
+        let newest = self.state().review.newest.map_or(0.0, |newest| newest.begun.0 as f64 / 1000.0);
         text.gauge(
             "althing_backup_newest_timestamp_seconds",
             "When the newest complete backup was begun; 0 if there is none.",
@@ -168,10 +204,11 @@ impl Collector for Schedule {
         if self.is_superseded() {
             return;
         }
-        let State { newest, has_failed, .. } = self.state().clone();
+        let State { review, reviewed, has_failed } = self.state().clone();
         let advice =
             "look for \"scheduled backup\" in the member's log, and check --backup-to and --allow-outbound";
-        let age = Duration::from_secs(newest.unwrap_or(self.started).elapsed().unwrap_or_default().as_secs());
+        let age = review.newest.map_or(self.started.elapsed(), |newest| newest.age + reviewed.elapsed());
+        let age = Duration::from_secs(age.as_secs());
         if age > (2 * self.settings.interval).max(AGE_MAX_MIN) {
             let cause = format!("there has been no complete backup for {}", humantime::format_duration(age));
             report.add(Condition::critical("backup_too_old", cause, advice));
@@ -182,7 +219,29 @@ impl Collector for Schedule {
                 advice,
             ));
         }
+        if review.has_live_rival {
+            report.add(Condition::warning(
+                "backup_shared",
+                "another cluster with a copy of this one's disks writes its backups to the same destination",
+                "stop the copy, or give it a --backup-to of its own; until then, restore only a backup that you name",
+            ));
+        }
     }
+}
+
+fn listed(stored: &Stored) -> Listed {
+    let contents = match &stored.manifest {
+        Some(manifest) => Contents::Finished(Finished {
+            is_complete: stored.is_complete(),
+            disks: manifest.disks.clone(),
+            runs: manifest.schedule.iter().flat_map(|it| it.runs.clone()).collect(),
+            term: manifest.schedule.as_ref().map(|it| Duration::from_millis(it.term_ms)),
+        }),
+        None if stored.is_unfinished => Contents::Unfinished,
+        None => Contents::Damaged,
+    };
+    let wall = |time| WallTime((unix_seconds(time) * 1000.0) as i64);
+    Listed { name: stored.name.clone(), begun: wall(stored.begun), modified: wall(stored.modified), contents }
 }
 
 fn unix_seconds(time: SystemTime) -> f64 {

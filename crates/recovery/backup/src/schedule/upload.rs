@@ -3,22 +3,38 @@
 use std::io::{self, Write};
 use std::sync::mpsc;
 
-use api_types::backup::manifest::Manifest;
+use api_types::backup::manifest::{Manifest, Scheduled};
 use bytes::Bytes;
-use destination::Destination;
+use destination::{Destination, DestinationError};
 use encryption::{FileWriter, Keyring};
 use futures_util::TryStreamExt;
 use keyspaces::export::Export;
 use object_store::buffered::BufWriter;
-use report::failure::Failure;
+use recovery_core::scheduled_backups::WRITER_SILENCE_MAX;
 use sha2::{Digest, Sha256};
 use tokio::io::AsyncWriteExt;
 
-use super::policy::WRITER_SILENCE_MAX;
 use crate::backups::Backups;
 
 /// Tells the other members that the backup is still being written.
 const HEARTBEAT: &str = "writing";
+
+/// Why a turn of the schedule has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum BackupError {
+    #[error(transparent)]
+    Destination(#[from] DestinationError),
+    #[error("cannot list the keyspaces")]
+    Begin(#[source] io::Error),
+    #[error("cannot write {place}")]
+    Write { place: String, source: io::Error },
+    #[error("{place} differs from what was written")]
+    Differs { place: String },
+    #[error("{name} is partial: {}", gaps.join("; "))]
+    Partial { name: String, gaps: Vec<String> },
+    #[error("cannot delete the old backup {name}")]
+    Delete { name: String, source: DestinationError },
+}
 
 /// Hands what is encrypted to the task that uploads it.
 struct Queue(mpsc::Sender<Bytes>);
@@ -28,7 +44,8 @@ pub(super) async fn upload(
     backups: &Backups,
     destination: &Destination,
     name: &str,
-) -> Result<Vec<String>, Failure> {
+    scheduled: Scheduled,
+) -> Result<Vec<String>, BackupError> {
     destination.put(name, HEARTBEAT, Bytes::new()).await?;
     let heartbeats = async {
         loop {
@@ -37,13 +54,18 @@ pub(super) async fn upload(
         }
     };
     let manifest = tokio::select! { manifest = keyspaces(backups, destination, name) => manifest?, never = heartbeats => never };
+    let manifest = Manifest { schedule: Some(scheduled), ..manifest };
     destination.put(name, Manifest::FILE, manifest.to_text().into()).await?;
     destination.remove(name, HEARTBEAT).await.ok(); // it goes with the backup at the latest
     Ok(manifest.gaps())
 }
 
-async fn keyspaces(backups: &Backups, destination: &Destination, name: &str) -> Result<Manifest, Failure> {
-    let (mut manifest, basis) = backups.begin_backup().await.map_err(Failure::new)?;
+async fn keyspaces(
+    backups: &Backups,
+    destination: &Destination,
+    name: &str,
+) -> Result<Manifest, BackupError> {
+    let (mut manifest, basis) = backups.begin_backup().await.map_err(BackupError::Begin)?;
     let keys = backups.cluster.keyspaces().config().encryption.as_ref();
     for entry in &mut manifest.keyspaces {
         let (file, mut digest) = (destination::file_name(entry)?, Sha256::new());
@@ -52,10 +74,12 @@ async fn keyspaces(backups: &Backups, destination: &Destination, name: &str) -> 
             Ok(export) => write(export, (&mut object, &mut digest), keys).await,
             Err(error) => Err(error),
         };
-        match written {
-            Ok(_) => object.shutdown().await.map_err(Failure::new)?,
-            Err(_) => object.abort().await.map_err(Failure::new)?,
-        }
+        let ended = match written {
+            Ok(_) => object.shutdown().await,
+            Err(_) => object.abort().await.map_err(io::Error::other),
+        };
+        let place = destination.location_of(&format!("{name}/{file}"));
+        ended.map_err(|source| BackupError::Write { place, source })?;
         if written.is_ok() {
             read_back(destination, name, &file, digest).await?;
         }
@@ -70,7 +94,7 @@ async fn read_back(
     name: &str,
     file: &str,
     written: Sha256,
-) -> Result<(), Failure> {
+) -> Result<(), BackupError> {
     let (mut parts, mut found) =
         (destination.parts(name, file, 0..destination.size(name, file).await?), Sha256::new());
     while let Some(part) = parts.try_next().await? {
@@ -78,10 +102,7 @@ async fn read_back(
     }
     match found.finalize() == written.finalize() {
         true => Ok(()),
-        false => Err(Failure::new(format_args!(
-            "{}/{file} differs from what was written",
-            destination.location_of(name)
-        ))),
+        false => Err(BackupError::Differs { place: destination.location_of(&format!("{name}/{file}")) }),
     }
 }
 

@@ -30,6 +30,21 @@ pub(super) async fn copy(snapshot: &Snapshot, target: &mut Target) -> Result<(),
         true => spread(&deleted_keys(snapshot, target).await?, start, compacted),
         false => VecDeque::new(),
     };
+    write(snapshot, target, deletes).await
+}
+
+/// The same for a target that has a beginning of this very snapshot, and so no key that it lacks. It holds no keys in memory.
+pub(super) async fn resume(snapshot: &Snapshot, target: &mut Target) -> Result<(), Failure> {
+    check_resumable(snapshot, target).await?;
+    write(snapshot, target, VecDeque::new()).await
+}
+
+async fn write(
+    snapshot: &Snapshot,
+    target: &mut Target,
+    deletes: VecDeque<ImportRequest>,
+) -> Result<(), Failure> {
+    let start = target.revision();
     if snapshot.oversized > start {
         let revision = snapshot.oversized;
         warning(format_args!(
@@ -46,11 +61,11 @@ pub(super) async fn copy(snapshot: &Snapshot, target: &mut Target) -> Result<(),
         target.write(batch?).await?;
     }
     bar.finish_and_clear();
-    target.compact(compacted).await
+    target.compact(snapshot.summary.compacted).await
 }
 
 /// Refuses a target whose last revision is not the snapshot's revision of that number: somebody else has written to it.
-pub(super) async fn check_resumable(snapshot: &Snapshot, target: &Target) -> Result<(), Failure> {
+async fn check_resumable(snapshot: &Snapshot, target: &Target) -> Result<(), Failure> {
     let start = target.revision();
     let last =
         snapshot.revisions()?.find(|next| !matches!(next, Ok(next) if next.revision < start)).transpose()?;

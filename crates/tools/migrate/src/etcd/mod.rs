@@ -9,6 +9,7 @@
 //! revisions stay valid. Nothing is written before the file has been read whole.
 
 mod batch;
+mod claims;
 mod copy;
 mod download;
 mod follow;
@@ -102,8 +103,7 @@ impl BackupFile for Snapshot {
 
     async fn restore(&self, client: &Client, how: Restore) -> Result<(), Failure> {
         let mut target = if how.resumes { Target::of(client).await? } else { Target::empty(client).await? };
-        copy::check_resumable(self, &target).await?;
-        copy::copy(self, &mut target).await
+        copy::resume(self, &mut target).await
     }
 
     async fn finish(&self, client: &Client, how: Restore) -> Result<(), Failure> {

@@ -9,7 +9,8 @@
 //! # Source
 //! etcd `server/storage/schema`, `server/storage/mvcc/revision.go`, `etcdutl/snapshot/v3_snapshot.go`.
 
-use std::collections::HashMap;
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
@@ -21,7 +22,7 @@ use etcd_proto::authpb::{Role, User};
 use etcd_proto::leasepb::Lease;
 use etcd_proto::mvccpb::{Event, KeyValue, event::EventType};
 use prost::Message;
-use sha2::{Digest, Sha256};
+use sha2::{Digest as _, Sha256};
 
 use super::batch::{delete_event, of_revision};
 use crate::file::unreadable;
@@ -37,6 +38,9 @@ const REVISION_BYTES_MAX: usize = 32 << 20;
 /// The revision of a store that nobody has written to.
 pub(super) const EMPTY_REVISION: i64 = 1;
 
+/// Stands for a key or a value, whatever its size.
+pub(super) type Digest = [u8; 16];
+
 /// A file that has been read once, whole, without an error.
 pub(super) struct Snapshot {
     /// What messages call it.
@@ -47,8 +51,8 @@ pub(super) struct Snapshot {
     pub auth: Auth,
     /// The last revision that is too large to import, or 0. The file is read as if it had been compacted there.
     pub oversized: i64,
-    /// The revision of each key that exists at `oversized`.
-    surviving: HashMap<Bytes, i64>,
+    /// The revision of each key that exists at `oversized`, by its digest.
+    surviving: BTreeMap<Digest, i64>,
 }
 
 /// What a file, or an import, amounts to.
@@ -115,7 +119,7 @@ impl Snapshot {
             leases: Vec::new(),
             auth: Auth::default(),
             oversized: 0,
-            surviving: HashMap::new(),
+            surviving: BTreeMap::new(),
         };
         if !snapshot.checked(snapshot.database.has_bucket("key"))? {
             return Err(invalid(name, "it has no bucket \"key\""));
@@ -132,16 +136,19 @@ impl Snapshot {
     }
 
     fn compact(&mut self, revision: i64) -> Result<(), Failure> {
-        let mut surviving = HashMap::new();
-        for next in self.revisions()?.take_while(|next| !matches!(next, Ok(next) if next.revision > revision))
-        {
-            for event in next?.events {
-                let (kind, kv) = (event.r#type(), event.kv.unwrap_or_default());
-                match kind {
-                    EventType::Put => surviving.insert(kv.key, kv.mod_revision),
-                    EventType::Delete => surviving.remove(&kv.key),
-                };
+        let mut surviving = BTreeMap::new();
+        // Row by row, since the oversized revision may not fit into memory.
+        for row in self.checked(self.database.bucket("key"))? {
+            let (changed, event) = self.change(&self.checked(row)?)?;
+            if changed > revision {
+                break;
             }
+            let Some(event) = event else { continue };
+            let (kind, id) = (event.r#type(), digest(&event.kv.unwrap_or_default().key));
+            match kind {
+                EventType::Put => surviving.insert(id, changed),
+                EventType::Delete => surviving.remove(&id),
+            };
         }
         (self.oversized, self.surviving) = (revision, surviving);
         // A watch may start at the compacted revision.
@@ -159,6 +166,30 @@ impl Snapshot {
     /// # Errors
     /// The file cannot be read; each item may fail likewise.
     pub(super) fn revisions(&self) -> Result<impl Iterator<Item = Result<ImportRequest, Failure>>, Failure> {
+        self.revisions_with(|revision, event| {
+            let survives = |kv: &KeyValue| self.surviving.get(&digest(&kv.key)) == Some(&revision);
+            revision > self.oversized || event.kv.as_ref().is_some_and(survives)
+        })
+    }
+
+    /// The same, one put or delete at a time.
+    pub(super) fn changes(
+        &self,
+    ) -> Result<impl Iterator<Item = Result<(EventType, KeyValue), Failure>>, Failure> {
+        Ok(self.revisions()?.flat_map(|revision| {
+            let (events, failure) = match revision {
+                Ok(revision) => (revision.events, None),
+                Err(failure) => (Vec::new(), Some(Err(failure))),
+            };
+            events.into_iter().map(|event| Ok((event.r#type(), event.kv.unwrap_or_default()))).chain(failure)
+        }))
+    }
+
+    /// Only the events that `is_wanted` accepts are held in memory.
+    fn revisions_with(
+        &self,
+        mut is_wanted: impl FnMut(i64, &Event) -> bool,
+    ) -> Result<impl Iterator<Item = Result<ImportRequest, Failure>>, Failure> {
         let rows = self.checked(self.database.bucket("key"))?;
         let mut changes = rows.map(|row| self.change(&self.checked(row)?)).peekable();
         let (mut last, compacted) = (0, self.summary.compacted);
@@ -170,16 +201,11 @@ impl Snapshot {
                 None if compacted > last => (compacted, None),
                 None => return None,
             };
-            let mut events = Vec::from_iter(event);
+            let mut events = Vec::from_iter(event.filter(|event| is_wanted(revision, event)));
             while let Some(Ok((_, event))) =
                 changes.next_if(|next| matches!(next, Ok((r, _)) if *r == revision))
             {
-                events.extend(event);
-            }
-            if revision <= self.oversized {
-                events.retain(|event| {
-                    event.kv.as_ref().is_some_and(|kv| self.surviving.get(&kv.key) == Some(&revision))
-                });
+                events.extend(event.filter(|event| is_wanted(revision, event)));
             }
             last = revision;
             Some(Ok(of_revision(revision, events)))
@@ -196,16 +222,24 @@ impl Snapshot {
         let mut oversized = 0;
         let (leases, roles, users) = (self.leases.len(), self.auth.roles.len(), self.auth.users.len());
         let mut summary = Summary { leases, roles, users, ..self.summary };
-        for revision in self.revisions()? {
+        // Of the revision that is being read.
+        let (bytes, skipped) = (Cell::new(0), Cell::new(0));
+        let fits = |_, event: &Event| {
+            let had_room = bytes.replace(bytes.get() + event.encoded_len()) <= REVISION_BYTES_MAX;
+            skipped.set(skipped.get() + u64::from(!had_room));
+            had_room
+        };
+        for revision in self.revisions_with(fits)? {
             let ImportRequest { events, revision } = revision?;
+            let is_oversized = bytes.take() > REVISION_BYTES_MAX;
             // Every revision of etcd changes a key. Without a digest, a gap is the only trace of a lost row.
             let expected = summary.revision.max(summary.compacted).max(EMPTY_REVISION).saturating_add(1);
             if revision > expected && !summary.is_verified {
                 return Err(invalid(&self.name, format!("revision {expected} is missing")));
             }
-            summary.changes += events.len() as u64;
+            summary.changes += events.len() as u64 + skipped.take();
             summary.revision = revision;
-            if (ImportRequest { events, revision }).encoded_len() > REVISION_BYTES_MAX {
+            if is_oversized || (ImportRequest { events, revision }).encoded_len() > REVISION_BYTES_MAX {
                 oversized = revision;
             }
         }
@@ -283,6 +317,10 @@ fn decode_change(key: &[u8], value: &[u8]) -> Option<(i64, Option<Event>)> {
         _ => return None,
     };
     Some((revision, event))
+}
+
+pub(super) fn digest(bytes: &[u8]) -> Digest {
+    *Sha256::digest(bytes).first_chunk().expect("SHA-256 has 32 bytes")
 }
 
 /// `None` if the file has no digest.

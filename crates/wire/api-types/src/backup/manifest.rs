@@ -42,6 +42,19 @@ pub struct Manifest {
     /// In the answer to a `POST`: the value of the parameter `cut` that exports a keyspace as it was at that moment. Never stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut: Option<String>,
+    /// Only of a scheduled backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Scheduled>,
+}
+
+/// Who has taken a scheduled backup, and how long it is meant to last.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+#[schemars(inline)]
+pub struct Scheduled {
+    /// A random id for the process of each member. They tell the cluster from a copy of its disks.
+    pub runs: Vec<String>,
+    /// No other processes delete it before it is this old.
+    pub term_ms: u64,
 }
 
 /// What it takes to create a keyspace again. Its file is named after it.

@@ -1,56 +1,82 @@
 //! Serves `/althing/v1/backup/KEYSPACE`: the export and import of a keyspace of any model. [`api_types::backup`] has the format.
+//!
+//! The export is the one that every backup uses, in this route's envelope.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use api_types::backup::{Decoder, Encoder, PATH};
-use bytes::Bytes;
-use forwarding::{Forwarder, Target};
+use api_types::backup::{Decoder, PATH};
+use destination::FileFormat;
+use forwarding::Target;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use http::{HeaderValue, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use keyspaces::{DEFAULT, ETCD, Keyspaces};
-use service_kit::{ApiError, Backup, BackupMethod, Identity, Route, json};
+use keyspaces::export::Export;
+use keyspaces::{DEFAULT, ETCD, KeyspaceError};
+use member::Context;
+use redis_store::RdbKeyspace;
+use service_kit::{ApiError, BackupMethod, Identity, Importer, Route, json};
 use serving::http::Body;
 use serving::routes::{Access, Operation, Outcome, Schema, handler};
+use streams::{Basis, Cluster};
 
-use crate::keyspace::refusal;
+use crate::file::{eventual_pages, keyspace_file};
+use crate::routes::export_refusal;
 
 const MEDIA_TYPE: &str = "application/octet-stream";
 /// The longest silence in an upload.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The API for backups.
-pub struct BackupRoutes {
-    /// Finds the keyspace.
-    pub keyspaces: Keyspaces,
-    /// Reaches the hosts of a placed keyspace.
-    pub forwarder: Forwarder,
+struct Routes {
+    cluster: Arc<Cluster>,
+    allows_anonymous: bool,
     /// By the name of the model.
-    pub models: BTreeMap<String, BackupMethod>,
+    importers: BTreeMap<String, BackupMethod>,
 }
 
-impl BackupRoutes {
-    /// Both need role `root`.
-    pub fn routes(self: &Arc<Self>) -> Vec<Route> {
-        let path = format!("{PATH}{{keyspace}}");
-        let routes = vec![
-            Route::get(&path, Access::Root, Some(describe_export()), handler(self, Self::export)),
-            Route::put(&path, Access::Root, Some(describe_import()), handler(self, Self::import)),
-        ];
-        self.forwarder.to_hosts(routes, |request, _| Some(Target::first_shard(keyspace_of(request))))
-    }
+/// Both need role `root`.
+pub(crate) fn routes(context: &Context, cluster: Arc<Cluster>) -> Vec<Route> {
+    let allows_anonymous = context.config.allows_anonymous_backups;
+    let served = Arc::new(Routes { cluster, allows_anonymous, importers: context.backup_methods() });
+    let path = format!("{PATH}{{keyspace}}");
+    let routes = vec![
+        Route::get(&path, Access::Root, Some(describe_export()), handler(&served, Routes::export)),
+        Route::put(&path, Access::Root, Some(describe_import()), handler(&served, Routes::import)),
+    ];
+    context.forwarder.to_hosts(routes, |request, _| Some(Target::first_shard(keyspace_of(request))))
+}
 
-    async fn export(self: Arc<Self>, _: Identity, request: Request<Body>) -> Outcome {
+impl Routes {
+    async fn export(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
         let name = keyspace_of(&request);
-        let (model, backup) = self.find(&name).await?;
-        let (encoder, header) = Encoder::start(&model).map_err(ApiError::conflict)?;
-        let mut response = Response::new(encode(encoder, header, backup.export(&name).await?));
+        let (model, _) = self.find(&name).await?;
+        let file = self.whole_file(&name, &model, caller.name().is_none() && !self.allows_anonymous).await?;
+        let file = match FileFormat::of(&model) {
+            FileFormat::Keyspace => Ok(file),
+            FileFormat::Eventual => keyspace_file(&model, eventual_pages(file)),
+            FileFormat::Etcd | FileFormat::Rdb | FileFormat::Znodes => keyspace_file(&model, file),
+        };
+        let data = file.map_err(ApiError::conflict)?.data;
+        let mut response = Response::new(BodyExt::boxed_unsync(StreamBody::new(data.map_ok(Frame::data))));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
         Ok(response)
+    }
+
+    /// This route cannot name gaps, so it gives every acknowledged write or nothing.
+    async fn whole_file(&self, name: &str, model: &str, is_anonymous: bool) -> Result<Export, ApiError> {
+        match self.cluster.export_from(Basis::Latest, name, is_anonymous).await {
+            Ok(file) if file.gaps.is_empty() => Ok(file),
+            Ok(file) => Err(ApiError::unavailable(file.gaps.join("; "))),
+            // Before cluster version 2, only Redis's own links reach the shards on other members.
+            Err(error) if error.kind() == io::ErrorKind::Unsupported && model == redis_store::MODEL => {
+                let keyspace = RdbKeyspace::open(self.cluster.host(), self.cluster.keyspaces(), name).await?;
+                Ok(Export::of(keyspace.export().await?.into_data_stream().boxed()))
+            }
+            Err(error) => Err(export_refusal(error)),
+        }
     }
 
     async fn import(self: Arc<Self>, caller: Identity, request: Request<Body>) -> Outcome {
@@ -58,7 +84,7 @@ impl BackupRoutes {
         let is_dry_run = json::query(&request, "dry_run").map_or(Ok(false), |text| text.parse());
         let is_dry_run =
             is_dry_run.map_err(|_| ApiError::invalid("the parameter dry_run must be true or false"))?;
-        let (model, backup) = self.find(&name).await?;
+        let (model, importer) = self.find(&name).await?;
         let (mut body, mut decoder) = (request.into_body(), Decoder::default());
         while decoder.model().is_none() {
             if !receive(&mut body, &mut decoder).await.map_err(ApiError::invalid)? {
@@ -70,29 +96,36 @@ impl BackupRoutes {
                 "the keyspace {name:?} has the model {model}, and the backup {other}"
             )));
         }
-        if !backup.is_empty(&name).await? {
+        if !importer.is_empty(&name).await? {
             return Err(ApiError::conflict(format_args!("the keyspace {name:?} is not empty")));
         }
         if !is_dry_run {
-            backup.import(&name, decode(decoder, body)).await.map_err(after_partial_import)?;
+            importer.import(&name, decode(decoder, body)).await.map_err(after_partial_import)?;
             caller.audit(format_args!("restored the keyspace {name}"));
         }
         Ok(json::ok(&serde_json::json!({})))
     }
 
-    /// The keyspace's model, and what exports and imports it.
-    async fn find(&self, name: &str) -> Result<(String, &dyn Backup), ApiError> {
+    /// The keyspace's model, and what imports it.
+    async fn find(&self, name: &str) -> Result<(String, &dyn Importer), ApiError> {
         let model = match name {
             DEFAULT => ETCD.to_owned(),
-            _ => self.keyspaces.locate_current(name).await.map_err(refusal)?.keyspace.model,
+            _ => self.cluster.keyspaces().locate_current(name).await.map_err(refusal)?.keyspace.model,
         };
-        match self.models.get(&model) {
-            Some(BackupMethod::Streams(backup)) => Ok((model, backup.as_ref())),
+        match self.importers.get(&model) {
+            Some(BackupMethod::Streams(importer)) => Ok((model, importer.as_ref())),
             Some(BackupMethod::ByClient) => Err(ApiError::conflict(format_args!(
                 "the keyspace {name:?} has the model {model}, which is backed up by its own API: use althing snapshot"
             ))),
             None => Err(ApiError::conflict(format_args!("this member does not have the model {model}"))),
         }
+    }
+}
+
+fn refusal(error: KeyspaceError) -> ApiError {
+    match error {
+        KeyspaceError::NotFound(_) => ApiError::not_found(error),
+        _ => ApiError::unavailable(error),
     }
 }
 
@@ -108,18 +141,6 @@ fn after_partial_import(error: ApiError) -> ApiError {
         }
         _ => error,
     }
-}
-
-/// The checksum follows only if `data` has ended without an error.
-fn encode(encoder: Encoder, header: Bytes, data: Body) -> Body {
-    let rest = stream::try_unfold(Some((encoder, data)), |state| async move {
-        let Some((mut encoder, mut data)) = state else { return Ok(None) };
-        let Some(frame) = data.frame().await else { return Ok(Some((encoder.finish(), None))) };
-        let chunk = frame?.into_data().unwrap_or_default();
-        encoder.update(&chunk);
-        io::Result::Ok(Some((chunk, Some((encoder, data)))))
-    });
-    BodyExt::boxed_unsync(StreamBody::new(stream::iter([Ok(header)]).chain(rest).map_ok(Frame::data)))
 }
 
 /// The model's data. It ends with an error unless the checksum matches.
