@@ -136,8 +136,8 @@ lose_a_shard() {
 
 # The production cluster on the last release.
 last_release() {
-    for machine in admin n1 n2 n3; do ssh $machine dpkg -i althing_0.3.0_amd64.deb; done
-    touch althing_0.3.0_amd64.deb althing_0.4.0_amd64.deb
+    for machine in admin n1 n2 n3; do ssh $machine dpkg -i althing_0.4.0_amd64.deb; done
+    touch althing_0.4.0_amd64.deb althing_0.5.0_amd64.deb
     small
 }
 
