@@ -40,6 +40,8 @@ pub struct Schedule {
     listings: Option<Listings>,
     /// By the backup's name.
     sightings: BTreeMap<String, Sighting>,
+    /// Of every member that has answered so far.
+    runs: BTreeSet<String>,
 }
 
 /// The cluster, as one member has just found it.
@@ -161,7 +163,7 @@ enum Kinship {
 impl Schedule {
     /// Takes a backup every `interval`, and keeps `keep` complete ones.
     pub fn new(interval: Duration, keep: usize) -> Schedule {
-        Schedule { interval, keep, listings: None, sightings: BTreeMap::new() }
+        Schedule { interval, keep, listings: None, sightings: BTreeMap::new(), runs: BTreeSet::new() }
     }
 
     /// How long a backup lasts at most under this schedule. Each may be a quarter of an interval late.
@@ -172,6 +174,7 @@ impl Schedule {
 
     /// Takes the next listing.
     pub fn review(&mut self, now: Now, members: &Members, listing: &[Listed]) -> Review {
+        self.runs.extend(members.runs.iter().cloned());
         let first_listing = self.record(now, listing);
         let related = self.related(now.mono, members, listing);
         let (rivals, ours): (Vec<Related<'_>>, Vec<_>) =
@@ -236,7 +239,7 @@ impl Schedule {
         all.sort_by_key(|it| (it.age, std::cmp::Reverse(&it.listed.name)));
         let mut disks = BTreeSet::from_iter(members.disks.iter().cloned());
         all.retain(|it| follow(&mut disks, &it.finished.disks));
-        let mut runs = BTreeSet::from_iter(members.runs.iter().cloned());
+        let mut runs = self.runs.clone();
         for related in &mut all {
             if follow(&mut runs, &related.finished.runs) {
                 related.kinship = Kinship::Own;
@@ -361,6 +364,17 @@ mod tests {
             site.run(90, &mut [&mut Cluster::new("a", run, HOUR, 2)]);
         }
         assert_eq!(site.minutes(), [420, 480, 540, 600]);
+    }
+
+    #[test]
+    fn a_member_that_is_cut_off_is_no_rival() {
+        let (mut site, mut member) = (Site::default(), Cluster::new("ab", "pq", HOUR, 2));
+        member.members.is_writing = true;
+        site.run(1, &mut [&mut member]);
+        member.members = members("ab", "p");
+        site.run(2, &mut [&mut Cluster::new("ab", "q", HOUR, 2), &mut member]);
+        assert_eq!(site.minutes(), [1]);
+        assert!(!member.last.has_live_rival);
     }
 
     #[test]

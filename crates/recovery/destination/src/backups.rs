@@ -11,7 +11,9 @@ use futures_util::future::BoxFuture;
 use indicatif::{ProgressBar, ProgressStyle};
 use tempfile::TempDir;
 
-use crate::{Destination, DestinationError, MANIFEST_BYTES_MAX, Result, file_name, private_directory};
+use crate::{
+    Destination, DestinationError, Listed, MANIFEST_BYTES_MAX, Result, file_name, private_directory,
+};
 
 /// One backup in a destination.
 #[derive(Clone, Debug)]
@@ -143,8 +145,11 @@ impl Destination {
     async fn describe(&self, name: &str, begun: SystemTime) -> Result<Option<Stored>> {
         let files = self.files(name).await?;
         let Some(modified) = files.iter().map(|file| file.modified).max() else { return Ok(None) };
-        let is_unfinished = files.iter().all(|file| file.name != Manifest::FILE);
-        let manifest = if is_unfinished { None } else { self.manifest(name).await? };
+        let has_manifest = |files: &[Listed]| files.iter().any(|file| file.name == Manifest::FILE);
+        let manifest = if has_manifest(&files) { self.manifest(name).await? } else { None };
+        // A backup that is being deleted may have lost its manifest since it was listed, and that is no damage.
+        let is_unfinished =
+            manifest.is_none() && !(has_manifest(&files) && has_manifest(&self.files(name).await?));
         let size_bytes = files.iter().map(|file| file.size_bytes).sum();
         Ok(Some(Stored { name: name.to_owned(), begun, modified, size_bytes, manifest, is_unfinished }))
     }

@@ -40,9 +40,9 @@ pub(crate) enum Route {
 }
 
 pub(crate) struct Connector {
-    route: Route,
+    pub(crate) route: Route,
     /// `AWS_TIMEOUT`, which replaces the limit by size.
-    timeout: Option<Duration>,
+    pub(crate) timeout: Option<Duration>,
 }
 
 struct Service {

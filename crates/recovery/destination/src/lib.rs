@@ -17,6 +17,8 @@ mod manifest;
 mod reading;
 mod s3;
 mod scratch;
+#[cfg(test)]
+mod tests;
 mod writing;
 
 use std::path::PathBuf;

@@ -187,7 +187,7 @@ impl Cluster {
             all.summaries.append(&mut piece.summaries);
             all.is_summarized &= piece.is_summarized;
             let next = after.plus(all.records.len() as u64).next();
-            // A piece ends before an entry that does not fit, so a little room is always left.
+            // A little room is not worth another wait for the disk thread.
             if next <= last && room >= PIECE_BYTES / 2 && Instant::now() < deadline {
                 let more = node.committed_entries(next, last, room.min(PIECE_BYTES)).await;
                 piece = more.ok_or(ReplicaError::Stopped)?;

@@ -1,6 +1,7 @@
 //! Backup, restore and repair of a whole cluster, while members are down or gone.
 
 mod archive;
+mod claims;
 mod data;
 mod limits;
 mod outages;
@@ -17,7 +18,7 @@ use cluster::{Client, items};
 #[derive(Debug, clap::Args)]
 pub struct BackupOptions {
     /// What to run
-    #[arg(value_enum, default_values = ["outages", "restore", "limits", "repair", "schedule", "archive", "replacement"])]
+    #[arg(value_enum, default_values = ["outages", "restore", "claims", "limits", "repair", "schedule", "archive", "replacement"])]
     parts: Vec<Part>,
     /// The keys of each model in `replacement`
     #[arg(long, default_value_t = 20_000)]
@@ -30,6 +31,8 @@ enum Part {
     Outages,
     /// A restore that is killed is locked, and resumes; revisions rise.
     Restore,
+    /// `--replace` revives no lock, and `--restore-from` names the memory-only keyspaces that start empty.
+    Claims,
     /// Keyspaces above their quotas, and a long key.
     Limits,
     /// A Redis value of 512 MiB. It needs about 4 GiB of memory.
@@ -52,6 +55,7 @@ pub fn run(althing: &Althing, options: &BackupOptions) -> anyhow::Result<()> {
     options.parts.iter().try_for_each(|part| match part {
         Part::Outages => outages::run(althing),
         Part::Restore => restore::run(althing),
+        Part::Claims => claims::run(althing),
         Part::Limits => limits::run(althing),
         Part::LargestValue => limits::largest_value(althing),
         Part::Repair => repair::run(althing),

@@ -1,0 +1,124 @@
+//! The client against a directory, and against a scripted S3 server on the loopback interface.
+
+use std::sync::Mutex;
+
+use bytes::Bytes;
+use object_store::aws::AmazonS3Builder;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+use super::*;
+
+const LISTING: &str = "<ListBucketResult><Contents><Key>p/log/1</Key><Size>7</Size>\
+    <LastModified>2027-01-31T12:00:00Z</LastModified></Contents></ListBucketResult>";
+
+#[tokio::test]
+async fn a_directory_tells_a_missing_file_from_a_short_one() {
+    let root = tempfile::tempdir().unwrap();
+    let destination = Destination::open(root.path().to_str().unwrap()).unwrap();
+    destination.put("t/log", "2", "later".into()).await.unwrap();
+    destination.put("t/log", "1", "abc".into()).await.unwrap();
+
+    let files = destination.files("t/log").await.unwrap();
+    assert_eq!(Vec::from_iter(files.iter().map(|it| (&*it.name, it.size_bytes))), [("1", 3), ("2", 5)]);
+    assert_eq!(destination.read("t/log", "1", 1..9).await.unwrap(), "bc");
+    assert!(matches!(destination.read("t/log", "1", 3..9).await, Err(DestinationError::Truncated { .. })));
+    assert!(matches!(destination.read("t/log", "3", 0..9).await, Err(DestinationError::Missing { .. })));
+    assert!(matches!(destination.size("t/log", "3").await, Err(DestinationError::Missing { .. })));
+}
+
+#[tokio::test]
+async fn a_timeline_that_has_vanished_is_not_created_again() {
+    let root = tempfile::tempdir().unwrap();
+    let destination = Destination::open(root.path().to_str().unwrap()).unwrap();
+    let refusal = destination.put_existing("t/log", "1", Bytes::new()).await;
+    assert!(matches!(refusal, Err(DestinationError::Missing { .. })) && !root.path().join("t").exists());
+
+    destination.put("t/index", "1", Bytes::new()).await.unwrap();
+    destination.put_existing("t/log", "1", Bytes::new()).await.unwrap();
+}
+
+#[tokio::test]
+async fn an_upload_has_a_checksum_and_is_repeated_if_it_is_not_answered() {
+    for route in routes() {
+        let connector = http_client::Connector { route, timeout: Some(Duration::from_secs(1)) };
+        let (destination, requests) = s3(connector, vec![None, Some(response(200, ""))]).await;
+        destination.put("log", "1", "abc".into()).await.unwrap();
+        let last = requests.lock().unwrap().pop().unwrap();
+        assert!(last.contains("content-md5: kAFQmDzST7DWlj99KOF/cg==\r\n"), "{last}");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_that_breaks_off_is_repeated() {
+    let whole = response(200, LISTING);
+    for broken in [whole[..whole.len() - 30].to_owned(), response(200, &LISTING[..40])] {
+        for route in routes() {
+            let script = vec![Some(broken.clone()), Some(whole.clone())];
+            let (destination, _) = s3(http_client::Connector::new(route), script).await;
+            assert_eq!(destination.file_names("log").await.unwrap(), ["1"]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_store_that_refuses_or_fails_is_not_taken_for_damage() {
+    let outcome = async |route, status| {
+        let (destination, _) = s3(http_client::Connector::new(route), vec![Some(response(status, ""))]).await;
+        destination.read("log", "1", 0..9).await.unwrap_err()
+    };
+    let [direct, _] = routes();
+    assert!(matches!(outcome(direct.clone(), 404).await, DestinationError::Missing { .. }));
+    assert!(matches!(outcome(direct.clone(), 403).await, DestinationError::Refused { .. }));
+    assert!(matches!(outcome(direct, 400).await, DestinationError::Unavailable { .. }));
+
+    let not_allowed = outcome(Route::Outbound(Outbound::new(Default::default()).into()), 200).await;
+    assert!(matches!(not_allowed, DestinationError::Refused { .. }), "{not_allowed:?}");
+    assert!(report::failure::Failure::from(not_allowed).what().contains("--allow-outbound"));
+}
+
+fn routes() -> [Route; 2] {
+    let outbound = Outbound::new("127.0.0.1".parse().unwrap());
+    [Route::Direct { extra_roots: Vec::new() }, Route::Outbound(outbound.into())]
+}
+
+fn response(status: u16, body: &str) -> String {
+    format!(
+        "HTTP/1.1 {status} X\r\nconnection: close\r\netag: e\r\ncontent-length: {}\r\n\r\n{body}",
+        body.len()
+    )
+}
+
+/// Gives each connection the next answer of `script`, and then the last again; `None` is silence. Returns the requests' heads, too.
+async fn s3(
+    connector: http_client::Connector,
+    script: Vec<Option<String>>,
+) -> (Destination, Arc<Mutex<Vec<String>>>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let store = AmazonS3Builder::new()
+        .with_endpoint(format!("http://{}", listener.local_addr().unwrap()))
+        .with_allow_http(true)
+        .with_bucket_name("b")
+        .with_access_key_id("id")
+        .with_secret_access_key("secret")
+        .with_http_connector(connector);
+    let requests = Arc::new(Mutex::new(Vec::new()));
+    let recorded = requests.clone();
+    tokio::spawn(async move {
+        let mut unanswered = Vec::new();
+        for answer in script.iter().chain(std::iter::repeat(script.last().unwrap())) {
+            let mut connection = BufReader::new(listener.accept().await.unwrap().0);
+            let mut head = String::new();
+            while connection.read_line(&mut head).await.unwrap() > "\r\n".len() {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
+            connection.read_exact(&mut vec![0; length.unwrap_or(0)]).await.unwrap();
+            recorded.lock().unwrap().push(head);
+            match answer {
+                Some(answer) => connection.write_all(answer.as_bytes()).await.unwrap(),
+                None => unanswered.push(connection),
+            }
+        }
+    });
+    let store = Arc::new(store.build().unwrap());
+    (Destination { location: "s3://b/p".to_owned(), store, prefix: "p".into(), directory: None }, requests)
+}
