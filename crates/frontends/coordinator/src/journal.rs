@@ -4,13 +4,13 @@
 //! which counts the writes. So a deposed leader can decide nothing, and a write that timed out can be repeated without its
 //! first copy landing after a later one.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use kv::{Command, CompareResult, CompareTarget, RequestOp, Response, ResponseOp, TxnRequest};
 use serde::{Deserialize, Serialize};
-use service_kit::outbox::{Message, Queued};
+use service_kit::outbox::{Destination, Message, Queued};
 use service_kit::{ApiError, Store, ops};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -20,7 +20,7 @@ use crate::record::Record;
 use crate::xid::TransactionId;
 use crate::{archive, rows};
 
-/// No client waits for the end of a transaction to be recorded, so ends wait this long for company.
+/// No client waits for the end of a transaction or a cursor to be recorded, so those wait this long for company.
 const END_DELAY: Duration = Duration::from_millis(100);
 const BATCH_RECORDS_MAX: usize = 512;
 const BATCH_BYTES_MAX: usize = 256 << 10;
@@ -94,17 +94,45 @@ pub struct Journal {
 pub struct End {
     /// The digest of the user in whose index it is listed.
     pub owner: Option<String>,
-    /// For the outbox.
-    pub messages: Vec<Message>,
+}
+
+/// A message with its position, and the transaction that has published it.
+pub struct Published {
+    pub queued: Queued,
+    pub transaction: TransactionId,
+    /// That of the transaction's attempt. An id can be used again.
+    pub sequence: u64,
+}
+
+/// Adds the outbox's rows to the journal's writes.
+pub trait Publisher {
+    /// The operations that store these messages, which are in the order of their positions, and the cursors of these logs.
+    fn plan(&mut self, messages: Vec<Published>, saves: BTreeSet<Destination>) -> Vec<RequestOp>;
+
+    /// The last plan is durable.
+    fn written(&mut self);
 }
 
 struct Write {
-    id: TransactionId,
-    value: Bytes,
-    end: Option<End>,
+    content: Content,
     /// Until when it may wait for others.
     due: Instant,
     durable: oneshot::Sender<()>,
+}
+
+enum Content {
+    Record(RecordWrite),
+    /// The cursors of these logs, as they are when the write begins.
+    Logs(Vec<Destination>),
+}
+
+struct RecordWrite {
+    id: TransactionId,
+    sequence: u64,
+    value: Bytes,
+    /// They enter the outbox with this write.
+    messages: Vec<Message>,
+    end: Option<End>,
 }
 
 impl Journal {
@@ -113,18 +141,29 @@ impl Journal {
         let group = GroupCommit::new(undecided.clone());
         (
             Journal { writes, undecided },
-            Writer { store, fence, queue, group, ready: Vec::new(), ends: Vec::new(), ends_due: None },
+            Writer { store, fence, queue, group, ready: Vec::new(), lazy: Vec::new(), lazy_due: None },
         )
     }
 
-    /// Queues the record of an open transaction at once. The future is ready when it is durable; if the epoch ends first, never.
-    pub fn save(&self, record: &Record) -> impl Future<Output = ()> + Send + use<> {
-        self.queue(record, None)
+    /// Queues the record of an open transaction at once, with messages for the outbox. The future is ready when they are durable; if the
+    /// epoch ends first, never.
+    pub fn save(&self, record: &Record, messages: Vec<Message>) -> impl Future<Output = ()> + Send + use<> {
+        self.queue(Content::of(record, messages, None), group_commit::delay_for(record.age()))
     }
 
     /// The same for a transaction that has ended.
-    pub fn end(&self, record: &Record, end: End) -> impl Future<Output = ()> + Send + use<> {
-        self.queue(record, Some(end))
+    pub fn end(
+        &self,
+        record: &Record,
+        messages: Vec<Message>,
+        end: End,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        self.queue(Content::of(record, messages, Some(end)), END_DELAY + group_commit::DELAY_MAX)
+    }
+
+    /// The same for the cursors of some logs.
+    pub fn save_logs(&self, logs: Vec<Destination>) -> impl Future<Output = ()> + Send + use<> {
+        self.queue(Content::Logs(logs), END_DELAY + group_commit::DELAY_MAX)
     }
 
     /// Announces a decision that is still to be queued.
@@ -132,18 +171,30 @@ impl Journal {
         self.undecided.add()
     }
 
-    fn queue(&self, record: &Record, end: Option<End>) -> impl Future<Output = ()> + Send + use<> {
+    fn queue(&self, content: Content, delay: Duration) -> impl Future<Output = ()> + Send + use<> {
         let (durable, written) = oneshot::channel();
-        let delay = match end {
-            Some(_) => END_DELAY + group_commit::DELAY_MAX,
-            None => group_commit::delay_for(record.age()),
-        };
-        let (id, due) = (record.id.clone(), Instant::now() + delay);
-        self.writes.send(Write { id, value: rows::encode(record), end, due, durable }).ok();
+        self.writes.send(Write { content, due: Instant::now() + delay, durable }).ok();
         async move {
             if written.await.is_err() {
                 std::future::pending::<()>().await;
             }
+        }
+    }
+}
+
+impl Content {
+    fn of(record: &Record, messages: Vec<Message>, end: Option<End>) -> Content {
+        let (id, sequence) = (record.id.clone(), record.attempt.sequence);
+        Content::Record(RecordWrite { id, sequence, value: rows::encode(record), messages, end })
+    }
+
+    /// What it adds to a batch.
+    fn bytes(&self) -> usize {
+        match self {
+            Content::Record(RecordWrite { value, messages, .. }) => {
+                value.len() + messages.iter().map(|it| it.body.len() + MESSAGE_OVERHEAD_BYTES).sum::<usize>()
+            }
+            Content::Logs(logs) => logs.len() * MESSAGE_OVERHEAD_BYTES,
         }
     }
 }
@@ -155,40 +206,46 @@ pub struct Writer {
     queue: mpsc::UnboundedReceiver<Write>,
     group: GroupCommit,
     ready: Vec<Write>,
-    ends: Vec<Write>,
-    ends_due: Option<Instant>,
+    /// Those that wait for [`END_DELAY`].
+    lazy: Vec<Write>,
+    lazy_due: Option<Instant>,
 }
 
 impl Writer {
-    /// Returns when a later epoch has begun. `published` gets each message once it is in the outbox, in the order of positions.
-    pub async fn run(mut self, mut published: impl FnMut(Queued)) {
+    /// Returns when a later epoch has begun.
+    pub async fn run(mut self, mut publisher: impl Publisher) {
         loop {
-            let mut batch = self.next_batch().await;
-            let queued = self.take_messages(&mut batch);
-            let mut writes = operations(&batch, self.fence.writes);
-            writes.extend(queued.iter().map(|it| ops::put(rows::outbox(&it.position), rows::encode(it))));
+            let (mut records, mut saves, mut waiting) = (Vec::new(), BTreeSet::new(), Vec::new());
+            for Write { content, durable, .. } in self.next_batch().await {
+                match content {
+                    Content::Record(record) => records.push(record),
+                    Content::Logs(logs) => saves.extend(logs),
+                }
+                waiting.push(durable);
+            }
+            let mut writes = operations(&records, self.fence.writes);
+            writes.extend(publisher.plan(self.number_messages(records), saves));
             if !self.replicate(writes).await {
                 return;
             }
-            queued.into_iter().for_each(&mut published);
-            for write in batch {
-                write.durable.send(()).ok();
+            publisher.written();
+            for durable in waiting {
+                durable.send(()).ok();
             }
         }
     }
 
     /// Gives the batch's messages their positions.
-    fn take_messages(&self, batch: &mut [Write]) -> Vec<Queued> {
-        let Fence { origin, epoch, writes, .. } = self.fence;
-        let ends = batch.iter_mut().filter_map(|write| write.end.as_mut());
-        let numbered = ends.flat_map(|end| std::mem::take(&mut end.messages)).enumerate();
-        numbered
-            .map(|(index, message)| Queued {
-                origin,
-                position: format!("{epoch:010}{writes:015}{index:05}"),
-                message,
-            })
-            .collect()
+    fn number_messages(&self, records: Vec<RecordWrite>) -> Vec<Published> {
+        let (Fence { origin, epoch, writes, .. }, mut published) = (&self.fence, Vec::new());
+        for RecordWrite { id, sequence, messages, .. } in records {
+            for message in messages {
+                let position = format!("{epoch:010}{writes:015}{:05}", published.len());
+                let queued = Queued { origin: *origin, position, message };
+                published.push(Published { queued, transaction: id.clone(), sequence });
+            }
+        }
+        published
     }
 
     async fn wait_for_group(&mut self) {
@@ -211,22 +268,20 @@ impl Writer {
             while let Ok(write) = self.queue.try_recv() {
                 self.accept(write);
             }
-            if self.ends_due.take_if(|due| *due <= Instant::now()).is_some() {
-                self.ready.append(&mut self.ends);
+            if self.lazy_due.take_if(|due| *due <= Instant::now()).is_some() {
+                self.ready.append(&mut self.lazy);
             }
             if !self.ready.is_empty() {
                 self.wait_for_group().await;
                 let mut bytes = 0;
                 let fits = |write: &&Write| {
-                    let messages = write.end.iter().flat_map(|end| &end.messages);
-                    bytes += write.value.len()
-                        + messages.map(|it| it.body.len() + MESSAGE_OVERHEAD_BYTES).sum::<usize>();
+                    bytes += write.content.bytes();
                     bytes <= BATCH_BYTES_MAX
                 };
                 let count = self.ready.iter().take(BATCH_RECORDS_MAX).take_while(fits).count();
                 return self.ready.drain(..count.max(1)).collect();
             }
-            let due = self.ends_due;
+            let due = self.lazy_due;
             tokio::select! {
                 Some(write) = self.queue.recv() => self.accept(write),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
@@ -236,9 +291,9 @@ impl Writer {
     }
 
     fn accept(&mut self, write: Write) {
-        if write.end.is_some() {
-            self.ends_due.get_or_insert_with(|| Instant::now() + END_DELAY);
-            self.ends.push(write);
+        if matches!(write.content, Content::Record(RecordWrite { end: Some(_), .. }) | Content::Logs(_)) {
+            self.lazy_due.get_or_insert_with(|| Instant::now() + END_DELAY);
+            self.lazy.push(write);
         } else {
             self.ready.push(write);
         }
@@ -279,7 +334,7 @@ fn shows(responses: &[ResponseOp], fence: &Bytes) -> bool {
 }
 
 /// Only the last write of each transaction counts.
-fn operations(batch: &[Write], number: u64) -> Vec<RequestOp> {
+fn operations(batch: &[RecordWrite], number: u64) -> Vec<RequestOp> {
     let latest: BTreeMap<_, _> = batch.iter().map(|write| (&write.id, write)).collect();
     let mut operations = Vec::new();
     for (id, write) in latest {
@@ -304,6 +359,16 @@ mod tests {
     use super::*;
     use crate::xid::Attempt;
 
+    struct NoOutbox;
+
+    impl Publisher for NoOutbox {
+        fn plan(&mut self, _: Vec<Published>, _: BTreeSet<Destination>) -> Vec<RequestOp> {
+            Vec::new()
+        }
+
+        fn written(&mut self) {}
+    }
+
     #[tokio::test]
     async fn a_deposed_leader_can_write_nothing() {
         let cluster = TestCluster::start().await;
@@ -316,8 +381,8 @@ mod tests {
         let attempt = Attempt { origin: old.origin, epoch: old.epoch, sequence: 1 };
         let record = Record::new(TransactionId::assigned(attempt), attempt);
         tokio::select! {
-            () = journal.save(&record) => panic!("the write was acknowledged"),
-            () = writer.run(drop) => assert_eq!(store.get(rows::open(&record.id)).await.unwrap(), None),
+            () = journal.save(&record, Vec::new()) => panic!("the write was acknowledged"),
+            () = writer.run(NoOutbox) => assert_eq!(store.get(rows::open(&record.id)).await.unwrap(), None),
         }
     }
 

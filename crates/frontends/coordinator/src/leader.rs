@@ -6,9 +6,9 @@ use std::time::Duration;
 use service_kit::{ApiError, Host, Store};
 use tokio::sync::watch;
 
-use crate::journal::{Fence, Journal};
+use crate::journal::{Fence, Journal, Publisher};
 use crate::metrics::Metrics;
-use crate::outbox::{self, Outlets};
+use crate::outbox::{self, Appender, Outlets};
 use crate::record::Record;
 use crate::term::Term;
 use crate::xid::TransactionId;
@@ -57,7 +57,6 @@ impl Leader {
     async fn run_epoch(&self, store: &Store) -> Result<(), ApiError> {
         let fence = Fence::raise(store, self.host.cluster_id()).await?;
         let (_, open) = store.list(rows::OPEN).await?;
-        let (_, undelivered) = store.list(rows::OUTBOX).await?;
         tracing::info!(epoch = fence.epoch, open = open.len(), "took over as transaction coordinator");
 
         let (journal, writer) = Journal::new(store.clone(), fence.clone());
@@ -72,12 +71,7 @@ impl Leader {
             lifetime,
         );
         let term = Arc::new(term);
-        for row in undelivered {
-            match rows::decode(&row) {
-                Ok(queued) => outbox::enqueue(&term, queued),
-                Err(error) => tracing::error!("{error}"),
-            }
-        }
+        let mut appender = Appender::load(term.clone()).await?;
         for row in open {
             let Ok(mut record) = rows::decode::<Record>(&row).inspect_err(|error| tracing::error!("{error}"))
             else {
@@ -90,10 +84,12 @@ impl Leader {
             }
             transaction::resume(&term, record);
         }
+        appender.written();
         self.term.send_replace(Some(term.clone()));
         let _withdraw = Withdraw(self);
         tokio::select! {
-            () = writer.run(|queued| outbox::enqueue(&term, queued)) => {}
+            () = writer.run(appender) => {}
+            () = outbox::save_cursors(&term) => {}
             () = term.panicked.notified() => {}
             () = recovery::scan_repeatedly(&term) => {}
             () = archive::expire(store, self.retention) => {}

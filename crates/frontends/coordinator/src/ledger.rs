@@ -67,7 +67,7 @@ impl Records {
                 "heuristic damage: {} lost its commit in a failover or a restore",
                 self.target
             ));
-            Some(self.term.journal.save(record))
+            Some(self.term.journal.save(record, Vec::new()))
         };
         loop {
             match self.term.find(&xid.transaction)? {

@@ -14,7 +14,8 @@
 //! - Fenced         Once a leader has written its epoch, no earlier leader's record is written.
 //! - OwnHistory     A missing decision means abort only for transactions that began since the last restore.
 //! - ReadsEndLast   A keyspace branch that has read keys commits only after every database and service has.
-//! - PublishedOnce  A message enters the outbox in the write that ends its committed transaction, and in no other.
+//! - PublishedOnce  A message enters the outbox in the write that removes it from its committed transaction's record, and in no other.
+//! - CommitOrder    That write is the decision, so the messages of a destination are in the order of commits.
 //! - DamageShown    A transaction with heuristic damage stays open until an operator forgets it.
 
 #![cfg_attr(feature = "simulated", allow(missing_docs, reason = "the simulator sees internal types"))]

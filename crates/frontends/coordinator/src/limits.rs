@@ -8,6 +8,9 @@ pub const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// The most that a client may ask for.
 pub const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 
+/// How soon a client should begin to use a chained transaction. This is added to its time-out.
+pub const CHAIN_WAIT_MAX: Duration = Duration::from_millis(100);
+
 /// For each call to a participant that is repeated if it fails.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 

@@ -1,7 +1,9 @@
 //! An open transaction, as requests see it. Its task does the work, and takes their messages.
 
 use std::fmt::Display;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -23,6 +25,17 @@ pub struct Live {
     orders: mpsc::Sender<Order>,
     /// The span of the last request about it. It is not stored, so a new leader's calls are traces of their own.
     trace: Mutex<Option<spans::Context>>,
+    /// What its `begin` asked for, if it had one.
+    pub begun: OnceLock<Begun>,
+    /// It was chained to a commit, and no request has named it since.
+    is_unused: AtomicBool,
+}
+
+/// The part of a `begin` that is not in the record.
+#[derive(Clone)]
+pub struct Begun {
+    pub enlist: Vec<String>,
+    pub timeout: Duration,
 }
 
 /// The task's end of a [`Live`].
@@ -71,6 +84,8 @@ impl Live {
             steps,
             orders,
             trace: Mutex::new(spans::current()),
+            begun: OnceLock::new(),
+            is_unused: AtomicBool::new(false),
         };
         (Arc::new(live), Inbox { steps: step_inbox, orders: order_inbox })
     }
@@ -113,6 +128,19 @@ impl Live {
     /// Waits until the outcome is durable, and the branches have ended or are late; or until the outcome is overdue and unknown.
     pub async fn answerable(&self) {
         self.is_answerable.subscribe().wait_for(|is_answerable| *is_answerable).await.ok();
+    }
+
+    /// Waits until it has left the table of open transactions.
+    pub async fn ended(&self) {
+        self.orders.closed().await;
+    }
+
+    pub fn is_unused(&self) -> bool {
+        self.is_unused.load(Ordering::Relaxed)
+    }
+
+    pub fn set_unused(&self, is_unused: bool) {
+        self.is_unused.store(is_unused, Ordering::Relaxed);
     }
 
     pub fn set_answerable(&self) {

@@ -33,7 +33,7 @@ impl Metrics {
         );
         text.counter(
             "althing_outbox_delivered_total",
-            "Messages that this member has delivered from the outbox.",
+            "Messages that this member has delivered from the outbox, once for each subscriber.",
             self.delivered.get(),
         );
         let name = "althing_transaction_commit_duration_seconds";

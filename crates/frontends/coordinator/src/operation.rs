@@ -65,6 +65,9 @@ pub enum Action {
 pub struct Publication {
     pub destination: Destination,
     pub body: String,
+    /// For a stream: how many entries it keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_len: Option<u64>,
 }
 
 /// What the name in `publish` stands for.
@@ -221,6 +224,9 @@ pub struct Fields {
     to: Option<DestinationKind>,
     /// A string is delivered as it is, and any other value as JSON text.
     message: Option<Json>,
+    /// For a stream: when the message is added, older entries are removed until this many are left.
+    #[schemars(range(min = 1))]
+    max_len: Option<u64>,
 }
 
 /// Without white space and with sorted fields, unless it nests too deeply to be parsed.
@@ -283,7 +289,11 @@ impl Fields {
             DestinationKind::Stream => Destination::Stream { keyspace: keyspace(), key: name },
             DestinationKind::List => Destination::List { keyspace: keyspace(), key: name },
         };
-        Ok(Publication { destination, body })
+        let max_len = self.max_len.take_if(|_| matches!(destination, Destination::Stream { .. }));
+        if max_len.is_some_and(|max_len| max_len == 0 || i64::try_from(max_len).is_err()) {
+            return Err("max_len must be from 1 to 2^63 - 1");
+        }
+        Ok(Publication { destination, body, max_len })
     }
 
     fn first_left_over(&self) -> Option<&'static str> {
@@ -303,6 +313,7 @@ impl Fields {
             ("publish", self.publish.is_some()),
             ("to", self.to.is_some()),
             ("message", self.message.is_some()),
+            ("max_len", self.max_len.is_some()),
         ];
         fields.into_iter().find_map(|(name, is_left)| is_left.then_some(name))
     }
@@ -355,6 +366,8 @@ mod tests {
             (r#"{"put": "k"}"#, "put needs a value"),
             (r#"{"publish": "t"}"#, "publish needs a message"),
             (r#"{"publish": "t", "message": 1, "keyspace": "redis"}"#, "field keyspace"),
+            (r#"{"publish": "l", "to": "list", "message": 1, "max_len": 5}"#, "field max_len"),
+            (r#"{"publish": "s", "to": "stream", "message": 1, "max_len": 0}"#, "max_len must be"),
             (r#"{"check": "k"}"#, "check needs a value"),
             (r#"{"get": "k", "delete": "k"}"#, "field delete"),
             (r#"{"get": "k", "rows": 1}"#, "field rows"),

@@ -82,8 +82,12 @@ pub trait Enlistable: Sync {
 #[derive(Serialize, JsonSchema)]
 pub struct Script {
     pub kind: Kind,
-    /// Statements to run before the work. Leave out `BEGIN` if the driver sends its own.
+    /// Statements to run before the work. Leave out `BEGIN` if the driver sends its own, but none of the others: they mark the
+    /// transaction, so that `prepare` refuses any other.
     pub begin: Vec<String>,
+    /// Statements to run just before `prepare`, by a client that has run those of `begin`. Without them, a connection pooler can hide
+    /// that the transaction has ended.
+    pub check: Vec<String>,
     /// Statements to run after the work. The connection is then free, and only the coordinator may finish the branch.
     pub prepare: Vec<String>,
     /// Statements to run instead, to give up. All but the last may fail.

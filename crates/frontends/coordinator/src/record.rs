@@ -43,7 +43,7 @@ pub struct Record {
     /// The id that its client chose, if another user's transaction had that one. `id` is then derived from it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chosen_id: Option<TransactionId>,
-    /// What it publishes if it commits. They move to the outbox when it ends.
+    /// What it publishes if it commits. They move to the outbox with the decision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub messages: Vec<Message>,
     /// A digest of the request, if its client chose the id.

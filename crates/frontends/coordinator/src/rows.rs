@@ -7,7 +7,9 @@
 //!   ended/ID           a finished one, kept for retries and operators
 //!   index/TIME-N       the ids that one journal write ended, for listing and expiry
 //!   owners/USER/TIME-N those of them that belong to one user, who is named by a digest
-//!   outbox/POSITION    a message of a committed transaction that has not been delivered
+//!   logs/LOG           the cursors of a destination for which messages wait, which is named by a digest
+//!   messages/LOG/N     one of those messages
+//!   outbox/POSITION    an undelivered message of cluster version 3
 //! ```
 
 use std::time::Duration;
@@ -17,8 +19,9 @@ use kv::KeyValue;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use service_kit::ApiError;
+use service_kit::outbox::Destination;
 
-use crate::xid::TransactionId;
+use crate::xid::{TransactionId, digest};
 
 /// Every restore of `system` writes a new random text here.
 pub const RESTORED: &str = "restored";
@@ -28,6 +31,8 @@ pub const OPEN: &str = "coordinator/v1/open/";
 const ENDED: &str = "coordinator/v1/ended/";
 pub const INDEX: &str = "coordinator/v1/index/";
 const OWNERS: &str = "coordinator/v1/owners/";
+pub const LOGS: &str = "coordinator/v1/logs/";
+const MESSAGES: &str = "coordinator/v1/messages/";
 pub const OUTBOX: &str = "coordinator/v1/outbox/";
 
 pub fn resource(name: &str) -> String {
@@ -50,6 +55,27 @@ pub fn index_of(owner_digest: &str) -> String {
 /// What follows the prefix of an index. It sorts by time.
 pub fn index_entry(since_1970: Duration, write: u64) -> String {
     format!("{:015}-{write:012}", since_1970.as_millis())
+}
+
+pub fn log(destination: &Destination) -> String {
+    format!("{LOGS}{}", digest_of(destination))
+}
+
+/// The prefix of a log's messages.
+pub fn messages_of(destination: &Destination) -> String {
+    format!("{MESSAGES}{}/", digest_of(destination))
+}
+
+pub fn message_below(prefix: &str, index: u64) -> String {
+    format!("{prefix}{index:016x}")
+}
+
+pub fn message(destination: &Destination, index: u64) -> String {
+    message_below(&messages_of(destination), index)
+}
+
+fn digest_of(destination: &Destination) -> String {
+    digest(&String::from_utf8_lossy(&encode(destination)))
 }
 
 pub fn outbox(position: &str) -> String {

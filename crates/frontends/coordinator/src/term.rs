@@ -88,10 +88,10 @@ impl Term {
     ) -> Term {
         Term {
             participants: Participants::new(host.clone(), store.clone()),
+            outbox: Outbox::new(host.clone(), outlets, fence.epoch),
             host,
             store,
             journal,
-            outbox: Outbox::new(outlets),
             metrics,
             panicked: Arc::default(),
             fence,
@@ -160,11 +160,11 @@ impl Term {
         self.owner(user).is_some() && known.with(is_others)
     }
 
-    /// Queues the end of a transaction, and takes its messages.
+    /// Queues the end of a transaction, and takes the messages that did not enter the outbox with its decision.
     pub fn end(&self, record: &mut Record) -> impl Future<Output = ()> + Send + use<> {
         let mut messages = std::mem::take(&mut record.messages);
         messages.retain(|_| record.state == State::Committed);
-        self.journal.end(record, End { owner: self.owner(record.user.as_deref()).map(digest), messages })
+        self.journal.end(record, messages, End { owner: self.owner(record.user.as_deref()).map(digest) })
     }
 
     /// Enters a client's transaction, unless that client has used its id.
@@ -218,8 +218,20 @@ impl Term {
         self.find_for_in(&self.table(), user, id)
     }
 
+    /// The attempt with this sequence number, unless it has ended.
+    pub fn find_open(&self, id: &TransactionId, sequence: u64) -> Option<Arc<Live>> {
+        let live = self.table().get(id).cloned();
+        live.filter(|live| live.record().attempt.sequence == sequence)
+    }
+
+    /// Without those that are chained and unused so far.
     pub fn open_transactions(&self) -> Vec<Arc<Live>> {
-        self.table().values().cloned().collect()
+        self.table().values().filter(|live| !live.is_unused()).cloned().collect()
+    }
+
+    /// Whether a transaction may be begun that its client may never use.
+    pub fn has_room_to_chain(&self) -> bool {
+        self.table().len() < UNCONTENDED_MAX / 4
     }
 
     /// Whether this cluster started the branch, in this epoch or before. A later epoch's branches are not ours to judge.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderValue, Method, Request, StatusCode};
 use saga::{Answer, Target, TransType, Transaction};
+use service_kit::outbox::{Accept, Message, Subscriber};
 use spans::{Context, Kind, Span};
 
 use crate::delivery::Delivery;
@@ -52,6 +53,44 @@ pub(crate) async fn call(
     answer
 }
 
+/// Calls a subscriber with a message of the outbox, which looks like a branch of a `msg` transaction. `number` is as in
+/// [`Topics::call`](service_kit::outbox::Topics::call).
+pub(crate) async fn call_subscriber(
+    delivery: &Delivery,
+    subscriber: &Subscriber,
+    number: u64,
+    message: &Message,
+) -> Answer {
+    let branch_id = if number == 0 { "01".to_owned() } else { format!("01-{number:02}") };
+    let op = TransType::Msg.forward_op();
+    let mut span = Span::new("dtm", op, Kind::Client).below(None);
+    span.annotate("althing.transaction", &message.id);
+    let call = Call {
+        gid: &message.id,
+        trans_type: TransType::Msg,
+        branch_id: &branch_id,
+        op,
+        payload: &message.body,
+    };
+    let response = match call.to(&subscriber.url, Request::builder()) {
+        Ok(request) => span
+            .scope(pin!(delivery.send(request, subscriber.timeout)))
+            .await
+            .map_err(|error| error.to_string()),
+        Err(error) => Err(error.to_string()),
+    };
+    let answer = match response {
+        Ok(response) => {
+            judge_as(subscriber.accept, response.status(), &String::from_utf8_lossy(response.body()))
+        }
+        Err(error) => Answer::Unknown(excerpt(&error)),
+    };
+    if let Answer::Unknown(error) | Answer::Failure(error) = &answer {
+        span.fail(error);
+    }
+    answer
+}
+
 /// The branch's id, the operation and the payload.
 fn branch_of(transaction: &Transaction, target: Target) -> (&str, &'static str, &str) {
     let of_branch = |index: usize, op| {
@@ -65,26 +104,40 @@ fn branch_of(transaction: &Transaction, target: Target) -> (&str, &'static str, 
 }
 
 fn request(transaction: &Transaction, target: Target) -> Result<Request<Bytes>, http::Error> {
-    let trans_type = transaction.trans_type;
     let (branch_id, op, payload) = branch_of(transaction, target);
-    let parameters = [
-        ("gid", transaction.gid.as_str()),
-        ("trans_type", trans_type.name()),
-        ("branch_id", branch_id),
-        ("op", op),
-    ];
-    let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
-    let url = transaction.callback(target).url.split('#').next().unwrap_or_default();
-    let separator = if url.contains('?') { '&' } else { '?' };
-
-    let method = if payload.is_empty() && trans_type != TransType::Xa { Method::GET } else { Method::POST };
-    let mut builder = Request::builder().method(method).uri(format!("{url}{separator}{query}"));
+    let mut builder = Request::builder();
     for (name, value) in &transaction.options.headers {
         builder = builder.header(name, value);
     }
-    let mut request = builder.body(Bytes::copy_from_slice(payload.as_bytes()))?;
-    request.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
-    Ok(request)
+    let call = Call { gid: &transaction.gid, trans_type: transaction.trans_type, branch_id, op, payload };
+    call.to(&transaction.callback(target).url, builder)
+}
+
+/// What dtm tells a branch.
+struct Call<'a> {
+    gid: &'a str,
+    trans_type: TransType,
+    branch_id: &'a str,
+    op: &'a str,
+    payload: &'a str,
+}
+
+impl Call<'_> {
+    fn to(&self, url: &str, headers: http::request::Builder) -> Result<Request<Bytes>, http::Error> {
+        let Call { gid, trans_type, branch_id, op, payload } = *self;
+        let parameters =
+            [("gid", gid), ("trans_type", trans_type.name()), ("branch_id", branch_id), ("op", op)];
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(parameters).finish();
+        let url = url.split('#').next().unwrap_or_default();
+        let separator = if url.contains('?') { '&' } else { '?' };
+
+        let method =
+            if payload.is_empty() && trans_type != TransType::Xa { Method::GET } else { Method::POST };
+        let builder = headers.method(method).uri(format!("{url}{separator}{query}"));
+        let mut request = builder.body(Bytes::copy_from_slice(payload.as_bytes()))?;
+        request.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        Ok(request)
+    }
 }
 
 fn judge(status: StatusCode, body: &str) -> Answer {
@@ -97,6 +150,13 @@ fn judge(status: StatusCode, body: &str) -> Answer {
         Answer::Success
     } else {
         Answer::Unknown(text())
+    }
+}
+
+fn judge_as(accept: Accept, status: StatusCode, body: &str) -> Answer {
+    match accept {
+        Accept::AnySuccess if status.is_success() => Answer::Success,
+        Accept::AnySuccess | Accept::Dtm => judge(status, body),
     }
 }
 
@@ -117,5 +177,21 @@ mod tests {
         assert_eq!(judged(409, ""), Answer::Failure("status 409".to_owned()));
         assert_eq!(judged(200, ""), Answer::Success);
         assert_eq!(judged(204, ""), Answer::Unknown("status 204".to_owned()));
+    }
+
+    #[test]
+    fn a_subscription_may_accept_any_success_whatever_its_body_says() {
+        for (status, body, by_dtm, by_2xx) in [
+            (200, "", true, true),
+            (200, "PAYMENT_FAILURE", false, true),
+            (202, "ONGOING", false, true),
+            (204, "", false, true),
+            (302, "", false, false),
+            (409, "", false, false),
+        ] {
+            let is_taken =
+                |accept| judge_as(accept, StatusCode::from_u16(status).unwrap(), body) == Answer::Success;
+            assert_eq!([Accept::Dtm, Accept::AnySuccess].map(is_taken), [by_dtm, by_2xx], "{status} {body}");
+        }
     }
 }

@@ -1,41 +1,48 @@
-//! Takes messages from the transaction coordinator's outbox. Each becomes a submitted `msg` transaction whose gid is the message's id.
+//! Lets the transaction coordinator's outbox call the subscribers of topics.
 
-use futures_util::future::join_all;
+mod legacy;
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
 use kv::{Scope, Verb};
-use saga::{RECORD_BYTES_MAX, Status, Transaction};
-use service_kit::outbox::{Destination, Message, Outlet, Queued};
-use service_kit::{ApiError, Host, Identity};
+use saga::Answer;
+use service_kit::outbox::{Destination, Message, Outlet, Queued, Subscriber, Topics};
+use service_kit::{ApiError, Feature, Host, Identity};
 use serving::routes::Pending;
+use tokio::time::Instant;
 
+use crate::delivery::{CatalogSource, Delivery, without_password};
 use crate::error::DtmError;
-use crate::records::{self, Records, Writer};
-use crate::request::{Subscriptions, TransRequest};
-use crate::topics;
+use crate::lanes::Lanes;
+use crate::request::REQUEST_TIMEOUT_SECONDS;
+use crate::{callback, topics};
 
 /// Leaves room in a gid for the rest of a message's id.
 const TOPIC_CHARS_MAX: usize = 64;
+const FORGET_LANES_EVERY: Duration = Duration::from_secs(60);
 
 /// The outlet for topics.
-pub struct TopicOutlet(pub Host);
+pub struct TopicOutlet {
+    host: Host,
+    delivery: Delivery,
+    lanes: Lanes,
+    lanes_forgotten_at: Mutex<Instant>,
+}
 
 impl TopicOutlet {
-    fn subscriptions(&self, topic: &str) -> Result<Subscriptions, ApiError> {
-        let mut found = topics::subscriptions(&self.0.system()?, [topic].into_iter()).map_err(to_api)?;
-        found.retain(|_, urls| !urls.is_empty());
-        Ok(found)
+    /// `catalog` is for URLs that name a service of the registry.
+    pub fn new(host: Host, catalog: CatalogSource) -> TopicOutlet {
+        let delivery = Delivery { outbound: host.outbound().clone(), catalog };
+        TopicOutlet { host, delivery, lanes: Lanes::new(), lanes_forgotten_at: Mutex::new(Instant::now()) }
     }
 
-    /// A gid that exists is a message that was taken before.
-    async fn submit(
-        &self,
-        topic: &str,
-        subscriptions: &Subscriptions,
-        message: &Message,
-    ) -> Result<(), DtmError> {
-        let request = TransRequest::of_message(&message.id, topic, &message.body);
-        let transaction = request.to_transaction(Status::Submitted, subscriptions, records::now())?;
-        let transaction = Transaction { owner: message.owner.clone(), ..transaction };
-        Records(self.0.system()?).save(&transaction, 0, Writer::Client).await.map(drop)
+    fn forget_idle_lanes(&self) {
+        let mut forgotten_at = self.lanes_forgotten_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if forgotten_at.elapsed() > FORGET_LANES_EVERY {
+            *forgotten_at = Instant::now();
+            self.lanes.forget_idle();
+        }
     }
 }
 
@@ -48,18 +55,12 @@ impl Outlet for TopicOutlet {
             )));
         }
         identity.require_in(&Scope::Sagas, Verb::Write, topic.as_bytes())?;
-        let subscriptions = self.subscriptions(topic)?;
-        let urls = subscriptions.get(topic).ok_or_else(|| no_subscribers(destination))?;
-        // Each subscriber gets a copy. Half of the record is left for those who subscribe before the delivery.
-        let (stored_bytes, bytes_max) =
-            (serde_json::Value::from(body).to_string().len(), RECORD_BYTES_MAX / 2);
-        if urls.iter().map(|url| url.len() + stored_bytes).sum::<usize>() > bytes_max {
-            return Err(ApiError::invalid(format_args!(
-                "the copies of the message for the subscribers of {destination} exceed {} KiB",
-                bytes_max >> 10
-            )));
+        let subscribers = topics::subscribers(&self.host.system()?, topic).map_err(to_api)?;
+        match self.host.has(Feature::OutboxCursors) {
+            _ if subscribers.is_empty() => Err(no_subscribers(topic)),
+            true => Ok(()),
+            false => legacy::check_size(topic, &subscribers, body),
         }
-        Ok(())
     }
 
     fn deliver<'a>(
@@ -67,19 +68,38 @@ impl Outlet for TopicOutlet {
         destination: &'a Destination,
         batch: &'a [Queued],
     ) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(async move { legacy::deliver(&self.host.system()?, topic_of(destination)?, batch).await })
+    }
+}
+
+impl Topics for TopicOutlet {
+    fn subscribers(&self, topic: &str) -> Result<Vec<Subscriber>, ApiError> {
+        let stored = topics::subscribers(&self.host.system()?, topic).map_err(to_api)?;
+        let with_defaults = |it: topics::Subscriber| Subscriber {
+            name: without_password(&it.url),
+            url: it.url,
+            accept: it.accept.unwrap_or_default(),
+            timeout: Duration::from_secs(it.timeout.unwrap_or(REQUEST_TIMEOUT_SECONDS).into()),
+        };
+        Ok(stored.into_iter().map(with_defaults).collect())
+    }
+
+    fn call<'a>(
+        &'a self,
+        subscriber: &'a Subscriber,
+        number: u64,
+        message: &'a Message,
+    ) -> Pending<'a, Result<(), ApiError>> {
+        self.forget_idle_lanes();
         Box::pin(async move {
-            let topic = topic_of(destination)?;
-            // An old copy of the topic must not make a message miss a subscriber.
-            self.0.system()?.barrier().await?;
-            let subscriptions = self.subscriptions(topic)?;
-            if subscriptions.is_empty() {
-                // They were committed, so they wait for the next subscriber.
-                return Err(no_subscribers(destination));
+            let call = callback::call_subscriber(&self.delivery, subscriber, number, message);
+            match self.lanes.run(message.owner.as_deref(), &subscriber.url, call).await {
+                Answer::Success => Ok(()),
+                Answer::Ongoing => {
+                    Err(ApiError::unavailable("status 425, or the word ONGOING in the answer"))
+                }
+                Answer::Failure(error) | Answer::Unknown(error) => Err(ApiError::unavailable(error)),
             }
-            let submitted =
-                join_all(batch.iter().map(|queued| self.submit(topic, &subscriptions, &queued.message)))
-                    .await;
-            submitted.into_iter().collect::<Result<(), _>>().map_err(to_api)
         })
     }
 }
@@ -91,8 +111,8 @@ fn topic_of(destination: &Destination) -> Result<&str, ApiError> {
     }
 }
 
-fn no_subscribers(destination: &Destination) -> ApiError {
-    ApiError::not_found(format_args!("{destination} has no subscribers"))
+fn no_subscribers(topic: &str) -> ApiError {
+    ApiError::not_found(format_args!("the topic {topic:?} has no subscribers"))
 }
 
 fn to_api(error: DtmError) -> ApiError {

@@ -9,7 +9,8 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, header};
 use kv::{KeyRange, Need, Scope, Verb};
 use percent_encoding::percent_decode_str;
 use serde_json::{Value, json};
-use service_kit::{ApiError, Host, Identity, Route, json};
+use service_kit::outbox::Accept;
+use service_kit::{ApiError, Feature, Host, Identity, Route, json};
 use serving::health::Report;
 use serving::http::Body;
 use serving::prometheus::{Collector, Text};
@@ -22,7 +23,7 @@ use crate::error::DtmError;
 use crate::parents::Parents;
 use crate::queries::{self, Filter};
 use crate::records::Records;
-use crate::request::{BranchRequest, TransRequest, checked_id};
+use crate::request::{BranchRequest, REQUEST_TIMEOUT_MAX_SECONDS, TransRequest, checked_id};
 use crate::stats::Stats;
 use crate::topics::{self, Subscriber};
 
@@ -244,7 +245,11 @@ async fn retry_distant(call: Call, _: Body) -> Reply {
 async fn subscribe(call: Call, _: Body) -> Reply {
     let text = |name| call.parameters.text(name);
     permit(&call.caller, text("topic"))?;
-    let subscriber = Subscriber { url: text("url").to_owned(), remark: text("remark").to_owned() };
+    let subscriber = call.parameters.subscriber()?;
+    if subscriber.has_options() && !call.dtm.host.has(Feature::OutboxCursors) {
+        let refusal = "accept and timeout need cluster version 4; run `althing upgrade finalize`";
+        return Err(DtmError::Invalid(refusal.to_owned()));
+    }
     call.commands().check_urls([subscriber.url.as_str()]).await?;
     topics::subscribe(&call.records.0, text("topic"), &subscriber).await.map(success)
 }
@@ -297,6 +302,27 @@ impl Parameters {
     fn number<T: FromStr>(&self, name: &str, default: T) -> Result<T, DtmError> {
         let Some(text) = self.0.get(name) else { return Ok(default) };
         text.parse().map_err(|_| DtmError::Invalid(format!("{name} must be a whole number")))
+    }
+
+    fn subscriber(&self) -> Result<Subscriber, DtmError> {
+        let accept = match self.text("accept") {
+            "" => None,
+            "dtm" => Some(Accept::Dtm),
+            "2xx" => Some(Accept::AnySuccess),
+            _ => return Err(DtmError::Invalid("accept must be 2xx or dtm".to_owned())),
+        };
+        let timeout = self.0.get("timeout").map(|text| {
+            let seconds = text.parse().ok().filter(|it| (1..=REQUEST_TIMEOUT_MAX_SECONDS).contains(it));
+            let rule =
+                || format!("timeout must be a number of seconds from 1 to {REQUEST_TIMEOUT_MAX_SECONDS}");
+            seconds.ok_or_else(|| DtmError::Invalid(rule()))
+        });
+        Ok(Subscriber {
+            url: self.text("url").to_owned(),
+            remark: self.text("remark").to_owned(),
+            accept,
+            timeout: timeout.transpose()?,
+        })
     }
 
     fn names_topics(&self) -> bool {

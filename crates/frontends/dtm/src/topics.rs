@@ -4,6 +4,7 @@ use kv::{KeyValue, RangeRequest, TxnRequest};
 use saga::BRANCHES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use service_kit::outbox::Accept;
 use service_kit::{ApiError, Store, ops};
 
 use crate::delivery::without_password;
@@ -28,9 +29,21 @@ struct Topic {
 pub(crate) struct Subscriber {
     pub url: String,
     pub remark: String,
+    /// For the outbox's messages, from `Feature::OutboxCursors` on. Those of dtm's own API keep dtm's rules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub accept: Option<Accept>,
+    /// Likewise, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout: Option<u32>,
 }
 
-/// Creates the topic if need be.
+impl Subscriber {
+    pub(crate) fn has_options(&self) -> bool {
+        self.accept.is_some() || self.timeout.is_some()
+    }
+}
+
+/// Creates the topic if need be. For a URL that subscribes already, it changes the options that are given.
 pub(crate) async fn subscribe(store: &Store, topic: &str, subscriber: &Subscriber) -> Result<(), DtmError> {
     if subscriber.url.is_empty() || subscriber.url.len() + subscriber.remark.len() > SUBSCRIBER_BYTES_MAX {
         return Err(DtmError::Invalid(format!(
@@ -38,8 +51,13 @@ pub(crate) async fn subscribe(store: &Store, topic: &str, subscriber: &Subscribe
         )));
     }
     update(store, topic, |subscribers| {
-        if subscribers.iter().any(|known| known.url == subscriber.url) {
-            return Err(DtmError::Invalid("this url subscribes to the topic already".to_owned()));
+        if let Some(known) = subscribers.iter_mut().find(|known| known.url == subscriber.url) {
+            if !subscriber.has_options() {
+                return Err(DtmError::Invalid("this url subscribes to the topic already".to_owned()));
+            }
+            known.accept = subscriber.accept.or(known.accept);
+            known.timeout = subscriber.timeout.or(known.timeout);
+            return Ok(());
         }
         if subscribers.len() == BRANCHES_MAX {
             return Err(DtmError::Invalid(format!("a topic has at most {BRANCHES_MAX} subscribers")));
@@ -89,6 +107,11 @@ pub(crate) fn subscriptions<'t>(
         }
     }
     Ok(found)
+}
+
+/// The same for one topic, with their options.
+pub(crate) fn subscribers(store: &Store, topic: &str) -> Result<Vec<Subscriber>, DtmError> {
+    store.get_local(key(topic)?)?.as_ref().map_or(Ok(Vec::new()), decode)
 }
 
 /// One topic as a row of dtm's key-value table, or none.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use dtm::{Dtm, TopicOutlet};
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
-use service_kit::outbox::{Destination, Message, Outlet, Queued};
+use service_kit::outbox::{Accept, Destination, Message, Outlet, Queued, Topics};
 use service_kit::testing::{TestCluster, call};
 use service_kit::{Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
@@ -121,14 +121,15 @@ async fn a_message_fans_out_to_a_topic_after_its_check_back() {
 }
 
 #[tokio::test]
-async fn an_outbox_message_is_not_taken_until_its_topic_has_a_subscriber() {
+async fn a_message_of_cluster_version_3_is_not_taken_until_its_topic_has_a_subscriber() {
     let test = Test::start().await;
-    let (outlet, destination) = (TopicOutlet(test.cluster.host.clone()), Destination::Topic("t".to_owned()));
+    let (outlet, destination) = (test.outlet(), Destination::Topic("t".to_owned()));
     let message = Message {
         id: "t.1".to_owned(),
         destination: destination.clone(),
         body: "{}".to_owned(),
         owner: None,
+        max_len: None,
     };
     let batch = [Queued { origin: 1, position: "1".to_owned(), message }];
     assert!(outlet.deliver(&destination, &batch).await.unwrap_err().message.contains("has no subscribers"));
@@ -139,6 +140,29 @@ async fn an_outbox_message_is_not_taken_until_its_topic_has_a_subscriber() {
         test.until("t.1", "succeed").await;
     }
     assert_eq!(test.operations().len(), 1);
+}
+
+#[tokio::test]
+async fn a_subscription_keeps_dtms_rules_until_it_is_given_others() {
+    let test = Test::start().await;
+    let (outlet, subscribe) = (test.outlet(), format!("subscribe?topic=t&url={}", test.url("accepted")));
+    let destination = Destination::Topic("t".to_owned());
+    let message =
+        Message { id: "t.1".to_owned(), destination, body: "{}".to_owned(), owner: None, max_len: None };
+    let subscriber = || outlet.subscribers("t").unwrap().remove(0);
+    test.get(&subscribe).await;
+    assert_eq!((subscriber().accept, subscriber().timeout.as_secs()), (Accept::Dtm, 3));
+    for (bad, complaint) in [("", "already"), ("&accept=3xx", "2xx or dtm"), ("&timeout=601", "1 to 600")] {
+        assert!(test.get(&format!("{subscribe}{bad}")).await["message"].to_string().contains(complaint));
+    }
+    test.get(&format!("{subscribe}&timeout=60")).await;
+    assert!(outlet.call(&subscriber(), 0, &message).await.unwrap_err().message.contains("status 202"));
+
+    test.get(&format!("{subscribe}&accept=2xx")).await;
+    assert_eq!(subscriber().timeout.as_secs(), 60);
+    outlet.call(&subscriber(), 2, &message).await.unwrap();
+    let call = |branch| format!("POST /accepted?gid=t.1&trans_type=msg&branch_id={branch}&op=action  {{}}");
+    assert_eq!(test.calls(), ["01", "01-02"].map(call));
 }
 
 #[tokio::test]
@@ -226,7 +250,7 @@ fn start_dtm(cluster: &TestCluster) -> Arc<Dtm> {
     Dtm::start(&cluster.host, Duration::from_secs(3600), Arc::new(|| None))
 }
 
-/// `/moved` redirects, `/refuse` answers 409, `/flaky` 500 until it is healthy, and anything else 200.
+/// `/moved` redirects, `/refuse` answers 409, `/accepted` 202, `/flaky` 500 until it is healthy, and anything else 200.
 #[derive(Default)]
 struct Service {
     calls: Mutex<Vec<String>>,
@@ -254,6 +278,7 @@ impl Service {
                     .expect("a response"));
             }
             "/refuse" => StatusCode::CONFLICT,
+            "/accepted" => StatusCode::ACCEPTED,
             "/flaky" if !self.is_healthy.load(Ordering::SeqCst) => StatusCode::INTERNAL_SERVER_ERROR,
             _ => StatusCode::OK,
         };
@@ -277,6 +302,10 @@ impl Test {
         let routes = vec![Route::fallback("/", Access::Public, handler(&service, Service::answer))];
         let address = service_host.serve(service_host.table(routes)).await.to_string();
         Test { dtm: start_dtm(&cluster), cluster, service, address, _service_host: service_host }
+    }
+
+    fn outlet(&self) -> TopicOutlet {
+        TopicOutlet::new(self.cluster.host.clone(), Arc::new(|| None))
     }
 
     fn table(&self) -> Arc<RouteTable> {

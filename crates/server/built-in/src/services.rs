@@ -47,9 +47,10 @@ const SERVICES: [(&str, Start); 13] = [
     ),
     (
         "transactions",
-        Start::Always(|shared, Context { host, keyspaces, .. }, setup| {
+        Start::Always(|shared, context, setup| {
+            let (Context { host, keyspaces, .. }, registry) = (context, shared.registry(context).clone());
             let outlets = coordinator::Outlets {
-                topics: Arc::new(dtm::TopicOutlet(host.clone())),
+                topics: Arc::new(dtm::TopicOutlet::new(host.clone(), Arc::new(move || registry.catalog()))),
                 redis: Arc::new(coordinator::RedisOutlet::new(host.clone(), keyspaces.clone())),
             };
             let coordinator =

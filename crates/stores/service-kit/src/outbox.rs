@@ -1,6 +1,7 @@
 //! What the transaction coordinator's outbox hands to the services that deliver its messages. These types are stored as JSON.
 
 use std::fmt;
+use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
@@ -42,6 +43,9 @@ pub struct Message {
     /// Who sent it, if authentication was on.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub owner: Option<String>,
+    /// For a stream: how many entries it keeps.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_len: Option<u64>,
 }
 
 /// A message of a committed transaction, with its place in the outbox.
@@ -70,6 +74,48 @@ pub trait Outlet: Send + Sync {
         destination: &'a Destination,
         batch: &'a [Queued],
     ) -> BoxFuture<'a, Result<(), ApiError>>;
+}
+
+/// Delivers to the subscribers of topics. As an [`Outlet`], it takes the messages of cluster version 3.
+pub trait Topics: Outlet {
+    /// A topic's subscribers, as this member has applied them.
+    ///
+    /// # Errors
+    /// The topic cannot be read.
+    fn subscribers(&self, topic: &str) -> Result<Vec<Subscriber>, ApiError>;
+
+    /// Calls a subscriber once. `number` tells it from the others that get the message, and is 0 if it was alone.
+    fn call<'a>(
+        &'a self,
+        subscriber: &'a Subscriber,
+        number: u64,
+        message: &'a Message,
+    ) -> BoxFuture<'a, Result<(), ApiError>>;
+}
+
+/// One subscription to a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscriber {
+    /// What is called. It may hold a password.
+    pub url: String,
+    /// The same, as it may be shown.
+    pub name: String,
+    /// Which answers mean that it has taken a message.
+    pub accept: Accept,
+    /// How long an answer may take.
+    pub timeout: Duration,
+}
+
+/// Which answers of a subscriber are a success.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Accept {
+    /// Status 200, unless the body has the word `FAILURE` or `ONGOING`.
+    #[default]
+    #[serde(rename = "dtm")]
+    Dtm,
+    /// Any status from 200 to 299, whatever the body says.
+    #[serde(rename = "2xx")]
+    AnySuccess,
 }
 
 impl fmt::Display for Destination {

@@ -68,7 +68,7 @@ pub enum TxCommand {
         #[command(flatten)]
         how: ResolveArgs,
     },
-    /// Inspect or discard published messages that have not been delivered
+    /// Inspect, skip or discard published messages that have not been delivered
     #[command(subcommand)]
     Outbox(OutboxCommand),
 }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 /// Each flag's name, the name of its value, and its help.
-const FLAGS: [(&str, &str, &str); 14] = [
+const FLAGS: [(&str, &str, &str); 15] = [
     ("sql", "RESOURCE: STATEMENT", "Run one SQL statement in a database"),
     ("param", "VALUE", "Bind the next placeholder of the preceding --sql ($1 in PostgreSQL, ? in MySQL)"),
     ("type", "TYPE", "Bind the preceding --param as this type, such as decimal, bigint or json"),
@@ -25,6 +25,7 @@ const FLAGS: [(&str, &str, &str); 14] = [
         "KEY=MESSAGE",
         "If the transaction commits, add a message to a Redis stream, by default in the keyspace redis",
     ),
+    ("max-len", "N", "Let the stream of the preceding --publish-stream keep only its last N entries"),
     ("publish-list", "KEY=MESSAGE", "If the transaction commits, append a message to a Redis list, likewise"),
     ("in", "KEYSPACE", "Use this keyspace for the keys that follow [default: --keyspace, or default]"),
 ];
@@ -66,6 +67,7 @@ impl Operations {
                     Ok(())
                 }
                 "param" | "type" | "rows" => operations.amend_statement(flag, value),
+                "max-len" => operations.limit_stream(value),
                 "sql" | "call" => {
                     resource_operation(flag, value).map(|operation| operations.0.push(operation))
                 }
@@ -74,6 +76,14 @@ impl Operations {
             added.map_err(|why| format!("--{flag} {why}"))?;
         }
         Ok(operations)
+    }
+
+    fn limit_stream(&mut self, value: &str) -> Result<(), String> {
+        let is_for_stream =
+            |last: &&mut Operation| last.get("to").is_some_and(|to| to.get() == r#""stream""#);
+        let publication = self.0.last_mut().filter(is_for_stream).ok_or("must follow --publish-stream")?;
+        publication.extend([field("max_len", value.parse::<u64>().map_err(|_| "needs a whole number")?)]);
+        Ok(())
     }
 
     fn amend_statement(&mut self, flag: &str, value: &str) -> Result<(), String> {
@@ -215,6 +225,7 @@ mod tests {
             ("tx|--sql|SELECT 1::int", "a resource's name"),
             ("tx|--call|pay: {", "needs JSON"),
             ("tx|--put|a", "KEY=VALUE"),
+            ("tx|--publish-list|l=m|--max-len|5", "must follow --publish-stream"),
         ] {
             assert!(parse(line).unwrap_err().to_string().contains(reason), "{line}");
         }

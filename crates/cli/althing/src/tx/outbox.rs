@@ -1,8 +1,8 @@
-//! `althing tx outbox list|show|discard`.
+//! `althing tx outbox list|show|skip|discard`.
 
 use std::time::Duration;
 
-use clap::{ArgGroup, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use http::Method;
 use serde_json::{Value, json};
 
@@ -17,18 +17,17 @@ const PATH: &str = "/althing/v1/outbox";
 
 #[derive(Debug, Subcommand)]
 pub enum OutboxCommand {
-    /// List the destinations for which messages wait, and why
+    /// List the destinations and subscribers for which messages wait, and why
     List,
     /// Print the messages that wait for a destination
-    Show {
-        /// topic:NAME, stream:KEYSPACE:KEY or list:KEYSPACE:KEY
-        destination: String,
-    },
+    Show(Receiver),
+    /// Give up the next message for a destination or a subscriber, so that those after it are delivered
+    Skip(Receiver),
     /// Delete messages that wait for a destination, without delivering them
     #[command(group = ArgGroup::new("which").required(true))]
     Discard {
-        /// topic:NAME, stream:KEYSPACE:KEY or list:KEYSPACE:KEY
-        destination: String,
+        #[command(flatten)]
+        receiver: Receiver,
         /// The message with this id
         #[arg(long, group = "which")]
         id: Option<String>,
@@ -38,21 +37,33 @@ pub enum OutboxCommand {
     },
 }
 
+#[derive(Debug, Args)]
+pub struct Receiver {
+    /// topic:NAME, stream:KEYSPACE:KEY or list:KEYSPACE:KEY
+    destination: String,
+    /// Only for this subscriber of the topic
+    #[arg(long, value_name = "URL")]
+    subscriber: Option<String>,
+}
+
 pub async fn run(client: &Client, command: &OutboxCommand) -> Outcome {
     match command {
         OutboxCommand::List => list(client).await,
-        OutboxCommand::Show { destination } => show(client, destination).await,
-        OutboxCommand::Discard { destination, id, .. } => {
-            let (path, body) = (format!("{PATH}/discard"), json!({ "destination": destination, "id": id }));
-            let answer: Value = client.api_send(Method::POST, &path, &body).await?;
-            let count = &answer["discarded"];
-            confirm(
-                client,
-                answer.clone(),
-                format_args!("discarded {count} {}", if count == 1 { "message" } else { "messages" }),
-            )
-        }
+        OutboxCommand::Show(receiver) => show(client, receiver).await,
+        OutboxCommand::Skip(receiver) => discard(client, receiver, json!({ "next": true })).await,
+        OutboxCommand::Discard { receiver, id, .. } => discard(client, receiver, json!({ "id": id })).await,
     }
+}
+
+async fn discard(client: &Client, receiver: &Receiver, mut body: Value) -> Outcome {
+    body["destination"] = receiver.destination.as_str().into();
+    if let Some(subscriber) = &receiver.subscriber {
+        body["subscriber"] = subscriber.as_str().into();
+    }
+    let answer: Value = client.api_send(Method::POST, &format!("{PATH}/discard"), &body).await?;
+    let count = &answer["discarded"];
+    let noun = if count == 1 { "message" } else { "messages" };
+    confirm(client, answer.clone(), format_args!("discarded {count} {noun}"))
 }
 
 async fn list(client: &Client) -> Outcome {
@@ -61,30 +72,51 @@ async fn list(client: &Client) -> Outcome {
     if client.json || backlogs.is_empty() {
         return confirm(client, answer, "no messages wait");
     }
-    let mut table = Table::new(&["destination", "messages", "state"]);
+    let mut table = Table::new(&["destination", "subscriber", "messages", "state"]);
     for backlog in backlogs {
-        let failure = backlog["failing_for_ms"].as_u64().map(|ms| {
-            format!(
-                "failing for {}: {}",
-                humantime::format_duration(Duration::from_secs(ms / 1000)),
-                text(&backlog["error"])
-            )
-        });
-        let state = Cell::verdict(failure.as_deref().unwrap_or("delivering"), failure.is_none());
-        table.add_row([Cell::new(text(&backlog["destination"])), Cell::new(&backlog["messages"]), state]);
+        let subscribers = items(&backlog["subscribers"]);
+        for row in if subscribers.is_empty() { std::slice::from_ref(backlog) } else { subscribers } {
+            let failure = row["failing_for_ms"].as_u64().map(|ms| {
+                let duration = humantime::format_duration(Duration::from_secs(ms / 1000));
+                format!("failing for {duration}: {}", text(&row["error"]))
+            });
+            table.add_row([
+                Cell::new(text(&backlog["destination"])),
+                Cell::new(row["url"].as_str().unwrap_or("-")),
+                Cell::new(&row["messages"]),
+                Cell::verdict(failure.as_deref().unwrap_or("delivering"), failure.is_none()),
+            ]);
+        }
     }
     output::line(table)
 }
 
-async fn show(client: &Client, destination: &str) -> Outcome {
-    let query: String = form_urlencoded::byte_serialize(destination.as_bytes()).collect();
-    let answer: Value = client.api_get(&format!("{PATH}/messages?destination={query}")).await?;
-    let messages = items(&answer["messages"]);
+async fn show(client: &Client, Receiver { destination, subscriber }: &Receiver) -> Outcome {
+    let (mut messages, mut from) = (Vec::new(), None);
+    loop {
+        let given = [
+            ("destination", Some(destination)),
+            ("subscriber", subscriber.as_ref()),
+            ("from", from.as_ref()),
+        ];
+        let given = given.into_iter().filter_map(|(name, value)| Some((name, value?)));
+        let query = form_urlencoded::Serializer::new(String::new()).extend_pairs(given).finish();
+        let page: Value = client.api_get(&format!("{PATH}/messages?{query}")).await?;
+        messages.extend_from_slice(items(&page["messages"]));
+        from = page["next"].as_str().map(str::to_owned);
+        if from.is_none() {
+            break;
+        }
+    }
     if client.json || messages.is_empty() {
-        return confirm(client, answer, format_args!("no messages wait for {destination}"));
+        return confirm(
+            client,
+            json!({ "messages": messages }),
+            format_args!("no messages wait for {destination}"),
+        );
     }
     let mut table = Table::new(&["id", "message"]);
-    for message in messages {
+    for message in &messages {
         table.add_row([text(&message["id"]), text(&message["message"])]);
     }
     output::line(table)

@@ -114,10 +114,13 @@ pub async fn find_own(term: &Term, identity: &Identity, id: &str) -> Result<Know
             "there is no transaction {id}: it never began, was rolled back when the leader changed, or has expired"
         ))
     })?;
-    match known.with(|record| may_see(identity, record)) {
-        true => Ok(known),
-        false => Err(ApiError::denied(format_args!("transaction {id} belongs to another user"))),
+    if !known.with(|record| may_see(identity, record)) {
+        return Err(ApiError::denied(format_args!("transaction {id} belongs to another user")));
     }
+    if let Known::Open(live) = &known {
+        live.set_unused(false);
+    }
+    Ok(known)
 }
 
 fn may_see(identity: &Identity, record: &Record) -> bool {

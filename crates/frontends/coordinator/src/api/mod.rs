@@ -49,7 +49,7 @@ async fn route(term: &Arc<Term>, call: &Call) -> Result<Reply, ApiError> {
         ("GET", ["transactions"]) => inspect::list(term, identity, call),
         ("GET", ["transactions", id]) => inspect::show(term, identity, id).await,
         ("GET", ["outbox"]) => outbox::list(term, identity),
-        ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call),
+        ("GET", ["outbox", "messages"]) => outbox::show(term, identity, call).await,
         ("POST", ["outbox", "discard"]) => outbox::discard(term, identity, call).await,
         ("POST", ["resources"]) => resources::add(term, identity, call).await,
         ("GET", ["resources"]) => resources::list(term, identity),

@@ -75,6 +75,11 @@ pub fn commit_transaction() -> Operation {
             "May be repeated. Within the retention time, 404 means that a change of leader rolled it back.",
         )
         .path("id", NAME, "")
+        .query(
+            "chain",
+            Schema::of::<bool>(),
+            "After the commit, repeat this transaction's `begin`, and answer it in `next`.",
+        )
         .response(200, "It committed.", TRANSACTION)
         .response(409, REFUSED, REFUSAL)
 }
@@ -113,6 +118,8 @@ pub fn show_outbox() -> Operation {
         Schema::of::<String>(),
         "`topic:NAME`, `stream:KEYSPACE:KEY` or `list:KEYSPACE:KEY`.",
     )
+    .query("subscriber", Schema::of::<String>(), "Only those that the subscriber with this URL lacks.")
+    .query("from", Schema::of::<String>(), "The field `next` of the answer before.")
     .response(200, "The messages, oldest first.", Schema::of::<Messages<'_>>())
 }
 

@@ -7,7 +7,7 @@ use service_kit::outbox::Destination;
 use service_kit::{ApiError, Identity};
 
 use super::message::{Call, Reply};
-use crate::outbox;
+use crate::outbox::{self, Selection};
 use crate::term::Term;
 
 #[derive(Serialize, JsonSchema)]
@@ -21,9 +21,28 @@ pub struct Backlogs {
 struct Backlog {
     /// `topic:NAME`, `stream:KEYSPACE:KEY` or `list:KEYSPACE:KEY`.
     destination: String,
+    /// Of a topic, those that its slowest subscriber lacks.
     messages: u64,
     bytes: u64,
     /// For how long this leader has failed to deliver one of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing_for_ms: Option<u64>,
+    /// Why the last delivery failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
+    /// Those for which messages wait.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    subscribers: Vec<SubscriberBacklog>,
+}
+
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "OutboxSubscriber")]
+struct SubscriberBacklog {
+    /// Without its password.
+    url: String,
+    messages: u64,
+    bytes: u64,
+    /// For how long this leader has failed to deliver the next one.
     #[serde(skip_serializing_if = "Option::is_none")]
     failing_for_ms: Option<u64>,
     /// Why the last delivery failed.
@@ -35,6 +54,9 @@ struct Backlog {
 #[schemars(inline)]
 pub struct Messages<'m> {
     messages: Vec<Waiting<'m>>,
+    /// Present if more follow. Pass it as `from`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -55,6 +77,11 @@ pub struct Discard {
     destination: String,
     /// Only the message with this id.
     id: Option<String>,
+    /// Only the next message, which holds up the others.
+    #[serde(default)]
+    next: bool,
+    /// Only for the subscriber with this URL.
+    subscriber: Option<String>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -65,45 +92,57 @@ pub struct Discarded {
 
 pub fn list(term: &Term, identity: &Identity) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
-    let queues = term.outbox.queues();
-    let backlogs = queues.iter().map(|(destination, queue)| {
-        let failure = queue.failure();
-        Backlog {
-            destination: name(destination),
-            messages: queue.messages().len() as u64,
-            bytes: queue.bytes() as u64,
-            failing_for_ms: failure.map(|(since, _)| since.elapsed().as_millis() as u64),
-            error: failure.map(|(_, error)| error.to_owned()),
-        }
+    let failing_for_ms =
+        |it: &outbox::Backlog| it.failure.as_ref().map(|it| it.since.elapsed().as_millis() as u64);
+    let error = |it: &outbox::Backlog| it.failure.as_ref().map(|it| it.error.clone());
+    let subscriber = |(url, backlog): &(String, outbox::Backlog)| SubscriberBacklog {
+        url: url.clone(),
+        messages: backlog.messages,
+        bytes: backlog.bytes,
+        failing_for_ms: failing_for_ms(backlog),
+        error: error(backlog),
+    };
+    let backlogs = term.outbox.backlogs().into_iter().map(|(destination, backlog)| Backlog {
+        destination: name(&destination),
+        messages: backlog.messages,
+        bytes: backlog.bytes,
+        failing_for_ms: failing_for_ms(&backlog),
+        error: error(&backlog),
+        subscribers: backlog.subscribers.values().map(subscriber).collect(),
     });
-    Ok(Reply::ok(&Backlogs { destinations: backlogs.filter(|backlog| backlog.messages > 0).collect() }))
+    Ok(Reply::ok(&Backlogs { destinations: backlogs.collect() }))
 }
 
-pub fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
+pub async fn show(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
     let destination = parse(&call.parameter("destination").unwrap_or_default())?;
-    let mut waiting: Vec<_> = term
-        .outbox
-        .queues()
-        .get(&destination)
-        .map_or_else(Vec::new, |queue| queue.messages().cloned().collect());
-    waiting.sort_by(|first, second| first.position.cmp(&second.position));
-    let messages = waiting.iter().map(|queued| &queued.message);
-    let messages = messages.map(|it| Waiting { id: &it.id, message: &it.body, user: it.owner.as_deref() });
-    Ok(Reply::ok(&Messages { messages: messages.collect() }))
+    let from = call.parameter("from").map(|from| from.parse()).transpose();
+    let from = from.map_err(|_| ApiError::invalid("from must be the field next of an earlier answer"))?;
+    let (messages, next) =
+        outbox::messages(term, &destination, call.parameter("subscriber").as_deref(), from).await?;
+    let messages =
+        messages.iter().map(|it| Waiting { id: &it.id, message: &it.body, user: it.owner.as_deref() });
+    Ok(Reply::ok(&Messages { messages: messages.collect(), next: next.map(|index| index.to_string()) }))
 }
 
 pub async fn discard(term: &Term, identity: &Identity, call: &Call) -> Result<Reply, ApiError> {
     identity.require(&[Need::Root])?;
-    let Discard { destination, id } = call.json().await?;
+    let Discard { destination, id, next, subscriber } = call.json().await?;
     let destination = parse(&destination)?;
-    let count = outbox::discard(term, &destination, id.as_deref()).await?;
+    let selection = match (&id, next) {
+        (None, false) => Selection::All,
+        (None, true) => Selection::Next,
+        (Some(id), false) => Selection::Id(id),
+        (Some(_), true) => return Err(ApiError::invalid("give either id or next")),
+    };
+    let count = outbox::discard(term, &destination, subscriber.as_deref(), selection).await?;
     if count == 0 {
         let which = if id.is_some() { "no message with this id" } else { "no message" };
-        return Err(ApiError::not_found(format_args!("{which} waits for {destination}")));
+        let whom = if subscriber.is_some() { "such a subscriber of " } else { "" };
+        return Err(ApiError::not_found(format_args!("{which} waits for {whom}{destination}")));
     }
     tracing::info!(target: "audit", user = identity.name(), count, "messages for {destination} discarded");
-    Ok(Reply::ok(&Discarded { discarded: count as u64 }))
+    Ok(Reply::ok(&Discarded { discarded: count }))
 }
 
 fn name(destination: &Destination) -> String {

@@ -11,12 +11,12 @@ use service_kit::{ApiError, Identity};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::enlist::{self, Enlist};
+use super::enlist::{self, Enlist, Enlistment};
 use super::inspect::find_own;
 use super::message::{Call, Reply};
 use super::{fingerprint, view};
-use crate::limits::{BRANCHES_MAX, OPERATIONS_MAX, TIMEOUT_DEFAULT, TIMEOUT_MAX};
-use crate::live::{Resolution, Step};
+use crate::limits::{BRANCHES_MAX, CHAIN_WAIT_MAX, OPERATIONS_MAX, TIMEOUT_DEFAULT, TIMEOUT_MAX};
+use crate::live::{Begun, Live, Resolution, Step};
 use crate::operation::{Action, Concurrency, Fields, Operation, Output, ProtocolName, Target};
 use crate::raw_json::Json;
 use crate::record::{Record, State};
@@ -93,7 +93,7 @@ pub async fn run(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result<R
     if request.operations.is_empty() {
         return Err(ApiError::invalid("a one-shot transaction needs operations"));
     }
-    let deadline = deadline(&request)?;
+    let deadline = Instant::now() + timeout(&request)?;
     let record = new_record(term, identity, &request)?;
     let (id, user, fingerprint) = (record.id.clone(), record.user.clone(), record.fingerprint.clone());
     let admission = match check(term, identity, &request.operations, request.protocol) {
@@ -132,21 +132,50 @@ pub async fn begin(term: &Arc<Term>, identity: &Identity, call: &Call) -> Result
     if id.is_some() || !operations.is_empty() {
         return Err(ApiError::invalid("begin takes neither an id nor operations"));
     }
-    enlist::check(term, identity, &enlist, protocol)?;
     let request = Create { protocol, concurrency, timeout_ms, retry_of, ..Create::default() };
-    let deadline = deadline(&request)?;
-    let Admission::New(live, inbox) = term.admit(new_record(term, identity, &request)?)? else {
+    let begun = Begun { enlist, timeout: timeout(&request)? };
+    match open(term, identity, &request, begun, false).await? {
+        (live, Some(enlisted)) => Ok(view::begun(&live.record(), enlisted)),
+        (live, None) => refuse_step(&Known::Open(live)).await,
+    }
+}
+
+/// Starts a step-by-step transaction. It has no branches to show if enlisting has aborted it.
+async fn open(
+    term: &Arc<Term>,
+    identity: &Identity,
+    request: &Create,
+    begun: Begun,
+    is_chained: bool,
+) -> Result<(Arc<Live>, Option<Vec<Enlistment>>), ApiError> {
+    enlist::check(term, identity, &begun.enlist, request.protocol)?;
+    let Admission::New(live, inbox) = term.admit(new_record(term, identity, request)?)? else {
         return Err(ApiError::internal("an assigned id is in use"));
     };
+    live.set_unused(is_chained);
+    let Begun { enlist, timeout } = live.begun.get_or_init(|| begun).clone();
+    let deadline = Instant::now() + timeout + if is_chained { CHAIN_WAIT_MAX } else { Duration::ZERO };
     transaction::start(term, live.clone(), inbox, identity.caller.clone(), deadline, None);
     let mut enlisted = Vec::new();
     for resource in enlist {
-        let Some(branch) = enlist::add_branch(&live, resource).await else {
-            return refuse_step(&Known::Open(live)).await;
-        };
+        let Some(branch) = enlist::add_branch(&live, resource).await else { return Ok((live, None)) };
         enlisted.push(branch);
     }
-    Ok(view::begun(&live.record(), enlisted))
+    Ok((live, Some(enlisted)))
+}
+
+/// Repeats the `begin` of a transaction that has committed. If that fails, the client's own `begin` will tell why.
+async fn chain(term: &Arc<Term>, identity: &Identity, last: &Live) -> Option<view::Chained> {
+    let request = match &*last.record() {
+        Record { state: State::Committed, protocol, concurrency, .. } => {
+            Create { protocol: *protocol, concurrency: *concurrency, ..Create::default() }
+        }
+        _ => return None,
+    };
+    let begun = last.begun.get().filter(|_| term.has_room_to_chain())?.clone();
+    let (live, enlisted) = open(term, identity, &request, begun, true).await.ok()?;
+    let id = live.record().id.clone();
+    Some(view::Chained { id, enlisted: enlisted? })
 }
 
 pub async fn enlist(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
@@ -183,15 +212,20 @@ async fn refuse_step(known: &Known) -> Result<Reply, ApiError> {
 }
 
 /// May be repeated: it takes no operations that a repetition could lose.
-pub async fn commit(term: &Term, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
+pub async fn commit(term: &Arc<Term>, identity: &Identity, id: &str, call: &Call) -> Result<Reply, ApiError> {
     if !call.json::<Operations>().await?.operations.is_empty() {
         return Err(ApiError::invalid("commit takes no operations"));
     }
-    let known = find_own(term, identity, id).await?;
+    let chains = call.flag("chain")?;
+    let (known, mut next) = (find_own(term, identity, id).await?, None);
     if let Known::Open(live) = &known {
         live.send(Step::Commit(Vec::new())).await;
+        live.answerable().await;
+        if chains {
+            next = chain(term, identity, live).await;
+        }
     }
-    Ok(outcome(&known).await)
+    Ok(known.with(|record| view::outcome_and_next(record, next)))
 }
 
 pub async fn abort(term: &Term, identity: &Identity, id: &str) -> Result<Reply, ApiError> {
@@ -226,12 +260,12 @@ fn refuse_if_committed(known: &Known) -> Result<(), ApiError> {
     })
 }
 
-fn deadline(request: &Create) -> Result<Instant, ApiError> {
+fn timeout(request: &Create) -> Result<Duration, ApiError> {
     let timeout = request.timeout_ms.map_or(TIMEOUT_DEFAULT, Duration::from_millis);
     if timeout.is_zero() || timeout > TIMEOUT_MAX {
         return Err(ApiError::invalid(format_args!("the time-out must be between 1 ms and {TIMEOUT_MAX:?}")));
     }
-    Ok(Instant::now() + timeout)
+    Ok(timeout)
 }
 
 fn new_record(term: &Term, identity: &Identity, request: &Create) -> Result<Record, ApiError> {
@@ -277,7 +311,7 @@ fn check(
     }
     for operation in operations {
         if let Action::Publish(publication) = &operation.action {
-            term.outbox.admit(&term.host, identity, publication)?;
+            term.outbox.admit(identity, publication)?;
         }
     }
     for target in targets.into_iter().filter(|target| **target != Target::Outbox) {

@@ -40,8 +40,20 @@ pub struct View<'r> {
     /// Only in the answer to `begin`: one for each resource in `enlist`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     enlisted: Vec<Enlistment>,
+    /// Only in the answer to a commit with `chain`, and not if the coordinator is busy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<Chained>,
     #[serde(skip_serializing_if = "Option::is_none")]
     timeline: Option<&'r [Event]>,
+}
+
+/// An active transaction that was begun by the commit of another. Its time-out starts 100 ms after that. It need not be aborted if it is not used.
+#[derive(Serialize, JsonSchema)]
+#[schemars(rename = "ChainedTransaction")]
+pub struct Chained {
+    pub id: TransactionId,
+    /// As in the answer to `begin`.
+    pub enlisted: Vec<Enlistment>,
 }
 
 /// An error. `aborted` and `heuristic` come with the transaction's fields.
@@ -93,6 +105,7 @@ pub fn summary(record: &Record) -> View<'_> {
         branches: branches.collect(),
         results: None,
         enlisted: Vec::new(),
+        next: None,
         timeline: None,
     }
 }
@@ -107,7 +120,11 @@ pub fn with_timeline(record: &Record) -> Reply {
 
 /// The answer to a request to commit. It is a success only if the transaction committed without damage.
 pub fn outcome(record: &Record) -> Reply {
-    let view = summary(record);
+    outcome_and_next(record, None)
+}
+
+pub fn outcome_and_next(record: &Record, next: Option<Chained>) -> Reply {
+    let view = View { next, ..summary(record) };
     let id = record.client_id();
     let reason = view.reason.map(|reason| format!(": {reason}")).unwrap_or_default();
     let (error, message) = match (record.state, record.is_heuristic()) {

@@ -1,32 +1,44 @@
-//! Messages that are delivered if and only if their transaction commits.
+//! Messages that are delivered if and only if their transaction commits, in the order of commits.
 //!
 //! ```text
-//!   publish ──▶ the transaction's record ──its end──▶ outbox rows ──▶ a queue for each destination ──▶ outlet ──▶ rows deleted
-//!               durable with the decision             one write       in the leader's memory
+//!   publish ──▶ the transaction's record ──its decision──▶ a log for each destination ──▶ a cursor for each subscriber ──▶ rows deleted
+//!                                           one write       rows in `system`
 //! ```
 //!
-//! A message leaves only after every branch has committed, so its receiver finds what the transaction wrote. A new leader delivers
-//! the remaining rows again, and each outlet recognises those that it has taken. A message that its destination refuses
-//! stays until that changes, or an operator discards it.
+//! A message leaves only after its transaction has ended, so its receiver finds what the transaction wrote. A message that a reader
+//! refuses stays, and holds up that reader alone, until that changes or an operator discards it.
 
-mod queue;
+mod backlog;
+mod entry;
+mod legacy;
+mod log;
+mod logs;
 mod redis;
 mod relay;
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::fmt::Display;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use http::StatusCode;
-use service_kit::outbox::{Destination, Message, Outlet};
-use service_kit::{ApiError, Feature, Host, Identity};
+use kv::RequestOp;
+use service_kit::outbox::{Destination, Message, Outlet, Queued, Topics};
+use service_kit::{ApiError, Feature, Host, Identity, ops};
+use tokio::sync::Notify;
 
-use self::queue::Queue;
+pub use self::backlog::{Backlog, Selection, discard, messages};
+use self::log::Log;
+use self::logs::{Logs, Opened};
 pub use self::redis::RedisOutlet;
-pub use self::relay::{discard, enqueue};
+pub use self::relay::save_cursors;
+use crate::journal::{Published, Publisher};
 use crate::operation::Publication;
 use crate::participant::{BranchError, ErrorKind};
 use crate::record::Record;
+use crate::rows;
+use crate::term::Term;
 use crate::xid::Attempt;
 
 /// Of one transaction.
@@ -35,67 +47,78 @@ const BYTES_MAX: usize = 256 << 10;
 /// So many of them are named on its timeline.
 const NOTED_MAX: usize = 8;
 
-/// A destination with this much waiting takes no more, so that it cannot fill the transactions' share of `system`.
-const BACKLOG_MESSAGES_MAX: usize = 10_000;
-const BACKLOG_BYTES_MAX: usize = 8 << 20;
+/// Of one delivery to Redis, or one read for a subscriber.
+const BATCH_MESSAGES_MAX: usize = 64;
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Where the outbox delivers.
 #[derive(Clone)]
 pub struct Outlets {
     /// For topics.
-    pub topics: Arc<dyn Outlet>,
+    pub topics: Arc<dyn Topics>,
     /// For streams and lists.
     pub redis: Arc<dyn Outlet>,
 }
 
 /// The undelivered messages, for the length of one epoch.
 pub struct Outbox {
+    host: Host,
     outlets: Outlets,
-    /// Each has a task that empties it, and then removes it.
-    queues: Mutex<BTreeMap<Destination, Queue>>,
+    logs: Mutex<Logs>,
+    /// Whether an earlier leader has left a log. This member may learn of the cluster's version later than that one did.
+    has_inherited_logs: AtomicBool,
+    cursors_moved: Notify,
+    legacy: legacy::Queues,
 }
 
 impl Outbox {
-    pub fn new(outlets: Outlets) -> Outbox {
-        Outbox { outlets, queues: Mutex::default() }
+    pub fn new(host: Host, outlets: Outlets, epoch: u64) -> Outbox {
+        Outbox {
+            host,
+            outlets,
+            logs: Mutex::new(Logs::new(epoch)),
+            has_inherited_logs: AtomicBool::new(false),
+            cursors_moved: Notify::new(),
+            legacy: legacy::Queues::default(),
+        }
+    }
+
+    /// Whether messages enter logs. Once it is true, it stays so.
+    pub fn has_logs(&self) -> bool {
+        self.has_inherited_logs.load(Ordering::Relaxed) || self.host.has(Feature::OutboxCursors)
     }
 
     /// Refuses a message that the caller may not send, or that could not be delivered.
-    pub fn admit(&self, host: &Host, identity: &Identity, publication: &Publication) -> Result<(), ApiError> {
-        let Publication { destination, body } = publication;
-        if !host.has(Feature::Outbox) {
+    pub fn admit(&self, identity: &Identity, publication: &Publication) -> Result<(), ApiError> {
+        let Publication { destination, body, max_len } = publication;
+        if !self.host.has(Feature::Outbox) {
             return Err(ApiError::conflict(
                 "publish needs cluster version 3; run `althing upgrade finalize`",
             ));
         }
-        self.outlet(destination).admit(identity, destination, body)?;
-        match self.queues().get(destination) {
-            Some(queue)
-                if queue.messages().len() >= BACKLOG_MESSAGES_MAX || queue.bytes() >= BACKLOG_BYTES_MAX =>
-            {
-                let message = format!(
-                    "{} messages are waiting for {destination}; `althing tx outbox list` shows why",
-                    queue.messages().len()
-                );
-                Err(ApiError::new(StatusCode::TOO_MANY_REQUESTS, "outbox_full", message))
-            }
-            _ => Ok(()),
+        if max_len.is_some() && !self.has_logs() {
+            return Err(ApiError::conflict(
+                "max_len needs cluster version 4; run `althing upgrade finalize`",
+            ));
         }
+        self.outlet(destination).admit(identity, destination, body)?;
+        if !self.has_logs() {
+            return self.legacy.admit(destination);
+        }
+        let quota_bytes = self.host.system()?.quota_bytes();
+        self.logs().admit(destination, quota_bytes)
     }
 
-    pub fn pending(&self) -> usize {
-        self.queues().values().map(|queue| queue.messages().len()).sum()
+    pub fn pending(&self) -> u64 {
+        self.backlogs().values().map(|backlog| backlog.messages).sum()
     }
 
     /// How many destinations have refused a message for longer than `duration`, and how many messages wait for them.
-    pub fn stalled_for(&self, duration: Duration) -> (usize, usize) {
-        let queues = self.queues();
-        let stalled = queues
-            .values()
-            .filter(|queue| queue.failure().is_some_and(|(since, _)| since.elapsed() > duration));
-        stalled.fold((0, 0), |(destinations, messages), queue| {
-            (destinations + 1, messages + queue.messages().len())
-        })
+    pub fn stalled_for(&self, duration: Duration) -> (usize, u64) {
+        let mut stalled = self.backlogs();
+        stalled.retain(|_, backlog| backlog.failure.as_ref().is_some_and(|it| it.since.elapsed() > duration));
+        (stalled.len(), stalled.values().map(|backlog| backlog.messages).sum())
     }
 
     fn outlet(&self, destination: &Destination) -> &dyn Outlet {
@@ -105,18 +128,81 @@ impl Outbox {
         }
     }
 
-    pub fn queues(&self) -> MutexGuard<'_, BTreeMap<Destination, Queue>> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+    fn logs(&self) -> MutexGuard<'_, Logs> {
+        self.logs.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// The outbox's side of the journal. It starts the deliveries.
+pub struct Appender {
+    term: Arc<Term>,
+    /// Logs that wait for their relay.
+    opened: Vec<Opened>,
+    /// Rows of cluster version 3 that wait for their queue.
+    queued: Vec<Queued>,
+}
+
+impl Appender {
+    /// Loads what earlier leaders have left. Nothing is delivered until [`Publisher::written`] is called, so that the open transactions
+    /// can be loaded first.
+    pub async fn load(term: Arc<Term>) -> Result<Appender, ApiError> {
+        let (_, legacy) = term.store.list(rows::OUTBOX).await?;
+        let (_, logs) = term.store.list(rows::LOGS).await?;
+        term.outbox.has_inherited_logs.store(!logs.is_empty(), Ordering::Relaxed);
+        let report = |error: &ApiError| tracing::error!("{error}");
+        let queued = legacy.iter().filter_map(|row| rows::decode(row).inspect_err(report).ok()).collect();
+        let logs = logs.iter().filter_map(|row| decode_log(row).inspect_err(report).ok());
+        let opened = logs.map(|log| term.outbox.logs().open(log)).collect();
+        Ok(Appender { term, opened, queued })
+    }
+}
+
+impl Publisher for Appender {
+    fn plan(&mut self, messages: Vec<Published>, saves: BTreeSet<Destination>) -> Vec<RequestOp> {
+        if !self.term.outbox.has_logs() {
+            self.queued = messages.into_iter().map(|published| published.queued).collect();
+            return self
+                .queued
+                .iter()
+                .map(|it| ops::put(rows::outbox(&it.position), rows::encode(it)))
+                .collect();
+        }
+        let (operations, opened) = self.term.outbox.logs().plan(messages, saves);
+        self.opened.extend(opened);
+        operations
+    }
+
+    fn written(&mut self) {
+        self.term.outbox.logs().written();
+        for queued in self.queued.drain(..) {
+            legacy::enqueue(&self.term, queued);
+        }
+        for opened in self.opened.drain(..) {
+            self.term.spawn(relay::run(self.term.clone(), opened));
+        }
+    }
+}
+
+fn decode_log(row: &kv::KeyValue) -> Result<Log, ApiError> {
+    let damaged = || {
+        ApiError::internal(format_args!("the row {} in system is damaged", String::from_utf8_lossy(&row.key)))
+    };
+    Some(rows::decode(row)?).filter(Log::is_sound).ok_or_else(damaged)
+}
+
+fn refusal(messages: u64, waited_for: impl Display) -> ApiError {
+    let message =
+        format!("{messages} messages are waiting for {waited_for}; `althing tx outbox list` shows why");
+    ApiError::new(StatusCode::TOO_MANY_REQUESTS, "outbox_full", message)
 }
 
 /// Adds a message to an active transaction, and returns its id.
 ///
-/// A topic's message becomes a dtm transaction with this id as its gid. It starts with the topic, so that a permission for a prefix
-/// covers both.
+/// Subscribers get it as dtm's gid. It starts with the topic, so that a permission for a prefix covers both. The packages for Python and Go
+/// compute it from a branch's name for a message that they hold back, so its form must stay.
 pub fn add_message(
     record: &mut Record,
-    Publication { destination, body }: &Publication,
+    Publication { destination, body, max_len }: &Publication,
 ) -> Result<String, BranchError> {
     let bytes = body.len() + record.messages.iter().map(|message| message.body.len()).sum::<usize>();
     if record.messages.len() >= MESSAGES_MAX || bytes > BYTES_MAX {
@@ -133,6 +219,7 @@ pub fn add_message(
         destination: destination.clone(),
         body: body.clone(),
         owner: record.user.clone(),
+        max_len: *max_len,
     });
     if record.messages.len() <= NOTED_MAX {
         record.note(format!("added the message {id} for {destination}"));

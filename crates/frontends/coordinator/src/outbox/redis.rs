@@ -3,6 +3,7 @@
 //! One script appends a batch and moves a cursor, which is a key in the destination's slot. So a batch that is sent again, by this
 //! leader or another, adds nothing, also after a reshard.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,12 +17,15 @@ use service_kit::{ApiError, Host, Identity};
 
 const KEY_BYTES_MAX: usize = 512;
 
-/// `KEYS` are the destination and its cursor. `ARGV` is the command, then the origin, position, id and body of each message.
+/// `KEYS` are the destination and its cursor. `ARGV` is the command, then the origin, position, id, body and `MAXLEN` (or an empty
+/// string) of each message.
 const APPEND: &str = "\
-for i = 2, #ARGV, 4 do
+for i = 2, #ARGV, 5 do
   local last = redis.call('HGET', KEYS[2], ARGV[i])
   if not last or last < ARGV[i + 1] then
-    if ARGV[1] == 'XADD' then
+    if ARGV[i + 4] ~= '' then
+      redis.call('XADD', KEYS[1], 'MAXLEN', ARGV[i + 4], '*', 'id', ARGV[i + 2], 'message', ARGV[i + 3])
+    elseif ARGV[1] == 'XADD' then
       redis.call('XADD', KEYS[1], '*', 'id', ARGV[i + 2], 'message', ARGV[i + 3])
     else
       redis.call('RPUSH', KEYS[1], ARGV[i + 3])
@@ -144,13 +148,20 @@ impl Outlet for RedisOutlet {
 
 fn script_call(place: &Place<'_>, batch: &[Queued]) -> Commands {
     let cursor = cursor_key(place);
-    let origins: Vec<String> = batch.iter().map(|queued| format!("{:016x}", queued.origin)).collect();
-    let mut args = vec!["EVAL", APPEND, "2", place.key, &cursor, place.command];
-    for (Queued { position, message, .. }, origin) in batch.iter().zip(&origins) {
-        args.extend([origin, position, &message.id, &message.body].map(String::as_str));
+    let mut args = ["EVAL", APPEND, "2", place.key, &cursor, place.command].map(Cow::from).to_vec();
+    for Queued { origin, position, message } in batch {
+        let max_len = message.max_len.map(|max_len| max_len.to_string()).unwrap_or_default();
+        let origin = format!("{origin:016x}");
+        args.extend([
+            origin.into(),
+            position.into(),
+            (&message.id).into(),
+            (&message.body).into(),
+            max_len.into(),
+        ]);
     }
     let mut commands = Commands::default();
-    commands.push(&args.into_iter().map(str::as_bytes).collect::<Vec<_>>());
+    commands.push(&args.iter().map(|arg| arg.as_bytes()).collect::<Vec<_>>());
     commands
 }
 

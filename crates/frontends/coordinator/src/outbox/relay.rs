@@ -1,100 +1,211 @@
-//! Empties the queues. Each destination has a task of its own, so one that fails delays no other.
+//! Delivers a log's messages. Each reader goes at its own pace, one call at a time, so one that fails delays no other.
+//!
+//! ```text
+//!   new messages, or a second has passed ──▶ read the subscribers ──▶ for each reader: read a page ──▶ deliver ──▶ move its cursor
+//! ```
+//!
+//! Only the page under way is in memory. Cursors are saved a moment later, so a new leader may repeat the last messages.
 
-use std::collections::btree_map::Entry;
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use service_kit::outbox::{Destination, Queued};
-use service_kit::{ApiError, ops};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use service_kit::ApiError;
+use service_kit::outbox::Destination;
+use tokio::sync::watch;
 
-use crate::participant::{BranchError, within_timeout};
-use crate::rows;
+use super::entry::{self, Entry};
+use super::log::SOLE_READER;
+use super::logs::Opened;
+use super::{BATCH_MESSAGES_MAX, RETRY_MAX, RETRY_MIN};
+use crate::participant::{BranchError, guarded, within_timeout};
 use crate::term::Term;
 
-const BATCH_MESSAGES_MAX: usize = 64;
-const DISCARDS_PER_WRITE: usize = 1024;
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+const PAGE_BYTES: usize = 64 << 10;
+const READ_SUBSCRIBERS_EVERY: Duration = Duration::from_secs(1);
 
-/// Takes a message whose row is durable. Call it in the order of positions.
-pub fn enqueue(term: &Arc<Term>, queued: Queued) {
-    match term.outbox.queues().entry(queued.message.destination.clone()) {
-        Entry::Occupied(known) => known.into_mut().push(queued),
-        Entry::Vacant(new) => {
-            term.spawn(drain(term.clone(), new.key().clone()));
-            new.insert(Default::default()).push(queued);
+/// A message that waits longer for its transaction to end is reported as failing.
+const END_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Runs until the log has no rows left.
+pub async fn run(term: Arc<Term>, (destination, mut stored): Opened) {
+    let (looked, _) = watch::channel(());
+    let (mut running, mut readers) = (BTreeSet::new(), FuturesUnordered::new());
+    while stored.has_changed().is_ok() {
+        stored.mark_unchanged();
+        read_subscribers(&term, &destination).ok();
+        let names: Vec<String> = match term.outbox.logs().get(&destination) {
+            Some(open) => open.log.readers().filter(|it| !running.contains(*it)).map(str::to_owned).collect(),
+            None => return,
+        };
+        for name in names {
+            running.insert(name.clone());
+            readers.push(Reader { term: &term, destination: &destination, name }.run(looked.subscribe()));
+        }
+        looked.send_replace(());
+        tokio::select! {
+            _ = stored.changed() => {}
+            () = tokio::time::sleep(READ_SUBSCRIBERS_EVERY) => {}
+            Some(name) = readers.next() => drop(running.remove(&name)),
         }
     }
 }
 
-/// Drops a destination's waiting messages, or only the one with this id. Returns how many. A delivery that is under way may still succeed.
-pub async fn discard(term: &Term, destination: &Destination, id: Option<&str>) -> Result<usize, ApiError> {
-    let positions: Vec<String> = term.outbox.queues().get(destination).map_or_else(Vec::new, |queue| {
-        let chosen = queue.messages().filter(|queued| id.is_none_or(|id| queued.message.id == id));
-        chosen.map(|queued| queued.position.clone()).collect()
-    });
-    for chunk in positions.chunks(DISCARDS_PER_WRITE) {
-        delete_rows(term, &mut chunk.iter()).await?;
-        if let Some(queue) = term.outbox.queues().get_mut(destination) {
-            queue.remove(&chunk.iter().collect());
-        }
-    }
-    Ok(positions.len())
-}
-
-/// After a failure it goes on with single messages, since the destination may refuse only one of them, or have little room.
-async fn drain(term: Arc<Term>, destination: Destination) {
-    let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
-    while let Some(batch) = next_batch(&term, &destination, count_max) {
-        let result = within_timeout(deliver(&term, &destination, &batch)).await;
-        settle(&term, &destination, &batch, &result);
-        if result.is_ok() {
-            (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.min(count_max * 2));
-        } else {
-            tokio::time::sleep(delay).await;
-            (delay, count_max) = (RETRY_MAX.min(delay * 2), 1);
-        }
-    }
-}
-
-/// Removes the queue if it is empty.
-fn next_batch(term: &Term, destination: &Destination, count_max: usize) -> Option<Vec<Queued>> {
-    let mut queues = term.outbox.queues();
-    let batch = queues.get(destination)?.batch(count_max);
-    if batch.is_empty() {
-        queues.remove(destination);
-        return None;
-    }
-    Some(batch)
-}
-
-async fn deliver(term: &Term, destination: &Destination, batch: &[Queued]) -> Result<(), BranchError> {
-    term.outbox.outlet(destination).deliver(destination, batch).await.map_err(BranchError::unavailable)?;
-    let positions: Vec<&String> = batch.iter().map(|queued| &queued.position).collect();
-    delete_rows(term, &mut positions.into_iter()).await.map_err(BranchError::unavailable)
-}
-
-fn settle(term: &Term, destination: &Destination, batch: &[Queued], result: &Result<(), BranchError>) {
-    let mut queues = term.outbox.queues();
-    let Some(queue) = queues.get_mut(destination) else { return };
-    let Err(error) = result else {
-        term.metrics.delivered.add(batch.len() as u64);
-        return queue.remove_delivered(batch);
+/// Gives each subscriber a cursor, and lets the readers go on to the last stored message.
+///
+/// # Errors
+/// The topic cannot be read. That is also noted as the failure of each reader.
+pub(super) fn read_subscribers(term: &Term, destination: &Destination) -> Result<(), ApiError> {
+    let mut logs = term.outbox.logs();
+    let subscribers = match destination {
+        Destination::Topic(topic) => term.outbox.outlets.topics.subscribers(topic),
+        Destination::Stream { .. } | Destination::List { .. } => Ok(Vec::new()),
     };
-    if queue.note_failure(batch, &error.message) {
-        tracing::warn!("cannot deliver messages to {destination}; retrying: {error}");
+    let subscribers = subscribers.inspect_err(|error| {
+        let readers = logs.get(destination).into_iter().flat_map(|open| open.log.readers());
+        for reader in readers.map(str::to_owned).collect::<Vec<_>>() {
+            logs.note_failure(destination, &reader, error.to_string());
+        }
+    });
+    logs.set_subscribers(destination, subscribers?);
+    term.outbox.cursors_moved.notify_one();
+    Ok(())
+}
+
+struct Reader<'a> {
+    term: &'a Term,
+    destination: &'a Destination,
+    name: String,
+}
+
+impl Reader<'_> {
+    /// Returns its name when its cursor is gone. After a failure it goes on with single messages, since Redis may have little room.
+    async fn run(self, mut looked: watch::Receiver<()>) -> String {
+        let (mut delay, mut count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX);
+        while let Some(indexes) = self.readable() {
+            if indexes.is_empty() {
+                looked.changed().await.expect("the relay outlives its readers");
+                continue;
+            }
+            match self.deliver(indexes, count_max).await {
+                Ok(()) => {
+                    (delay, count_max) = (RETRY_MIN, BATCH_MESSAGES_MAX.min(count_max * 2));
+                    tokio::task::yield_now().await;
+                }
+                Err(error) => {
+                    if self.term.outbox.logs().note_failure(
+                        self.destination,
+                        &self.name,
+                        error.message.clone(),
+                    ) {
+                        tracing::warn!("cannot deliver messages to {}; retrying: {error}", self.destination);
+                    }
+                    tokio::time::sleep(delay).await;
+                    (delay, count_max) = (RETRY_MAX.min(delay * 2), 1);
+                }
+            }
+        }
+        self.name
     }
-    // Streams and lists keep their order.
-    if matches!(destination, Destination::Topic(_)) && batch.len() == 1 {
-        queue.postpone(batch);
+
+    fn readable(&self) -> Option<Range<u64>> {
+        self.term.outbox.logs().get(self.destination)?.log.readable(&self.name)
+    }
+
+    /// Delivers some of the first messages, or waits a while for the transaction of the first.
+    async fn deliver(&self, indexes: Range<u64>, count_max: usize) -> Result<(), BranchError> {
+        let indexes = indexes.start..indexes.end.min(indexes.start + count_max as u64);
+        let mut page = entry::read(&self.term.store, self.destination, indexes, PAGE_BYTES)
+            .map_err(BranchError::unavailable)?;
+        let unfinished = page.iter().enumerate().find_map(|(place, Entry { published, .. })| {
+            Some((place, self.term.find_open(&published.transaction, published.sequence)?))
+        });
+        match unfinished {
+            Some((0, live)) => {
+                let id = &page[0].published.transaction;
+                let late = |_| {
+                    BranchError::unavailable(format_args!(
+                        "the next message waits for transaction {id} to end"
+                    ))
+                };
+                return tokio::time::timeout(END_WAIT_MAX, live.ended()).await.map_err(late);
+            }
+            Some((place, _)) => page.truncate(place),
+            None => {}
+        }
+        match self.destination {
+            Destination::Topic(_) => self.call_each(&page).await,
+            Destination::Stream { .. } | Destination::List { .. } => self.append_all(page).await,
+        }
+    }
+
+    async fn call_each(&self, page: &[Entry]) -> Result<(), BranchError> {
+        if self.name == SOLE_READER {
+            return Err(BranchError::unavailable(format_args!("{} has no subscribers", self.destination)));
+        }
+        for entry in page {
+            // An operator may have discarded it, or changed the subscription.
+            let (subscriber, number) = match self.term.outbox.logs().get(self.destination) {
+                Some(open) if open.log.waits(&self.name, entry.index) => {
+                    (open.subscribers.get(&self.name).cloned(), open.log.number_of(&self.name))
+                }
+                _ => continue,
+            };
+            let subscriber =
+                subscriber.ok_or_else(|| BranchError::unavailable("the topic cannot be read"))?;
+            let topics = &self.term.outbox.outlets.topics;
+            let call = async {
+                topics.call(&subscriber, number, entry.message()).await.map_err(BranchError::unavailable)
+            };
+            guarded(Box::pin(call)).await?;
+            self.taken(std::slice::from_ref(entry));
+        }
+        Ok(())
+    }
+
+    async fn append_all(&self, mut page: Vec<Entry>) -> Result<(), BranchError> {
+        let outbox = &self.term.outbox;
+        // They have lower positions, so Redis would take them for repeats if they came later.
+        if outbox.legacy.has(self.destination) {
+            return Err(BranchError::unavailable("messages of cluster version 3 come first"));
+        }
+        match outbox.logs().get(self.destination) {
+            Some(open) => page.retain(|entry| open.log.waits(&self.name, entry.index)),
+            None => return Ok(()),
+        }
+        let batch: Vec<_> = page.iter().map(|entry| entry.published.queued.clone()).collect();
+        let call = async {
+            outbox.outlets.redis.deliver(self.destination, &batch).await.map_err(BranchError::unavailable)
+        };
+        within_timeout(call).await.map(|()| self.taken(&page))
+    }
+
+    fn taken(&self, entries: &[Entry]) {
+        self.term.metrics.delivered.add(entries.len() as u64);
+        self.term.outbox.logs().move_cursors(self.destination, |open| {
+            open.failures.remove(&self.name);
+            for entry in entries {
+                open.log
+                    .pass(&self.name, entry.index, entry.bytes())
+                    .expect("a reader takes messages in order");
+            }
+        });
+        self.term.outbox.cursors_moved.notify_one();
     }
 }
 
-/// It needs no fence: no position is used twice.
-async fn delete_rows(
-    term: &Term,
-    positions: &mut (dyn Iterator<Item = &String> + Send),
-) -> Result<(), ApiError> {
-    let deletes = positions.map(|position| ops::delete(rows::outbox(position))).collect();
-    Ok(term.store.write(deletes).await.map(drop)?)
+/// Has the journal save the cursors that have moved, and delete what all have passed. Never returns.
+pub async fn save_cursors(term: &Term) {
+    let mut last = None;
+    loop {
+        let unsaved = term.outbox.logs().unsaved_after(last.as_ref());
+        last = unsaved.last().cloned();
+        match last {
+            Some(_) => term.journal.save_logs(unsaved).await,
+            None => term.outbox.cursors_moved.notified().await,
+        }
+    }
 }

@@ -7,6 +7,7 @@ use atomic_commit::{self as protocol, Config, Coordinator, Outcome, Output, Repl
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use service_kit::outbox::Message;
 use tokio::time::Instant;
 use types::Time;
 
@@ -80,7 +81,7 @@ impl Driver {
             let mut record = live.record();
             (record.state, record.prepared_at_ms) = (State::Preparing, Some(now_ms()));
             record.note("preparing");
-            needs_record.then(|| save_traced(&term, &live, &record, "record branches"))
+            needs_record.then(|| save_traced(&term, &live, &record, Vec::new(), "record branches"))
         };
         if let Some(durable) = durable
             && tokio::time::timeout_at(deadline, durable).await.is_err()
@@ -260,7 +261,12 @@ impl Driver {
         let unwritten =
             env::is_planted("decision-omits-messages").then(|| std::mem::take(&mut record.messages));
         let name = if for_core.is_some() { "record decision" } else { "record change" };
-        let durable = save_traced(&self.term, &self.live, &record, name);
+        // PublishedOnce and CommitOrder. A record that an earlier version has decided keeps its messages until its next write.
+        let publishes = self.written_state == State::Committed
+            && self.term.outbox.has_logs()
+            && !env::is_planted("outbox-orders-by-end");
+        let messages = if publishes { std::mem::take(&mut record.messages) } else { Vec::new() };
+        let durable = save_traced(&self.term, &self.live, &record, messages, name);
         record.state = visible_state;
         record.messages.extend(unwritten.into_iter().flatten());
         self.saves_in_flight += 1;
@@ -440,15 +446,16 @@ impl Driver {
     }
 }
 
-/// Queues the record at once, with a span that lasts until it is durable.
+/// Queues the record and messages for the outbox at once, with a span that lasts until they are durable.
 pub(super) fn save_traced(
     term: &Term,
     live: &Live,
     record: &Record,
+    messages: Vec<Message>,
     name: &str,
 ) -> impl Future<Output = ()> + Send + use<> {
     let span = live.span(record, name);
-    term.journal.save(record).map(move |()| drop(span))
+    term.journal.save(record, messages).map(move |()| drop(span))
 }
 
 /// Names a request in a span.

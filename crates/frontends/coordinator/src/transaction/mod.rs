@@ -13,6 +13,7 @@ mod orders;
 mod undecided;
 mod work;
 
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use kv::Caller;
@@ -20,8 +21,10 @@ use tokio::time::Instant;
 
 use self::driver::Driver;
 use self::work::{Phases, Work};
+use crate::limits::CHAIN_WAIT_MAX;
 use crate::live::{Inbox, Live, Step};
-use crate::record::Record;
+use crate::participant::BranchError;
+use crate::record::{Record, State};
 use crate::term::Term;
 
 /// Starts the task of a new transaction. `first` is taken before anything in the inbox.
@@ -37,9 +40,10 @@ pub fn start(
     let owner = term.clone();
     term.spawn(async move {
         let Inbox { steps, mut orders } = inbox;
-        let expected = owner.journal.expect_decision();
-        let result = work.run(first, steps, &mut orders).await;
-        drop(expected);
+        let result = tokio::select! {
+            result = work.run(first, steps, &mut orders) => result,
+            never = expect_decision(&owner, &live) => match never {},
+        };
         let mut branches = work.into_branches();
         let driver = match result {
             Ok(Phases::One) => {
@@ -49,10 +53,32 @@ pub fn start(
                 Driver::recover(owner, live).started_at(started)
             }
             Ok(Phases::Several) => Driver::commit(owner, live, branches, deadline).await,
+            Err(reason) if live.is_unused() => return drop_unused(&owner, &live, reason),
             Err(reason) => Driver::abort(owner, live, branches, reason),
         };
         orders::drive(driver, orders).await;
     });
+}
+
+/// Has the journal expect a decision until this is dropped, or until a chained transaction has turned out to be unused.
+async fn expect_decision(term: &Term, live: &Live) -> Infallible {
+    let mut expected = Some(term.journal.expect_decision());
+    if live.is_unused() {
+        tokio::time::sleep(CHAIN_WAIT_MAX).await;
+        expected.take_if(|_| live.is_unused());
+    }
+    std::future::pending().await
+}
+
+/// It leaves no record, which means abort. If its client has prepared a branch after all, the scan rolls that back.
+fn drop_unused(term: &Term, live: &Live, reason: BranchError) {
+    let id = {
+        let mut record = live.record();
+        (record.state, record.reason) = (State::Aborted, Some(reason));
+        record.id.clone()
+    };
+    live.set_answerable();
+    term.remove(&id);
 }
 
 /// Starts a task that finishes a transaction from its record. Returns false if it has one already.

@@ -31,7 +31,7 @@ pub async fn commit_in_one_phase(
         let mut record = live.record();
         (record.state, record.prepared_at_ms, record.is_one_phase) = (State::Preparing, Some(now_ms()), true);
         record.note("committing in one phase");
-        (save_traced(term, live, &record, "record branches"), record.branches[0].target.clone())
+        (save_traced(term, live, &record, Vec::new(), "record branches"), record.branches[0].target.clone())
     };
     durable.await;
     let mut span = live.span(&live.record(), format_args!("commit {target}"));
@@ -158,7 +158,7 @@ async fn decide(term: &Term, live: &Live, outcome: Outcome, change: impl FnOnce(
         Outcome::Commit => record.reason = None,
         Outcome::Abort => record.discard_effects(),
     }
-    save_traced(term, live, &record, "record decision").await;
+    save_traced(term, live, &record, Vec::new(), "record decision").await;
     term.metrics.count(outcome);
     *live.record() = record;
 }

@@ -108,3 +108,25 @@ async fn finished_records_expire_and_damaged_ones_stay() {
     let (_, rows) = cluster.host.system().unwrap().list("coordinator/").await.unwrap();
     assert_eq!(rows.len(), 4, "only the epoch and the resources are left: {rows:?}");
 }
+
+#[tokio::test]
+async fn a_commit_can_begin_the_next_transaction_which_leaves_no_trace_if_it_is_not_used() {
+    let Fixture { client, services, .. } = &Fixture::start(HOUR).await;
+    let commit = async |path: &str| {
+        client.ok(&format!("{path}/operations"), calls(&["a"])).await;
+        let next = client.ok(&format!("{path}/commit?chain=true"), json!({})).await["next"].take();
+        format!("transactions/{}", next["id"].as_str().unwrap())
+    };
+    let second =
+        commit(&client.begin(json!({ "timeout_ms": 3000, "concurrency": "pessimistic" })).await).await;
+    let unused = commit(&second).await;
+    assert_eq!(services.bodies("a/commit").len(), 2);
+    assert_eq!(client.get(&second).await.1["concurrency"], "pessimistic");
+    assert_eq!(client.get("transactions?open").await.1["transactions"], json!([]));
+
+    // Asking about it would use it. This one begins later, and times out later.
+    let later = client.begin(json!({ "timeout_ms": 3500 })).await;
+    until(async || client.get(&later).await.1["state"] == "aborted").await;
+    client.refused(&format!("{unused}/commit"), json!({}), "not_found").await;
+    assert!(client.metrics().contains("outcome=\"aborted\"} 1\n"));
+}

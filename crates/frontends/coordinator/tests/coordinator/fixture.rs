@@ -9,7 +9,7 @@ use base64::prelude::BASE64_STANDARD;
 use coordinator::{Coordinator, Outlets};
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
-use service_kit::outbox::{Destination, Outlet, Queued};
+use service_kit::outbox::{Accept, Destination, Message, Outlet, Queued, Subscriber, Topics};
 use service_kit::testing::TestCluster;
 use service_kit::{ApiError, Identity, Route, RouteTable, json};
 use serving::http::{Body, full_body};
@@ -41,12 +41,15 @@ pub struct Client {
 pub struct Services {
     answers: Mutex<BTreeMap<String, StatusCode>>,
     calls: Mutex<Vec<(String, Value)>>,
+    /// Of every topic.
+    subscribers: Mutex<Vec<&'static str>>,
 }
 
 impl Fixture {
     pub async fn start(retention: Duration) -> Fixture {
         let (cluster, elsewhere) = (TestCluster::start().await, TestCluster::start().await);
         let services = Arc::new(Services::default());
+        services.subscribe(&["t"]);
         let routes = vec![Route::fallback("/", Access::Public, handler(&services, Services::answer))];
         let address = elsewhere.serve(elsewhere.table(routes)).await;
         let client = Client::of(&cluster, &services, retention).await;
@@ -137,6 +140,10 @@ impl Services {
         self.answers.lock().unwrap().insert(step.to_owned(), status);
     }
 
+    pub fn subscribe(&self, subscribers: &[&'static str]) {
+        *self.subscribers.lock().unwrap() = subscribers.to_vec();
+    }
+
     /// What a service was asked, without immediate repetitions.
     pub fn steps(&self, service: &str) -> Vec<String> {
         let calls = self.calls.lock().unwrap();
@@ -177,7 +184,7 @@ impl Services {
     }
 }
 
-/// A delivery to the topic `t` is the step `topic/t`. The message `m` can be refused as `message/m`.
+/// A batch for the topic or list `d` is the step `batch/d`. A stream panics.
 impl Outlet for Services {
     fn admit(&self, _: &Identity, _: &Destination, _: &str) -> Result<(), ApiError> {
         Ok(())
@@ -188,16 +195,46 @@ impl Outlet for Services {
         destination: &'a Destination,
         batch: &'a [Queued],
     ) -> Pending<'a, Result<(), ApiError>> {
-        let Destination::Topic(topic) = destination else { panic!("a planted fault in an outlet") };
-        let step = format!("topic/{topic}");
-        let is_refused = |step: &str| self.status(step) != StatusCode::OK;
-        if is_refused(&step) || batch.iter().any(|it| is_refused(&format!("message/{}", it.message.body))) {
-            return Box::pin(async { Err(ApiError::unavailable("as told")) });
+        let (Destination::Topic(name) | Destination::List { key: name, .. }) = destination else {
+            panic!("a planted fault in an outlet")
+        };
+        let step = format!("batch/{name}");
+        let result = batch.iter().try_for_each(|it| self.take(&step, &it.message, &it.position));
+        Box::pin(async { result })
+    }
+}
+
+/// A call to the subscriber `s` is the step `topic/s`.
+impl Topics for Services {
+    fn subscribers(&self, _: &str) -> Result<Vec<Subscriber>, ApiError> {
+        let subscriber = |name: &&str| Subscriber {
+            url: format!("secret@{name}"),
+            name: (*name).to_owned(),
+            accept: Accept::Dtm,
+            timeout: HOUR,
+        };
+        Ok(self.subscribers.lock().unwrap().iter().map(subscriber).collect())
+    }
+
+    fn call<'a>(
+        &'a self,
+        subscriber: &'a Subscriber,
+        _: u64,
+        message: &'a Message,
+    ) -> Pending<'a, Result<(), ApiError>> {
+        Box::pin(async move { self.take(&format!("topic/{}", subscriber.name), message, "") })
+    }
+}
+
+impl Services {
+    /// The message `m` can also be refused as `message/m`.
+    fn take(&self, step: &str, message: &Message, position: &str) -> Result<(), ApiError> {
+        if [step, &format!("message/{}", message.body)].iter().any(|step| self.status(step) != StatusCode::OK)
+        {
+            return Err(ApiError::unavailable("as told"));
         }
-        let delivered =
-            batch.iter().map(|it| (step.clone(), json!([it.message.id, it.message.body, it.position])));
-        self.calls.lock().unwrap().extend(delivered);
-        Box::pin(async { Ok(()) })
+        self.calls.lock().unwrap().push((step.to_owned(), json!([message.id, message.body, position])));
+        Ok(())
     }
 }
 

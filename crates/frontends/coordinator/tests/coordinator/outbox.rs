@@ -1,5 +1,6 @@
 use http::StatusCode;
 use serde_json::{Value, json};
+use service_kit::ops;
 
 use crate::fixture::{Fixture, HANG, HOUR, until};
 
@@ -9,13 +10,28 @@ fn publishing(id: &str, messages: &[&str]) -> Value {
 }
 
 fn delivered(fixture: &Fixture) -> Vec<Value> {
-    fixture.services.bodies("topic/t").iter().map(|delivery| delivery[1].clone()).collect()
+    delivered_to(fixture, "topic/t")
+}
+
+fn delivered_to(fixture: &Fixture, step: &str) -> Vec<Value> {
+    fixture.services.bodies(step).iter().map(|delivery| delivery[1].clone()).collect()
+}
+
+async fn stored(fixture: &Fixture, rows: &str) -> usize {
+    fixture.cluster.host.system().unwrap().list(format!("coordinator/v1/{rows}/")).await.unwrap().1.len()
 }
 
 async fn until_empty(fixture: &Fixture) {
-    let system = fixture.cluster.host.system().unwrap();
-    let is_empty = async |prefix: &'static str| system.list(prefix).await.unwrap().1.is_empty();
-    until(async || is_empty("coordinator/v1/open/").await && is_empty("coordinator/v1/outbox/").await).await;
+    for rows in ["open", "outbox", "messages", "logs"] {
+        until(async || stored(fixture, rows).await == 0).await;
+    }
+}
+
+/// Waits until the list shows that a delivery has failed, and returns that destination's entry.
+async fn until_failing(fixture: &Fixture, error: &str) -> Value {
+    let backlog = async || fixture.client.get("outbox").await.1["destinations"][0].take();
+    until(async || backlog().await["error"].to_string().contains(error)).await;
+    backlog().await
 }
 
 #[tokio::test]
@@ -53,14 +69,13 @@ async fn a_message_waits_for_the_branches_and_outlives_two_leaders() {
     fixture.services.set("topic/t", StatusCode::OK);
     until_empty(&fixture).await;
     assert_eq!(delivered(&fixture), ["first", "second"]);
-    assert!(fixture.services.bodies("topic/t").is_sorted_by_key(|delivery| delivery[2].to_string()));
 }
 
 #[tokio::test]
 async fn an_outlet_that_panics_is_reported_and_delays_no_other() {
     let fixture = Fixture::start(HOUR).await;
     let operations =
-        json!([{ "publish": "l", "to": "list", "message": 1 }, { "publish": "t", "message": 2 }]);
+        json!([{ "publish": "s", "to": "stream", "message": 1 }, { "publish": "t", "message": 2 }]);
     fixture.client.ok("transactions", json!({ "operations": operations })).await;
     until(async || {
         let mut report = serving::health::Report::default();
@@ -84,30 +99,135 @@ async fn messages_beyond_the_limit_abort_their_transaction() {
 }
 
 #[tokio::test]
-async fn a_refused_message_is_shown_delays_no_other_and_can_be_discarded() {
+async fn messages_leave_in_the_order_of_decisions_although_a_later_transaction_ends_first() {
+    let fixture = Fixture::start(HOUR).await;
+    let Fixture { client, services, .. } = &fixture;
+    services.set("a/commit", HANG);
+    let _request = client.run_in_background(publishing("t", &["placed"]));
+    services.called("a/commit").await;
+    client.ok("transactions", json!({ "operations": [{ "publish": "t", "message": "cancelled" }] })).await;
+    until_failing(&fixture, "waits for transaction t to end").await;
+    assert!(delivered(&fixture).is_empty());
+    services.set("a/commit", StatusCode::OK);
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture), ["placed", "cancelled"]);
+}
+
+#[tokio::test]
+async fn a_refused_message_is_shown_holds_up_the_next_and_can_be_skipped_or_discarded() {
     let mut fixture = Fixture::start(HOUR).await;
     for step in ["message/bad", "message/worse"] {
         fixture.services.set(step, StatusCode::BAD_GATEWAY);
     }
     let answer = fixture.client.ok("transactions", publishing("t", &["bad", "worse", "good"])).await;
-    until(async || fixture.client.get("outbox").await.1["destinations"][0]["messages"] == 2).await;
-    assert_eq!(delivered(&fixture), ["good"]);
-    let backlog = fixture.client.get("outbox").await.1["destinations"][0].take();
-    assert_eq!((&backlog["destination"], &backlog["error"]), (&json!("topic:t"), &json!("as told")));
+    let backlog = until_failing(&fixture, "as told").await;
+    assert_eq!((&backlog["destination"], &backlog["messages"]), (&json!("topic:t"), &json!(3)));
 
-    let [bad, worse] = [0, 1].map(|index| &answer["results"][index]["message_id"]);
-    let one = json!({ "destination": "topic:t", "id": bad });
+    let [bad, worse, good] = [0, 1, 2].map(|index| &answer["results"][index]["message_id"]);
+    let one = json!({ "destination": "topic:t", "id": worse });
     assert_eq!(fixture.client.ok("outbox/discard", one.clone()).await["discarded"], 1);
     fixture.client.refused("outbox/discard", one, "not_found").await;
     fixture.fail_over().await;
     let waiting = fixture.client.get("outbox/messages?destination=topic:t").await.1;
-    assert_eq!(waiting["messages"], json!([{ "id": worse, "message": "worse" }]));
-
     assert_eq!(
-        fixture.client.ok("outbox/discard", json!({ "destination": "topic:t" })).await["discarded"],
-        1
+        waiting["messages"],
+        json!([{ "id": bad, "message": "bad" }, { "id": good, "message": "good" }])
     );
+    assert!(delivered(&fixture).is_empty());
+
+    let next = json!({ "destination": "topic:t", "next": true });
+    assert_eq!(fixture.client.ok("outbox/discard", next).await["discarded"], 1);
     until_empty(&fixture).await;
     assert_eq!(fixture.client.get("outbox").await.1["destinations"], json!([]));
     assert_eq!(delivered(&fixture), ["good"]);
+}
+
+#[tokio::test]
+async fn a_dead_subscriber_delays_no_other_and_keeps_its_messages_until_they_are_discarded() {
+    let mut fixture = Fixture::start(HOUR).await;
+    fixture.services.subscribe(&["dead", "t"]);
+    fixture.services.set("topic/dead", StatusCode::BAD_GATEWAY);
+    let numbers: Vec<String> = (0..200).map(|number| number.to_string()).collect();
+    fixture
+        .client
+        .ok("transactions", publishing("t", &Vec::from_iter(numbers.iter().map(String::as_str))))
+        .await;
+    until(async || delivered(&fixture) == numbers).await;
+    let subscribers = until_failing(&fixture, "as told").await["subscribers"].take();
+    assert_eq!((&subscribers[0]["url"], &subscribers[0]["messages"]), (&json!("dead"), &json!(200)));
+    assert_eq!(subscribers[1], Value::Null);
+
+    // It saves the cursors too.
+    let for_dead = |next| json!({ "destination": "topic:t", "subscriber": "dead", "next": next });
+    assert_eq!(fixture.client.ok("outbox/discard", for_dead(true)).await["discarded"], 1);
+    fixture.fail_over().await;
+    fixture.services.subscribe(&["dead", "t", "late"]);
+    fixture.client.ok("transactions", publishing("u", &["last"])).await;
+    fixture.services.called("topic/late").await;
+    assert_eq!(stored(&fixture, "messages").await, 200);
+    assert_eq!(fixture.client.ok("outbox/discard", for_dead(false)).await["discarded"], 200);
+    until_empty(&fixture).await;
+    assert_eq!(delivered(&fixture)[199..], ["199", "last"]);
+    assert_eq!(delivered_to(&fixture, "topic/late"), ["last"]);
+}
+
+#[tokio::test]
+async fn the_backlog_of_the_last_subscriber_waits_for_the_next() {
+    let fixture = Fixture::start(HOUR).await;
+    fixture.services.set("topic/t", StatusCode::BAD_GATEWAY);
+    fixture.client.ok("transactions", publishing("t", &["kept"])).await;
+    until_failing(&fixture, "as told").await;
+    fixture.services.subscribe(&[]);
+    until_failing(&fixture, "has no subscribers").await;
+    fixture.services.subscribe(&["next"]);
+    until_empty(&fixture).await;
+    assert_eq!(delivered_to(&fixture, "topic/next"), ["kept"]);
+}
+
+#[tokio::test]
+async fn a_full_log_refuses_messages_and_names_its_slowest_subscriber() {
+    let mut fixture = Fixture::start(HOUR).await;
+    // The numbers of a log that holds more than any quota, without its rows.
+    let offset = |index: u64, bytes: u64| json!({ "index": index, "bytes": bytes });
+    let head = offset(7, 1 << 40);
+    let cursors = json!({ "": { "next": offset(0, 0), "number": 0 } });
+    let log = json!({ "destination": { "topic": "t" }, "deleted": 0, "seen": head, "head": head, "cursors": cursors });
+    let row = ops::put("coordinator/v1/logs/full", log.to_string());
+    fixture.cluster.host.system().unwrap().write(vec![row]).await.unwrap();
+    fixture.fail_over().await;
+    until_failing(&fixture, "is missing").await;
+    let refusal = fixture.client.refused("transactions", publishing("t", &["more"]), "outbox_full").await;
+    assert!(
+        refusal.starts_with("7 messages are waiting for the subscriber t of the topic \"t\""),
+        "{refusal}"
+    );
+    fixture.client.ok("outbox/discard", json!({ "destination": "topic:t" })).await;
+    fixture.client.ok("transactions", publishing("t", &["more"])).await;
+}
+
+#[tokio::test]
+async fn the_rows_of_cluster_version_3_are_delivered_and_come_first_in_a_list() {
+    let mut fixture = Fixture::start(HOUR).await;
+    let row = |number: u8, destination: Value| {
+        let (position, message) =
+            (format!("{number:030}"), json!({ "id": "old", "destination": destination, "body": "old" }));
+        let value = json!({ "origin": 1, "position": position, "message": message });
+        ops::put(format!("coordinator/v1/outbox/{position}"), value.to_string())
+    };
+    let rows =
+        vec![row(1, json!({ "topic": "t" })), row(2, json!({ "list": { "keyspace": "redis", "key": "l" } }))];
+    fixture.cluster.host.system().unwrap().write(rows).await.unwrap();
+    fixture.services.set("message/old", StatusCode::BAD_GATEWAY);
+    fixture.fail_over().await;
+    let operations = json!([{ "publish": "l", "to": "list", "message": "new" }]);
+    fixture.client.ok("transactions", json!({ "operations": operations })).await;
+    until(async || stored(&fixture, "open").await == 0).await;
+    let waiting = fixture.client.get("outbox/messages?destination=list:redis:l").await.1;
+    assert_eq!([0, 1].map(|index| &waiting["messages"][index]["message"]), ["old", "new"]);
+
+    fixture.services.set("message/old", StatusCode::OK);
+    until_empty(&fixture).await;
+    assert_eq!(delivered_to(&fixture, "batch/t"), ["old"]);
+    assert_eq!(delivered_to(&fixture, "batch/l"), ["old", "new"]);
+    assert!(fixture.services.bodies("batch/l").is_sorted_by_key(|delivery| delivery[2].to_string()));
 }

@@ -178,6 +178,8 @@ impl Enlistable for Mysql {
             Ok(Script {
                 kind: if flavor == Flavor::Mysql { Kind::Mysql } else { Kind::Mariadb },
                 begin: vec![format!("XA START {name}")],
+                // `XA END` fails unless this very transaction is active.
+                check: Vec::new(),
                 prepare: vec![
                     markers::insert_statement(&self.pools.endpoint, xid),
                     format!("XA END {name}"),

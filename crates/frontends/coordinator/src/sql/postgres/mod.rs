@@ -36,6 +36,9 @@ use crate::xid::Xid;
 /// The first version with `pg_xact_status`, as `server_version_num` has it.
 const VERSION_MIN: u32 = 130_000;
 
+/// Holds an enlisted branch's name, for as long as the transaction lasts that its `begin` statements began.
+const BRANCH_SETTING: &str = "althing.branch";
+
 /// One PostgreSQL database.
 pub struct Postgres {
     pools: Pools<Connection>,
@@ -198,12 +201,26 @@ impl Participant for Postgres {
     }
 }
 
+/// An SQL expression that is `condition` in the transaction that was begun for `xid`, and fails in any other. Only a cast can raise an
+/// error without a procedure.
+///
+/// Clients from before the setting may skip `begin`. A session in which it was never set is theirs, and must have a transaction that is
+/// older than this statement. After a transaction that has set it, the setting is empty instead.
+fn if_unbroken(xid: &Xid, condition: &str) -> String {
+    let name = format!("current_setting('{BRANCH_SETTING}', true)");
+    format!(
+        "CASE WHEN coalesce({name} = '{xid}', transaction_timestamp() <> statement_timestamp()) THEN ({condition}) \
+         ELSE concat('Althing did not begin this transaction: a COMMIT or ROLLBACK has ended the branch', left({name}, 0))::bool END"
+    )
+}
+
 impl Enlistable for Postgres {
     fn script<'a>(&'a self, xid: &'a Xid) -> Answer<'a, Script> {
         Box::pin(async move {
             let can_finish = self.guard.get_or_try_init(|| self.can_finish()).await?;
+            let can_finish = if_unbroken(xid, can_finish);
             let guard = match self.has_markers {
-                true => markers::mark_statement(xid, can_finish),
+                true => markers::mark_statement(xid, &can_finish),
                 false => format!(
                     "DO $althing$ BEGIN IF NOT ({can_finish}) THEN RAISE '{}'; END IF; END $althing$",
                     markers::CANNOT_FINISH
@@ -211,7 +228,8 @@ impl Enlistable for Postgres {
             };
             Ok(Script {
                 kind: Kind::Postgresql,
-                begin: vec!["BEGIN".to_owned()],
+                begin: vec!["BEGIN".to_owned(), format!("SET LOCAL {BRANCH_SETTING} = '{xid}'")],
+                check: vec![format!("SHOW {BRANCH_SETTING}")],
                 prepare: vec![
                     "SET CONSTRAINTS ALL IMMEDIATE".to_owned(),
                     "SET LOCAL role TO DEFAULT".to_owned(),

@@ -1,0 +1,245 @@
+//! What waits in the outbox, as an operator sees it and gives it up.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use service_kit::ApiError;
+use service_kit::outbox::{Destination, Message};
+use tokio::time::Instant;
+
+use super::entry::{self, Entry};
+use super::log::{SKIPPED_MAX, TooManySkipped};
+use super::logs::OpenLog;
+use super::{Outbox, legacy, relay};
+use crate::term::Term;
+
+/// What is read between two pauses.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// What is shown at a time. It is all that a destination of cluster version 3 could hold.
+const SHOWN_MESSAGES_MAX: usize = 10_000;
+const SHOWN_BYTES_MAX: usize = 8 << 20;
+
+/// The messages that wait for a destination, or for one of its subscribers.
+#[derive(Default)]
+pub struct Backlog {
+    pub messages: u64,
+    pub bytes: u64,
+    /// The one that has lasted longest.
+    pub failure: Option<Failure>,
+    /// By the key of their cursor: the URL of each that has messages waiting, and those messages.
+    pub subscribers: BTreeMap<String, (String, Backlog)>,
+}
+
+#[derive(Clone)]
+pub struct Failure {
+    pub since: Instant,
+    /// The last one.
+    pub error: String,
+}
+
+/// Which messages are to be discarded.
+#[derive(Clone, Copy)]
+pub enum Selection<'a> {
+    All,
+    /// The one that holds up its reader.
+    Next,
+    Id(&'a str),
+}
+
+impl Outbox {
+    /// Only the destinations for which messages wait.
+    pub fn backlogs(&self) -> BTreeMap<Destination, Backlog> {
+        let mut backlogs = self.legacy.backlogs();
+        for open in self.logs().iter() {
+            let (backlog, log) =
+                (backlogs.entry(open.log.destination.clone()).or_default(), backlog_of(open));
+            backlog.messages += log.messages;
+            backlog.bytes += log.bytes;
+            backlog.failure = backlog.failure.take().or(log.failure);
+            backlog.subscribers = log.subscribers;
+        }
+        backlogs.retain(|_, backlog| backlog.messages > 0);
+        backlogs
+    }
+}
+
+/// The numbers are those of the slowest reader.
+fn backlog_of(open: &OpenLog) -> Backlog {
+    let mut all = Backlog::default();
+    for reader in open.log.readers() {
+        let (waiting, failure) = (open.log.waiting_for(reader), open.failures.get(reader).cloned());
+        if waiting.messages == 0 {
+            continue;
+        }
+        (all.messages, all.bytes) = (all.messages, all.bytes).max((waiting.messages, waiting.bytes));
+        all.failure = all.failure.into_iter().chain(failure.clone()).min_by_key(|failure| failure.since);
+        if let Some(subscriber) = open.subscribers.get(reader) {
+            let own =
+                Backlog { messages: waiting.messages, bytes: waiting.bytes, failure, ..Backlog::default() };
+            all.subscribers.insert(reader.to_owned(), (subscriber.name.clone(), own));
+        }
+    }
+    all
+}
+
+/// The oldest messages that wait for a destination or for one subscriber, from the index `from` on; and where to go on, if more follow.
+pub async fn messages(
+    term: &Term,
+    destination: &Destination,
+    subscriber: Option<&str>,
+    from: Option<u64>,
+) -> Result<(Vec<Message>, Option<u64>), ApiError> {
+    let (mut shown, mut bytes) = (Vec::new(), 0);
+    if subscriber.is_none() && from.is_none() {
+        shown.extend(term.outbox.legacy.messages(destination).into_iter().map(|queued| queued.message));
+    }
+    let mut pages = Pages {
+        term,
+        destination,
+        readers: readers(term, destination, subscriber)?,
+        from: from.unwrap_or(0),
+    };
+    while let Some(page) = pages.next().await? {
+        for entry in page {
+            if shown.len() >= SHOWN_MESSAGES_MAX || bytes >= SHOWN_BYTES_MAX {
+                return Ok((shown, Some(entry.index)));
+            }
+            bytes += entry.message().body.len();
+            shown.push(entry.published.queued.message);
+        }
+    }
+    Ok((shown, None))
+}
+
+/// Gives up messages for a destination, or for one subscriber. Returns how many. A delivery that is under way may still succeed.
+pub async fn discard(
+    term: &Term,
+    destination: &Destination,
+    subscriber: Option<&str>,
+    selection: Selection<'_>,
+) -> Result<u64, ApiError> {
+    let readers = readers(term, destination, subscriber)?;
+    let older = match (subscriber, selection) {
+        (Some(_), _) => 0,
+        (None, Selection::All) => legacy::discard(term, destination, None).await?,
+        (None, Selection::Id(id)) => legacy::discard(term, destination, Some(id)).await?,
+        (None, Selection::Next) => match term.outbox.legacy.messages(destination).first() {
+            Some(next) => return Ok(legacy::discard(term, destination, Some(&next.message.id)).await? as u64),
+            None => 0,
+        },
+    };
+    let mut pages = Pages { term, destination, readers, from: 0 };
+    let count = match selection {
+        Selection::All => pages.pass(|open, reader| Ok(open.log.pass_all(reader)))?,
+        Selection::Id(id) => match pages.find(id).await? {
+            Some(entry) => pages.pass_one(entry.index, entry.bytes())?,
+            None => 0,
+        },
+        Selection::Next if pages.readers.len() > 1 => {
+            return Err(ApiError::invalid("messages wait for several subscribers; name one of them"));
+        }
+        Selection::Next => match pages.rest() {
+            Some(Range { start, .. }) => {
+                // An unreadable message can be skipped too.
+                let next = entry::read(&term.store, destination, start..start + 1, 0).unwrap_or_default();
+                pages.pass_one(start, next.iter().map(Entry::bytes).sum())?
+            }
+            None => 0,
+        },
+    };
+    if count > 0 {
+        term.journal.save_logs(vec![destination.clone()]).await;
+    }
+    Ok(older as u64 + count)
+}
+
+/// The readers for which messages wait; of them, only a subscriber's if one is named.
+fn readers(
+    term: &Term,
+    destination: &Destination,
+    subscriber: Option<&str>,
+) -> Result<Vec<String>, ApiError> {
+    if term.outbox.logs().get(destination).is_none() {
+        return Ok(Vec::new());
+    }
+    relay::read_subscribers(term, destination)?;
+    let logs = term.outbox.logs();
+    let Some(open) = logs.get(destination) else { return Ok(Vec::new()) };
+    let is_named = |reader: &str, url: &str| {
+        open.subscribers.get(reader).is_some_and(|it| it.url == url || it.name == url)
+    };
+    let is_chosen = |reader: &&str| {
+        open.log.waiting_for(reader).messages > 0 && subscriber.is_none_or(|url| is_named(reader, url))
+    };
+    Ok(open.log.readers().filter(is_chosen).map(str::to_owned).collect())
+}
+
+/// Goes through the messages that wait for some readers.
+struct Pages<'a> {
+    term: &'a Term,
+    destination: &'a Destination,
+    readers: Vec<String>,
+    from: u64,
+}
+
+impl Pages<'_> {
+    /// The indexes that are left, unless there are none.
+    fn rest(&self) -> Option<Range<u64>> {
+        let logs = self.term.outbox.logs();
+        let log = &logs.get(self.destination)?.log;
+        let longest =
+            self.readers.iter().filter_map(|reader| log.readable(reader)).min_by_key(|it| it.start)?;
+        Some(longest.start.max(self.from)..longest.end).filter(|rest| !rest.is_empty())
+    }
+
+    async fn next(&mut self) -> Result<Option<Vec<Entry>>, ApiError> {
+        tokio::task::yield_now().await;
+        let Some(rest) = self.rest() else { return Ok(None) };
+        let mut page = match entry::read(&self.term.store, self.destination, rest.clone(), PAGE_BYTES) {
+            // It was delivered and deleted meanwhile.
+            Err(_) if self.rest().is_none_or(|now| now.start > rest.start) => Vec::new(),
+            page => page?,
+        };
+        self.from = page.last().map_or(rest.start, |last| last.index + 1);
+        let logs = self.term.outbox.logs();
+        let Some(open) = logs.get(self.destination) else { return Ok(None) };
+        page.retain(|entry| self.readers.iter().any(|reader| open.log.waits(reader, entry.index)));
+        Ok(Some(page))
+    }
+
+    async fn find(&mut self, id: &str) -> Result<Option<Entry>, ApiError> {
+        while let Some(page) = self.next().await? {
+            if let Some(entry) = page.into_iter().find(|entry| entry.message().id == id) {
+                return Ok(Some(entry));
+            }
+        }
+        Ok(None)
+    }
+
+    fn pass_one(&self, index: u64, bytes: u64) -> Result<u64, ApiError> {
+        self.pass(|open, reader| open.log.pass(reader, index, bytes).map(u64::from))
+    }
+
+    /// Moves each reader's cursor. Returns the most messages that one of them has passed.
+    fn pass(
+        &self,
+        pass: impl Fn(&mut OpenLog, &str) -> Result<u64, TooManySkipped>,
+    ) -> Result<u64, ApiError> {
+        let passed = self.term.outbox.logs().move_cursors(self.destination, |open| {
+            self.readers.iter().try_fold(0, |most, reader| {
+                let passed = pass(open, reader)?;
+                if open.log.waiting_for(reader).messages == 0 {
+                    open.failures.remove(reader);
+                }
+                Ok(passed.max(most))
+            })
+        });
+        self.term.outbox.cursors_moved.notify_one();
+        passed.unwrap_or(Ok(0)).map_err(|TooManySkipped| {
+            ApiError::conflict(format_args!(
+                "a subscriber has {SKIPPED_MAX} discarded messages ahead of it; skip its next message, or discard all of them"
+            ))
+        })
+    }
+}

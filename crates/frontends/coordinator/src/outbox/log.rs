@@ -1,0 +1,282 @@
+//! One destination's messages as a log, with a cursor for each reader. It holds numbers only; the messages are rows in `system`.
+//!
+//! ```text
+//!   deleted ≤ the slowest cursor ≤ … ≤ the fastest cursor ≤ seen ≤ head
+//! ```
+//!
+//! Invariants, asserted by [`Log::check`]:
+//! - KeptUntilTaken  No message is deleted before every cursor has passed it.
+//! - NoneMissed      No cursor passes a message before the subscribers have been read since that message was stored. So whoever
+//!   subscribed before its commit has a cursor by then.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use serde::{Deserialize, Serialize};
+use service_kit::outbox::Destination;
+
+/// The only reader of a stream or a list. In a topic that has lost all subscribers, it keeps the messages for the next one.
+pub const SOLE_READER: &str = "";
+
+/// Messages that one reader can have discarded ahead of its cursor.
+pub const SKIPPED_MAX: usize = 256;
+
+/// A place between two messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Offset {
+    /// The number of the message that follows.
+    pub index: u64,
+    /// The bytes of all bodies before it.
+    pub bytes: u64,
+}
+
+/// So many messages, with so many bytes in their bodies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Amount {
+    pub messages: u64,
+    pub bytes: u64,
+}
+
+/// It is stored as it stands here, so fields may be added but not renamed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Log {
+    pub destination: Destination,
+    /// The rows below this index are gone.
+    deleted: u64,
+    /// Where the stored messages ended when the subscribers were last read.
+    seen: Offset,
+    head: Offset,
+    /// By the digest of the subscriber's URL. It is never empty.
+    cursors: BTreeMap<String, Cursor>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Cursor {
+    next: Offset,
+    /// Tells the subscribers apart in their calls, and stays while a message is repeated. It is 0 for one that began alone.
+    number: u64,
+    /// The discarded messages after `next`: their indexes and sizes.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    skipped: BTreeMap<u64, u64>,
+}
+
+/// A reader has [`SKIPPED_MAX`] discarded messages ahead of it.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TooManySkipped;
+
+impl Log {
+    /// An empty log. No earlier log of the destination may have used an index from `first` on.
+    pub fn new(destination: Destination, first: u64) -> Log {
+        let start = Offset { index: first, bytes: 0 };
+        let cursors = [(SOLE_READER.to_owned(), Cursor::at(start))].into();
+        Log { destination, deleted: first, seen: start, head: start, cursors }
+    }
+
+    /// Adds a message of this size, and returns its index.
+    pub fn append(&mut self, bytes: u64) -> u64 {
+        let index = self.head.index;
+        self.head = Offset { index: index + 1, bytes: self.head.bytes + bytes };
+        index
+    }
+
+    /// These readers were found after the messages up to `stored` had been stored. Returns whether the cursors have changed.
+    ///
+    /// A new reader gets what was stored since the last look. If none of the former ones remains, it gets their backlog too.
+    pub fn set_readers(&mut self, readers: &[&str], stored: Offset) -> bool {
+        let readers = if readers.is_empty() { &[SOLE_READER] } else { readers };
+        let (before, slowest) = (self.cursors.len(), self.slowest().1.clone());
+        self.cursors.retain(|reader, _| readers.contains(&reader.as_str()));
+        let kept = self.cursors.len();
+        let start = if kept == 0 { slowest } else { Cursor::at(self.seen) };
+        for reader in readers {
+            if !self.cursors.contains_key(*reader) {
+                let last = self.cursors.values().map(|cursor| cursor.number).max().unwrap_or(0);
+                let number = if readers.len() == 1 { 0 } else { last + 1 };
+                self.cursors.insert((*reader).to_owned(), Cursor { number, ..start.clone() });
+            }
+        }
+        self.seen = self.seen.max(stored);
+        kept != before || kept != self.cursors.len()
+    }
+
+    /// A reader has taken this message, or is not to get it. Returns whether it was still waiting for it.
+    ///
+    /// # Errors
+    /// It is not the reader's next message, and there is no room to remember it.
+    pub fn pass(&mut self, reader: &str, index: u64, bytes: u64) -> Result<bool, TooManySkipped> {
+        let is_waiting = self.waits(reader, index);
+        let Some(cursor) = self.cursors.get_mut(reader).filter(|_| is_waiting) else { return Ok(false) };
+        if index != cursor.next.index && cursor.skipped.len() >= SKIPPED_MAX {
+            return Err(TooManySkipped);
+        }
+        cursor.skipped.insert(index, bytes);
+        while let Some(bytes) = cursor.skipped.remove(&cursor.next.index) {
+            cursor.next = Offset { index: cursor.next.index + 1, bytes: cursor.next.bytes + bytes };
+        }
+        // The size of an unreadable message is not known.
+        if cursor.next.index == self.seen.index {
+            cursor.next = self.seen;
+        }
+        Ok(true)
+    }
+
+    /// A reader is to get none of its waiting messages. Returns how many they were.
+    pub fn pass_all(&mut self, reader: &str) -> u64 {
+        let Some(cursor) = self.cursors.get_mut(reader) else { return 0 };
+        let passed = cursor.before(self.seen).messages;
+        (cursor.next, cursor.skipped) = (self.seen, BTreeMap::new());
+        passed
+    }
+
+    /// The indexes of up to `count_max` rows that all readers have passed, which the caller must delete.
+    pub fn take_garbage(&mut self, count_max: u64) -> Range<u64> {
+        let garbage = self.deleted..self.slowest().1.next.index.min(self.deleted + count_max);
+        self.deleted = garbage.end;
+        garbage
+    }
+
+    pub fn has_garbage(&self) -> bool {
+        self.deleted < self.slowest().1.next.index
+    }
+
+    /// Whether no row is left.
+    pub fn is_empty(&self) -> bool {
+        self.deleted == self.head.index
+    }
+
+    pub fn head(&self) -> Offset {
+        self.head
+    }
+
+    pub fn readers(&self) -> impl Iterator<Item = &str> {
+        self.cursors.keys().map(String::as_str)
+    }
+
+    /// The indexes from a reader's next message to the last one that it may get now; `None` if there is no such reader.
+    pub fn readable(&self, reader: &str) -> Option<Range<u64>> {
+        Some(self.cursors.get(reader)?.next.index..self.seen.index)
+    }
+
+    /// Whether a reader may get this message, and has not passed it.
+    pub fn waits(&self, reader: &str, index: u64) -> bool {
+        let waits = |cursor: &Cursor| {
+            (cursor.next.index..self.seen.index).contains(&index) && !cursor.skipped.contains_key(&index)
+        };
+        self.cursors.get(reader).is_some_and(waits)
+    }
+
+    /// See [`Topics::call`](service_kit::outbox::Topics::call).
+    pub fn number_of(&self, reader: &str) -> u64 {
+        self.cursors.get(reader).map_or(0, |cursor| cursor.number)
+    }
+
+    pub fn waiting_for(&self, reader: &str) -> Amount {
+        self.cursors.get(reader).map(|cursor| cursor.before(self.head)).unwrap_or_default()
+    }
+
+    /// The slowest reader, and all that is kept because of it.
+    pub fn retained(&self) -> (&str, Amount) {
+        let (reader, cursor) = self.slowest();
+        (reader, Cursor::at(cursor.next).before(self.head))
+    }
+
+    /// Whether the invariants hold. A stored log that breaks them is damaged.
+    pub fn is_sound(&self) -> bool {
+        let is_within = |cursor: &Cursor| (self.deleted..=self.seen.index).contains(&cursor.next.index);
+        !self.cursors.is_empty() && self.cursors.values().all(is_within) && self.seen <= self.head
+    }
+
+    pub fn check(&self) {
+        assert!(self.is_sound(), "KeptUntilTaken or NoneMissed is broken: {self:?}");
+    }
+
+    fn slowest(&self) -> (&str, &Cursor) {
+        let cursors = self.cursors.iter().map(|(reader, cursor)| (reader.as_str(), cursor));
+        cursors.min_by_key(|(_, cursor)| cursor.next).expect("a log has a cursor")
+    }
+}
+
+impl Cursor {
+    fn at(next: Offset) -> Cursor {
+        Cursor { next, number: 0, skipped: BTreeMap::new() }
+    }
+
+    /// What it has not passed before `end`.
+    fn before(&self, end: Offset) -> Amount {
+        Amount {
+            messages: (end.index - self.next.index).saturating_sub(self.skipped.len() as u64),
+            bytes: end.bytes.saturating_sub(self.next.bytes + self.skipped.values().sum::<u64>()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Has the messages 10 to 13, of 5 bytes each.
+    fn log_of(readers: &[&str]) -> Log {
+        let mut log = Log::new(Destination::Topic("t".to_owned()), 10);
+        assert_eq!([5; 4].map(|bytes| log.append(bytes)), [10, 11, 12, 13]);
+        assert_eq!(log.readable(SOLE_READER), Some(10..10), "NoneMissed");
+        assert!(log.set_readers(readers, log.head()));
+        log
+    }
+
+    #[test]
+    fn a_message_is_kept_until_the_slowest_reader_has_passed_it() {
+        let mut log = log_of(&["a", "b"]);
+        assert_eq!(log.pass_all("a"), 4);
+        assert!(log.take_garbage(9).is_empty());
+        assert_eq!([10, 10, 11].map(|index| log.pass("b", index, 5)), [Ok(true), Ok(false), Ok(true)]);
+        assert_eq!(log.retained(), ("b", Amount { messages: 2, bytes: 10 }));
+        assert_eq!([1, 9].map(|count_max| log.take_garbage(count_max)), [10..11, 11..12]);
+        assert!(log.set_readers(&["a"], log.head()) && log.has_garbage());
+        assert_eq!((log.take_garbage(9), log.is_empty()), (12..14, true));
+        log.check();
+    }
+
+    #[test]
+    fn a_new_reader_gets_the_backlog_only_if_nobody_else_would() {
+        let mut log = log_of(&["a"]);
+        log.append(5);
+        assert!(log.set_readers(&["b", "a"], log.head()) && !log.set_readers(&["a", "b"], log.head()));
+        assert_eq!([log.readable("a"), log.readable("b")], [Some(10..15), Some(14..15)]);
+        assert_eq!([log.number_of("a"), log.number_of("b")], [0, 1]);
+        log.set_readers(&[], log.head());
+        assert!(!log.has_garbage());
+        log.set_readers(&["c", "d"], log.head());
+        assert_eq!(
+            [log.readable("c"), log.readable("d"), log.readable("a")],
+            [Some(10..15), Some(10..15), None]
+        );
+        assert_eq!([log.number_of("c"), log.number_of("d")], [1, 2]);
+        log.check();
+    }
+
+    #[test]
+    fn a_cursor_jumps_over_discarded_messages() {
+        let mut log = log_of(&["a"]);
+        assert_eq!([11, 12, 14].map(|index| log.pass("a", index, 5)), [Ok(true), Ok(true), Ok(false)]);
+        assert_eq!(log.waiting_for("a"), Amount { messages: 2, bytes: 10 });
+        assert_eq!((log.pass("a", 10, 5), log.readable("a")), (Ok(true), Some(13..14)));
+
+        let indexes: Vec<u64> = (0..=SKIPPED_MAX).map(|_| log.append(0)).collect();
+        log.set_readers(&["a"], log.head());
+        let passed: Vec<_> = indexes.iter().map(|index| log.pass("a", *index, 0)).collect();
+        assert_eq!(passed[SKIPPED_MAX - 1..], [Ok(true), Err(TooManySkipped)]);
+        assert_eq!((log.pass("a", 13, 5), log.waiting_for("a").messages), (Ok(true), 1));
+    }
+
+    #[test]
+    fn the_stored_format_is_stable() {
+        let stored = concat!(
+            r#"{"destination":{"topic":"t"},"deleted":10,"seen":{"index":14,"bytes":20},"head":{"index":14,"bytes":20},"#,
+            r#""cursors":{"a":{"next":{"index":10,"bytes":0},"number":0,"skipped":{"12":5}}}}"#,
+        );
+        let mut log = log_of(&["a"]);
+        log.pass("a", 12, 5).unwrap();
+        assert_eq!(crate::rows::encode(&log), stored);
+        assert_eq!(serde_json::from_str::<Log>(stored).unwrap(), log);
+    }
+}
