@@ -1,4 +1,7 @@
 //! Transactions that each write a key, and publish its name to a topic, a Redis stream and a Redis list. Every fourth aborts.
+//!
+//! Beside them run pairs that show the order of commits: the second reads the key of the first, and ends sooner, because the first has a
+//! branch in a slow service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,21 +20,35 @@ use crate::{Target, Workload, kv, net, server};
 /// Several, so that a fault often finds a transaction between its decision and its end.
 const CLIENTS: usize = 3;
 const PAUSE: Duration = Duration::from_millis(100);
+/// The resource of the slow service, and how long its commits take.
+const SLOW: &str = "outbox-slow";
+const SLOW_COMMIT: Duration = Duration::from_millis(800);
 const TOPIC: &str = "transfers";
+
+/// The second transaction of a pair has the name of the first, and this.
+const SECOND: &str = "-read";
 
 /// The workload, with the Redis keyspace of this name and port. The members must be allowed to call this process.
 pub struct Outbox(pub &'static str);
 
 /// A subscriber of the topic `transfers`, and a reader of the Redis keys `stream` and `list`.
 pub struct Receivers {
+    calls: Arc<Mutex<Calls>>,
+}
+
+/// What the subscriber has got.
+#[derive(Clone, Debug, Default)]
+struct Calls {
     /// For each message, the ids under which it came.
-    calls: Arc<Mutex<BTreeMap<String, BTreeSet<String>>>>,
+    ids: BTreeMap<String, BTreeSet<String>>,
+    /// The messages, in the order in which each first came.
+    order: Vec<String>,
 }
 
 /// The messages that have arrived.
 #[derive(Clone, Debug, Default)]
 pub struct Delivered {
-    topic: BTreeMap<String, BTreeSet<String>>,
+    topic: Calls,
     stream: Vec<String>,
     list: Vec<String>,
 }
@@ -54,7 +71,9 @@ impl Receivers {
         let calls = receivers.calls.clone();
         let subscriber = server::serve_with_bodies(member, move |path, body| {
             let id = path.split(['?', '&']).find_map(|pair| pair.strip_prefix("gid=")).unwrap_or_default();
-            locked(&calls).entry(body.to_owned()).or_default().insert(id.to_owned());
+            let calls = &mut *locked(&calls);
+            calls.order.extend((!calls.ids.contains_key(body)).then(|| body.to_owned()));
+            calls.ids.entry(body.to_owned()).or_default().insert(id.to_owned());
             200
         })?;
         eventually(|| {
@@ -125,17 +144,34 @@ impl Delivered {
                 messages.len() - distinct.len()
             );
         }
-        let ids: BTreeSet<_> = self.topic.values().flatten().collect();
+        let ids: BTreeSet<_> = self.topic.ids.values().flatten().collect();
         ensure!(
-            self.topic.values().all(|ids| ids.len() == 1) && ids.len() == self.topic.len(),
+            self.topic.ids.values().all(|ids| ids.len() == 1) && ids.len() == self.topic.ids.len(),
             "ids are not stable and unique: {ids:?}"
         );
         Ok(())
     }
 
+    /// A transaction that has read another's write must come after it. Returns how many such pairs there are.
+    fn check_order(&self) -> anyhow::Result<usize> {
+        let mut pairs = 0;
+        for (place, messages) in self.places() {
+            pairs = 0;
+            for (index, second) in messages.iter().enumerate() {
+                let Some(first) = second.strip_suffix(SECOND) else { continue };
+                ensure!(
+                    messages[..index].iter().any(|earlier| *earlier == first),
+                    "out of order: the {place} got {second} before {first}, whose write it had read"
+                );
+                pairs += 1;
+            }
+        }
+        Ok(pairs)
+    }
+
     fn places(&self) -> [(&str, Vec<&String>); 3] {
         [
-            ("topic", self.topic.keys().collect()),
+            ("topic", self.topic.order.iter().collect()),
             ("stream", self.stream.iter().collect()),
             ("list", self.list.iter().collect()),
         ]
@@ -157,7 +193,12 @@ impl Workload for Outbox {
             ensure!(has_committed || !should_commit, "aborted");
             Ok(())
         };
+        add_slow_service(member)?;
+        let operate_in_pair = |member: &mut SocketAddr| {
+            self.transact_in_pair(*member, &format!("outbox-{}", sent.fetch_add(1, Ordering::Relaxed)))
+        };
         std::thread::scope(|scope| {
+            scope.spawn(|| cluster.client("default", PAUSE, Ok, operate_in_pair));
             for _ in 0..CLIENTS {
                 scope.spawn(|| cluster.client("default", PAUSE, Ok, operate));
             }
@@ -172,22 +213,46 @@ impl Workload for Outbox {
         for (name, has_committed) in told {
             ensure!(keys.contains(name) == *has_committed, "{name} did not end as its client was told");
         }
-        delivered
-            .check(keys)
-            .map(|()| format!("{} committed, and exactly their messages were delivered", keys.len()))
+        delivered.check(keys)?;
+        let pairs = delivered.check_order()?;
+        Ok(format!(
+            "{} committed, and exactly their messages were delivered; {pairs} pairs kept their order",
+            keys.len()
+        ))
     }
 }
 
 impl Outbox {
-    /// Returns whether it committed.
-    fn transact(&self, member: SocketAddr, name: &str, should_commit: bool) -> anyhow::Result<bool> {
-        let path = "/althing/v1/transactions";
-        let operations = json!([
+    fn operations(&self, name: &str) -> Value {
+        json!([
             { "put": format!("outbox/{name}"), "value": "" },
             { "publish": TOPIC, "message": name },
             { "publish": "stream", "to": "stream", "keyspace": self.0, "message": name },
             { "publish": "list", "to": "list", "keyspace": self.0, "message": name },
-        ]);
+        ])
+    }
+
+    fn transact_in_pair(&self, member: SocketAddr, first: &str) -> anyhow::Result<()> {
+        let run = |name: &str, more: Value| {
+            let operations: Vec<_> = items(&self.operations(name)).cloned().chain([more]).collect();
+            net::json(
+                member,
+                "POST /althing/v1/transactions",
+                &json!({ "id": name, "operations": operations }),
+            )
+        };
+        std::thread::scope(|scope| {
+            let slow = scope.spawn(|| run(first, json!({ "resource": SLOW, "payload": {} })));
+            std::thread::sleep(SLOW_COMMIT / 3);
+            let second =
+                run(&format!("{first}{SECOND}"), json!({ "check": format!("outbox/{first}"), "value": "" }));
+            slow.join().expect("the client does not panic").and(second).map(drop)
+        })
+    }
+
+    /// Returns whether it committed.
+    fn transact(&self, member: SocketAddr, name: &str, should_commit: bool) -> anyhow::Result<bool> {
+        let (path, operations) = ("/althing/v1/transactions", self.operations(name));
         let response = if should_commit {
             net::request(
                 member,
@@ -211,6 +276,17 @@ impl Outbox {
     }
 }
 
+fn add_slow_service(member: SocketAddr) -> anyhow::Result<()> {
+    let service = server::serve(member, |path| {
+        if path.ends_with("/commit") {
+            std::thread::sleep(SLOW_COMMIT);
+        }
+        200
+    })?;
+    let resource = json!({ "name": SLOW, "url": format!("http://{service}"), "replace": true });
+    eventually(|| net::json(member, "POST /althing/v1/resources", &resource)).map(drop)
+}
+
 /// Fails while one of these transactions may still commit.
 fn settled_keys(member: SocketAddr) -> anyhow::Result<BTreeSet<String>> {
     let open = net::json(member, "GET /althing/v1/transactions?open=true", &Value::Null)?;
@@ -226,13 +302,31 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_message_that_overtakes_the_one_whose_write_it_has_read_is_rejected() {
+        let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
+        let check = |topic: &str, list: &str| {
+            let topic = Calls { order: words(topic), ..Calls::default() };
+            Delivered { topic, stream: words("a b a-read"), list: words(list) }.check_order()
+        };
+        assert_eq!(check("b a a-read", "a a-read b").unwrap(), 1);
+        assert!(
+            check("a-read a", "a a-read").unwrap_err().to_string().contains("the topic got a-read before a")
+        );
+        assert!(check("a a-read", "a-read a").unwrap_err().to_string().contains("the list got"));
+    }
+
+    #[test]
     fn a_lost_an_uncommitted_a_repeated_and_a_renamed_message_are_rejected() {
         let words = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let check = |stream: &str, ids_of_b: &str| {
             let topic = [("a", "1"), ("b", ids_of_b)]
                 .map(|(name, ids)| (name.to_owned(), BTreeSet::from_iter(words(ids))));
-            Delivered { topic: topic.into(), stream: words(stream), list: words("b a") }
-                .check(&BTreeSet::from_iter(words("a b")))
+            Delivered {
+                topic: Calls { ids: topic.into(), order: words("a b") },
+                stream: words(stream),
+                list: words("b a"),
+            }
+            .check(&BTreeSet::from_iter(words("a b")))
         };
         assert!(check("a b", "2").is_ok());
         for (stream, ids_of_b, complaint) in [

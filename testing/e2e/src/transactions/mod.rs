@@ -11,6 +11,7 @@ mod lost_commits;
 mod mariadb_traps;
 pub mod members;
 mod outbox_bank;
+mod outbox_load;
 mod postgres_traps;
 mod python;
 mod relay;
@@ -63,6 +64,15 @@ enum Part {
         #[arg(long, default_value_t = 300)]
         seconds: u64,
     },
+    /// A topic with three subscribers, one of them dead, under a memory limit and kills; then one that reaches its bound
+    OutboxLoad {
+        /// For how long
+        #[arg(long, default_value_t = 600)]
+        seconds: u64,
+        /// Messages a second
+        #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
+        rate: u32,
+    },
     /// A SQLAlchemy bank on the installed wheel, while it, members, databases and connections are killed
     OrmBank {
         /// For how long
@@ -98,6 +108,9 @@ pub fn run(althing: &Althing, options: &TransactionsOptions) -> anyhow::Result<(
     }
     let flags = [format!("--election-timeout={}", options.election_timeout)];
     tokio::runtime::Runtime::new()?.block_on(async {
+        if let Some(Part::OutboxLoad { seconds, rate }) = options.part {
+            return outbox_load::run(althing, &flags, Duration::from_secs(seconds), rate).await;
+        }
         let rig = &mut Rig::start(
             althing,
             members,
@@ -113,6 +126,7 @@ pub fn run(althing: &Althing, options: &TransactionsOptions) -> anyhow::Result<(
             Some(Part::Go) => go::test(rig),
             Some(Part::Generated) => python::generated(rig),
             Some(Part::OutboxBank { seconds }) => outbox_bank::run(rig, Duration::from_secs(*seconds)).await,
+            Some(Part::OutboxLoad { .. }) => unreachable!("it needs no databases, and has run"),
             Some(Part::OrmBank { seconds }) => python::bank(rig, Duration::from_secs(*seconds)).await,
             Some(Part::Bank { seconds, pause }) => {
                 bank::run(rig, Duration::from_secs(*seconds), Duration::from_millis(*pause)).await
