@@ -5,6 +5,7 @@
 //!            └─▶ cluster of Althing, new ▶ figures ┴─▶ one table, with ratios
 //! ```
 
+mod aged;
 mod behind;
 mod crowd;
 mod disk;
@@ -60,6 +61,8 @@ enum Scenario {
     Compaction,
     /// One client lists 1 GiB
     Listing,
+    /// The servers' CPU time for whole listings, counts, watches and locks, as a store ages
+    Aged,
     /// A million watches that nothing happens to
     Watches,
     /// A thousand clients watch everything, and do not read what they are sent
@@ -192,6 +195,7 @@ impl Scenario {
     const ALL: &[Scenario] = &[
         Scenario::Compaction,
         Scenario::Listing,
+        Scenario::Aged,
         Scenario::Watches,
         Scenario::Stalled,
         Scenario::Behind,
@@ -216,6 +220,7 @@ impl Scenario {
         match self {
             Scenario::Compaction => history::measure(stage),
             Scenario::Listing => listing::measure(stage),
+            Scenario::Aged => aged::measure(stage),
             Scenario::Watches => watches::measure(stage),
             Scenario::Stalled => stalled::measure(stage),
             Scenario::Behind => behind::measure(stage),

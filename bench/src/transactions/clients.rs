@@ -13,7 +13,8 @@ const CREDIT: &str = "UPDATE accounts SET balance = balance + ? WHERE id = ?";
 pub enum Client {
     /// Prepares and commits both branches in parallel, and logs no decision: a crash would leave them prepared.
     ByHand(Connections),
-    Enlisted(Connections, Api),
+    /// With the transaction that its last commit has begun, as in the packages.
+    Enlisted(Connections, Api, Box<Value>),
     Proxied(Api),
 }
 
@@ -37,18 +38,28 @@ impl Client {
                 .await?;
                 own.in_parallel([format!("COMMIT PREPARED '{id}'"), format!("XA COMMIT '{id}'")]).await
             }
-            Client::Enlisted(own, api) => {
-                let begun = post(api, "transactions/begin", json!({ "enlist": ["pg", "maria"] })).await?;
-                let script = |step: &str| {
+            Client::Enlisted(own, api, next) => {
+                let begun = match next.take() {
+                    Value::Null => {
+                        post(api, "transactions/begin", json!({ "enlist": ["pg", "maria"] })).await?
+                    }
+                    chained => chained,
+                };
+                let script = |steps: &[&str]| {
                     [0, 1].map(|index| {
-                        let statements = begun["enlisted"][index][step].as_array().into_iter().flatten();
+                        let statements = steps
+                            .iter()
+                            .filter_map(|step| begun["enlisted"][index][step].as_array())
+                            .flatten();
                         statements.filter_map(Value::as_str).collect::<Vec<_>>().join("; ")
                     })
                 };
-                own.work(script("begin"), account).await?;
-                own.in_parallel(script("prepare")).await?;
+                own.work(script(&["begin"]), account).await?;
+                own.in_parallel(script(&["check", "prepare"])).await?;
                 let id = begun["id"].as_str().context("no id")?;
-                post(api, &format!("transactions/{id}/commit"), json!({})).await.map(drop)
+                *next =
+                    post(api, &format!("transactions/{id}/commit?chain"), json!({})).await?["next"].take();
+                Ok(())
             }
             Client::Proxied(api) => {
                 let operations = [("pg", DEBIT), ("maria", CREDIT)]

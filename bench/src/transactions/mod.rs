@@ -193,9 +193,11 @@ impl Bench {
             for api in apis.iter().cycle().take(self.clients) {
                 clients.push(match how {
                     BY_HAND => Client::ByHand(Connections::open(&self.postgres, &self.mariadb).await?),
-                    ENLISTED => {
-                        Client::Enlisted(Connections::open(&self.postgres, &self.mariadb).await?, api.clone())
-                    }
+                    ENLISTED => Client::Enlisted(
+                        Connections::open(&self.postgres, &self.mariadb).await?,
+                        api.clone(),
+                        Box::default(),
+                    ),
                     _ => Client::Proxied(api.clone()),
                 });
             }
