@@ -233,6 +233,21 @@ async fn bad_requests_are_refused_and_write_nothing() {
     assert_eq!(api.store.revision(), before);
 }
 
+#[tokio::test]
+async fn the_leader_vouches_for_a_holder_of_any_kind_until_it_is_broken() {
+    let (_cluster, api) = start().await;
+    for kind in ["consensus", "token", "ticket", "read", "write"] {
+        let grant = api.acquire(json!({ "kind": kind })).await;
+        let (key, fence) = (grant["key"].as_str().unwrap().to_owned(), grant["fence"].as_i64().unwrap());
+        let lease = api.store.get_local(key.clone()).unwrap().unwrap().lease;
+        let confirms = async |fence, lease| api.store.confirms(key.clone().into(), fence, lease).await;
+        assert!(confirms(fence, lease).await, "{kind}");
+        assert!(!confirms(fence + 1, lease).await && !confirms(fence, lease ^ 1).await, "{kind}");
+        api.post("break", json!({})).await;
+        assert!(!confirms(fence, lease).await, "{kind}");
+    }
+}
+
 /// Calls the API about the lock `l`, unless a request names another.
 #[derive(Clone)]
 struct Api {
